@@ -11,7 +11,8 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, holds_within, kinds};
 
 /// More than any command here takes on a loaded machine.
@@ -438,17 +439,6 @@ fn wrong_command_lines_end_with_2_and_help_with_0() {
     cluster(&["import", "h:1"]).must(2, &["import is not available in this version"]);
 }
 
-/// Six ports in a row that nothing listens on, nor on the bus ports above them.
-fn free_ports() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    loop {
-        let base = free_port();
-        if (base..base + 6).all(|port| is_free(port) && is_free(port + 10_000)) {
-            return base;
-        }
-    }
-}
-
 /// tools/cluster in a folder of its own; dropped, its nodes are gone.
 struct Tool {
     /// The program of the nodes.
@@ -491,7 +481,7 @@ fn the_script_does_so_with_redis_server_too() {
 }
 
 fn starts_kills_restarts_and_removes(server: String) {
-    let tool = Tool { server, base: free_ports(), dir: fresh_dir() };
+    let tool = Tool { server, base: free_port(), dir: fresh_dir() };
     let port = |number: u16| (tool.base + number).to_string();
     tool.run(&["status"]).must(1, &["no node runs"]);
     {

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::{encode, split_line};
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, check, holds_within};
 
 pub const LONG: Duration = Duration::from_secs(10);

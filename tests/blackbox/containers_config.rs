@@ -9,7 +9,8 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, holds_within};
 
 const START_LIMIT: Duration = Duration::from_secs(20);

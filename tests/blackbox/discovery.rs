@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, holds_within};
 
 /// Three looks, and what nodes tell each other; on a loaded machine.

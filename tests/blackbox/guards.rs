@@ -8,7 +8,8 @@ use std::os::unix::net::UnixListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, check, holds_within};
 
 const LIMIT: Duration = Duration::from_secs(20);

@@ -8,8 +8,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::cluster_one_node::own_all_slots;
+use crate::support::ports::free_port;
 use crate::support::random::Random;
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, check, holds_within, kinds, number_from_env};
 
 const LIMIT: Duration = Duration::from_secs(30);

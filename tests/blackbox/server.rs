@@ -548,7 +548,7 @@ fn digest_of_the_same_data_is_the_same_on_any_server() {
 fn config_set_moves_the_port_and_stays_where_it_is_when_it_cannot() {
     on_both(|server| {
         let client = &mut server.connect();
-        let port = crate::support::server::free_port();
+        let port = crate::support::ports::free_port();
         client.must(&format!("CONFIG SET port {port}"));
         let mut moved = Client::connect(&format!("127.0.0.1:{port}")).expect("the new port listens");
         assert!(server.try_connect().is_err(), "the old port is closed");

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::cluster_one_node::own_all_slots;
-use crate::support::server::free_port;
+use crate::support::ports::free_port;
 use crate::support::{Client, Kind, Server, check, holds_within, on_both_with};
 
 /// With a tick once in a second nothing that waits for one passes.

@@ -8,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::confine::{deny_ipv6, deny_system_call, limit_lockable_memory, pretend_old_kernel};
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::ports::free_port;
+use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, holds_within, kinds, number_from_env};
 
 /// Starts a server that must not start; its output within 10 seconds.

@@ -9,8 +9,9 @@ use nix::sys::signal::Signal;
 use super::nodes::{
     LIMIT, join, lines, meet, node, replicate, state, wait_until_agreed, wait_until_all_agree, wait_until_loaded,
 };
+use crate::support::ports::free_port;
 use crate::support::random::Random;
-use crate::support::server::{free_port, fresh_dir};
+use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, holds_within};
 
 #[test]

@@ -13,6 +13,7 @@ use super::slot_stats::of_cores;
 use crate::clients::python;
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
+use crate::support::ports::free_port;
 use crate::support::server::cores;
 use crate::support::{Client, Kind, Server, Value, holds_within};
 use crate::tracking::invalidated;
@@ -408,10 +409,12 @@ fn a_peer_that_starts_again_with_other_ports_is_named_by_those() {
     start_again(&mut other);
     assert_eq!(moved_to(i64::from(other.port)), cores() + 1);
     assert!(!listens_on(&other, other.port + 100));
-    write(&format!("core-ports yes\ncore-port-base {}\n", other.port + 300));
+    let base = i64::from(free_port());
+    write(&format!("core-ports yes\ncore-port-base {base}\n"));
+    let port = base + core_port(&other, 12182) - core_port(&other, 0);
     start_again(&mut other);
-    assert_eq!(moved_to(core_port(&other, 12182) + 200), 2 * cores());
-    assert_eq!(connect(core_port(&other, 12182) + 200).line("SET foo bar").to_string(), "+OK");
+    assert_eq!(moved_to(port), 2 * cores());
+    assert_eq!(connect(port).line("SET foo bar").to_string(), "+OK");
 }
 
 #[test]

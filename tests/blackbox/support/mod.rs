@@ -6,6 +6,7 @@ pub mod aof;
 pub mod client;
 pub mod confine;
 pub mod events;
+pub mod ports;
 pub mod random;
 pub mod reply;
 pub mod server;

@@ -6,7 +6,6 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,6 +14,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::ports::Lease;
 use super::{Client, holds_within, number_from_env, small_disk};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
@@ -99,6 +99,7 @@ pub struct Server {
     /// The size of a file system of its own for its folder, see `small_disk`.
     disk_bytes: Option<u64>,
     child: Option<Child>,
+    lease: Option<Lease>,
 }
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -109,20 +110,6 @@ pub fn fresh_dir() -> PathBuf {
     let dir = std::env::temp_dir().join(format!("slotcore-test-{}-{number}", std::process::id()));
     fs::create_dir_all(&dir).expect("a temporary folder");
     dir
-}
-
-/// A port that nothing listens on, with its cluster bus port free too. Both lie below the range from which the system
-/// gives ports to outgoing connections.
-pub fn free_port() -> u16 {
-    loop {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let offset = std::process::id().wrapping_mul(7919).wrapping_add(number.wrapping_mul(13)) % 11_000;
-        let port = 11_000 + u16::try_from(offset).expect("below 11000");
-        let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if free(port) && free(port + 10_000) {
-            return port;
-        }
-    }
 }
 
 impl Server {
@@ -153,9 +140,10 @@ impl Server {
     fn start_from(kind: Kind, config_file: Option<PathBuf>, disk_bytes: Option<u64>, args: &[&str]) -> Self {
         let mut all = kind.defaults();
         all.extend(args.iter().map(|arg| (*arg).to_owned()));
-        let mut server = Self { kind, port: 0, dir: fresh_dir(), config_file, args: all, disk_bytes, child: None };
+        let mut server =
+            Self { kind, port: 0, dir: fresh_dir(), config_file, args: all, disk_bytes, child: None, lease: None };
         for attempt in 1..=START_TRIES {
-            server.port = free_port();
+            server.port = server.lease.insert(Lease::next()).port;
             match server.launch() {
                 Ok(()) => return server,
                 // Another process may have taken the port since it was looked at.

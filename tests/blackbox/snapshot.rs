@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::support::random::Random;
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within, on_both, on_both_with};
+use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within, on_both, on_both_with};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const DEBUG: [&str; 2] = ["--enable-debug-command", "yes"];
@@ -233,15 +233,6 @@ fn large_values_are_saved_as_they_were_while_they_change() {
 
 /// Two keys whose slots belong to different cores, with two cores and with four.
 const PAIRS: [(&str, &str); 3] = [("{1}a", "{2}b"), ("{3}a", "{4}b"), ("{7}a", "{5}b")];
-
-/// Stops the writers also where an assertion fails.
-struct StopAtEnd<'a>(&'a AtomicBool);
-
-impl Drop for StopAtEnd<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 #[test]
 fn a_snapshot_under_load_is_one_moment_of_all_cores() {

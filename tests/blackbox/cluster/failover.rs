@@ -9,7 +9,7 @@ use super::nodes::{
     wait_until_linked,
 };
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, check, holds_within};
+use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within};
 
 /// Keys of slots that the node has.
 fn fill(primary: &Server, count: usize) {
@@ -195,6 +195,7 @@ fn hands_over_without_losing_a_write(primary: Kind, replica: Kind) {
     assert!(primaries[0].connect().must("CLUSTER KEYSLOT {key:0}").integer() <= 5460);
     let stop = AtomicBool::new(false);
     let acknowledged = std::thread::scope(|scope| {
+        let running = StopAtEnd(&stop);
         let writer = scope.spawn(|| write_until(&stop, [&primaries[0], &replica]));
         fill(&primaries[0], 100);
         replica.connect().must("CLUSTER FAILOVER");
@@ -204,7 +205,7 @@ fn hands_over_without_losing_a_write(primary: Kind, replica: Kind) {
         if done {
             wait_until_agreed(&all, |lines| lines.iter().any(|line| line.id == id && line.flags == "master"));
         }
-        stop.store(true, Ordering::Relaxed);
+        drop(running);
         let acknowledged = writer.join().expect("the writer ends");
         assert!(done, "{}", replica.connect().must("CLUSTER NODES").text());
         acknowledged

@@ -8,7 +8,7 @@ use super::nodes::{
     LIMIT, id_of, join, meet, node, replicate, wait_until_agreed, wait_until_all_agree, wait_until_linked,
 };
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env};
+use crate::support::{Client, Kind, Server, StopAtEnd, Value, holds_within, number_from_env};
 
 /// A node whose clients, and other nodes that send it slots, come through a proxy.
 pub struct Proxied {
@@ -312,6 +312,7 @@ fn keys_that_are_only_read_are_never_missing_while_their_slots_move() {
     }
     let has_ended = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = StopAtEnd(&has_ended);
         for (node, tag) in nodes.iter().flat_map(|node| tags.iter().map(move |tag| (node, tag))) {
             let has_ended = &has_ended;
             scope.spawn(move || {
@@ -330,7 +331,7 @@ fn keys_that_are_only_read_are_never_missing_while_their_slots_move() {
                 assert_eq!(moves(&nodes[from], &nodes[to], slot, slot), "success");
             }
         });
-        has_ended.store(true, Ordering::Relaxed);
+        drop(running);
         moved.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     });
 }

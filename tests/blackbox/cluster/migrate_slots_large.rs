@@ -7,7 +7,7 @@ use super::load::Routed;
 use super::migrate_slots::{begin_move, is_over, last_job, moves};
 use super::nodes::{LIMIT, join, node};
 use crate::support::random::Random;
-use crate::support::{Kind, Server, Value, holds_within};
+use crate::support::{Kind, Server, StopAtEnd, Value, holds_within};
 
 /// Elements of each value at the beginning.
 const ELEMENTS: u64 = 60_000;
@@ -223,6 +223,7 @@ fn move_under_writes(from: &Server, to: &Server, mut model: Model, seed: u64) ->
     let stop = AtomicBool::new(false);
     let mut client = Routed::new(&[from.port, to.port]);
     std::thread::scope(|scope| {
+        let running = StopAtEnd(&stop);
         let writing = scope.spawn(|| {
             let mut random = Random::new(seed);
             while !stop.load(Ordering::Relaxed) {
@@ -231,7 +232,7 @@ fn move_under_writes(from: &Server, to: &Server, mut model: Model, seed: u64) ->
         });
         begin_move(from, to, SLOT, SLOT);
         let ended = holds_within(LIMIT, || is_over(&last_job(from, "state")));
-        stop.store(true, Ordering::Relaxed);
+        drop(running);
         writing.join().expect("the writer is well");
         assert!(ended && last_job(from, "state") == "success", "{}", last_job(from, "message"));
     });

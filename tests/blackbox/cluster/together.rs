@@ -7,7 +7,7 @@ use super::moving::tags;
 use super::nodes::{LIMIT, PATIENT, join, meet, node, replicate, wait_until_linked};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, StopAtEnd, holds_within};
 
 /// Keeps a core busy. The time stands still for a script.
 const BUSY: &str = "for _ = 1, ARGV[1] do end return 'done'";
@@ -105,6 +105,7 @@ fn a_node_that_is_written_to_keeps_nothing_when_it_is_reset() {
     let server = node(Kind::Slotcore, &["--cores", "3"]);
     let has_ended = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = StopAtEnd(&has_ended);
         for writer in 0..WRITERS {
             let (mut client, has_ended) = (server.connect(), &has_ended);
             scope.spawn(move || {
@@ -125,7 +126,7 @@ fn a_node_that_is_written_to_keeps_nothing_when_it_is_reset() {
             let keys_count = client.must("DBSIZE").integer();
             (is_done && keys_count > 0).then(|| format!("{order} left {keys_count} keys"))
         });
-        has_ended.store(true, Ordering::Relaxed);
+        drop(running);
         assert_eq!(kept, None);
     });
 }
@@ -144,6 +145,7 @@ fn a_replica_that_loads_does_not_say_that_a_key_is_missing() {
     client.must("WAIT 1 0");
     let has_ended = AtomicBool::new(false);
     std::thread::scope(|scope| {
+        let running = StopAtEnd(&has_ended);
         let readers: Vec<_> = (0..READERS)
             .map(|_| {
                 let (mut client, has_ended) = (replica.connect(), &has_ended);
@@ -166,7 +168,7 @@ fn a_replica_that_loads_does_not_say_that_a_key_is_missing() {
             assert!(holds_within(LIMIT, || synchronised(&mut client) > before));
             wait_until_linked(&replica);
         }
-        has_ended.store(true, Ordering::Relaxed);
+        drop(running);
         assert_eq!(readers.into_iter().map(|reader| reader.join().expect("a reader")).sum::<usize>(), 0);
     });
 }

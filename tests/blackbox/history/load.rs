@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use super::checker::{Outcome, Step, Transaction};
@@ -11,7 +11,7 @@ use super::stage::{Stage, StageKind};
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::reply::Value;
-use crate::support::{Client, Server, holds_within};
+use crate::support::{Client, Server, StopAtEnd, holds_within};
 
 const CLIENTS: u64 = 20;
 /// Of each client in a round.
@@ -128,6 +128,7 @@ pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, 
     let is_flushed = seed.is_multiple_of(2) && stage.kind != StageKind::Primaries;
     let flushes = is_flushed.then(|| (0, Random::new(seed).index(TRANSACTIONS)));
     std::thread::scope(|scope| {
+        let running = StopAtEnd(&is_over);
         let mover = scope.spawn(|| moves::go_on(stage, &mut Random::new(seed), &is_over));
         let writers: Vec<_> = (0..CLIENTS)
             .map(|number| {
@@ -157,7 +158,7 @@ pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, 
             })
             .collect();
         let ended: Vec<_> = writers.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
-        is_over.store(true, Ordering::Relaxed);
+        drop(running);
         counts.moves += mover.join().expect("slots have moved");
         assert!(ended.iter().all(Result::is_ok), "a client has failed: SLOTCORE_TEST_SEED={seed}");
     });

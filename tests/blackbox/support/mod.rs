@@ -19,7 +19,18 @@ pub use reply::{Reply, Value};
 pub use server::{Kind, Server};
 pub use table::{check, on_both, on_both_with};
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+/// Sets the flag that stops a test's threads when it is dropped. Without it, a scope of threads would wait for ever
+/// after a failed assertion.
+pub struct StopAtEnd<'a>(pub &'a AtomicBool);
+
+impl Drop for StopAtEnd<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
 
 /// Whether tests show that redis-server, without slotcore, does what they expect (`SLOTCORE_TEST_PROOF=1`). That is for whoever writes
 /// a test: it says nothing about slotcore.

@@ -8,20 +8,11 @@ use super::super::moving::{slot_of, tags};
 use super::load::Writer;
 use super::{alone, core_of, has_several_cores};
 use crate::support::random::Random;
-use crate::support::{Client, Server, holds_within};
+use crate::support::{Client, Server, StopAtEnd, holds_within};
 
 /// A period is a second; more may pass on a machine that is busy with other things.
 const SOON: Duration = Duration::from_secs(60);
 const HOT: usize = 6;
-
-/// Ends the load, also when an assertion fails.
-struct Ends<'a>(&'a AtomicBool);
-
-impl Drop for Ends<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 fn slot_of_tag(tag: &str) -> u16 {
     slot_of(tag.trim_matches(['{', '}']))
@@ -61,7 +52,7 @@ fn hot_slots_of_one_core_spread_by_themselves_and_nothing_is_lost() {
     let mut writers: Vec<Writer> = tags.iter().cloned().map(Writer::new).collect();
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
-        let ends = Ends(&stop);
+        let ends = StopAtEnd(&stop);
         for (number, writer) in writers.iter_mut().enumerate() {
             let (mut client, stop) = (server.connect(), &stop);
             scope.spawn(move || writer.run(&mut client, &mut Random::new(number as u64), stop));
@@ -98,7 +89,7 @@ fn a_slot_that_is_hot_alone_stays_and_quiet_ones_are_not_moved() {
     let stop = AtomicBool::new(false);
     let hot = std::slice::from_ref(&tag);
     thread::scope(|scope| {
-        let _ends = Ends(&stop);
+        let _ends = StopAtEnd(&stop);
         scope.spawn(|| heat(&server, hot, &stop));
         // What moves cores between two looks is seen in how long core 0 has been at it: several periods.
         let busy_s = |client: &mut Client| {

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::super::moving::slot_of;
 use super::super::nodes::{LIMIT, meet, node, replicate, wait_until_linked};
 use super::{alone, core_of, has_several_cores, hop, start_again};
-use crate::support::{Client, Kind, Server, check, holds_within, server};
+use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within, server};
 
 /// Keys of every kind, small and large, some with a time to live.
 fn fill(client: &mut Client, tag: &str) {
@@ -203,6 +203,7 @@ fn a_flush_takes_slots_that_hop_as_well() {
     wait_until_linked(&replica);
     let (client, stop) = (&mut primary.connect(), AtomicBool::new(false));
     thread::scope(|scope| {
+        let _stop = StopAtEnd(&stop);
         scope.spawn(|| {
             let hopping = &mut primary.connect();
             while !stop.load(Ordering::Relaxed) {
@@ -214,7 +215,6 @@ fn a_flush_takes_slots_that_hop_as_well() {
             check(client, &[("FLUSHALL", "+OK"), ("DBSIZE", ":0"), ("EXISTS {tag}a {tag}b", ":0")]);
             client.must(&format!("SET {{tag}}last {round}"));
         }
-        stop.store(true, Ordering::Relaxed);
     });
     assert_eq!(client.must("WAIT 1 10000").integer(), 1);
     let before = digest(client);

@@ -8,7 +8,7 @@ use super::super::moving::{Load, slot_of, tags};
 use super::super::nodes::{id_of, join, node};
 use super::{has_several_cores, hop};
 use crate::support::random::Random;
-use crate::support::{Client, Kind, Server, check, number_from_env, server};
+use crate::support::{Client, Kind, Server, StopAtEnd, check, number_from_env, server};
 
 /// Hops until it is told to stop. Slots that are another node's, or on their way there, stay.
 fn hop_about(server: &Server, last: u16, mut random: Random, stop: &AtomicBool, hops: &AtomicU64) {
@@ -38,6 +38,7 @@ fn slots_hop_while_they_move_to_another_node() {
     let load = Load::begin(&nodes.each_ref(), &tags, seed);
     let (stop, hops) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
+        let _stop = StopAtEnd(&stop);
         for (number, server) in nodes.iter().enumerate() {
             let (stop, hops) = (&stop, &hops);
             scope.spawn(move || hop_about(server, 99, Random::new(seed + number as u64), stop, hops));
@@ -48,7 +49,6 @@ fn slots_hop_while_they_move_to_another_node() {
             assert_eq!(state, "success", "round {round}: {}", last_job(&nodes[from], "message"));
             assert!(load.goes_on());
         }
-        stop.store(true, Ordering::Relaxed);
     });
     println!("{} writes, {} hops", load.end(), hops.load(Ordering::Relaxed));
     assert!(hops.load(Ordering::Relaxed) > 0);
@@ -74,6 +74,7 @@ fn keys_on_their_way_keep_their_slot_where_it_is() {
     client.must(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", ids[1]));
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
+        let _stop = StopAtEnd(&stop);
         scope.spawn(|| {
             let client = &mut nodes[0].connect();
             while !stop.load(Ordering::Relaxed) {
@@ -84,7 +85,6 @@ fn keys_on_their_way_keep_their_slot_where_it_is() {
             let line = format!("MIGRATE 127.0.0.1 {} \"\" 0 5000 KEYS {}", nodes[1].port, chunk.join(" "));
             check(client, &[(&line, "+OK")]);
         }
-        stop.store(true, Ordering::Relaxed);
     });
     assert_eq!(client.must(&format!("CLUSTER COUNTKEYSINSLOT {slot}")).integer(), 0);
     let target: &mut Client = &mut nodes[1].connect();

@@ -12,7 +12,7 @@ use super::super::nodes::{LIMIT, meet, node, replicate, wait_until_linked};
 use super::load::Writer;
 use super::{alone, has_several_cores, start_again};
 use crate::support::random::Random;
-use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env, server};
+use crate::support::{Client, Kind, Server, StopAtEnd, Value, holds_within, number_from_env, server};
 
 const WRITERS: usize = 4;
 /// Keys that nobody changes, in the slots that hop.
@@ -71,6 +71,7 @@ fn schedule(seed: u64, random: &mut Random, plan: Plan) {
     let hops = AtomicU64::new(0);
     let listener = listener(&server);
     thread::scope(|scope| {
+        let _stop = StopAtEnd(&stop);
         for writer in &mut writers {
             let (mut client, mut random, stop) = (server.connect(), Random::new(random.next()), &stop);
             scope.spawn(move || writer.run(&mut client, &mut random, stop));
@@ -89,7 +90,6 @@ fn schedule(seed: u64, random: &mut Random, plan: Plan) {
         if plan.kills {
             server.signal(Signal::SIGKILL);
         }
-        stop.store(true, Ordering::Relaxed);
     });
     let units: usize = writers.iter().map(Writer::units).sum();
     println!("  {units} units, {} hops", hops.load(Ordering::Relaxed));

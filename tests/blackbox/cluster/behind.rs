@@ -1,9 +1,9 @@
 //! A replica with a core that is behind with its primary's stream: snapshots wait until all cores have caught up.
 
 use super::moving::tags;
-use super::nodes::{LIMIT, join, meet, node, replicate};
+use super::nodes::{LIMIT, join, meet, patient_node, replicate};
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Server, holds_within};
 
 const SAID: &str = "-ERR Errors trying to SHUTDOWN. Check logs.";
 
@@ -21,8 +21,8 @@ struct Stage {
 
 impl Stage {
     fn new(args: &[&str]) -> Stage {
-        let primary = node(Kind::Slotcore, &[]);
-        let replica = node(Kind::Slotcore, &[&["--cores", "2", "--core-ports", "yes", "--save", ""], args].concat());
+        let primary = patient_node(&[]);
+        let replica = patient_node(&[&["--cores", "2", "--core-ports", "yes", "--save", ""], args].concat());
         join(&[&primary]);
         meet(&primary, &[&replica]);
         replicate(&[&primary, &replica], &replica, &primary);

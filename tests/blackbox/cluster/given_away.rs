@@ -2,8 +2,8 @@
 
 use super::migrate_slots::moves;
 use super::moving::slot_of;
-use super::nodes::{LIMIT, id_of, join, meet, node, replicate, wait_until_linked, wait_until_loaded};
-use crate::support::{Client, Kind, Server, check, holds_within};
+use super::nodes::{LIMIT, id_of, join, meet, patient_node, replicate, wait_until_linked, wait_until_loaded};
+use crate::support::{Client, Server, check, holds_within};
 
 const KEYS: i64 = 50_000;
 /// So many that what follows from them is far from over when the slot comes back.
@@ -11,8 +11,8 @@ const MANY: i64 = 250_000;
 
 /// Two nodes, the first with files, a replica and many keys in the slot of `{06S}`, which is 0.
 fn nodes_with_a_full_slot(keys: i64) -> [Server; 3] {
-    let source = node(Kind::Slotcore, &["--appendonly", "yes", "--notify-keyspace-events", "Eg"]);
-    let (target, replica) = (node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[]));
+    let source = patient_node(&["--appendonly", "yes", "--notify-keyspace-events", "Eg"]);
+    let (target, replica) = (patient_node(&[]), patient_node(&[]));
     join(&[&source, &target]);
     meet(&source, &[&replica]);
     replicate(&[&source, &target, &replica], &replica, &source);
@@ -56,7 +56,7 @@ fn keys_of_a_slot_that_was_given_away_are_gone_everywhere() {
 /// Files from before the slot went: read at a start, and while the node serves.
 #[test]
 fn keys_that_files_bring_back_of_a_slot_that_was_given_away_go_again() {
-    let (mut source, target) = (node(Kind::Slotcore, &["--save", ""]), node(Kind::Slotcore, &[]));
+    let (mut source, target) = (patient_node(&["--save", ""]), patient_node(&[]));
     join(&[&source, &target]);
     let client = &mut source.connect();
     client.must("SET {06S} v");

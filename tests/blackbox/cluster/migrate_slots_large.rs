@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::load::Routed;
 use super::migrate_slots::{begin_move, is_over, last_job, moves};
-use super::nodes::{LIMIT, join, node};
+use super::nodes::{LIMIT, join, patient_node};
 use crate::support::random::Random;
-use crate::support::{Kind, Server, StopAtEnd, Value, holds_within};
+use crate::support::{Server, StopAtEnd, Value, holds_within};
 
 /// Elements of each value at the beginning.
 const ELEMENTS: u64 = 60_000;
@@ -242,7 +242,7 @@ fn move_under_writes(from: &Server, to: &Server, mut model: Model, seed: u64) ->
 /// They are neither held up nor sent again and again: what changes is sent besides.
 #[test]
 fn large_values_that_change_all_the_time_are_sent_once() {
-    let nodes = [node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[])];
+    let nodes = [patient_node(&[]), patient_node(&[])];
     join(&[&nodes[0], &nodes[1]]);
     let [stranger, owner] = &nodes;
     let model = move_under_writes(owner, stranger, Model::fill(owner), 7);
@@ -260,7 +260,7 @@ fn large_values_that_change_all_the_time_are_sent_once() {
 
 #[test]
 fn large_values_that_are_changed_in_other_ways_are_sent_anew() {
-    let nodes = [node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[])];
+    let nodes = [patient_node(&[]), patient_node(&[])];
     join(&[&nodes[0], &nodes[1]]);
     let [stranger, owner] = &nodes;
     let mut model = Model::fill(owner);

@@ -29,6 +29,11 @@ pub fn node(kind: Kind, args: &[&str]) -> Server {
     Server::start(kind, &[CLUSTER, args].concat())
 }
 
+/// A slotcore node for tests in which no node fails. News spread as quickly as with a short node timeout.
+pub fn patient_node(args: &[&str]) -> Server {
+    node(Kind::Slotcore, &[PATIENT, &["--cluster-ping-interval", "250"], args].concat())
+}
+
 pub fn id_of(node: &Server) -> String {
     node.connect().must("CLUSTER MYID").text()
 }

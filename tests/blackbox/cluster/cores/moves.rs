@@ -5,10 +5,10 @@ use std::thread;
 
 use super::super::migrate_slots::{last_job, moves};
 use super::super::moving::{Load, slot_of, tags};
-use super::super::nodes::{id_of, join, node};
+use super::super::nodes::{LIMIT, id_of, join, patient_node};
 use super::{has_several_cores, hop};
 use crate::support::random::Random;
-use crate::support::{Client, Kind, Server, StopAtEnd, check, number_from_env, server};
+use crate::support::{Client, Server, StopAtEnd, check, holds_within, number_from_env, server};
 
 /// Hops until it is told to stop. Slots that are another node's, or on their way there, stay.
 fn hop_about(server: &Server, last: u16, mut random: Random, stop: &AtomicBool, hops: &AtomicU64) {
@@ -30,7 +30,7 @@ fn slots_hop_while_they_move_to_another_node() {
     if !has_several_cores() {
         return;
     }
-    let nodes = [(); 2].map(|()| node(Kind::Slotcore, &[]));
+    let nodes = [(); 2].map(|()| patient_node(&[]));
     join(&nodes.each_ref());
     let seed = number_from_env("SLOTCORE_CORES_SEED", u64::from(std::process::id()));
     println!("seed {seed}");
@@ -45,13 +45,14 @@ fn slots_hop_while_they_move_to_another_node() {
         }
         for round in 0..4 {
             let (from, to) = (round % 2, (round + 1) % 2);
+            let before = hops.load(Ordering::Relaxed);
+            assert!(holds_within(LIMIT, || hops.load(Ordering::Relaxed) > before), "round {round}: no slot hops");
             let state = moves(&nodes[from], &nodes[to], 0, 99);
             assert_eq!(state, "success", "round {round}: {}", last_job(&nodes[from], "message"));
             assert!(load.goes_on());
         }
     });
     println!("{} writes, {} hops", load.end(), hops.load(Ordering::Relaxed));
-    assert!(hops.load(Ordering::Relaxed) > 0);
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn keys_on_their_way_keep_their_slot_where_it_is() {
     if !has_several_cores() {
         return;
     }
-    let nodes = [(); 2].map(|()| node(Kind::Slotcore, &[]));
+    let nodes = [(); 2].map(|()| patient_node(&[]));
     join(&nodes.each_ref());
     let client = &mut nodes[0].connect();
     let tag = tags(0, 99, 1).remove(0);

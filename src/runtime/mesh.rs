@@ -7,19 +7,18 @@
 //! The order is kept within an envelope and between envelopes. So the commands of one connection on one slot stay in
 //! order.
 //!
-//! Before a core sleeps in its ring, it says so in its [`Bell`]. A core that sends to it then rings the bell. A busy
-//! core looks into its queues in each turn and needs no bell.
+//! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
 
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use nix::sys::eventfd::{EfdFlags, EventFd};
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
 use super::allocator::Uncounted;
 use super::batch::{OwnedCall, ReplyBatch, ReplyTarget, RequestBatch};
+use super::bells::{BellPull, Bells};
 use super::heartbeat::Heartbeat;
 use super::listen::Accepted;
 use super::persistence::append_only::{AppendFile, FileReport, Order};
@@ -292,60 +291,6 @@ pub enum Message {
     Stop,
 }
 
-/// Wakes a sleeping core, whose ring polls `eventfd`.
-pub struct Bell {
-    eventfd: EventFd,
-    /// Whether the core sleeps, or is about to, and nobody has rung the bell yet.
-    is_waiting: AtomicBool,
-}
-
-impl Bell {
-    fn new() -> std::io::Result<Bell> {
-        let eventfd = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
-        Ok(Bell { eventfd, is_waiting: AtomicBool::new(false) })
-    }
-
-    fn ring_if_waiting(&self) {
-        // Pairs with the fence in `Mesh::begin_wait`: either this core sees the flag, or the other core sees the
-        // envelope.
-        fence(Ordering::SeqCst);
-        if self.is_waiting.load(Ordering::Relaxed) && self.is_waiting.swap(false, Ordering::Relaxed) {
-            // A write fails only if the counter is at its maximum. Then the bell is ringing already.
-            let _ = self.eventfd.write(1);
-        }
-    }
-}
-
-/// The bells of all cores, for threads that are not cores.
-#[derive(Clone)]
-pub struct Bells(Arc<[Bell]>);
-
-impl Bells {
-    /// Wakes a core if it sleeps, so that it finds what was left for it before this call.
-    pub fn ring(&self, core: CoreId) {
-        self.0[core.index()].ring_if_waiting();
-    }
-}
-
-/// Rings the bell of one core from a thread that is not a core.
-pub struct BellPull {
-    bells: Arc<[Bell]>,
-    core: CoreId,
-}
-
-impl BellPull {
-    /// Wakes the core. If it does not sleep yet, its next sleep ends at once.
-    pub fn ring(&self) {
-        let bell = &self.bells[self.core.index()];
-        fence(Ordering::SeqCst);
-        bell.is_waiting.store(false, Ordering::Relaxed);
-        // Before it sleeps, a core looks into the mesh, but not into the queue of this thread. So the bell must ring
-        // even if the core is awake. A write fails only if the counter is at its maximum, and then the bell is ringing
-        // already.
-        let _ = bell.eventfd.write(1);
-    }
-}
-
 /// One core's end of the mesh.
 pub struct Mesh {
     me: CoreId,
@@ -354,10 +299,8 @@ pub struct Mesh {
     to: Vec<Option<Producer<Envelope>>>,
     from: Vec<Option<Consumer<Envelope>>>,
     outgoing: Vec<Envelope>,
-    bells: Arc<[Bell]>,
-    /// How often this core has dropped its keys as all cores did.
-    flushes: u64,
-    /// How often the cores have told each other to, and how much of that this one has seen.
+    bells: Bells,
+    /// How often the cores have told each other to drop their keys, and how much of that this one has seen.
     flushes_told: Arc<AtomicU64>,
     flushes_seen: u64,
     tells_flush: bool,
@@ -372,7 +315,7 @@ impl Mesh {
     /// # Errors
     /// The process has no descriptors left.
     pub fn build(count: usize) -> std::io::Result<Vec<Mesh>> {
-        let bells: Arc<[Bell]> = (0..count).map(|_| Bell::new()).collect::<Result<Vec<_>, _>>()?.into();
+        let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
         let flushes_told = Arc::new(AtomicU64::new(0));
         let mut ends: Vec<Mesh> = (0..count)
@@ -383,7 +326,6 @@ impl Mesh {
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
                 bells: bells.clone(),
-                flushes: 0,
                 flushes_told: flushes_told.clone(),
                 flushes_seen: 0,
                 tells_flush: false,
@@ -402,7 +344,7 @@ impl Mesh {
     }
 
     pub fn bells(&self) -> Bells {
-        Bells(self.bells.clone())
+        self.bells.clone()
     }
 
     /// The last cut that this core has begun.
@@ -415,11 +357,6 @@ impl Mesh {
     pub fn begin_cut(&mut self, cut: Cut) {
         assert!(cut.number > self.cut.number, "cuts come in order");
         self.cut = cut;
-    }
-
-    /// This core has dropped its keys, as all cores do. All later envelopes say so.
-    pub fn note_flush(&mut self) {
-        self.flushes += 1;
     }
 
     /// This core has told all others in this turn to drop their keys.
@@ -453,12 +390,12 @@ impl Mesh {
 
     /// Returns a way to wake this core, for a thread that works for it.
     pub fn bell_pull(&self) -> BellPull {
-        BellPull { bells: self.bells.clone(), core: self.me }
+        self.bells.pull(self.me)
     }
 
     /// The descriptor of this core's bell. The core's ring must watch it.
     pub fn bell_descriptor(&self) -> RawFd {
-        self.bells[self.me.index()].eventfd.as_raw_fd()
+        self.bells.descriptor(self.me)
     }
 
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<> {
@@ -490,16 +427,17 @@ impl Mesh {
     }
 
     /// Sends the collected envelopes, one to each core. Returns true if one had to stay, because its queue is full.
-    pub fn flush(&mut self) -> bool {
+    /// `flushes` is how often this core has dropped all its keys.
+    pub fn flush(&mut self, flushes: u64) -> bool {
         let mut held_back = false;
         for (index, envelope) in self.outgoing.iter_mut().enumerate() {
             if envelope.is_empty() {
                 continue;
             }
             let Some(queue) = self.to[index].as_mut() else { continue };
-            (envelope.cut, envelope.flushes) = (self.cut, self.flushes);
+            (envelope.cut, envelope.flushes) = (self.cut, flushes);
             match queue.push(std::mem::take(envelope)) {
-                Ok(()) => self.bells[index].ring_if_waiting(),
+                Ok(()) => self.bells.ring(CoreId::new(index)),
                 Err(PushError::Full(back)) => {
                     *envelope = back;
                     held_back = true;
@@ -520,7 +458,7 @@ impl Mesh {
     fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
         for core in self.others().filter(|core| self.outgoing[core.index()].is_empty()) {
             if self.heartbeat.beat(core, now_ms, has_replicas) {
-                self.bells[core.index()].ring_if_waiting();
+                self.bells.ring(core);
             }
         }
     }
@@ -536,19 +474,17 @@ impl Mesh {
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile. The core must
     /// not sleep then.
     pub fn begin_wait(&mut self) -> bool {
-        let bell = &self.bells[self.me.index()];
-        bell.is_waiting.store(true, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
+        self.bells.begin_wait(self.me);
         let quiet = self.from.iter().flatten().all(|queue| queue.is_empty());
         if !quiet {
-            bell.is_waiting.store(false, Ordering::Relaxed);
+            self.end_wait();
         }
         quiet
     }
 
     /// Notes that this core is awake and looks into its queues by itself.
     pub fn end_wait(&mut self) {
-        self.bells[self.me.index()].is_waiting.store(false, Ordering::Relaxed);
+        self.bells.end_wait(self.me);
     }
 }
 
@@ -572,7 +508,7 @@ mod tests {
         for text in ["a", "b"] {
             first.send(CoreId::new(1), Message::Push { to: ClientRef::default(), bytes: Bytes::from(text) });
         }
-        assert!(!first.flush());
+        assert!(!first.flush(0));
         let (from, envelope) = second.receive().unwrap();
         assert_eq!(from, CoreId::FIRST);
         assert_eq!(pushed(envelope), ["a", "b"]);
@@ -591,13 +527,13 @@ mod tests {
                 CoreId::new(1),
                 Message::Push { to: ClientRef::default(), bytes: Bytes::from(number.to_string()) },
             );
-            held = first.flush();
+            held = first.flush(0);
         }
         assert!(held);
         let mut received = Vec::new();
         while let Some((_, envelope)) = second.receive() {
             received.extend(pushed(envelope));
-            first.flush();
+            first.flush(0);
         }
         assert_eq!(received, (0..sent).map(|n| Bytes::from(n.to_string())).collect::<Vec<_>>());
     }
@@ -609,8 +545,8 @@ mod tests {
         let mut first = ends.pop().unwrap();
         assert!(second.begin_wait());
         first.send(CoreId::new(1), Message::Stop);
-        first.flush();
-        assert_eq!(second.bells[1].eventfd.read().unwrap(), 1);
+        first.flush(0);
+        assert_eq!(second.bells.take_rings(second.me), 1);
         assert!(!second.begin_wait());
     }
 }

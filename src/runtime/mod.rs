@@ -21,6 +21,7 @@ mod admission;
 pub mod allocator;
 mod arrivals;
 mod batch;
+mod bells;
 mod bus;
 mod census;
 mod connection;

@@ -170,7 +170,7 @@ impl Worker {
         if worked {
             self.requests.core.stats.turn_ends();
         }
-        let held_back = self.requests.mesh.flush();
+        let held_back = self.requests.send_envelopes();
         held_back || !self.completions.is_empty() || self.requests.has_more_to_do()
     }
 
@@ -594,7 +594,7 @@ impl Worker {
         let _ = self.ring.enter(0);
         // Cores that are behind must still receive the message that the node stops.
         let begun = Instant::now();
-        while self.requests.mesh.flush() && begun.elapsed() < GOODBYE_MAX {
+        while self.requests.send_envelopes() && begun.elapsed() < GOODBYE_MAX {
             std::thread::yield_now();
         }
     }

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
-use super::super::mesh::BellPull;
+use super::super::bells::BellPull;
 use super::Target;
 use crate::base::number::parse_u64_lenient;
 

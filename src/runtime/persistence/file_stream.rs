@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, send};
 
-use super::super::mesh::BellPull;
+use super::super::bells::BellPull;
 use super::snapshot_file::Retired;
 use super::snapshot_stream::{LOOK_EVERY, Sink, spawn};
 use crate::command::core::MemoryFigures;

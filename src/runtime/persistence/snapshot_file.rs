@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
 use super::super::allocator::{self, Uncounted};
-use super::super::mesh::BellPull;
+use super::super::bells::BellPull;
 use super::priority;
 use crate::base::core_id::CoreId;
 use crate::base::folder;

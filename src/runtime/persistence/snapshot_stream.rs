@@ -16,7 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, send};
 
 use super::super::allocator::{self, Uncounted};
-use super::super::mesh::BellPull;
+use super::super::bells::BellPull;
 use super::priority;
 use super::snapshot_file::{Retired, Written};
 use crate::base::core_id::CoreId;

@@ -21,7 +21,7 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage,
 use nix::sys::time::TimeVal;
 
 use super::super::allocator;
-use super::super::mesh::BellPull;
+use super::super::bells::BellPull;
 use super::super::persistence::snapshot_file::Retired;
 use crate::base::hex::HexId;
 use crate::command::core::MemoryFigures;

@@ -83,7 +83,6 @@ impl Requests {
     pub(super) fn note_flush(&mut self, call: &Call<'_>) {
         if flush::drops_all_keys(call.command.spec()) {
             self.core.watches.note_flush();
-            self.mesh.note_flush();
         }
     }
 
@@ -127,6 +126,11 @@ impl Requests {
         }
         self.deliver(target, &mut reply);
         self.carry_out_effects();
+    }
+
+    /// Sends what this turn has collected for other cores. True if something had to stay, because a queue is full.
+    pub fn send_envelopes(&mut self) -> bool {
+        self.mesh.flush(self.core.watches.flushes_count())
     }
 
     /// Takes in what other cores have sent. True when there was anything.

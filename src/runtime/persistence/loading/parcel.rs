@@ -18,7 +18,7 @@ use crate::base::slot::Slot;
 use crate::command::table::CommandId;
 use crate::keyspace::StoredAccess;
 use crate::resp::Span;
-use crate::runtime::mesh::Bells;
+use crate::runtime::bells::Bells;
 use crate::runtime::persistence::append_only::{AppendFile, Folder};
 
 /// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.

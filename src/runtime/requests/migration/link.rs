@@ -19,8 +19,8 @@ use crate::command::client::{Client, ClientRef, Endpoint, MigrationEnd, ReplyMod
 use crate::command::core::MemoryFigures;
 use crate::resp::write_request;
 use crate::runtime::allocator;
+use crate::runtime::bells::BellPull;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::BellPull;
 use crate::runtime::persistence::snapshot_file::Retired;
 use crate::runtime::replication::link::connect_to;
 

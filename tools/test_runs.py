@@ -1,7 +1,10 @@
 """What `cargo test` has printed: the tests that failed, each with what it said and the seeds that repeat it."""
+import contextlib
 import os
 import re
+import signal
 import subprocess
+import tempfile
 from dataclasses import dataclass
 
 # A test that hangs ends after so many seconds.
@@ -33,11 +36,11 @@ class Failure:
         return f"{self.name} {settings} ({self.source})"
 
     def explained(self):
-        """What went wrong, and how to see it again."""
+        """Its name and seeds, how to see it again, and what went wrong."""
         kind = "--lib" if self.source.startswith("src/") else f"--test {self.source.split('/')[1].removesuffix('.rs')}"
         settings = " ".join(f"{key}={value}" for key, value in self.settings().items())
         again = f"again: {settings} cargo test {kind} -- --exact {self.name}"
-        return "\n    ".join([self.name, again, *(line[:LINE_LENGTH] for line in [*self.assertion(), *self.servers()])])
+        return "\n    ".join([str(self), again, *(line[:LINE_LENGTH] for line in [*self.assertion(), *self.servers()])])
 
     def assertion(self):
         at = next((at for at, line in enumerate(self.said) if " panicked at " in line), None)
@@ -55,18 +58,27 @@ class Failure:
         return shown
 
     def passes(self):
-        command = [self.program, "--exact", self.name]
-        try:
-            done = subprocess.run(command, env={**os.environ, **self.settings()}, capture_output=True, text=True, errors="replace", timeout=LIMIT_S)
-            output, passed = done.stdout + done.stderr, done.returncode == 0
-        except subprocess.TimeoutExpired as late:
-            said = late.stdout or b""
-            said = said if isinstance(said, str) else said.decode(errors="replace")
-            output, passed = f"{said}\nno end within {LIMIT_S} s", False
+        passed, output = run_tests([self.program, "--exact", self.name], self.settings(), LIMIT_S)
         if not passed:
             print("\n".join(output.splitlines()[-60:]), flush=True)
         # A name that the program does not know would pass, too.
         return passed and "\ntest result: ok. 1 passed" in output
+
+
+def run_tests(command, settings, limit_s):
+    """Runs a test program; whether it has passed, and its output. If it hangs, it is killed with the servers that it has started."""
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        process = subprocess.Popen(command, env={**os.environ, **settings}, stdout=output, stderr=subprocess.STDOUT, start_new_session=True)
+        try:
+            passed, end = process.wait(limit_s) == 0, ""
+        except subprocess.TimeoutExpired:
+            passed, end = False, f"\nno end within {limit_s} s\n"
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        output.seek(0)
+        return passed, output.read() + end
 
 
 def output_of(lines, name):
@@ -102,7 +114,9 @@ def read(cores, path):
         results = [at for at, line in enumerate(part) if line.startswith("test result: ")]
         program = PROGRAM.match(part[0])
         if not results:
-            faults.append(f"{part[0].strip()}: has not come to its end")
+            slow = [line.split()[1] for line in part if " has been running for over " in line]
+            hanging = [name for name in slow if not any(line.startswith(f"test {name} ... ") for line in part)]
+            faults.append("\n    ".join([f"{part[0].strip()}: has not come to its end", *(f"hangs: {name}" for name in hanging)]))
         elif part[results[-1]].startswith("test result: FAILED"):
             last = max((at for at in range(results[-1]) if part[at] == "failures:"), default=results[-1])
             names = [line.strip() for line in part[last + 1 : results[-1]] if line.startswith("    ")]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::nodes::LIMIT;
 use crate::support::client::encode;
 use crate::support::random::Random;
-use crate::support::{Client, Reply, Server};
+use crate::support::{Client, Reply, Server, StopAtEnd};
 
 /// Keys of each writer.
 const KEYS: u64 = 150;
@@ -96,7 +96,7 @@ enum Writes {
 
 /// Writers at work.
 pub struct Load {
-    stop: Arc<AtomicBool>,
+    stop: StopAtEnd<Arc<AtomicBool>>,
     done: Arc<AtomicU64>,
     writers: Vec<JoinHandle<HashMap<String, Option<String>>>>,
 }
@@ -119,7 +119,7 @@ impl Load {
             std::thread::spawn(move || write(number, &seeds, seed, writes, &stop, &done))
         });
         let writers = writers.collect();
-        Load { stop, done, writers }
+        Load { stop: StopAtEnd(stop), done, writers }
     }
 
     /// How many writes were acknowledged.
@@ -134,7 +134,7 @@ impl Load {
 
     /// Stops writing; what must be there can be looked for later.
     pub fn stop(self) -> Written {
-        self.stop.store(true, Ordering::Relaxed);
+        drop(self.stop);
         let mut expected: HashMap<String, Option<String>> = HashMap::new();
         for writer in self.writers {
             expected.extend(writer.join().expect("a writer at work"));

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crate::support::random::Random;
-use crate::support::{Client, Server, Value, holds_within};
+use crate::support::{Client, Server, StopAtEnd, Value, holds_within};
 
 /// Hash tags whose slots lie in a range, so many of them.
 pub fn tags(first: u16, last: u16, count: usize) -> Vec<String> {
@@ -272,7 +272,7 @@ static LOADS: AtomicU32 = AtomicU32::new(0);
 
 /// Writers that go on until they are stopped.
 pub struct Load {
-    stop: Arc<AtomicBool>,
+    stop: StopAtEnd<Arc<AtomicBool>>,
     writers: Vec<JoinHandle<Vec<Expected>>>,
     ports: Vec<u16>,
 }
@@ -296,7 +296,7 @@ impl Load {
                 keys
             })
         });
-        Load { stop: stop.clone(), writers: writers.collect(), ports }
+        Load { stop: StopAtEnd(stop.clone()), writers: writers.collect(), ports }
     }
 
     /// Whether all writers are well.
@@ -306,7 +306,7 @@ impl Load {
 
     /// Stops, and looks at every key; how many writes there were.
     pub fn end(self) -> u64 {
-        self.stop.store(true, Ordering::Relaxed);
+        drop(self.stop);
         let mut client = ClusterClient::new(&self.ports);
         let mut writes = 0;
         for writer in self.writers {

@@ -8,6 +8,7 @@ mod load;
 mod moves;
 mod stage;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use load::Counts;
@@ -21,11 +22,16 @@ fn check_rounds(test: &str, kind: StageKind) {
     let stage = Stage::new(kind);
     let (begun, mut counts, mut round) = (Instant::now(), Counts::default(), 0);
     while round == 0 || begun.elapsed() < limit {
-        let (history, last) = load::run(&stage, first + round, &mut counts);
-        if let Err(fault) = checker::check(&history, &last) {
-            let (seed, cores) = (first + round, server::cores());
-            panic!("{fault}\nSLOTCORE_TEST_SEED={seed} SLOTCORE_TEST_CORES={cores} cargo test --test blackbox {test}");
-        }
+        let seed = first + round;
+        let checked = catch_unwind(AssertUnwindSafe(|| {
+            let (history, last) = load::run(&stage, seed, &mut counts);
+            checker::check(&history, &last).unwrap_or_else(|fault| panic!("{fault}"));
+        }));
+        let cores = server::cores();
+        assert!(
+            checked.is_ok(),
+            "SLOTCORE_TEST_SEED={seed} SLOTCORE_TEST_CORES={cores} cargo test --test blackbox {test}"
+        );
         round += 1;
     }
     println!("SLOTCORE_TEST_SEED={first}, {round} rounds: {counts:?}");

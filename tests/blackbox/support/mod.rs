@@ -19,14 +19,15 @@ pub use reply::{Reply, Value};
 pub use server::{Kind, Server};
 pub use table::{check, on_both, on_both_with};
 
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Sets the flag that stops a test's threads when it is dropped. Without it, a scope of threads would wait for ever
-/// after a failed assertion.
-pub struct StopAtEnd<'a>(pub &'a AtomicBool);
+/// Sets the flag that stops a test's threads when it is dropped. Without it they would go on after a failed
+/// assertion, and their scope would never end.
+pub struct StopAtEnd<Flag: Deref<Target = AtomicBool>>(pub Flag);
 
-impl Drop for StopAtEnd<'_> {
+impl<Flag: Deref<Target = AtomicBool>> Drop for StopAtEnd<Flag> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }

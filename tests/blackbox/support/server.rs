@@ -20,6 +20,8 @@ use super::{Client, holds_within, number_from_env, small_disk};
 const START_LIMIT: Duration = Duration::from_secs(20);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 const START_TRIES: u32 = 5;
+/// What slotcore logs when it panics.
+const PANIC_MARK: &str = "=== BUG: ";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -302,6 +304,7 @@ impl Server {
         if self.child.is_some() {
             self.stop();
         }
+        assert!(!self.log().contains(PANIC_MARK), "the node on port {} has panicked", self.port);
         // Meanwhile a connection of another test may have been given the port: it does not keep it long.
         let mut refused = String::new();
         let started = holds_within(START_LIMIT, || match self.launch() {
@@ -331,12 +334,14 @@ impl Drop for Server {
             let _ = child.kill();
             let _ = child.wait();
         }
-        if std::thread::panicking() {
-            let log = self.log();
+        let log = self.log();
+        let has_panicked = log.contains(PANIC_MARK);
+        if std::thread::panicking() || has_panicked {
             let lines: Vec<&str> = log.lines().collect();
             let tail = &lines[lines.len().saturating_sub(40)..];
             eprintln!("--- output of {:?} on port {} ---\n{}\n---", self.kind, self.port, tail.join("\n"));
         }
         let _ = fs::remove_dir_all(&self.dir);
+        assert!(!has_panicked || std::thread::panicking(), "the node on port {} has panicked", self.port);
     }
 }

@@ -33,7 +33,7 @@ fn slots_hop_while_they_move_to_another_node() {
     let nodes = [(); 2].map(|()| patient_node(&[]));
     join(&nodes.each_ref());
     let seed = number_from_env("SLOTCORE_CORES_SEED", u64::from(std::process::id()));
-    println!("seed {seed}");
+    println!("SLOTCORE_CORES_SEED={seed}");
     let tags = tags(0, 99, 6);
     let load = Load::begin(&nodes.each_ref(), &tags, seed);
     let (stop, hops) = (AtomicBool::new(false), AtomicU64::new(0));

@@ -6,7 +6,7 @@
 
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -58,6 +58,7 @@ pub struct SnapshotStream {
     jobs: Sender<Job>,
     reports: Receiver<Written>,
     thread: JoinHandle<MemoryFigures>,
+    is_at_end: Arc<AtomicBool>,
 }
 
 impl SnapshotStream {
@@ -68,9 +69,10 @@ impl SnapshotStream {
     pub fn begin(settings: StreamSettings, sinks: Vec<Sink>, bell: BellPull) -> Result<SnapshotStream, String> {
         let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
         let fan = Fan { sinks: targets(sinks), patience: settings.patience, report, bell };
-        let sender = StreamSender { fan, checksum: settings.checksum.then(Checksum::new), mark: settings.mark };
+        let (checksum, is_at_end) = (settings.checksum.then(Checksum::new), Arc::<AtomicBool>::default());
+        let sender = StreamSender { fan, checksum, mark: settings.mark, is_at_end: is_at_end.clone() };
         let thread = spawn(move || sender.run(&jobs_taken))?;
-        Ok(SnapshotStream { jobs, reports, thread })
+        Ok(SnapshotStream { jobs, reports, thread, is_at_end })
     }
 
     /// Sends bytes that are no part of the snapshot, before it.
@@ -86,6 +88,11 @@ impl SnapshotStream {
     /// All was written.
     pub fn finish(&self) {
         let _ = self.jobs.send(Job::Finish);
+    }
+
+    /// Whether a replica may have received the closing mark. It can answer before the thread has reported the end.
+    pub fn is_at_end(&self) -> bool {
+        self.is_at_end.load(Ordering::Acquire)
     }
 
     /// Nothing more is to be sent.
@@ -211,6 +218,7 @@ struct StreamSender {
     fan: Fan,
     checksum: Option<Checksum>,
     mark: Vec<u8>,
+    is_at_end: Arc<AtomicBool>,
 }
 
 impl StreamSender {
@@ -233,6 +241,7 @@ impl StreamSender {
                     let mut end = Vec::new();
                     file::footer(self.checksum.take(), &mut end);
                     end.extend_from_slice(&self.mark);
+                    self.is_at_end.store(true, Ordering::Release);
                     break self.fan.send(&end);
                 }
                 Err(_) => return,

@@ -415,6 +415,14 @@ impl Requests {
         self.save.as_ref().is_some_and(|save| save.purpose == purpose)
     }
 
+    /// Whether replicas may have received all of the snapshot that is streamed to them.
+    pub(super) fn is_stream_at_end(&self) -> bool {
+        self.save.as_ref().is_some_and(|save| match &save.file {
+            Some(SnapshotTarget::Replicas(stream)) => stream.is_at_end(),
+            _ => false,
+        })
+    }
+
     /// Whether some core has still to begin its cut.
     pub(super) fn is_cut_beginning(&self) -> bool {
         self.save.as_ref().is_some_and(|save| save.to_begin > 0)

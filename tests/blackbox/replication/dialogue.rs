@@ -33,11 +33,28 @@ fn attach(primary: &Server, capabilities: &str) -> (Link, String, u64) {
         None => link.take(length[1..].parse().expect("a length")),
     };
     assert!(file.starts_with(b"REDIS00"), "{:?}", file[..9].escape_ascii().to_string());
-    // The stream begins with the first acknowledgement after the primary knows that the file is through.
-    let is_through = || Info::of(primary).replication().contains("port=1234,state=online");
-    assert!(holds_within(SYNC_LIMIT, is_through), "{}", Info::of(primary).replication());
+    if !primary.kind.is_slotcore() {
+        // Redis may miss an acknowledgement that comes before it knows that the file is through.
+        let is_through = || Info::of(primary).replication().contains("port=1234,state=online");
+        assert!(holds_within(SYNC_LIMIT, is_through), "{}", Info::of(primary).replication());
+    }
     link.send(format!("*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n${}\r\n{offset}\r\n", offset.to_string().len()).as_bytes());
     (link, id, offset)
+}
+
+/// The acknowledgement can arrive before the thread that has sent the snapshot reports its end.
+#[test]
+fn one_acknowledgement_right_behind_the_snapshot_starts_the_stream() {
+    for kind in kinds() {
+        let primary = node(kind, &[]);
+        let mut client = primary.connect();
+        for _ in 0..20 {
+            let (mut link, ..) = attach(&primary, "capa eof capa psync2");
+            client.must("SET key value");
+            assert_eq!([link.news().remove(0), link.news().remove(0)], [&b"SELECT"[..], b"SET"]);
+            client.must("CLIENT KILL TYPE replica");
+        }
+    }
 }
 
 /// What a replica says before it asks, and what it asks for.

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use hashbrown::HashSet;
+
 use super::Asking;
 use crate::base::hex::HexId;
 use crate::command::client::{ClientRef, CloseReason};
@@ -32,6 +34,8 @@ use crate::runtime::requests::Requests;
 pub(super) struct Syncing {
     /// What stands behind the snapshot that goes to sockets.
     mark: Vec<u8>,
+    /// The clients that have confirmed this snapshot before its end was reported.
+    confirmed: HashSet<u64>,
     /// A file that is to go to replicas once nothing else is on its way to them.
     ready: Option<File>,
     /// Files on their way to replicas.
@@ -243,6 +247,7 @@ impl Requests {
         let sinks = self.sinks(is_wanted, ReplicaState::Receives);
         let mark = HexId::random(&mut self.core.random).as_bytes().to_vec();
         self.replicating.sync.mark.clone_from(&mark);
+        self.replicating.sync.confirmed.clear();
         let config = &self.core.config;
         let settings = StreamSettings {
             checksum: config.rdbchecksum,
@@ -383,6 +388,7 @@ impl Requests {
     /// All replicas that were sent the snapshot as a stream have it.
     fn stream_is_sent(&mut self) {
         let now = self.core.clock.unix();
+        let confirmed = std::mem::take(&mut self.replicating.sync.confirmed);
         let receives = |replica: &&mut Replica| replica.state == ReplicaState::Receives;
         for replica in self.core.node().replication.replicas.list.iter_mut().filter(receives) {
             replica.heard = now;
@@ -396,6 +402,12 @@ impl Requests {
                 "Streamed replica with replica {} (socket). Waiting for REPLCONF ACK from replica to enable streaming",
                 replica.name()
             );
+            if confirmed.contains(&replica.client.id) {
+                go_online(replica);
+            }
+        }
+        if !confirmed.is_empty() {
+            self.tell_open_slots();
         }
     }
 
@@ -443,6 +455,9 @@ impl Requests {
         if has_snapshot && let Some(replica) = self.core.node().replication.replicas.get_mut(client.id) {
             go_online(replica);
             self.tell_open_slots();
+        } else if self.is_stream_at_end() {
+            // Only from here on: some tools send acknowledgements all the time.
+            self.replicating.sync.confirmed.insert(client.id);
         }
         self.tell_counts();
         self.leave_if_replicas_follow();

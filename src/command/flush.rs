@@ -188,11 +188,16 @@ fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResul
     Ok(())
 }
 
+/// A flush begins when its client's earlier requests have run. Otherwise one core's share could wait behind them, and
+/// remove what other clients have written there after they saw the flush on another core.
+const FLAGS: Flags =
+    Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE).and(Flags::ABOUT_OWN_WRITES);
+
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "flushdb",
         arity: Arity::AtLeast(1),
-        flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE),
+        flags: FLAGS,
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -204,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "flushall",
         arity: Arity::AtLeast(1),
-        flags: Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE),
+        flags: FLAGS,
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",

@@ -11,7 +11,7 @@ use crate::command::execute::{self, Call, Share};
 use crate::command::flush;
 use crate::command::late;
 use crate::command::spec::{Flags, Group, Run};
-use crate::command::{tracking, transactions};
+use crate::command::tracking;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::connection::Connection;
@@ -198,9 +198,7 @@ impl Requests {
                 }
                 Message::WatchesEnded { ticket, intact } => self.watches_ended(ticket, intact),
                 Message::LetGo { number } => self.core.watches.let_go(&mut self.core.keyspace, number),
-                Message::Unwatch { client_id } => {
-                    transactions::end_watches(&mut self.core, client_id);
-                }
+                Message::Unwatch { client_id } => self.unwatch_or_wait(client_id),
                 Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
                 Message::ClientLeft(client) => {
                     self.forget_held(client);
@@ -294,8 +292,9 @@ impl Requests {
     #[cold]
     fn judge_and_run(&mut self, from: CoreId, call: &Call<'_>, sequence: u32) {
         let spec = call.command.spec();
-        let has_one_core = matches!(spec.run, Run::OnOwner(_)) || spec.run.is_for_first_core();
-        let may_wait = has_one_core && !spec.flags.has(Flags::ALLOW_BUSY);
+        // WATCH is allowed beside a slow script, but must not overtake its own client's.
+        let may_wait =
+            matches!(spec.run, Run::OnOwner(_)) || spec.run.is_for_first_core() && !spec.flags.has(Flags::ALLOW_BUSY);
         if may_wait && self.core.is_busy_with(call.caller.client.id) {
             // In Redis, a client's next request runs when its script has ended.
             return self.hold_call(call, sequence);

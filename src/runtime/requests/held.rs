@@ -39,6 +39,10 @@ enum Held {
     },
     /// The end of watches on this core, before a transaction on another.
     EndWatches(EndOfWatches),
+    /// The end of watches without a transaction. A WATCH may wait before it.
+    Unwatch {
+        client_id: u64,
+    },
 }
 
 /// A client calls EXEC, and has watched keys of this core.
@@ -56,6 +60,7 @@ impl Held {
             Held::Call { call, .. } | Held::Part { call, .. } => call.caller.client.id,
             Held::Exec { exec, .. } => exec.caller.client.id,
             Held::EndWatches(end) => end.client_id,
+            Held::Unwatch { client_id } => *client_id,
         }
     }
 
@@ -63,7 +68,7 @@ impl Held {
         match self {
             Held::Call { call, .. } | Held::Part { call, .. } => call.command.spec().may_write(),
             Held::Exec { exec, .. } => exec.may_write(),
-            Held::EndWatches(_) => false,
+            Held::EndWatches(_) | Held::Unwatch { .. } => false,
         }
     }
 }
@@ -95,7 +100,10 @@ impl Requests {
 
     /// This core's share of a command of all cores, of a client that waits here. It comes back when it need not wait.
     pub(super) fn hold_part(&mut self, from: CoreId, gather: u32, call: Box<OwnedCall>) -> Option<Box<OwnedCall>> {
-        if !self.core.migrations.is_active() || !self.core.migrations.holds_client(call.caller.client.id) {
+        let client_id = call.caller.client.id;
+        let reads_keys = call.command.spec().flags.has(Flags::READONLY);
+        let waits = self.holds_request_of(client_id) || reads_keys && self.core.is_busy_with(client_id);
+        if !waits {
             return Some(call);
         }
         self.hold_until_moved(Held::Part { from, gather, call });
@@ -104,17 +112,30 @@ impl Requests {
 
     /// Ends a client's watches, when nothing of the client waits here any more.
     pub(super) fn end_watches_or_wait(&mut self, end: EndOfWatches) {
-        let migrations = &self.core.migrations;
-        let waits_for_own = migrations.is_active() && migrations.holds_client(end.client_id);
-        match waits_for_own || self.core.is_busy_with(end.client_id) {
+        match self.holds_request_of(end.client_id) || self.core.is_busy_with(end.client_id) {
             true => self.hold_until_moved(Held::EndWatches(end)),
             false => self.end_watches_for(end),
         }
     }
 
+    /// Forgets a client's watches, when nothing of the client waits here any more.
+    pub(super) fn unwatch_or_wait(&mut self, client_id: u64) {
+        match self.holds_request_of(client_id) {
+            true => self.hold_until_moved(Held::Unwatch { client_id }),
+            false => _ = transactions::end_watches(&mut self.core, client_id),
+        }
+    }
+
+    fn holds_request_of(&self, client_id: u64) -> bool {
+        self.core.migrations.is_active() && self.core.migrations.holds_client(client_id)
+    }
+
     /// Whether shares of commands of all cores wait here.
     pub(super) fn holds_shares(&self) -> bool {
-        self.held_requests.0.iter().any(|held| matches!(held, Held::Part { .. } | Held::EndWatches(_)))
+        self.held_requests
+            .0
+            .iter()
+            .any(|held| matches!(held, Held::Part { .. } | Held::EndWatches(_) | Held::Unwatch { .. }))
     }
 
     /// Whether requests for these slots wait here.
@@ -123,7 +144,7 @@ impl Requests {
         self.held_requests.0.iter().any(|held| match held {
             Held::Call { call, .. } => is_among(call.slot),
             Held::Exec { exec, .. } => exec.queue.iter().any(|queued| is_among(queued.slot)),
-            Held::Part { .. } | Held::EndWatches(_) => true,
+            Held::Part { .. } | Held::EndWatches(_) | Held::Unwatch { .. } => true,
         })
     }
 
@@ -188,7 +209,9 @@ impl Requests {
                     && match &held {
                         Held::Call { call, .. } => migrations.holds(&call.as_call()),
                         Held::Exec { exec, .. } => migrations.holds_transaction(exec),
-                        Held::Part { .. } | Held::EndWatches(_) => migrations.holds_client(held.client_id()),
+                        Held::Part { .. } | Held::EndWatches(_) | Held::Unwatch { .. } => {
+                            migrations.holds_client(held.client_id())
+                        }
                     };
             if waits_on {
                 self.hold_until_moved(held);
@@ -212,6 +235,7 @@ impl Requests {
             },
             Held::Part { from, gather, call } => self.run_part_for(from, gather, &call),
             Held::EndWatches(end) => self.end_watches_for(end),
+            Held::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, client_id),
         }
     }
 

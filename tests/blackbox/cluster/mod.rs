@@ -4,7 +4,7 @@ mod behind;
 mod bus;
 mod commands;
 mod core_ports;
-mod cores;
+pub mod cores;
 mod crossing_moves;
 mod fabric;
 mod failover;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::target::{LIMIT, Link, Target};
+use crate::cluster::cores::alone;
 use crate::replication::nodes::{Info, SYNC_LIMIT, pair, wait_for_replicas};
 use crate::support::client::{encode, split_line};
 use crate::support::{Client, Kind, Server, holds_within};
@@ -370,4 +371,45 @@ fn many_moves_to_one_target_take_turns() {
     assert!(client.info_number("migrate_cached_sockets") <= 4);
     // Nobody uses them any more.
     assert!(holds_within(LIMIT, || client.info_number("migrate_cached_sockets") == 0));
+}
+
+/// Clients go to the cores in turn, so one of two is not on the core of the key.
+#[test]
+fn unwatch_does_not_overtake_a_watch_that_waits() {
+    let mut moving = Moving::begin(&[]);
+    let mut writers = [(); 2].map(|()| moving.server.connect());
+    for writer in &mut writers {
+        send(writer, &["PING", "SET k new", "WATCH other", "UNWATCH"]);
+        assert_eq!(writer.read().to_string(), "+PONG");
+    }
+    assert_eq!(moving.end("+OK\r\n"), "+OK");
+    for writer in &mut writers {
+        assert_eq!([(); 3].map(|()| writer.read().to_string()), ["+OK"; 3]);
+        writer.must("INCR other");
+        assert_eq!(writer.pipeline(&["MULTI", "GET k", "EXEC"])[2].to_string(), "['new']");
+    }
+}
+
+#[test]
+fn a_flush_behind_a_write_that_waits_begins_on_no_core() {
+    const KEYS: i64 = 100;
+    let (server, target) = (alone(&[]), Target::start());
+    let mut mover = server.connect();
+    (0..KEYS).for_each(|number| _ = mover.must(&format!("SET key:{number} v")));
+    send(&mut mover, &[&format!("MIGRATE 127.0.0.1 {} key:0 0 20000", target.port)]);
+    let mut link = target.accept();
+    link.must_get(&["SELECT", "0"]);
+    link.must_get(&["RESTORE-ASKING"]);
+    let mut flushers = [(); 2].map(|()| server.connect());
+    for flusher in &mut flushers {
+        send(flusher, &["PING", "SET key:0 new", "FLUSHALL"]);
+        assert_eq!(flusher.read().to_string(), "+PONG");
+    }
+    assert_eq!(server.connect().must("DBSIZE").integer(), KEYS);
+    link.send("+OK\r\n+OK\r\n");
+    assert_eq!(mover.read().to_string(), "+OK");
+    for flusher in &mut flushers {
+        assert_eq!([(); 2].map(|()| flusher.read().to_string()), ["+OK"; 2]);
+    }
+    assert_eq!(mover.must("DBSIZE").integer(), 0);
 }

@@ -269,3 +269,23 @@ fn a_library_that_does_not_end_is_given_up() {
     assert!(said.starts_with("-ERR Error registering functions: ERR FUNCTION LOAD timeout"), "{said}");
     assert_eq!(client.line("PING").to_string(), "+PONG");
 }
+
+/// Clients go to the cores in turn, so one of two is not on the core of the script.
+#[test]
+fn nothing_overtakes_the_slow_script_of_its_own_client() {
+    const WRITES_LATE: &str = "EVAL \"for _ = 1, 5000000 do end return redis.call('SET', KEYS[1], 'v')\" 1 key";
+    let server = Server::slotcore(&["--busy-reply-threshold", "1"]);
+    for mut client in [(); 2].map(|()| server.connect()) {
+        for (behind, last) in [
+            (&["DBSIZE"][..], ":1"),
+            (&["KEYS *"], "['key']"),
+            (&["FLUSHALL", "EXISTS key"], ":0"),
+            (&["WATCH key", "MULTI", "GET key", "EXEC"], "['v']"),
+            (&["WATCH key", "UNWATCH", "SET key w", "MULTI", "GET key", "EXEC"], "['w']"),
+        ] {
+            client.must("DEL key");
+            let replies = client.pipeline(&[&[WRITES_LATE], behind].concat());
+            assert_eq!(replies[behind.len()].to_string(), last, "{behind:?}");
+        }
+    }
+}

@@ -1,0 +1,314 @@
+//! Claims of slots, one event after the other.
+
+use super::super::super::message::{Extensions, OrderedSlots};
+use super::super::{Grant, SetSlot, SetSlotRefusal};
+use super::*;
+use crate::base::clock::UnixMillis;
+use crate::base::random::Random;
+use crate::cluster::node::ClusterNode;
+use crate::cluster::settings::ClusterSettings;
+use crate::cluster::state::{ClusterState, SlotOrder};
+use crate::config::Config;
+
+const NOW: Now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
+
+fn id(number: u8) -> HexId {
+    HexId::random(&mut Random::new(u64::from(number)))
+}
+
+/// A machine that knows these others, primaries each in a shard of its own.
+fn machine(others: &[u8]) -> Machine {
+    let config = Config { port: 7000, ..Config::default() };
+    let mut state = ClusterState::new(id(1), id(101), ClusterSettings::of(&config));
+    for other in others {
+        state.add(ClusterNode::new(id(*other), id(100 + other), NodeFlags::PRIMARY)).expect("there is room");
+    }
+    Machine::new(state, Random::new(1), NOW)
+}
+
+fn slots(numbers: &[u16]) -> SlotSet {
+    numbers.iter().map(|slot| Slot::new(*slot)).collect()
+}
+
+#[test]
+fn a_replica_hears_of_open_slots_before_it_knows_their_other_end() {
+    let mut machine = machine(&[2]);
+    machine.become_replica_of(NOW, machine.state.find(&id(2)).expect("known"));
+    let (left, closed) = (Slot::new(7), Slot::new(8));
+    machine.follow_set_slot(left, SetSlot::Importing(id(3)));
+    machine.follow_set_slot(closed, SetSlot::Migrating(id(3)));
+    machine.follow_set_slot(closed, SetSlot::Stable);
+    machine.tick(NOW);
+    assert_eq!(machine.open_slots(), []);
+    machine.state.add(ClusterNode::new(id(3), id(103), NodeFlags::PRIMARY));
+    machine.tick(NOW);
+    assert_eq!(machine.open_slots(), [(left, SetSlot::Importing(id(3)))]);
+}
+
+#[test]
+fn a_replica_that_hears_late_of_a_slot_gives_it_to_whoever_has_taken_over() {
+    let mut machine = machine(&[2, 3, 4]);
+    let [primary, old, new] = [2, 3, 4].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.become_replica_of(NOW, primary);
+    let node = machine.state.node_mut(old);
+    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(new));
+    machine.follow_set_slot(Slot::new(7), SetSlot::Node(id(3)));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(new));
+}
+
+#[test]
+fn a_replica_that_hears_late_that_a_slot_goes_does_not_take_it_for_open_when_it_has_gone() {
+    let slot = Slot::new(7);
+    for is_late in [false, true] {
+        let mut machine = machine(&[2, 3]);
+        let [primary, target] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+        machine.take_claims(NOW, primary, Epoch(1), &slots(&[7, 8]));
+        machine.become_replica_of(NOW, primary);
+        if is_late {
+            machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
+        }
+        machine.follow_set_slot(slot, SetSlot::Migrating(id(3)));
+        assert_eq!(machine.open_slots().is_empty(), is_late);
+        machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
+        assert_eq!((machine.open_slots(), machine.state.owner(slot)), (vec![], Some(target)));
+    }
+}
+
+#[test]
+fn a_slot_that_nobody_claimed_any_more_is_not_lost_to_the_primary_that_was() {
+    let slot = Slot::new(7);
+    let mut machine = machine(&[2, 3]);
+    let [primary, source] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.become_replica_of(NOW, primary);
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[7, 8]));
+    machine.take_claims(NOW, primary, Epoch(2), &slots(&[1]));
+    // The source has given it away; by the stream this replica hears to whom, and takes over.
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[8]));
+    machine.follow_set_slot(slot, SetSlot::Node(id(2)));
+    machine.state.myself_mut().config_epoch = Epoch(3);
+    machine.replace_primary(NOW);
+    machine.take_claims(NOW, primary, Epoch(2), &slots(&[1, 7]));
+    assert_eq!(machine.state.owner(slot), Some(NodeIndex::MYSELF));
+}
+
+#[test]
+fn a_slot_that_is_not_claimed_does_not_go_back_to_who_was_replaced() {
+    let mut machine = machine(&[2, 3, 4]);
+    let [heir, replaced, target] = [2, 3, 4].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.set_shard(replaced, id(102));
+    machine.take_claims(NOW, heir, Epoch(9), &slots(&[7, 9]));
+    machine.state.node_mut(heir).config_epoch = Epoch(10);
+    machine.take_claims(NOW, heir, Epoch(10), &slots(&[9]));
+    machine.take_claims(NOW, replaced, Epoch(5), &slots(&[7, 9]));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(heir));
+    machine.take_claims(NOW, target, Epoch(6), &slots(&[7]));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(target));
+}
+
+#[test]
+fn what_a_primary_said_before_its_epoch_claims_nothing_again() {
+    let mut machine = machine(&[2, 3]);
+    let [source, target] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.take_claims(NOW, source, Epoch(5), &slots(&[1, 7]));
+    // It has granted slot 7 to the other, and says nothing of it with its new epoch.
+    machine.state.node_mut(source).config_epoch = Epoch(8);
+    machine.take_claims(NOW, source, Epoch(8), &slots(&[1, 9]));
+    machine.take_claims(NOW, source, Epoch(5), &slots(&[1, 7]));
+    machine.take_claims(NOW, target, Epoch(6), &slots(&[7, 9]));
+    assert_eq!([7, 9].map(|slot| machine.state.owner(Slot::new(slot))), [Some(target), Some(source)]);
+}
+
+/// Old files may still have its keys. They are of no use until the slot comes back, or new files are there.
+#[test]
+fn a_slot_that_was_given_away_is_remembered_until_its_keys_are_nowhere() {
+    let taken = || {
+        let mut machine = machine(&[2]);
+        let other = machine.state.find(&id(2)).expect("known");
+        machine.order_slots(SlotOrder::Assign, &slots(&[7, 8]));
+        machine.take_claims(NOW, other, Epoch(5), &slots(&[7]));
+        machine.settle(NOW);
+        assert!(machine.state.was_given_away(Slot::new(7)) && !machine.state.was_given_away(Slot::new(8)));
+        machine
+    };
+    let mut machine = taken();
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is another's");
+    assert!(!machine.state.was_given_away(Slot::new(7)));
+    let mut machine = taken();
+    machine.end_files();
+    assert!(machine.state.was_given_away(Slot::new(7)), "they were begun before");
+    machine.begin_files();
+    machine.end_files();
+    assert!(!machine.state.was_given_away(Slot::new(7)));
+}
+
+#[test]
+fn a_primary_whose_last_slot_goes_stays_one_while_it_imports_others() {
+    for imports in [false, true] {
+        for by_hand in [false, true] {
+            let mut machine = machine(&[2, 3]);
+            let other = machine.state.find(&id(2)).expect("known");
+            machine.order_slots(SlotOrder::Assign, &slots(&[7]));
+            machine.take_claims(NOW, machine.state.find(&id(3)).expect("known"), Epoch(1), &slots(&[9]));
+            if imports {
+                machine.set_slot(NOW, Slot::new(9), SetSlot::Importing(id(3)), false).expect("it is another's");
+            }
+            match by_hand {
+                true => machine.set_slot(NOW, Slot::new(7), SetSlot::Node(id(2)), false).expect("it has no keys"),
+                false => machine.take_claims(NOW, other, Epoch(5), &slots(&[7, 8])),
+            }
+            assert_eq!(
+                (machine.state.owner(Slot::new(7)), machine.state.myself().is_primary()),
+                (Some(other), imports)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_primary_that_imports_follows_its_own_replica() {
+    let mut machine = machine(&[2, 3]);
+    let [heir, source] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.order_slots(SlotOrder::Assign, &slots(&[7]));
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[9]));
+    machine.set_slot(NOW, Slot::new(9), SetSlot::Importing(id(3)), false).expect("it is another's");
+    machine.set_shard(heir, machine.state.myself().shard);
+    machine.take_claims(NOW, heir, Epoch(5), &slots(&[7]));
+    assert_eq!(machine.state.myself().primary, Some(heir));
+}
+
+/// A machine that has just taken slot 7 by hand from node 2, with an epoch of its own; node 3 is of the same shard.
+fn machine_with_a_taken_slot() -> (Machine, [NodeIndex; 2]) {
+    let mut machine = machine(&[2, 3, 4]);
+    let [source, heir] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.set_shard(heir, id(102));
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[7, 9]));
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is the source's");
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Node(id(1)), false).expect("it may be taken");
+    (machine, [source, heir])
+}
+
+#[test]
+fn a_slot_that_has_just_come_is_not_lost_to_a_shard_that_has_not_heard_of_it() {
+    let (machine, claimants) = machine_with_a_taken_slot();
+    let own = machine.state.myself().config_epoch;
+    assert_eq!(own, Epoch(1));
+    for claimant in claimants {
+        let (mut machine, _) = machine_with_a_taken_slot();
+        machine.take_claims(NOW, claimant, Epoch(5), &slots(&[7, 9]));
+        assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
+        assert_eq!((machine.state.owner(Slot::new(9)), machine.lost_slots.is_none()), (Some(claimant), true));
+        assert!(machine.state.myself().config_epoch > Epoch(5) && machine.has_news);
+        // Said again before it has heard.
+        let epoch = machine.state.myself().config_epoch;
+        machine.take_claims(NOW, claimant, Epoch(5), &slots(&[7, 9]));
+        assert_eq!(machine.state.myself().config_epoch, epoch);
+    }
+}
+
+#[test]
+fn a_slot_that_has_come_goes_on_to_whoever_is_to_have_it() {
+    let slot = Slot::new(7);
+    let is_lost = |machine: &Machine| machine.state.owner(slot) != Some(NodeIndex::MYSELF);
+    // To another shard; back by hand, or at once; later.
+    let (mut machine, [source, _]) = machine_with_a_taken_slot();
+    let other = machine.state.find(&id(4)).expect("known");
+    machine.take_claims(NOW, other, Epoch(5), &slots(&[7]));
+    assert!(is_lost(&machine));
+    let (mut machine, _) = machine_with_a_taken_slot();
+    machine.set_slot(NOW, slot, SetSlot::Migrating(id(2)), true).expect("it is its own");
+    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+    assert!(is_lost(&machine));
+    let (mut machine, _) = machine_with_a_taken_slot();
+    machine.note_grants(vec![Grant { target: id(2), slots: Box::new(slots(&[7])) }]);
+    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+    assert!(is_lost(&machine));
+    let (mut machine, [source, heir]) = machine_with_a_taken_slot();
+    machine.note_left_out(source, Epoch(1), &slots(&[9]));
+    machine.take_claims(NOW, heir, Epoch(5), &slots(&[7]));
+    assert!(!is_lost(&machine), "its replica may not know");
+    machine.take_claims(NOW, source, Epoch(50), &slots(&[7, 9]));
+    assert!(is_lost(&machine));
+    let (mut machine, _) = machine_with_a_taken_slot();
+    machine.tick(Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW });
+    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+    assert!(is_lost(&machine));
+}
+
+/// DELSLOTS, ADDSLOTS and BUMPEPOCH, as `redis-cli --cluster fix` orders them. Whoever had the slot has taken a newer epoch a moment ago, and
+/// claims it until it has heard, or because it was given back there.
+#[test]
+fn of_two_orders_the_later_one_gives_the_slot() {
+    let slot = Slot::new(7);
+    for (ordered_there, stays) in [(None, true), (Some(Epoch(1)), true), (Some(Epoch(9)), false)] {
+        let mut machine = machine(&[2]);
+        let other = machine.state.find(&id(2)).expect("known");
+        machine.state.node_mut(other).contact.is_kin = true;
+        machine.take_claims(NOW, other, Epoch(1), &slots(&[7, 9]));
+        machine.order_slots(SlotOrder::Release, &slots(&[7]));
+        machine.order_slots(SlotOrder::Assign, &slots(&[7]));
+        machine.order_epoch(NOW);
+        let ordered = ordered_there.map(|epoch| OrderedSlots { epoch, first: slot, last: slot });
+        machine.note_ordered(other, &Extensions { ordered: ordered.into_iter().collect(), ..Extensions::default() });
+        machine.take_claims(NOW, other, Epoch(9), &slots(&[7, 9]));
+        assert_eq!(machine.state.owner(slot) == Some(NodeIndex::MYSELF), stays, "{ordered_there:?}");
+        assert_eq!(machine.ordered_slots().len(), usize::from(stays));
+    }
+}
+
+#[test]
+fn a_slot_that_comes_behind_a_vote_comes_with_an_epoch_beyond_it() {
+    let (mut machine, _) = machine_with_a_taken_slot();
+    machine.state.last_vote_epoch = machine.state.current_epoch;
+    machine.set_slot(NOW, Slot::new(9), SetSlot::Importing(id(2)), false).expect("it is the source's");
+    machine.set_slot(NOW, Slot::new(9), SetSlot::Node(id(1)), false).expect("it may be taken");
+    assert!(machine.state.myself().config_epoch > machine.state.last_vote_epoch);
+}
+
+#[test]
+fn a_primary_tells_its_replicas_who_has_taken_over_from_the_source() {
+    let mut machine = machine(&[2, 3]);
+    let [source, heir] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.set_shard(heir, id(102));
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[7, 9]));
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is the source's");
+    machine.take_claims(NOW, heir, Epoch(2), &slots(&[7, 9]));
+    assert_eq!(machine.open_slots(), [(Slot::new(7), SetSlot::Importing(id(3)))]);
+    assert!(machine.take_actions().contains(&Action::TellOpenSlots));
+}
+
+#[test]
+fn a_replica_is_in_the_shard_that_its_primary_turns_out_to_be_in() {
+    let mut machine = machine(&[2, 3]);
+    let [primary, replica] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    let node = machine.state.node_mut(replica);
+    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(primary));
+    machine.set_shard(primary, id(50));
+    assert_eq!(machine.state.node(replica).shard, id(50));
+    assert_eq!(machine.state.myself().shard, id(101));
+    // What it says itself it may have made up.
+    for (node, shard) in [(replica, id(50)), (primary, id(60))] {
+        let says = Extensions { are_known: true, shard: Some(id(60)), ..Extensions::default() };
+        machine.hear_extensions(NOW, node, &says);
+        assert_eq!(machine.state.node(replica).shard, shard);
+    }
+}
+
+#[test]
+fn a_primary_takes_no_slot_by_hand_while_its_replica_takes_over() {
+    let mut machine = machine(&[2, 3]);
+    let [source, replica] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.take_claims(NOW, source, Epoch(1), &slots(&[7]));
+    let slot = Slot::new(7);
+    machine.set_slot(NOW, slot, SetSlot::Importing(id(2)), false).expect("it is the source's");
+    let node = machine.state.node_mut(replica);
+    (node.flags, node.primary) = (NodeFlags::REPLICA, Some(NodeIndex::MYSELF));
+    machine.begin_handing_over(NOW, replica);
+    let epoch = machine.state.current_epoch;
+    let order = SetSlot::Node(id(1));
+    assert_eq!(machine.set_slot(NOW, slot, order, true), Err(SetSlotRefusal::HandingOver));
+    assert_eq!((machine.state.owner(slot), machine.state.current_epoch), (Some(source), epoch));
+    machine.end_manual_failover();
+    machine.set_slot(NOW, slot, order, true).expect("nobody takes over");
+    assert_eq!(machine.state.owner(slot), Some(NodeIndex::MYSELF));
+    assert!(machine.state.current_epoch > epoch);
+}

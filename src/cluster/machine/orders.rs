@@ -345,6 +345,8 @@ impl Machine {
             }
             self.note_taken(now, slot, source);
             self.has_news = true;
+        } else if target == NodeIndex::MYSELF && !was_mine {
+            self.note_picked(SlotOrder::Assign, &std::iter::once(slot).collect());
         }
     }
 

@@ -28,8 +28,11 @@ const TOLD_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct TakenSlots {
     by_order: HashMap<Slot, Taken>,
-    /// Assigned a moment ago, and to stay if BUMPEPOCH follows at once.
+    /// Assigned since the last tick, by ADDSLOTS or by SETSLOT without an import. They are to stay if BUMPEPOCH follows.
     assigned: SlotSet,
+    /// The same from earlier ticks, with their times in milliseconds. They count for half a node timeout: by then a
+    /// ping of the former owner has taken the slots back.
+    assigned_before: Vec<(u64, SlotSet)>,
     /// The primary in whose place this node was elected, until it says that it is a replica.
     replaced: Option<(HexId, u64)>,
     /// What other nodes say of theirs.
@@ -50,6 +53,7 @@ impl TakenSlots {
     pub(super) fn clear(&mut self) {
         self.by_order.clear();
         self.assigned = SlotSet::new();
+        self.assigned_before.clear();
         self.replaced = None;
     }
 }
@@ -63,9 +67,11 @@ impl Machine {
 
     /// Slots were assigned to this node, or released.
     pub(super) fn note_picked(&mut self, order: SlotOrder, picked: &SlotSet) {
+        // A node that is alone takes its slots from nobody.
+        let may_be_contested = order == SlotOrder::Assign && self.state.indexes().nth(1).is_some();
         for slot in picked.iter() {
             self.forget_ordered(slot);
-            if order == SlotOrder::Assign {
+            if may_be_contested {
                 self.taken.assigned.insert(slot);
             }
         }
@@ -74,9 +80,13 @@ impl Machine {
     /// BUMPEPOCH: slots that were assigned before are to stay.
     pub(super) fn note_assigned(&mut self, now: Now) {
         let epoch = self.state.myself().config_epoch;
+        let before = std::mem::take(&mut self.taken.assigned_before);
+        let latest = std::mem::take(&mut self.taken.assigned);
+        let assigned = before.iter().flat_map(|(_, slots)| slots.iter()).chain(latest.iter());
         let is_to_stay = |slot: &Slot| !self.is_granted(*slot) && !self.state.migrating_to.contains_key(slot);
-        let slots: Vec<Slot> = self.taken.assigned.iter().filter(is_to_stay).collect();
-        self.taken.assigned = SlotSet::new();
+        let slots: Vec<Slot> = assigned.filter(is_to_stay).collect();
+        // Others must hear of the order from this node: an UPDATE of a third one does not mention it.
+        self.has_news |= !slots.is_empty();
         for slot in slots {
             self.taken.by_order.insert(slot, Taken { from_shard: None, at_ms: now.ms, epoch, known_to: None });
         }
@@ -85,6 +95,7 @@ impl Machine {
     pub(super) fn forget_ordered(&mut self, slot: Slot) {
         self.taken.by_order.remove(&slot);
         _ = self.taken.assigned.remove(slot);
+        self.taken.assigned_before.iter_mut().for_each(|(_, slots)| _ = slots.remove(slot));
     }
 
     /// What this node tells others: the latest first.
@@ -94,9 +105,15 @@ impl Machine {
         slots.sort_unstable_by_key(|(epoch, slot)| (std::cmp::Reverse(*epoch), *slot));
         let runs =
             slots.chunk_by(|(epoch, slot), (next_epoch, next)| epoch == next_epoch && slot.get() + 1 == next.get());
-        runs.take(TOLD_MAX)
-            .map(|run| OrderedSlots { epoch: run[0].0, first: run[0].1, last: run[run.len() - 1].1 })
-            .collect()
+        let mut runs = runs.map(|run| OrderedSlots { epoch: run[0].0, first: run[0].1, last: run[run.len() - 1].1 });
+        let mut told: Vec<OrderedSlots> = runs.by_ref().take(TOLD_MAX - 1).collect();
+        // The last run spans all others. Two nodes would outbid each other for a slot that neither has named.
+        told.extend(runs.reduce(|span, run| OrderedSlots {
+            first: span.first.min(run.first),
+            last: span.last.max(run.last),
+            ..span
+        }));
+        told
     }
 
     /// What another node says of slots that have come to it by order.
@@ -146,7 +163,11 @@ impl Machine {
     pub(super) fn forget_taken(&mut self, now: Now) {
         let since_ms = now.ms.saturating_sub(self.timeout_ms() * TIMEOUTS_MAX);
         self.taken.by_order.retain(|_, taken| taken.at_ms >= since_ms);
-        self.taken.assigned = SlotSet::new();
+        let assigned_since_ms = now.ms.saturating_sub(self.timeout_ms() / 2);
+        self.taken.assigned_before.retain(|(at_ms, _)| *at_ms >= assigned_since_ms);
+        if !self.taken.assigned.is_empty() {
+            self.taken.assigned_before.push((now.ms, std::mem::take(&mut self.taken.assigned)));
+        }
         self.taken.replaced.take_if(|(_, at_ms)| *at_ms < since_ms);
     }
 

@@ -256,6 +256,43 @@ fn of_two_orders_the_later_one_gives_the_slot() {
 }
 
 #[test]
+fn bumpepoch_announces_all_that_was_assigned_a_moment_ago() {
+    for (pause_ms, told) in [(1000, vec![(7, 8)]), (10_000, vec![])] {
+        let mut machine = machine(&[2]);
+        machine.take_claims(NOW, machine.state.find(&id(2)).expect("known"), Epoch(1), &slots(&[7, 9]));
+        machine.set_slot(NOW, Slot::new(7), SetSlot::Node(id(1)), false).expect("it may be taken");
+        machine.order_slots(SlotOrder::Assign, &slots(&[8]));
+        let later = Now { ms: NOW.ms + pause_ms, ..NOW };
+        machine.tick(NOW);
+        machine.tick(later);
+        machine.order_epoch(later);
+        let runs = machine.ordered_slots();
+        assert_eq!(runs.iter().map(|run| (run.first.get(), run.last.get())).collect::<Vec<_>>(), told);
+    }
+}
+
+#[test]
+fn the_later_order_wins_although_a_ping_cannot_name_all_its_slots() {
+    let scattered: SlotSet = (0..300).map(|number| Slot::new(2 * number)).collect();
+    let ordered_after = |epoch| {
+        let mut machine = machine(&[2]);
+        machine.state.current_epoch = Epoch(epoch);
+        machine.order_slots(SlotOrder::Assign, &scattered);
+        machine.order_epoch(NOW);
+        machine
+    };
+    for (epoch_there, kept_count) in [(1, 300), (9, 0)] {
+        let mut machine = ordered_after(5);
+        let other = machine.state.find(&id(2)).expect("known");
+        machine.state.node_mut(other).contact.is_kin = true;
+        let ordered = ordered_after(epoch_there).ordered_slots();
+        machine.note_ordered(other, &Extensions { ordered, ..Extensions::default() });
+        machine.take_claims(NOW, other, Epoch(10), &scattered);
+        assert_eq!(machine.state.myself().slots_count(), kept_count);
+    }
+}
+
+#[test]
 fn a_slot_that_comes_behind_a_vote_comes_with_an_epoch_beyond_it() {
     let (mut machine, _) = machine_with_a_taken_slot();
     machine.state.last_vote_epoch = machine.state.current_epoch;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::entry::EntryBox;
+use super::entry::{EntryBox, EntryRef};
 use super::object::Object;
 use super::table::SlotTable;
 use super::value::Value;
@@ -158,6 +158,11 @@ impl Garbage {
     }
 }
 
+/// Memory of an entry. A large collection is judged by some of its elements, the same ones each time.
+pub(super) fn entry_bytes(entry: EntryRef<'_>) -> u64 {
+    (entry.allocated_bytes() + entry.value().apart_bytes(SAMPLES_OF_VALUE)) as u64
+}
+
 /// Memory of the entries in these tables, about: judged by some of them.
 pub(super) fn estimate_bytes(tables: &[SlotTable]) -> u64 {
     let occupied = tables.iter().filter(|table| !table.is_empty());
@@ -167,7 +172,7 @@ pub(super) fn estimate_bytes(tables: &[SlotTable]) -> u64 {
         let entries = table.buckets().iter().flat_map(|bucket| bucket.entries());
         for entry in entries.take(SAMPLED_ENTRIES) {
             sampled += 1;
-            bytes += (entry.allocated_bytes() + entry.value().apart_bytes(SAMPLES_OF_VALUE)) as u64;
+            bytes += entry_bytes(entry);
         }
     }
     let keys: u64 = tables.iter().map(SlotTable::len).sum();

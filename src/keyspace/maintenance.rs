@@ -245,20 +245,22 @@ impl Keyspace {
     }
 
     /// Frees up to `budget` allocations of what was removed in the background; whether there is more.
-    pub fn free_slice(&mut self, budget: usize) -> bool {
+    /// What a snapshot still needs is only measured (`flushed`).
+    pub fn free_slice(&mut self, mut budget: usize) -> bool {
+        self.snapshot.measure_flushed(&mut budget);
         self.stats.lazyfreed_objects += self.garbage.free(budget);
         self.has_garbage()
     }
 
-    /// Whether something waits to be freed.
+    /// Whether something waits to be freed, or to be measured.
     #[inline]
     pub fn has_garbage(&self) -> bool {
-        !self.garbage.is_empty()
+        !self.garbage.is_empty() || self.snapshot.unmeasured_bytes().is_some()
     }
 
     /// Memory that waits to be freed, about; that of slots that were set aside, too.
     pub fn garbage_bytes(&self) -> u64 {
-        self.garbage.bytes() + self.leavers.bytes()
+        self.garbage.bytes() + self.leavers.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
     }
 
     /// Entries that wait to be freed.

@@ -30,6 +30,7 @@ mod entry;
 mod eviction;
 mod expiry;
 mod export;
+mod flushed;
 mod garbage;
 pub mod hash;
 pub mod intset;

@@ -29,7 +29,8 @@ use std::collections::VecDeque;
 
 use super::access::AccessClock;
 use super::entry::{EntryBox, EntryRef};
-use super::garbage::{Disposal, Garbage, estimate_bytes};
+use super::flushed::FlushedTables;
+use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
 use super::table::{KeyHash, Place, SlotTable, Visited};
 use super::{Keyspace, Value};
@@ -92,9 +93,7 @@ struct Walk {
     /// What the sink has a part of. It has the old parity, and is where it was.
     open: Option<OpenEntry>,
     /// Tables that were flushed before the walk came to them.
-    flushed: VecDeque<FlushedTables>,
-    /// Memory of those, about.
-    flushed_bytes: u64,
+    flushed: FlushedTables,
     /// Slots of the first database that are walked through out of turn, with where in the hash space of the first of them that
     /// goes on; and those that have been.
     urgent: VecDeque<Slot>,
@@ -108,15 +107,6 @@ struct OpenEntry {
     slot: usize,
     hash: u64,
     key: Box<[u8]>,
-}
-
-struct FlushedTables {
-    db: usize,
-    /// The slot of the first table.
-    first_slot: usize,
-    tables: Vec<SlotTable>,
-    /// Of one entry, on average.
-    entry_bytes: u64,
 }
 
 impl Walk {
@@ -152,19 +142,19 @@ impl Walk {
 
     /// Goes on with what was flushed. False when nothing is left of it.
     fn flushed_step(&mut self, parity: bool, garbage: &mut Garbage, access: &AccessClock, left: &mut usize) -> bool {
-        let Some(front) = self.flushed.front_mut() else { return false };
-        let Some(table) = front.tables.last_mut() else {
-            self.flushed.pop_front();
+        if self.flushed.is_empty() {
+            return false;
+        }
+        if !self.flushed.is_measured() {
+            let mut count = std::mem::take(left).div_ceil(VISIT_BYTES);
+            self.flushed.measure(&mut count);
+            *left = count * VISIT_BYTES;
             return true;
-        };
-        let Some(entry) = table.pop() else {
-            front.tables.pop();
+        }
+        let Some((db, slot, entry)) = self.flushed.pop() else {
             *left = left.saturating_sub(1);
             return true;
         };
-        let db = front.db;
-        let slot = slot_of(front.first_slot + front.tables.len() - 1);
-        self.flushed_bytes -= front.entry_bytes;
         let mut spent = VISIT_BYTES;
         if entry.borrow().cut() != parity
             && let Some(sink) = &mut self.sink
@@ -196,14 +186,23 @@ impl Snapshot {
         match &mut self.walk {
             Some(walk) if walk.sink.is_some() => {
                 walk.end_open(db, first_slot, &mut tables, self.parity);
-                let count: u64 = tables.iter().map(SlotTable::len).sum();
-                if let Some(entry_bytes) = estimate_bytes(&tables).checked_div(count) {
-                    walk.flushed_bytes += entry_bytes * count;
-                    walk.flushed.push_back(FlushedTables { db, first_slot, tables, entry_bytes });
-                }
+                walk.flushed.keep(db, first_slot, tables);
                 None
             }
             _ => Some(tables),
+        }
+    }
+
+    /// The estimated memory of flushed keys that are not measured yet, if there are any.
+    #[inline]
+    pub fn unmeasured_bytes(&self) -> Option<u64> {
+        self.walk.as_ref().filter(|walk| !walk.flushed.is_measured()).map(|walk| walk.flushed.estimated_bytes())
+    }
+
+    /// Measures about `budget` of those keys, and takes them off the budget.
+    pub fn measure_flushed(&mut self, budget: &mut usize) {
+        if let Some(walk) = &mut self.walk {
+            walk.flushed.measure(budget);
         }
     }
 
@@ -245,8 +244,7 @@ impl Keyspace {
             slot: 0,
             hash: 0,
             open: None,
-            flushed: VecDeque::new(),
-            flushed_bytes: 0,
+            flushed: FlushedTables::default(),
             urgent: VecDeque::new(),
             urgent_hash: 0,
             walked: SlotSet::new(),
@@ -260,9 +258,9 @@ impl Keyspace {
         self.snapshot.walk.is_some()
     }
 
-    /// Memory of keys that were flushed and are kept for a snapshot under way, about.
+    /// Memory of keys that were flushed and are kept for a snapshot under way, as far as it is measured.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
-        self.snapshot.walk.as_ref().map_or(0, |walk| walk.flushed_bytes)
+        self.snapshot.walk.as_ref().map_or(0, |walk| walk.flushed.measured_bytes())
     }
 
     /// The same, with what its sink holds back.
@@ -275,9 +273,9 @@ impl Keyspace {
     /// more to do all the same.
     pub fn abandon_snapshot(&mut self) {
         if let Some(walk) = &mut self.snapshot.walk {
-            (walk.sink, walk.open, walk.flushed_bytes) = (None, None, 0);
-            for flushed in walk.flushed.drain(..) {
-                self.garbage.dispose_tables(flushed.tables, Disposal::Background);
+            (walk.sink, walk.open) = (None, None);
+            for tables in std::mem::take(&mut walk.flushed).into_tables() {
+                self.garbage.dispose_tables(tables, Disposal::Background);
             }
         }
     }

@@ -144,6 +144,28 @@ fn after_a_flush_there_is_room_whatever_a_snapshot_has_still_to_see() {
     assert_eq!(client.must("DBSIZE").integer(), 1000);
 }
 
+/// A sample finds the first of these keys, and misses the second.
+#[test]
+fn flushed_keys_that_a_snapshot_keeps_count_with_their_real_size() {
+    for large in ["{06S}large", "large"] {
+        let server = Server::slotcore(&["--enable-debug-command", "yes", "--rdb-key-save-delay", "60000000"]);
+        let client = &mut server.connect();
+        // The snapshot stalls in database 0.
+        for line in ["DEBUG POPULATE 1000", "SELECT 1", "DEBUG POPULATE 20000", &format!("SETRANGE {large} 8000000 x")]
+        {
+            client.must(line);
+        }
+        client.must("BGSAVE");
+        client.must("FLUSHDB");
+        let mut spared_bytes = 0;
+        let is_right = holds_within(LIMIT, || {
+            spared_bytes = client.info_number("mem_not_counted_for_evict");
+            (8_000_000..20_000_000).contains(&spared_bytes)
+        });
+        assert!(is_right, "{large}: {spared_bytes} bytes");
+    }
+}
+
 #[test]
 fn what_waits_for_an_fsync_costs_no_key() {
     let server = Server::slotcore(&["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);

@@ -218,6 +218,11 @@ impl Backlog {
         self.needless > 0
     }
 
+    /// Whether bytes cannot be written yet, because they belong to a later file.
+    pub fn has_bytes_for_later(&self) -> bool {
+        self.first_end() < self.gathered_position
+    }
+
     /// Whether the first part has a file, and bytes that are to be written there.
     pub fn has_to_write(&self) -> bool {
         self.parts[0].file.is_some() && self.written_position < self.first_end()

@@ -37,7 +37,8 @@ use crate::runtime::ring::ClientRing;
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 /// `everysec`: the oldest byte that waits is at most this old when an fsync begins.
 const SYNC_EVERY_MS: u64 = 1000;
-/// `everysec`: when it is older than this, the disk does not keep up, and replies wait.
+/// When it is older than this, the disk does not keep up, and replies wait. With `no` they wait, too, when bytes have
+/// waited so long for the next file.
 const LATE_AFTER_MS: u64 = 2000;
 /// Replies wait, too, when so much is kept in memory because the disk has not taken it.
 const BACKLOG_BYTES_MAX: u64 = 256 << 20;
@@ -113,6 +114,8 @@ pub struct Writer {
     wanted_position: u64,
     /// Since when an fsync is owed, in monotonic milliseconds: for as long as the oldest byte waits that is not durable.
     oldest_ms: Option<u64>,
+    /// Since when bytes wait in memory for the next file. A process that is killed loses them.
+    stuck_since_ms: Option<u64>,
     failure: Option<Failure>,
     /// How many more failures the end bears.
     tries_left: u32,
@@ -140,6 +143,7 @@ impl Writer {
             rewinds: false,
             wanted_position: 0,
             oldest_ms: None,
+            stuck_since_ms: None,
             failure: None,
             tries_left: 0,
             is_late: false,
@@ -524,10 +528,15 @@ impl Writer {
         }
     }
 
-    /// A disk that does not keep up: with `everysec` more than two seconds would be at risk, or memory fills.
+    /// A disk that does not keep up: more than two seconds would be at risk, or memory fills.
     fn look_whether_late(&mut self) {
-        let age_ms = self.oldest_ms.map_or(0, |oldest| self.now_ms.saturating_sub(oldest));
-        let is_old = self.policy == AppendFsync::EverySecond && age_ms > LATE_AFTER_MS;
+        self.stuck_since_ms = self.backlog.has_bytes_for_later().then(|| self.stuck_since_ms.unwrap_or(self.now_ms));
+        let since_ms = match self.policy {
+            AppendFsync::Always => None,
+            AppendFsync::EverySecond => self.oldest_ms,
+            AppendFsync::No => self.stuck_since_ms,
+        };
+        let is_old = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
         let is_behind = self.backlog.gathered_position() - self.released_position() > BACKLOG_BYTES_MAX;
         let is_late = is_old || is_behind && self.backlog.kept_bytes() > BACKLOG_BYTES_MAX;
         if is_late && !self.is_late && self.failure.is_none() {

@@ -86,6 +86,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "reset",
         arity: Arity::Exactly(1),
+        // All cores forget the client, with the requests that still wait there.
+        flags: CONNECTION.flags.and(Flags::ABOUT_OWN_WRITES),
         since: "6.2.0",
         summary: "Puts the connection back into the state of a new one.",
         run: Run::OnConnection(reset),

@@ -382,8 +382,9 @@ impl Connection {
         self.is_stalled = true;
     }
 
-    /// Drops the output that was being sent, because the peer is gone.
+    /// Drops the output, because the peer is gone.
     pub fn send_failed(&mut self) {
+        self.output.clear();
         self.is_sending = false;
         self.sending.clear();
     }

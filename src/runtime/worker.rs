@@ -34,7 +34,7 @@ use super::requests::Requests;
 use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
 use crate::base::clock::TurnClock;
-use crate::command::client::{Client, CloseReason};
+use crate::command::client::Client;
 use crate::command::core::{Core, ShutdownOptions};
 use crate::command::journal::JournalReader;
 use crate::command::memory_limit;
@@ -418,7 +418,7 @@ impl Worker {
             libc::ECANCELED => self.resume_receiving(index),
             0 => self.requests.peer_ended(index),
             _ if completion.result > 0 => self.resume_receiving(index),
-            _ => self.requests.close(index, CloseReason::Peer),
+            _ => self.requests.connection_broke(index),
         }
         self.finish_if_shut(index);
     }

@@ -90,6 +90,17 @@ impl Requests {
         self.end_wait(who);
     }
 
+    /// Handles an error of a client's socket. Requests that only wait for earlier ones still run, because Redis would
+    /// have run them at once.
+    pub fn connection_broke(&mut self, index: u32) {
+        let Some(client) = self.core.clients.get(index as usize) else { return };
+        let goes_on = client.closing.is_none() && !client.blocked && !client.postponed;
+        match goes_on && self.connection(index).is_some_and(|connection| !connection.postponed.is_empty()) {
+            true => self.peer_ended(index),
+            false => self.close(index, CloseReason::Peer),
+        }
+    }
+
     /// Whether CLIENT PAUSE is the only reason why requests wait. If the node itself holds requests, or has released
     /// them in this turn, it is not.
     fn is_client_pause_alone(&self) -> bool {

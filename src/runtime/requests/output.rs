@@ -41,7 +41,7 @@ impl Requests {
         if let Some(connection) = self.connection(index) {
             connection.send_failed();
         }
-        self.close(index, CloseReason::Peer);
+        self.connection_broke(index);
     }
 
     /// Applies `client-output-buffer-limit`. Returns true if the output may leave, and false if the client must be

@@ -382,11 +382,13 @@ fn unwatch_does_not_overtake_a_watch_that_waits() {
         send(writer, &["PING", "SET k new", "WATCH other", "UNWATCH"]);
         assert_eq!(writer.read().to_string(), "+PONG");
     }
+    // The shares of all cores come behind what these have sent before.
+    moving.server.connect().must("DBSIZE");
     assert_eq!(moving.end("+OK\r\n"), "+OK");
     for writer in &mut writers {
         assert_eq!([(); 3].map(|()| writer.read().to_string()), ["+OK"; 3]);
         writer.must("INCR other");
-        assert_eq!(writer.pipeline(&["MULTI", "GET k", "EXEC"])[2].to_string(), "['new']");
+        assert_eq!(writer.pipeline(&["WATCH k", "MULTI", "GET k", "EXEC"])[3].to_string(), "['new']");
     }
 }
 

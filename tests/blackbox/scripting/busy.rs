@@ -278,10 +278,11 @@ fn nothing_overtakes_the_slow_script_of_its_own_client() {
     for mut client in [(); 2].map(|()| server.connect()) {
         for (behind, last) in [
             (&["DBSIZE"][..], ":1"),
+            (&["WATCH key", "RESET"], "+RESET"),
             (&["KEYS *"], "['key']"),
             (&["FLUSHALL", "EXISTS key"], ":0"),
             (&["WATCH key", "MULTI", "GET key", "EXEC"], "['v']"),
-            (&["WATCH key", "UNWATCH", "SET key w", "MULTI", "GET key", "EXEC"], "['w']"),
+            (&["WATCH key", "UNWATCH", "SET key w", "WATCH other", "MULTI", "GET key", "EXEC"], "['w']"),
         ] {
             client.must("DEL key");
             let replies = client.pipeline(&[&[WRITES_LATE], behind].concat());

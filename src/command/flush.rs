@@ -99,7 +99,7 @@ fn end_migrations(core: &mut Core) {
 fn record_flush(cx: &mut Context<'_>, args: &Args<'_>) {
     if cx.core.config.cluster_enabled && cx.core.facts.cores_count > 1 {
         // What is loaded is recorded already.
-        if !cx.core.disk.loading {
+        if !cx.core.journal.is_suspended() {
             cx.core.effects.push(Effect::Flushed);
         }
     } else if cx.core.id == CoreId::FIRST {

@@ -132,6 +132,11 @@ impl Journal {
         self.taps.iter_mut().find(|tap| tap.job == *job)
     }
 
+    /// Whether nothing is recorded for now, because this core is loading files.
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended
+    }
+
     /// Nothing is recorded until the next call with `false`, through `Core::suspend_journal`.
     pub(super) fn suspend(&mut self, suspended: bool) {
         assert!(self.unit_commands == 0, "recording begins and ends between units");

@@ -7,6 +7,7 @@
 use super::core::Core;
 use super::error::CommandError;
 use super::execute::Call;
+use super::flush;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Keys};
 use super::transactions::{self, Exec, Queued};
@@ -66,6 +67,13 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     let flags = call.command.spec().flags;
     match flags.has(Flags::WRITE) {
         true if call.caller.is_import => Ok(()),
+        // Other cores have dropped their keys. A reload waits until all have.
+        true if core.cluster.enabled
+            && !core.replication.role.is_replica()
+            && flush::drops_all_keys(call.command.spec()) =>
+        {
+            Ok(())
+        }
         true => judge_waited(core, call).map(|_| ()),
         false if core.disk.loading && flags.has(Flags::READONLY) => Err(CommandError::Loading),
         false => Ok(()),

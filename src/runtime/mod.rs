@@ -311,6 +311,7 @@ fn run_core(
     if part.as_ref().is_some_and(|(_, rules)| rules.drops_expired) {
         worker.requests.keep_log_from_start();
     }
+    worker.requests.core.suspend_journal(part.is_some());
     worker.requests.loading = part.map(|(inbox, rules)| Box::new(Part::new(inbox, rules, &worker.requests.core)));
     if is_first && worker.requests.underway.is_none() {
         process::log_readiness(&worker.requests.core.config);

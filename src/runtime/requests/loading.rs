@@ -12,6 +12,7 @@ use crate::cluster::state::SlotOrder;
 use crate::command::core::{Core, Effect, Publication};
 use crate::command::error::CommandError;
 use crate::command::execute::{self, Call};
+use crate::command::flush;
 use crate::command::persistence::DiskView;
 use crate::command::persistence::loading::Reload;
 use crate::command::persistence::saving::SaveFor;
@@ -323,8 +324,11 @@ impl Requests {
     /// Tells core 0 that this core's journal is written, or cannot be now.
     #[cold]
     fn tell_of_journal(&mut self) {
+        // Both would change data later, which the files would lack.
+        self.give_script_up();
+        let is_flushing = self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec()));
         let figures = self.core.append_figures;
-        let is_written = self.core.journal.is_empty() && figures.buffer_bytes == 0;
+        let is_written = !is_flushing && self.core.journal.is_empty() && figures.buffer_bytes == 0;
         if is_written || figures.is_failing {
             self.awaits_journal = false;
             match self.core.id {

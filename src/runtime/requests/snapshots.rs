@@ -496,6 +496,9 @@ impl Requests {
             ended.join();
         }
         if self.core.disk.loading {
+            if self.next_reload.is_some() && self.are_files_pending() {
+                self.advance_files(); // a flush waits for its files, and the reload for the flush
+            }
             return;
         }
         let (now_s, changes) = (self.core.clock.unix().seconds(), self.core.ledger.changes());

@@ -33,7 +33,6 @@ impl Requests {
         }
         self.core.replication.feeds = true;
         self.core.set_journal(JournalReader::Log, true);
-        self.core.suspend_journal(true);
     }
 
     fn feed_log_now(&mut self) {

@@ -346,7 +346,9 @@ fn who_writes_on_while_the_disk_stalls_is_not_read_from_any_more() {
             let taken = count * request.len();
             assert!(taken < MOST_BYTES / 2, "{taken} bytes were taken");
             let grown = other.info_number("used_memory") - before;
-            assert!(grown < 40 << 20, "{grown} bytes more in memory");
+            // What the core's receive buffers hold at that moment still runs, and each reply waits in memory.
+            let late_bytes = ((2 << 20) / request.len() * 256) as i64;
+            assert!(grown < (40 << 20) + late_bytes, "{grown} bytes more in memory");
             other.must("DEBUG DISK-FAULT FSYNC NONE");
             // All that was taken is answered, and the client is heard again.
             if rest.len() == request.len() {

@@ -12,6 +12,8 @@ use crate::support::{Client, Server};
 
 /// Connections that write.
 const WRITERS: u64 = 3;
+/// Each writer sends so many, however soon the load ends.
+const REQUESTS_MIN: u64 = 100;
 const BATCH_MAX: u64 = 25;
 /// Between two batches of a writer: other tests want the processors, too.
 const BREATH: Duration = Duration::from_millis(1);
@@ -67,7 +69,6 @@ impl Load {
     pub fn finish(mut self) -> u64 {
         self.ends.store(true, Ordering::Relaxed);
         let count = self.writers.drain(..).map(|writer| writer.join().expect("a writer")).sum();
-        assert!(count > 100, "{count} requests are no load");
         let (client, random) = &mut self.last;
         let requests: Vec<_> = (0..LAST_REQUESTS).map(|_| requests::next_that_leaves_the_rest(random)).collect();
         pass(client, &requests);
@@ -90,7 +91,7 @@ fn goes_on(ends: &AtomicBool, since: Instant) -> bool {
 
 fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
     let (since, mut count) = (Instant::now(), 0);
-    while goes_on(ends, since) {
+    while count < REQUESTS_MIN || goes_on(ends, since) {
         if random.below(40) == 0 {
             restore(&mut client, &mut random);
         }

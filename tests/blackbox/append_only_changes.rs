@@ -237,6 +237,22 @@ fn the_next_file_is_named_when_the_one_before_is_whole() {
 }
 
 #[test]
+fn replies_wait_when_writes_have_had_no_file_for_long() {
+    let server = server("no", &STALLED);
+    let (mut client, mut other) = (server.connect(), server.connect());
+    for line in ["DEBUG POPULATE 100", "DEBUG DISK-FAULT FSYNC HOLD", "INCR count", "BGREWRITEAOF"] {
+        other.must(line);
+    }
+    send(&mut client, "INCR count");
+    assert!(holds_within(LONG, || other.info_number("aof_delayed_fsync") > 0));
+    let mut late = server.connect();
+    send(&mut late, "INCR count");
+    assert!(waits(&mut late), "acknowledged, and only in memory");
+    other.must("DEBUG DISK-FAULT FSYNC NONE");
+    expect(&mut late, ":3");
+}
+
+#[test]
 fn a_rewrite_begins_although_the_old_files_cannot_be_synced() {
     for fsync in ["no", "everysec"] {
         let server = server(fsync, &STALLED);
@@ -302,4 +318,48 @@ fn a_base_that_stands_alone_is_no_hindrance_when_old_files_are_kept() {
     client.must("CONFIG SET aof-disable-auto-gc no");
     assert!(holds_within(LONG, || !manifest(&server).contains(" type h")), "{}", manifest(&server));
     check(&mut dies_and_starts(&mut server), &[("MGET a b c", "['1', '1', '1']")]);
+}
+
+#[test]
+fn a_flush_beside_a_reload_is_whole_or_refused() {
+    const KEYS: i64 = 30;
+    let mut server = server("everysec", CLUSTER);
+    let mut clients = [connect(&server, CLUSTER), server.connect(), server.connect()];
+    let lines: Vec<String> = (0..KEYS).map(|number| format!("SET key:{number} v")).collect();
+    for round in 0..60 {
+        clients.rotate_left(1);
+        let [loader, flusher, _] = &mut clients;
+        loader.pipeline(&lines);
+        send(loader, ["DEBUG RELOAD", "DEBUG LOADAOF"][round % 2]);
+        let said = flusher.line("FLUSHALL").to_string();
+        expect(loader, "+OK");
+        assert_eq!(loader.must("DBSIZE").integer(), if said == "+OK" { 0 } else { KEYS }, "round {round}: {said}");
+    }
+    assert!(server.stop().success());
+}
+
+/// The client leaves a reply unread, so its connection ends with a reset.
+#[test]
+fn a_flush_that_waits_for_earlier_writes_runs_although_its_client_has_gone() {
+    let server = server("always", &[]);
+    let (mut client, mut other) = (server.connect(), server.connect());
+    other.must("DEBUG DISK-FAULT FSYNC HOLD");
+    client.send(b"PING\r\nSET before 1\r\nFLUSHALL\r\nSET behind 1\r\n");
+    client.writer().peek(&mut [0]).expect("the first reply");
+    drop(client);
+    other.must("DBSIZE");
+    other.must("DEBUG DISK-FAULT FSYNC NONE");
+    assert!(holds_within(LONG, || other.line("KEYS *").to_string() == "['behind']"));
+    assert!(holds_within(LONG, || other.info_number("connected_clients") == 1));
+}
+
+#[test]
+fn waitaof_covers_what_a_script_has_written() {
+    let server = server("everysec", &[]);
+    let (mut client, mut other) = (server.connect(), server.connect());
+    other.must("DEBUG DISK-FAULT FSYNC HOLD");
+    client.cmd(&["EVAL", "redis.call('SET', KEYS[1], 'v')", "1", "key"]);
+    check(&mut client, &[("WAITAOF 1 0 50", "[:0, :0]")]);
+    other.must("DEBUG DISK-FAULT FSYNC NONE");
+    check(&mut client, &[("WAITAOF 1 0 0", "[:1, :0]")]);
 }

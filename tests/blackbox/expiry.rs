@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{check, holds_within, on_both};
+use crate::support::{Server, check, holds_within, on_both};
 
 fn table(rows: &[(&str, &str)]) {
     on_both(|server| check(&mut server.connect(), rows));
@@ -136,6 +136,20 @@ fn active_expiry_frees_keys_that_nobody_reads() {
         );
         assert_eq!(client.info_number("expired_keys"), 20_000);
     });
+}
+
+#[test]
+fn active_expiry_needs_no_further_tick_while_most_keys_are_due() {
+    const KEYS: i64 = 100_000;
+    let server = Server::slotcore(&["--enable-debug-command", "yes", "--hz", "1"]);
+    let (client, limit) = (&mut server.connect(), Duration::from_secs(60));
+    client.must("DEBUG SET-ACTIVE-EXPIRE 0");
+    client.cmd(&["EVAL", "for key = 1, ARGV[1] do redis.call('SET', key, 'v', 'PX', 1) end", "0", &KEYS.to_string()]);
+    assert!(holds_within(limit, || client.line(&format!("GET {KEYS}")).is_nil()));
+    client.must("DEBUG SET-ACTIVE-EXPIRE 1");
+    assert!(holds_within(limit, || client.info_number("expired_keys") > 1));
+    client.must("DEBUG PAUSE-CRON 1");
+    assert!(holds_within(limit, || client.must("DBSIZE").integer() < KEYS / 10), "{} keys stay", client.line("DBSIZE"));
 }
 
 #[test]

@@ -204,3 +204,14 @@ fn a_file_has_what_its_client_has_sent_before() {
         }
     }
 }
+
+/// A snapshot that searched for each node from the first one would take 10^11 steps, and never answer in time.
+#[test]
+fn a_list_of_very_many_nodes_is_saved() {
+    let server = Server::slotcore(&["--enable-debug-command", "yes", "--list-max-listpack-size", "1"]);
+    let mut client = server.connect();
+    let push = format!("RPUSH list{}", " job".repeat(5000));
+    (0..100).for_each(|_| _ = client.must(&push));
+    client.must("DEBUG RELOAD");
+    assert_eq!(client.must("LLEN list").integer(), 500_000);
+}

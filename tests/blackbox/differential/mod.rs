@@ -18,7 +18,7 @@ mod zsets;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use generate::{Compare, Generator, Request};
 use transactions::Queue;
@@ -35,6 +35,8 @@ const PHASE_REQUESTS: u64 = 2000;
 /// Different kinds of differences that are collected before the run gives up.
 const DIFFERENCES_MAX: usize = 30;
 const HISTORY: usize = 20_000;
+/// If a batch takes longer, the machine has stalled, and the servers have seen it at different times.
+const STALL: Duration = Duration::from_secs(1);
 
 /// Where Redis 7.0, which the test runs, and Redis 7.2, the contract, answer differently.
 struct Known {
@@ -218,6 +220,8 @@ struct Run {
     differences: Vec<(String, String)>,
     /// What each connection has queued.
     queues: Vec<Queue>,
+    /// A batch has stalled since the keyspaces were empty.
+    has_stalled: bool,
 }
 
 fn run(cluster: bool) {
@@ -239,6 +243,7 @@ fn run(cluster: bool) {
         history: VecDeque::new(),
         differences: Vec::new(),
         queues: (0..CONNECTIONS).map(|_| Queue::default()).collect(),
+        has_stalled: false,
     };
     let mut index = 0;
     let mut phase_end = 0;
@@ -323,6 +328,7 @@ impl Run {
             side.clients[0].must("FLUSHALL");
         }
         self.queues.iter_mut().for_each(|queue| *queue = Queue::default());
+        self.has_stalled = false;
         let mut others = Vec::new();
         for (key, make) in [
             ("{t1}list", "RPUSH {t1}list a b"),
@@ -344,8 +350,10 @@ impl Run {
 
     /// Sends the batch to both; false when a reply differs.
     fn batch(&mut self, index: u64, connection: usize, batch: &[Request]) -> bool {
+        let begun = SystemTime::now();
         let ours = self.ours.exchange(connection, batch);
         let theirs = self.theirs.exchange(connection, batch);
+        self.has_stalled |= !begun.elapsed().is_ok_and(|time| time < STALL);
         for (offset, request) in batch.iter().enumerate() {
             let at = index + offset as u64;
             self.history.push_back((at, connection, request.args.clone()));
@@ -363,12 +371,23 @@ impl Run {
                 }
                 continue;
             }
-            if our.raw != their.raw && !same(our, their, request.compare) && !is_known(&request.args, our, their) {
+            if our.raw != their.raw
+                && !self.is_alike(our, their, request.compare)
+                && !is_known(&request.args, our, their)
+            {
                 self.report(at, connection, &request.args, our, their);
                 return false;
             }
         }
         true
+    }
+
+    /// As [`same`]. After a stall, times may be any distance apart until the phase ends.
+    fn is_alike(&self, ours: &Value, theirs: &Value, compare: Compare) -> bool {
+        match compare {
+            Compare::Close(_) if self.has_stalled => same(ours, theirs, Compare::Close(i64::MAX)),
+            _ => same(ours, theirs, compare),
+        }
     }
 
     /// Compares what EXEC answers for each request that was queued.
@@ -381,7 +400,7 @@ impl Run {
         theirs: &[Value],
     ) -> bool {
         for (queued, (our, their)) in executed.iter().zip(ours.iter().zip(theirs)) {
-            if our != their && !same(our, their, queued.compare) && !is_known(&queued.args, our, their) {
+            if our != their && !self.is_alike(our, their, queued.compare) && !is_known(&queued.args, our, their) {
                 let lines: Vec<String> = executed.iter().map(|request| shown(&request.args)).collect();
                 eprintln!("in a transaction of\n  {}", lines.join("\n  "));
                 self.report(at, connection, &queued.args, our, their);

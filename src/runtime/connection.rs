@@ -84,6 +84,8 @@ pub struct Connection {
     pub is_dirty: bool,
     /// The socket has been shut down. The connection is removed when its operations have completed.
     pub is_shut: bool,
+    /// The socket has failed, so no reply reaches the client. Requests that it has sent before still run.
+    pub is_broken: bool,
 }
 
 /// A connection on its way from one core to another.
@@ -128,6 +130,7 @@ impl Connection {
             is_stalled: false,
             is_dirty: false,
             is_shut: false,
+            is_broken: false,
         }
     }
 

@@ -3,7 +3,7 @@
 use super::{Publishing, Requests};
 use crate::base::core_id::CoreId;
 use crate::command::blocking;
-use crate::command::client::{Caller, ReplyMode};
+use crate::command::client::{Caller, CloseReason, ReplyMode};
 use crate::command::core::{Effect, Publication};
 use crate::command::execute::{self, Call};
 use crate::command::gate::{self, Place, Verdict};
@@ -142,8 +142,12 @@ impl Requests {
     /// Starts a command that may have to wait. No later request of the client runs before the reply.
     #[cold]
     fn dispatch_blocking(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
-        let sequence = connection.await_reply(wanted);
         let spec = call.command.spec();
+        if connection.is_broken && spec.flags.has(Flags::BLOCKING) && spec.flags.has(Flags::WRITE) {
+            // Nobody would get the element that it takes.
+            return self.close(call.caller.client.index, CloseReason::Peer);
+        }
+        let sequence = connection.await_reply(wanted);
         match place {
             Place::Core(core) if core != self.core.id => {
                 self.core.stats.requests_forwarded += 1;

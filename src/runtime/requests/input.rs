@@ -95,9 +95,12 @@ impl Requests {
     pub fn connection_broke(&mut self, index: u32) {
         let Some(client) = self.core.clients.get(index as usize) else { return };
         let goes_on = client.closing.is_none() && !client.blocked && !client.postponed;
-        match goes_on && self.connection(index).is_some_and(|connection| !connection.postponed.is_empty()) {
-            true => self.peer_ended(index),
-            false => self.close(index, CloseReason::Peer),
+        match self.connection(index).filter(|connection| goes_on && !connection.postponed.is_empty()) {
+            Some(connection) => {
+                connection.is_broken = true;
+                self.peer_ended(index);
+            }
+            None => self.close(index, CloseReason::Peer),
         }
     }
 

@@ -324,7 +324,7 @@ impl Requests {
     /// Tells core 0 that this core's journal is written, or cannot be now.
     #[cold]
     fn tell_of_journal(&mut self) {
-        // Both would change data later, which the files would lack.
+        // A slow script, or a flush under way, would change data later. The files would lack that.
         self.give_script_up();
         let is_flushing = self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec()));
         let figures = self.core.append_figures;

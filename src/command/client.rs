@@ -165,6 +165,8 @@ pub struct Client {
     pub subscriptions: [usize; 3],
     /// A blocking command of it has not been answered.
     pub blocked: bool,
+    /// That command has not begun to wait: it is on its way to another core, or held there. It may never wait.
+    pub is_wait_ahead: bool,
     /// It has sent a command that writes, or a script that may.
     pub has_written: bool,
     /// What it has said with REPLCONF.
@@ -239,6 +241,7 @@ impl Client {
             watched_count: 0,
             subscriptions: [0; 3],
             blocked: false,
+            is_wait_ahead: false,
             has_written: false,
             replica_facts: None,
             is_upstream: false,
@@ -346,6 +349,11 @@ impl Client {
         (self.no_evict, self.no_touch, self.reply_mode) = (copy.no_evict, copy.no_touch, copy.reply_mode);
     }
 
+    /// Whether INFO and CLIENT LIST count it as blocked.
+    pub fn shows_as_blocked(&self) -> bool {
+        self.postponed || self.blocked && !self.is_wait_ahead
+    }
+
     /// The flags column of CLIENT LIST.
     pub fn flags_text(&self) -> String {
         let mut text = String::new();
@@ -358,7 +366,7 @@ impl Client {
             (self.tracking.is_some(), 't'),
             (self.tracking.as_ref().is_some_and(|tracking| tracking.broken_redirect), 'R'),
             (self.tracking.as_ref().is_some_and(|tracking| tracking.bcast), 'B'),
-            (self.blocked || self.postponed, 'b'),
+            (self.shows_as_blocked(), 'b'),
             (self.closing == Some(CloseReason::AfterReply), 'c'),
             (self.closing == Some(CloseReason::Killed), 'A'),
             (self.is_on_unix_socket(), 'U'),

@@ -103,6 +103,8 @@ pub enum Message {
         digest: String,
         code: Bytes,
     },
+    /// A request of a client of the receiver has begun to wait on the sender.
+    WaitBegun(ReplyTarget),
     /// The peer of this client has closed its stream. If the client waits on the receiver, its wait must end.
     PeerEnded(ClientRef),
     /// This client of the receiver no longer waits on the sender, because its peer has gone.

@@ -290,6 +290,30 @@ fn waiting_crosses_cores_in_a_cluster() {
 }
 
 #[test]
+fn a_client_counts_as_blocked_only_while_it_waits() {
+    const ROUNDS: usize = 200;
+    on_both(|server| {
+        let mut other = server.connect();
+        // Some are on another core than the list.
+        let mut clients: Vec<Client> = (0..4).map(|_| server.connect()).collect();
+        for round in 0..ROUNDS {
+            let client = &mut clients[round % 4];
+            let id = client.must("CLIENT ID").integer();
+            client.send(&b"RPUSH q a\r\nBLPOP q 0\r\n".repeat(5));
+            assert_eq!(other.info_number("blocked_clients"), 0, "the list has an element");
+            assert!(!other.must("CLIENT LIST").text().contains("flags=b"), "the list has an element");
+            for _ in 0..5 {
+                expect(client, ":1");
+                expect(client, "['q', 'a']");
+            }
+            begin(client, &mut other, "BLPOP q 0");
+            assert_eq!(other.must(&format!("CLIENT UNBLOCK {id}")).integer(), 1);
+            expect(client, "nil*");
+        }
+    });
+}
+
+#[test]
 fn many_producers_and_consumers_lose_and_double_nothing() {
     let server = Server::slotcore(&[]);
     let consumers: Vec<_> = (0..4)

@@ -207,7 +207,7 @@ impl ClientFigures {
             figures.add(ClientFigures {
                 count: 1,
                 replicas_memory_bytes: 0,
-                blocked_count: u64::from(client.postponed || client.blocked),
+                blocked_count: u64::from(client.shows_as_blocked()),
                 tracking_count: u64::from(client.tracking.is_some()),
                 memory_bytes: client.memory_bytes() as u64,
                 largest_input_bytes: traffic.largest_query_buffer_bytes as u64,

@@ -179,6 +179,7 @@ impl Requests {
                 Message::Reply { target, mut reply } => self.deliver(target, &mut reply),
                 Message::Push { to, bytes } => self.push(to, &bytes),
                 Message::MonitorLine { to, line } => self.monitor_line(to, &line),
+                Message::WaitBegun(target) => self.wait_begun(target),
                 Message::PeerEnded(client) => self.end_wait(client),
                 Message::WaitedInVain(client) => self.waited_in_vain(client),
                 Message::Overran(client) => self.overran(client),
@@ -330,8 +331,9 @@ impl Requests {
         let core = &mut self.core;
         if call.may_wait() {
             let mut reply = Box::new(ReplyBuffer::new());
-            if blocking::run(core, call, sequence, &mut reply) {
-                self.answer_durably(before, target, reply);
+            match blocking::run(core, call, sequence, &mut reply) {
+                true => self.answer_durably(before, target, reply),
+                false => self.wait_begun(target),
             }
         } else if holds {
             let mut reply = Box::new(ReplyBuffer::new());
@@ -382,7 +384,8 @@ impl Requests {
                 connection.arrived(sequence, length, buffer);
                 if connection.end_await(sequence) {
                     let client = &mut self.core.clients[index as usize];
-                    (client.blocked, client.last_interaction) = (false, self.core.clock.unix());
+                    (client.blocked, client.is_wait_ahead) = (false, false);
+                    client.last_interaction = self.core.clock.unix();
                     self.released.push(index);
                 }
                 if connection.ends_pause() {

@@ -173,6 +173,22 @@ impl Requests {
         // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because Redis
         // serves no other client meanwhile.
         (client.blocked, client.has_footprint) = (spec.flags.has(Flags::BLOCKING) || spec.name == "shutdown", true);
+        client.is_wait_ahead =
+            spec.flags.has(Flags::BLOCKING) && matches!(place, Place::Core(core) if core != self.core.id);
+    }
+
+    /// A request has begun to wait, here or on the core that says so. Its client shows as blocked from now on, so that
+    /// whoever sees that can end the wait, or queue up behind it.
+    #[cold]
+    pub(super) fn wait_begun(&mut self, target: ReplyTarget) {
+        if target.client.core != self.core.id {
+            return self.mesh.send(target.client.core, Message::WaitBegun(target));
+        }
+        // The reply may have overtaken this, and the client may have sent its next request.
+        let awaited = self.connection(target.client.index).and_then(|connection| connection.awaited_sequence());
+        if let Some(client) = self.core.own_client(target.client).filter(|_| awaited == Some(target.sequence)) {
+            client.is_wait_ahead = false;
+        }
     }
 
     #[inline]

@@ -85,6 +85,7 @@ impl Requests {
         connection.hold_until(sequence);
         let client = &mut self.core.clients[call.caller.client.index as usize];
         (client.blocked, client.has_footprint) = (call.command.spec().flags.has(Flags::BLOCKING), true);
+        client.is_wait_ahead = client.blocked;
         self.hold_call(call, sequence);
     }
 
@@ -258,7 +259,7 @@ impl Requests {
                 if !call.may_wait() {
                     execute::run(&mut self.core, &call, &mut reply);
                 } else if !blocking::run(&mut self.core, &call, sequence, &mut reply) {
-                    return;
+                    return self.wait_begun(target);
                 }
             }
         }

@@ -134,7 +134,6 @@ impl Membership {
         self.generation += 1;
         self.machine.take_unpublished();
         let mut view = self.state().view();
-        view.number = self.generation;
         if self.is_closed {
             view.close();
         }

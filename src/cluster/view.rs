@@ -81,8 +81,6 @@ struct OpenSlot {
 /// The routing part of the cluster state, replaced whole by core 0.
 #[derive(Clone)]
 pub struct ClusterView {
-    /// Grows with every view that core 0 publishes, so that cores can tell whether they route by the same one.
-    pub number: u64,
     pub enabled: bool,
     /// It is being decided whether this node gives up its slots. Who waits or listens here stays.
     pub is_closed: bool,
@@ -109,7 +107,6 @@ impl ClusterView {
     /// A view in which nobody serves anything yet.
     pub fn unassigned(address: String) -> ClusterView {
         ClusterView {
-            number: 0,
             enabled: true,
             is_closed: false,
             ok: false,

@@ -276,7 +276,7 @@ pub enum Effect {
     PurgeMemory,
 }
 
-/// A value that core 0 gives to every core.
+/// A value that core 0 gives to every core: a decree (see `runtime::mesh`).
 #[derive(Clone)]
 pub enum Publication {
     Config(Box<Config>),

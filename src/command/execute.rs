@@ -94,7 +94,7 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, handle
 }
 
 /// Ends a migration because a command from the other node has failed here.
-pub fn end_import(core: &mut Core, call: &Call<'_>) {
+fn end_import(core: &mut Core, call: &Call<'_>) {
     tracing::warn!("Slot migration: the command '{}' failed", call.command.spec().name);
     let why = "Failed to process command during slot migration. Check logs for more information".to_owned();
     core.effects.push(Effect::Migration(Order::Broken { client: call.caller.client, why }));
@@ -169,6 +169,14 @@ pub fn refuse(core: &mut Core, command: Option<CommandId>, error: &CommandError,
         core.stats.commands[command.index()].rejected += 1;
     }
     write_error(core, error, false, output);
+}
+
+/// Refuses a request on the core that was to run it. A migration cannot go on without one of its commands.
+pub fn refuse_late(core: &mut Core, call: &Call<'_>, error: &CommandError, output: &mut ReplyBuffer) {
+    if call.caller.is_import {
+        end_import(core, call);
+    }
+    refuse(core, Some(call.command), error, output);
 }
 
 fn write_error(core: &mut Core, error: &CommandError, is_counted: bool, output: &mut ReplyBuffer) {

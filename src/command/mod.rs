@@ -18,7 +18,6 @@ pub mod execute;
 pub mod gate;
 pub mod info;
 pub mod journal;
-pub mod late;
 pub mod latency;
 pub mod machine;
 pub mod monitor;

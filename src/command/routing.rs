@@ -71,7 +71,7 @@ impl<'s> Standing<'s> {
         self.asking || matches!(self.what, What::Request(spec) if spec.flags.has(Flags::ASKING))
     }
 
-    pub(super) fn writes(&self) -> bool {
+    fn writes(&self) -> bool {
         match self.what {
             What::Request(spec) => spec.flags.has(Flags::WRITE),
             What::Transaction { writes, .. } => writes,

@@ -31,7 +31,7 @@ const DATA_BYTES_MAX: usize = 1 << 30;
 /// Requests of one core's clients that another core runs.
 #[derive(Default)]
 pub struct RequestBatch {
-    view: u64,
+    decree: u64,
     heads: Vec<RequestHead>,
     spans: Vec<Span>,
     data: Vec<u8>,
@@ -39,15 +39,15 @@ pub struct RequestBatch {
 }
 
 impl RequestBatch {
-    /// A batch whose first request is sent by the cluster view with this number.
-    pub fn by_view(view: u64) -> RequestBatch {
-        RequestBatch { view, ..RequestBatch::default() }
+    /// A batch whose sender has applied the decree with this number.
+    pub fn after_decree(decree: u64) -> RequestBatch {
+        RequestBatch { decree, ..RequestBatch::default() }
     }
 
-    /// The number of the cluster view by which the first request was sent. The others were sent by this view or a later one.
+    /// The last decree by which the gate has judged the first request. It has judged the others by this one or a later one.
     #[inline]
-    pub fn view(&self) -> u64 {
-        self.view
+    pub fn decree(&self) -> u64 {
+        self.decree
     }
 
     /// Appends a request: small arguments are copied, large ones shared.

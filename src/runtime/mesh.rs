@@ -7,6 +7,10 @@
 //! The order is kept within an envelope and between envelopes. So the commands of one connection on one slot stay in
 //! order.
 //!
+//! What core 0 publishes to all cores is a *decree*: settings, the role, the view of the cluster. All cores apply the
+//! same decrees in the same order. An envelope says how many its sender had applied, and stays in its queue until the
+//! receiver has applied as many. So no core acts by an older state than the core that has asked it to.
+//!
 //! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
 
 use std::os::fd::RawFd;
@@ -46,6 +50,8 @@ const ENVELOPES_MAX: usize = 256;
 pub struct Envelope {
     /// The last cut that the sender had begun when it sent the envelope.
     pub cut: Cut,
+    /// The last decree that the sender had applied by then.
+    decree: u64,
     /// How often all keys had been dropped on the sender's core when it sent the envelope.
     pub flushes: u64,
     /// The order to drop all keys is in it.
@@ -298,6 +304,8 @@ pub struct Mesh {
     me: CoreId,
     /// The last cut that this core has begun.
     cut: Cut,
+    /// The number of the last decree that this core has applied. The first one has 1.
+    decree: u64,
     to: Vec<Option<Producer<Envelope>>>,
     from: Vec<Option<Consumer<Envelope>>>,
     outgoing: Vec<Envelope>,
@@ -324,6 +332,7 @@ impl Mesh {
             .map(|index| Mesh {
                 me: CoreId::new(index),
                 cut: Cut::default(),
+                decree: 0,
                 to: (0..count).map(|_| None).collect(),
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
@@ -359,6 +368,17 @@ impl Mesh {
     pub fn begin_cut(&mut self, cut: Cut) {
         assert!(cut.number > self.cut.number, "cuts come in order");
         self.cut = cut;
+    }
+
+    /// The number of the last decree that this core has applied.
+    #[inline]
+    pub fn decree(&self) -> u64 {
+        self.decree
+    }
+
+    /// Notes that this core has applied the next decree.
+    pub fn count_decree(&mut self) {
+        self.decree += 1;
     }
 
     /// This core has told all others in this turn to drop their keys.
@@ -405,12 +425,12 @@ impl Mesh {
         (0..self.to.len()).map(CoreId::new).filter(move |core| *core != me)
     }
 
-    /// The batch of requests for `core`, to which the caller appends. `view`: the number of the view by which it sends them there.
+    /// The batch of requests for `core`, to which the caller appends.
     #[inline]
-    pub fn requests_to(&mut self, core: CoreId, view: u64) -> &mut RequestBatch {
+    pub fn requests_to(&mut self, core: CoreId) -> &mut RequestBatch {
         let messages = &mut self.outgoing[core.index()].messages;
         if !matches!(messages.last(), Some(Message::Requests(batch)) if batch.has_room()) {
-            messages.push(Message::Requests(Box::new(RequestBatch::by_view(view))));
+            messages.push(Message::Requests(Box::new(RequestBatch::after_decree(self.decree))));
         }
         match messages.last_mut() {
             Some(Message::Requests(batch)) => batch,
@@ -437,7 +457,7 @@ impl Mesh {
                 continue;
             }
             let Some(queue) = self.to[index].as_mut() else { continue };
-            (envelope.cut, envelope.flushes) = (self.cut, flushes);
+            (envelope.cut, envelope.decree, envelope.flushes) = (self.cut, self.decree, flushes);
             match queue.push(std::mem::take(envelope)) {
                 Ok(()) => self.bells.ring(CoreId::new(index)),
                 Err(PushError::Full(back)) => {
@@ -467,9 +487,17 @@ impl Mesh {
 
     /// Returns the next envelope from any other core.
     pub fn receive(&mut self) -> Option<(CoreId, Envelope)> {
-        self.from.iter_mut().enumerate().find_map(|(index, queue)| {
-            let envelope = queue.as_mut()?.pop().ok()?;
-            Some((CoreId::new(index), envelope))
+        let from = self.next_sender()?;
+        Some((from, self.from[from.index()].as_mut()?.pop().ok()?))
+    }
+
+    /// The first core whose next envelope may be opened. Those of core 0 always may, because they bring the decrees.
+    #[inline]
+    fn next_sender(&self) -> Option<CoreId> {
+        let mut queues = self.from.iter().enumerate().map(|(index, queue)| (CoreId::new(index), queue));
+        queues.find_map(|(from, queue)| {
+            let envelope = queue.as_ref()?.peek().ok()?;
+            (from == CoreId::FIRST || envelope.decree <= self.decree).then_some(from)
         })
     }
 
@@ -477,7 +505,7 @@ impl Mesh {
     /// not sleep then.
     pub fn begin_wait(&mut self) -> bool {
         self.bells.begin_wait(self.me);
-        let quiet = self.from.iter().flatten().all(|queue| queue.is_empty());
+        let quiet = self.next_sender().is_none();
         if !quiet {
             self.end_wait();
         }
@@ -538,6 +566,23 @@ mod tests {
             first.flush(0);
         }
         assert_eq!(received, (0..sent).map(|n| Bytes::from(n.to_string())).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn an_envelope_waits_for_the_decrees_that_its_sender_has_applied() {
+        let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
+        [&mut first, &mut second].into_iter().for_each(Mesh::count_decree);
+        second.send(third.me, Message::Cut);
+        second.flush(0);
+        assert!(third.receive().is_none());
+        assert!(third.begin_wait(), "core 0 wakes it");
+        first.send(third.me, Message::Cut);
+        first.flush(0);
+        assert_eq!(third.bells.take_rings(third.me), 1);
+        assert_eq!(third.receive().map(|(from, _)| from), Some(first.me));
+        assert!(third.receive().is_none());
+        third.count_decree();
+        assert_eq!(third.receive().map(|(from, _)| from), Some(second.me));
     }
 
     #[test]

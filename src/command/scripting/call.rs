@@ -7,17 +7,15 @@ use crate::command::context::Context;
 use crate::command::core::Core;
 use crate::command::error::CommandError;
 use crate::command::execute::{self, Call};
-use crate::command::gate::{self, Place, Placed};
+use crate::command::gate::{self, Place, Placed, rules};
 use crate::command::memory_limit;
 use crate::command::monitor;
-use crate::command::replication::Role;
 use crate::command::routing::{self, Standing};
 use crate::command::spec::{CommandSpec, Flags, Group, Run as Where};
 use crate::command::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf, ReplyBuffer, RespVersion};
 use crate::script::{FunctionFlags, Replication, Supply};
 
-const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 const FOREIGN_KEY: &str = "Script attempted to access a non local key in a cluster node";
 
 /// A script under way, as its commands see it.
@@ -150,9 +148,7 @@ impl Run {
         if (spec.flags.has(Flags::NOSCRIPT) && !core.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
-        let is_stale =
-            core.replication.role == Role::Replica { is_linked: false } && !core.config.replica_serve_stale_data;
-        if is_stale && !spec.flags.has(Flags::STALE) {
+        if rules::is_stale(core) && !spec.flags.has(Flags::STALE) {
             return refused("Can not execute the command on a stale replica".to_owned());
         }
         if let Err(text) = self.judge_write(core, spec) {
@@ -192,16 +188,9 @@ impl Run {
         if !spec.flags.has(Flags::WRITE) || self.has_written || core.obeys() {
             return Ok(());
         }
-        let error = if core.replication.role.is_replica() && core.config.replica_read_only {
-            CommandError::ReadOnly
-        } else if let Some(refusal) = &core.disk.refusal {
-            refusal.error()
-        } else if gate::lacks_replicas(core) {
-            CommandError::NoReplicas
-        } else {
-            return Ok(());
-        };
-        Err(format!("-{}", error.text()))
+        let lacks_replicas = || rules::lacks_replicas(core).then_some(CommandError::NoReplicas);
+        let refusal = rules::script_write_refusal(core).or_else(lacks_replicas);
+        refusal.map_or(Ok(()), |error| Err(format!("-{}", error.text())))
     }
 
     /// The slot of the command's keys, which this core must own.
@@ -266,10 +255,10 @@ fn find(args: &Args<'_>) -> Option<CommandId> {
 /// (Redis's `scriptFlagsToCmdFlags`).
 fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
-    let is_stale = core.replication.role == Role::Replica { is_linked: false } && !core.config.replica_serve_stale_data;
+    let is_stale = rules::is_stale(core);
     let Some(flags) = order.flags else {
         return match is_stale {
-            true => text(STALE),
+            true => Err(rules::STALE),
             false => Ok(()),
         };
     };
@@ -277,19 +266,16 @@ fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), Comma
         return text("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
     if is_stale && !flags.has(FunctionFlags::ALLOW_STALE) {
-        return text(STALE);
+        return Err(rules::STALE);
     }
     if !flags.has(FunctionFlags::NO_WRITES) {
-        if core.replication.role.is_replica() && core.config.replica_read_only && !core.obeys() {
-            return Err(CommandError::ReadOnly);
-        }
-        if let Some(refusal) = core.disk.refusal.as_ref().filter(|_| !core.obeys()) {
-            return Err(refusal.error());
+        if let Some(error) = rules::script_write_refusal(core).filter(|_| !core.obeys()) {
+            return Err(error);
         }
         if order.reads_only {
             return text("ERR Can not execute a script with write flag using *_ro command.");
         }
-        if gate::lacks_replicas(core) {
+        if rules::lacks_replicas(core) {
             return Err(CommandError::NoReplicas);
         }
         if lacks_memory && !flags.has(FunctionFlags::ALLOW_OOM) {

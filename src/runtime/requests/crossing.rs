@@ -9,7 +9,7 @@ use crate::command::core::Effect;
 use crate::command::debug;
 use crate::command::execute::{self, Call, Share};
 use crate::command::flush;
-use crate::command::late;
+use crate::command::gate::late;
 use crate::command::spec::{Flags, Group, Run};
 use crate::command::tracking;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
@@ -262,17 +262,17 @@ impl Requests {
                 let next = batch.calls_from(place).take(LOOKAHEAD_MAX).map(|(call, _)| call.args);
                 self.core.prefetch(call.caller.db as usize, next);
             }
-            self.run_for(from, &call, sequence, batch.view());
+            self.run_for(from, &call, sequence, batch.decree());
             if self.core.blocked.has_ready() {
                 blocking::serve(&mut self.core);
             }
         }
     }
 
-    /// Runs a request of another core's client, which that core has sent here by the view with the number `view`.
+    /// Runs a request of another core's client. That core had applied `decree` when its gate accepted the request.
     #[inline]
-    fn run_for(&mut self, from: CoreId, call: &Call<'_>, sequence: u32, view: u64) {
-        match late::may_have_changed(&self.core, call, view) {
+    fn run_for(&mut self, from: CoreId, call: &Call<'_>, sequence: u32, decree: u64) {
+        match decree != self.mesh.decree() || late::has_own_objections(&self.core) {
             true => self.judge_and_run(from, call, sequence),
             false => self.run_admitted(from, call, sequence),
         }
@@ -307,10 +307,7 @@ impl Requests {
             }
             Err(error) => {
                 let (core, target) = (&mut self.core, ReplyTarget { client: call.caller.client, sequence });
-                if call.caller.is_import {
-                    execute::end_import(core, call);
-                }
-                self.mesh.replies_to(from).push(target, |out| execute::refuse(core, Some(call.command), &error, out));
+                self.mesh.replies_to(from).push(target, |out| execute::refuse_late(core, call, &error, out));
             }
         }
     }

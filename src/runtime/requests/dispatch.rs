@@ -133,7 +133,7 @@ impl Requests {
             Place::Core(core) if core != self.core.id => {
                 let sequence = connection.await_reply(wanted);
                 self.core.stats.requests_forwarded += 1;
-                self.mesh.requests_to(core, self.core.cluster.number).push(call, sequence);
+                self.mesh.requests_to(core).push(call, sequence);
             }
             Place::Core(_) | Place::Connection => self.run_here(connection, call, wanted),
         }
@@ -151,7 +151,7 @@ impl Requests {
         match place {
             Place::Core(core) if core != self.core.id => {
                 self.core.stats.requests_forwarded += 1;
-                self.mesh.requests_to(core, self.core.cluster.number).push(call, sequence);
+                self.mesh.requests_to(core).push(call, sequence);
             }
             _ if spec.run.is_for_first_core() => {
                 self.run_on_first(call, sequence, Some(connection));
@@ -347,7 +347,7 @@ impl Requests {
         }
     }
 
-    /// Takes over a value that core 0 has published.
+    /// Applies a decree: takes over a value that core 0 has published.
     pub(super) fn take_published(&mut self, publication: Publication) {
         if let Publication::Replication(view) = &publication {
             if view.role.is_replica() != self.core.replication.role.is_replica() {
@@ -360,6 +360,7 @@ impl Requests {
             self.feed_log();
         }
         self.core.apply(publication);
+        self.mesh.count_decree();
     }
 
     pub(super) fn take_publications(&mut self) -> Vec<Publication> {

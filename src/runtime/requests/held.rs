@@ -13,7 +13,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::command::blocking;
 use crate::command::client::{Caller, ClientRef};
 use crate::command::execute::{self, Call, Share};
-use crate::command::late;
+use crate::command::gate::late;
 use crate::command::spec::{CommandSpec, Flags};
 use crate::command::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
@@ -227,13 +227,7 @@ impl Requests {
     fn run_late(&mut self, held: Held) {
         match held {
             Held::Call { call, sequence } => self.run_call_late(&call.as_call(), sequence),
-            Held::Exec { target, mut exec } => match late::judge_waited_transaction(&self.core, &exec) {
-                Ok(is_slot_open) => {
-                    exec.caller.is_slot_open = is_slot_open;
-                    self.run_exec(target, exec);
-                }
-                Err(error) => self.refuse_exec(target, exec, &error),
-            },
+            Held::Exec { target, exec } => self.run_exec(target, exec),
             Held::Part { from, gather, call } => self.run_part_for(from, gather, &call),
             Held::EndWatches(end) => self.end_watches_for(end),
             Held::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, client_id),
@@ -246,8 +240,8 @@ impl Requests {
         // Whatever the slot is by now.
         let before = self.before_call(&Caller { is_slot_open: true, ..call.caller });
         let mut call = Call { command: call.command, caller: call.caller, slot: call.slot, args: call.args };
-        match late::judge_waited(&self.core, &call) {
-            Err(error) => execute::refuse(&mut self.core, Some(call.command), &error, &mut reply),
+        match late::judge_call(&self.core, &call) {
+            Err(error) => execute::refuse_late(&mut self.core, &call, &error, &mut reply),
             Ok(is_slot_open) => {
                 call.caller.is_slot_open = is_slot_open;
                 if call.command.spec().run.is_for_first_core() {

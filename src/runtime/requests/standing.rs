@@ -3,8 +3,9 @@
 use super::Requests;
 use crate::command::core::Effect;
 use crate::command::error::CommandError;
+use crate::command::execute;
+use crate::command::gate::late;
 use crate::command::transactions::{self, Exec, Ran};
-use crate::command::{execute, late};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;

@@ -1,6 +1,12 @@
 //! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
 //!
-//! The connection's core calls `check` once per request. No request of a client reaches a handler without it.
+//! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
+//! that runs later or on another core passes `late` if the node may have changed since.
+
+pub mod late;
+pub(super) mod rules;
+
+use rules::Asked;
 
 use super::arguments::{is_word, text};
 use super::client::{Client, CloseReason};
@@ -9,7 +15,6 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::memory_limit;
 use super::relocation;
-use super::replication::Role;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::{CommandId, table};
@@ -18,7 +23,6 @@ use crate::base::core_id::CoreId;
 use crate::base::number::{parse_i64, parse_u64_lenient};
 use crate::base::slot::{Slot, key_slot};
 use crate::cluster::view::Serving;
-
 use crate::resp::{Args, ArgsBuf, RespVersion};
 
 /// What happens to a request.
@@ -124,10 +128,15 @@ fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Arg
     let writes = |spec: &CommandSpec, args: &Args<'_>| {
         spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
     };
-    let mut queue = client.transaction.iter().flat_map(|transaction| &transaction.queue);
-    let executes_writes =
-        spec.name == "exec" && queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
+    let mut queue = queue_of_exec(client, spec).iter();
+    let executes_writes = queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
     core.pause.holds(writes(spec, args) || executes_writes, core.clock.unix()) && !client.monitor
+}
+
+/// The commands that this request is to run, if it is EXEC.
+#[inline]
+fn queue_of_exec<'c>(client: &'c Client, spec: &CommandSpec) -> &'c [Queued] {
+    client.transaction.as_ref().filter(|_| is_exec(spec)).map_or(&[], |transaction| &transaction.queue)
 }
 
 fn is_exec(spec: &CommandSpec) -> bool {
@@ -160,14 +169,8 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    let refused = disk_refusal(core, client, spec)
-        .or_else(|| (lacks_replicas(core) && writes(client, spec)).then_some(CommandError::NoReplicas))
-        .or_else(|| replica_refusal(core, client, spec))
-        .or_else(|| listening_refusal(client, spec, args))
-        .or_else(|| stale_refusal(core, client, spec))
-        .or_else(|| loading_refusal(core, client, spec))
-        .or_else(|| busy_refusal(core, client, spec, place));
-    if let Some(error) = refused {
+    let asked = Asked { spec, queue: queue_of_exec(client, spec), is_on_core_port: client.is_on_core_port };
+    if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec, args)) {
         return Verdict::Refused { error, command: Some(command) };
     }
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
@@ -285,59 +288,6 @@ fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandEr
     None
 }
 
-/// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.
-#[inline]
-fn disk_refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    let refusal = core.disk.refusal.as_ref()?;
-    (writes(client, spec) || spec.name == "ping").then(|| refusal.error())
-}
-
-/// On a replica, refuses writes unless `replica-read-only` is off. Only its primary writes to it.
-#[inline]
-fn replica_refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    let is_only_read = core.replication.role.is_replica() && core.config.replica_read_only;
-    (is_only_read && writes(client, spec)).then_some(CommandError::ReadOnly)
-}
-
-/// Refuses commands if a replica has no link to its primary and `replica-serve-stale-data` is off. Its data may be old.
-#[inline]
-fn stale_refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    let is_stale = core.replication.role == Role::Replica { is_linked: false } && !core.config.replica_serve_stale_data;
-    let is_refused = is_stale && any_of(client, spec, |flags| !flags.has(Flags::STALE));
-    is_refused.then_some(CommandError::text_static(
-        "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
-    ))
-}
-
-/// Refuses most commands while data are loaded.
-#[inline]
-fn loading_refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
-    let is_refused = core.disk.loading && any_of(client, spec, |flags| !flags.has(Flags::LOADING));
-    is_refused.then_some(CommandError::Loading)
-}
-
-/// Whether the command writes. EXEC does if one of its queued commands does.
-fn writes(client: &Client, spec: &CommandSpec) -> bool {
-    any_of(client, spec, |flags| flags.has(Flags::WRITE))
-}
-
-/// Whether `holds` is true for the command or, for EXEC, for one of its queued commands.
-#[cold]
-fn any_of(client: &Client, spec: &CommandSpec, holds: fn(Flags) -> bool) -> bool {
-    let queue = client.transaction.iter().flat_map(|transaction| &transaction.queue);
-    holds(spec.flags) || is_exec(spec) && queue.map(|queued| queued.flags).any(holds)
-}
-
-/// Whether fewer replicas are up to date than `min-replicas-to-write` requires.
-#[inline]
-pub(super) fn lacks_replicas(core: &Core) -> bool {
-    let config = &core.config;
-    let is_asked = config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0;
-    is_asked
-        && !core.replication.role.is_replica()
-        && core.replication.good_replicas < config.min_replicas_to_write as usize
-}
-
 /// Refuses most commands of a subscribed client in RESP2, because it could not tell replies from messages.
 #[inline]
 fn listening_refusal(client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Option<CommandError> {
@@ -351,21 +301,6 @@ fn listening_refusal(client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Op
         &args.get(0).unwrap_or_default().to_ascii_lowercase(),
         "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
     ))
-}
-
-/// Refuses nearly everything while a script of this core takes too long; and a command that all cores take part in while one of any core
-/// does, before any of them has done its share.
-#[inline]
-fn busy_refusal(core: &Core, client: &Client, spec: &CommandSpec, place: Place) -> Option<CommandError> {
-    let concerns_all = place == Place::Every || matches!(spec.run, Run::OnFirstCoreAfterAll { .. });
-    match spec.flags.has(Flags::ALLOW_BUSY) {
-        true => None,
-        false if core.is_busy() => Some(core.busy_error()),
-        false if concerns_all && !(client.is_on_core_port && spec.flags.has(Flags::BY_CORE)) => {
-            core.busy_error_of_any()
-        }
-        false => None,
-    }
 }
 
 fn debug_allowed(core: &Core, client: &Client) -> bool {

@@ -1,0 +1,75 @@
+//! The gate once more, on the core that runs a request.
+//!
+//! The request has passed the gate on its client's core. Since then it has crossed to this core, or had to wait here.
+//! Meanwhile a script may take too long, data may be loading, the node may have become a replica, or the slot may have
+//! left. So the same `routing` and the same `rules` judge it again. The result says whether the slot is open (see
+//! `routing`), or is the error that the gate would return now.
+
+use super::rules::{self, Asked};
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::command::core::Core;
+use crate::command::error::CommandError;
+use crate::command::execute::Call;
+use crate::command::routing::{self, Standing};
+use crate::command::spec::{CommandSpec, Flags, Keys};
+use crate::command::transactions::{self, Exec};
+
+/// Whether this core may refuse what another core accepts although both have applied the same decrees.
+#[inline]
+pub fn has_own_objections(core: &Core) -> bool {
+    core.is_busy() || core.cluster.enabled && !core.cluster.ok
+}
+
+/// Judges a single request.
+///
+/// # Errors
+/// The error that the gate would return now.
+#[cold]
+pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
+    let (spec, asked) = (call.command.spec(), asked_by(call));
+    if call.caller.is_import {
+        // It has run on another node already. No client and no script sees its slot yet.
+        return rules::loading_refusal(core, asked).map_or(Ok(false), Err);
+    }
+    let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
+    rules::refusal(core, asked, || None).map_or(Ok(is_slot_open), Err)
+}
+
+/// Judges this core's share of a command of every core. Only shares that read or change keys can be refused: others
+/// must be done by all cores, or by none.
+///
+/// # Errors
+/// The error that the gate would return now.
+#[cold]
+pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
+    let has_keys = core.cluster.enabled || core.id == CoreId::FIRST;
+    match has_keys && call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY)) {
+        true => rules::refusal_of_data(core, asked_by(call), || None).map_or(Ok(()), Err),
+        false => Ok(()),
+    }
+}
+
+/// Judges a transaction, or what is left of one.
+///
+/// # Errors
+/// The error that the gate would return for EXEC now.
+pub fn judge_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError> {
+    let slot = exec.queue.iter().find_map(|queued| slot_of_keys(queued.command.spec(), queued.slot));
+    let is_slot_open = route(core, slot, Standing::of_transaction(&exec.caller, &exec.queue))?;
+    let asked = Asked { spec: exec.command.spec(), queue: &exec.queue, is_on_core_port: exec.caller.is_on_core_port };
+    rules::refusal(core, asked, || None).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
+}
+
+fn asked_by(call: &Call<'_>) -> Asked<'static> {
+    Asked { spec: call.command.spec(), queue: &[], is_on_core_port: call.caller.is_on_core_port }
+}
+
+/// A command that names a slot by its number may ask about any slot.
+fn slot_of_keys(spec: &CommandSpec, slot: Option<Slot>) -> Option<Slot> {
+    slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_)))
+}
+
+fn route(core: &Core, slot: Option<Slot>, standing: Standing<'_>) -> Result<bool, CommandError> {
+    slot.filter(|_| core.cluster.enabled).map_or(Ok(false), |slot| routing::serve(core, slot, standing))
+}

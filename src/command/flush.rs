@@ -30,6 +30,16 @@ pub fn drops_all_keys(spec: &CommandSpec) -> bool {
     matches!(spec.name, "flushall" | "flushdb")
 }
 
+/// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.
+#[inline]
+pub fn needs_barrier(core: &Core) -> bool {
+    have_several_cores_keys(core) && !core.pause.is_at_barrier
+}
+
+fn have_several_cores_keys(core: &Core) -> bool {
+    core.config.cluster_enabled && core.facts.cores_count > 1
+}
+
 /// Whether the option says that the memory is freed later; none without one.
 ///
 /// # Errors
@@ -97,7 +107,7 @@ fn end_migrations(core: &mut Core) {
 /// place. Where several cores have keys it must not stand in the file of one, where it would remove what a reader has read from the
 /// others': there each core goes on to a new file, and core 0 tells the log when all have flushed.
 fn record_flush(cx: &mut Context<'_>, args: &Args<'_>) {
-    if cx.core.config.cluster_enabled && cx.core.facts.cores_count > 1 {
+    if have_several_cores_keys(cx.core) {
         // What is loaded is recorded already.
         if !cx.core.journal.is_suspended() {
             cx.core.effects.push(Effect::Flushed);
@@ -169,7 +179,7 @@ fn tell_removals(core: &mut Core, keys: &[Box<[u8]>], is_recorded: bool, disposa
 }
 
 fn drop_all(core: &mut Core) {
-    if core.config.cluster_enabled && core.facts.cores_count > 1 {
+    if have_several_cores_keys(core) {
         core.effects.push(Effect::Flushed);
     } else if core.journal.is_on() {
         core.journal.record(0, [&b"FLUSHALL"[..]].into_iter());

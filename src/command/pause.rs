@@ -11,6 +11,8 @@ pub struct Pause {
     holds_writes: bool,
     /// This core has not heard the one that speaks with the cluster and with replicas for a while.
     is_cut_off: bool,
+    /// All cores stand between two requests, and one of them runs a request alone.
+    pub is_at_barrier: bool,
 }
 
 impl Pause {

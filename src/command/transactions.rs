@@ -195,7 +195,7 @@ fn begin(core: &Core, exec: &Exec) -> bool {
             core.watches.abort_transactions(&exec.watch_cores, is_written);
         }
     }
-    state.begin(core.watches.flushes_count())
+    state.begin()
 }
 
 /// The reply to EXEC when a watched key was touched.

@@ -15,8 +15,6 @@ use crate::keyspace::{Key, Keyspace};
 pub struct Watches {
     by_key: HashMap<(usize, Box<[u8]>), Vec<u64>>,
     by_client: HashMap<u64, Watching>,
-    /// How often all cores were told to drop their keys, as far as this one has done so.
-    flushes_count: u64,
 }
 
 /// With this bit, the id of a client is the number of a transaction instead.
@@ -24,12 +22,8 @@ const TRANSACTIONS: u64 = 1 << 63;
 
 /// What the core that runs a transaction shares with those that have keys which its client watches.
 pub trait ExecState: Send {
-    /// The transaction is about to run, on a core that has carried out so many flushes. False if it was aborted, or if a core that has keys
-    /// which its client watches has carried out fewer: it would see the keys of one core after a flush, and those of another before.
-    fn begin(&self, flushes_count: u64) -> bool;
-
-    /// A core that has such keys has carried out so many flushes.
-    fn note_flushes(&self, count: u64);
+    /// The transaction is about to run. False if it was aborted.
+    fn begin(&self) -> bool;
 
     /// A watched key has changed. If the transaction has begun, it counts as the earlier one.
     fn abort(&self);
@@ -107,18 +101,6 @@ impl Watches {
         self.by_client.entry(client_id).or_default().keys.push(Watched { place, was_there });
     }
 
-    /// This core has done its share of FLUSHALL or FLUSHDB.
-    pub fn note_flush(&mut self) {
-        self.flushes_count += 1;
-        let transactions = self.by_client.values().filter_map(|watching| watching.transaction.as_ref());
-        transactions.for_each(|transaction| transaction.note_flushes(self.flushes_count));
-    }
-
-    /// How many shares of FLUSHALL and FLUSHDB this core has done.
-    pub fn flushes_count(&self) -> u64 {
-        self.flushes_count
-    }
-
     /// A marked key has changed.
     pub fn key_changed(&mut self, db: usize, key: &[u8]) {
         if self.by_client.is_empty() {
@@ -148,7 +130,6 @@ impl Watches {
         number: u64,
         state: Box<dyn ExecState>,
     ) -> bool {
-        state.note_flushes(self.flushes_count);
         if self.by_client.get(&client_id).is_none_or(|watching| watching.touched) {
             return self.end(keyspace, client_id);
         }

@@ -53,6 +53,8 @@ pub struct Connection {
     /// No later request runs until the request with this sequence number has its reply. It blocks, or it changes the
     /// client's state on another core.
     awaited: Option<u32>,
+    /// The wait has ended, but the input that came meanwhile has not run yet. New input must queue up behind it.
+    pub is_released: bool,
     /// Messages that arrived while EXEC was running. They must not come between the parts of its reply.
     late: ReplyBuffer,
     defers_pushes: bool,
@@ -112,6 +114,7 @@ impl Connection {
             input: Vec::new(),
             input_used: 0,
             awaited: None,
+            is_released: false,
             late: ReplyBuffer::new(),
             defers_pushes: false,
             postponed: Vec::new(),
@@ -248,7 +251,7 @@ impl Connection {
         if self.awaited != Some(sequence) {
             return false;
         }
-        self.awaited = None;
+        (self.awaited, self.is_released) = (None, true);
         if std::mem::take(&mut self.defers_pushes) && !self.late.is_empty() {
             let mut late = std::mem::take(&mut self.late);
             let length = late.len_bytes();
@@ -260,7 +263,7 @@ impl Connection {
     /// Whether new requests must wait, either for the end of a pause or for the reply to an earlier request.
     #[inline]
     pub fn is_held(&self) -> bool {
-        !self.postponed.is_empty() || self.awaited.is_some()
+        !self.postponed.is_empty() || self.awaited.is_some() || self.is_released
     }
 
     /// Whether later requests wait for the reply to an earlier one.

@@ -14,13 +14,12 @@
 //! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
 
 use std::os::fd::RawFd;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
 use super::allocator::Uncounted;
+use super::barrier::Barrier;
 use super::batch::{OwnedCall, ReplyBatch, ReplyTarget, RequestBatch};
 use super::bells::{BellPull, Bells};
 use super::heartbeat::Heartbeat;
@@ -52,10 +51,6 @@ pub struct Envelope {
     pub cut: Cut,
     /// The last decree that the sender had applied by then.
     decree: u64,
-    /// How often all keys had been dropped on the sender's core when it sent the envelope.
-    pub flushes: u64,
-    /// The order to drop all keys is in it.
-    pub brings_flush: bool,
     pub replies: ReplyBatch,
     pub messages: Vec<Message>,
 }
@@ -291,6 +286,8 @@ pub enum Message {
     Migration(Box<MigrationMessage>),
     /// About a relocation: slots that move to another core.
     Relocation(Box<RelocationMessage>),
+    /// The sender has called the barrier. The receiver goes there before its next turn.
+    Barrier,
     /// Wakes the receiver, which must free memory at the end of its turn.
     FreeMemory,
     /// A new connection for the receiver.
@@ -310,10 +307,7 @@ pub struct Mesh {
     from: Vec<Option<Consumer<Envelope>>>,
     outgoing: Vec<Envelope>,
     bells: Bells,
-    /// How often the cores have told each other to drop their keys, and how much of that this one has seen.
-    flushes_told: Arc<AtomicU64>,
-    flushes_seen: u64,
-    tells_flush: bool,
+    barrier: Barrier,
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
@@ -327,7 +321,7 @@ impl Mesh {
     pub fn build(count: usize) -> std::io::Result<Vec<Mesh>> {
         let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
-        let flushes_told = Arc::new(AtomicU64::new(0));
+        let barrier = Barrier::new(count);
         let mut ends: Vec<Mesh> = (0..count)
             .map(|index| Mesh {
                 me: CoreId::new(index),
@@ -337,9 +331,7 @@ impl Mesh {
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
                 bells: bells.clone(),
-                flushes_told: flushes_told.clone(),
-                flushes_seen: 0,
-                tells_flush: false,
+                barrier: barrier.clone(),
                 heartbeat: heartbeat.clone(),
                 beats: None,
             })
@@ -381,17 +373,9 @@ impl Mesh {
         self.decree += 1;
     }
 
-    /// This core has told all others in this turn to drop their keys.
-    pub fn tell_flush(&mut self) {
-        self.outgoing.iter_mut().for_each(|envelope| envelope.brings_flush = true);
-        self.tells_flush = true;
-    }
-
-    /// Whether a core has told the others to drop their keys since this was asked last. Clients may have seen it there.
-    #[inline]
-    pub fn is_flush_told(&mut self) -> bool {
-        let told = self.flushes_told.load(Ordering::Acquire);
-        std::mem::replace(&mut self.flushes_seen, told) != told
+    /// The barrier of this node.
+    pub fn barrier(&self) -> Barrier {
+        self.barrier.clone()
     }
 
     /// Core 0 is there, now. The others see that when they can have all that it has sent up to the end of this turn, which may take long.
@@ -448,16 +432,20 @@ impl Mesh {
         self.outgoing[core.index()].messages.push(message);
     }
 
+    /// Whether anything has been collected for other cores.
+    pub fn has_outgoing(&self) -> bool {
+        self.outgoing.iter().any(|envelope| !envelope.is_empty())
+    }
+
     /// Sends the collected envelopes, one to each core. Returns true if one had to stay, because its queue is full.
-    /// `flushes` is how often this core has dropped all its keys.
-    pub fn flush(&mut self, flushes: u64) -> bool {
+    pub fn flush(&mut self) -> bool {
         let mut held_back = false;
         for (index, envelope) in self.outgoing.iter_mut().enumerate() {
             if envelope.is_empty() {
                 continue;
             }
             let Some(queue) = self.to[index].as_mut() else { continue };
-            (envelope.cut, envelope.decree, envelope.flushes) = (self.cut, self.decree, flushes);
+            (envelope.cut, envelope.decree) = (self.cut, self.decree);
             match queue.push(std::mem::take(envelope)) {
                 Ok(()) => self.bells.ring(CoreId::new(index)),
                 Err(PushError::Full(back)) => {
@@ -465,10 +453,6 @@ impl Mesh {
                     held_back = true;
                 }
             }
-        }
-        if self.tells_flush && !held_back {
-            self.tells_flush = false;
-            self.flushes_told.fetch_add(1, Ordering::Release);
         }
         if let Some((now_ms, has_replicas)) = self.beats.take() {
             self.send_heartbeat(now_ms, has_replicas);
@@ -538,7 +522,7 @@ mod tests {
         for text in ["a", "b"] {
             first.send(CoreId::new(1), Message::Push { to: ClientRef::default(), bytes: Bytes::from(text) });
         }
-        assert!(!first.flush(0));
+        assert!(!first.flush());
         let (from, envelope) = second.receive().unwrap();
         assert_eq!(from, CoreId::FIRST);
         assert_eq!(pushed(envelope), ["a", "b"]);
@@ -557,13 +541,13 @@ mod tests {
                 CoreId::new(1),
                 Message::Push { to: ClientRef::default(), bytes: Bytes::from(number.to_string()) },
             );
-            held = first.flush(0);
+            held = first.flush();
         }
         assert!(held);
         let mut received = Vec::new();
         while let Some((_, envelope)) = second.receive() {
             received.extend(pushed(envelope));
-            first.flush(0);
+            first.flush();
         }
         assert_eq!(received, (0..sent).map(|n| Bytes::from(n.to_string())).collect::<Vec<_>>());
     }
@@ -573,11 +557,11 @@ mod tests {
         let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
         [&mut first, &mut second].into_iter().for_each(Mesh::count_decree);
         second.send(third.me, Message::Cut);
-        second.flush(0);
+        second.flush();
         assert!(third.receive().is_none());
         assert!(third.begin_wait(), "core 0 wakes it");
         first.send(third.me, Message::Cut);
-        first.flush(0);
+        first.flush();
         assert_eq!(third.bells.take_rings(third.me), 1);
         assert_eq!(third.receive().map(|(from, _)| from), Some(first.me));
         assert!(third.receive().is_none());
@@ -592,7 +576,7 @@ mod tests {
         let mut first = ends.pop().unwrap();
         assert!(second.begin_wait());
         first.send(CoreId::new(1), Message::Stop);
-        first.flush(0);
+        first.flush();
         assert_eq!(second.bells.take_rings(second.me), 1);
         assert!(!second.begin_wait());
     }

@@ -20,6 +20,7 @@
 mod admission;
 pub mod allocator;
 mod arrivals;
+mod barrier;
 mod batch;
 mod bells;
 mod bus;

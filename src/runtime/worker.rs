@@ -8,7 +8,7 @@
 //! - prepares the replies and the envelopes for other cores,
 //! - enters the ring once. This submits everything. If there is nothing left to do, it also waits for the next event.
 //!
-//! The core sleeps only in that last step. These events wake it: sockets, the bell that other cores ring, the tick
+//! The core sleeps only in that last step, or at the `barrier`. These events wake it: sockets, the bell that other cores ring, the tick
 //! (`hz` times a second), and the nap timer, which is set if some work must continue in a moment. All such work shares
 //! one timer, because a timeout with every wait costs about 3 % of the core's time in small turns.
 //!
@@ -133,10 +133,13 @@ impl Worker {
 
     /// Does the work of one turn. Returns true if there is more to do at once.
     fn turn(&mut self) -> bool {
+        let mut worked = self.requests.is_barrier_due();
+        if worked {
+            self.requests.attend_barrier(&mut self.turn_clock);
+        }
         self.set_clock();
         self.requests.look_for_standstill();
-        // Who has seen on another core that all keys have gone must not find them here: that comes first.
-        let mut worked = self.requests.mesh.is_flush_told() || self.take_completions();
+        worked |= self.take_completions();
         worked |= self.requests.take_messages();
         worked |= self.requests.load_slice();
         worked |= self.requests.attend_script();
@@ -170,7 +173,7 @@ impl Worker {
         if worked {
             self.requests.core.stats.turn_ends();
         }
-        let held_back = self.requests.send_envelopes();
+        let held_back = self.requests.mesh.flush();
         held_back || !self.completions.is_empty() || self.requests.has_more_to_do()
     }
 
@@ -180,10 +183,7 @@ impl Worker {
     }
 
     fn set_clock(&mut self) {
-        let core = &mut self.requests.core;
-        let now_ns = core.nanos.now_ns();
-        core.set_clock(self.turn_clock.at(now_ns));
-        core.stats.turn_begins(now_ns);
+        self.requests.set_clock(&mut self.turn_clock);
     }
 
     /// Enters the ring: submits all operations, and waits if the core has nothing else to do.
@@ -594,7 +594,7 @@ impl Worker {
         let _ = self.ring.enter(0);
         // Cores that are behind must still receive the message that the node stops.
         let begun = Instant::now();
-        while self.requests.send_envelopes() && begun.elapsed() < GOODBYE_MAX {
+        while self.requests.mesh.flush() && begun.elapsed() < GOODBYE_MAX {
             std::thread::yield_now();
         }
     }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::append_only::{LONG, check_aof, expect, manifest, read_by_redis, refused, rewrites, send, server, waits};
+use crate::cluster::moving::tags;
 use crate::cluster_one_node::own_all_slots;
 use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, check, holds_within};
@@ -109,19 +110,26 @@ fn without_folder(fsync: &str) -> (Server, Client) {
     (server, client)
 }
 
+/// Sends FLUSHALL and so many writes to one of three cores in a transaction. Later writes may be refused, because the node has
+/// missed its folder.
+fn flush_and_write(client: &mut Client, core: u16, count: usize) {
+    let tag = tags(core * 64, core * 64 + 63, 1).swap_remove(0);
+    client.must("MULTI");
+    client.must("FLUSHALL");
+    (0..count).for_each(|number| _ = client.must(&format!("SET {tag}later:{number} 1")));
+    send(client, "EXEC");
+}
+
 #[test]
 fn what_comes_after_a_flush_is_acknowledged_when_there_is_a_file_for_it() {
-    for fsync in ["everysec", "no", "always"] {
+    for (core, fsync) in (0..).zip(["everysec", "no", "always"]) {
         let (mut server, mut client) = without_folder(fsync);
-        let lines: Vec<String> = (0..20).map(|n| format!("SET later:{n} 1")).collect();
-        let mut bytes = b"*1\r\n$8\r\nFLUSHALL\r\n".to_vec();
-        lines.iter().for_each(|line| bytes.extend(format!("{line}\r\n").bytes()));
-        client.send(&bytes);
-        assert!(waits(&mut client), "{fsync}: acknowledged, and in no file");
+        flush_and_write(&mut client, core, 20);
         let mut other = server.connect();
         assert!(holds_within(LONG, || other.must("DBSIZE").integer() == 20));
+        assert!(waits(&mut client), "{fsync}: acknowledged, and in no file");
         fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
-        (0..=lines.len()).for_each(|_| expect(&mut client, "+OK"));
+        expect(&mut client, &format!("[{}]", ["+OK"; 21].join(", ")));
         server.stop();
         check_aof(&server);
         check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":20")]);
@@ -131,11 +139,11 @@ fn what_comes_after_a_flush_is_acknowledged_when_there_is_a_file_for_it() {
 #[test]
 fn a_node_that_ends_without_a_file_for_what_came_after_a_flush_has_acknowledged_none_of_it() {
     let (mut server, mut client) = without_folder("everysec");
-    client.send(b"FLUSHALL\r\nSET later:1 1\r\nSET later:2 1\r\n");
+    flush_and_write(&mut client, 1, 2);
     let mut other = server.connect();
     assert!(holds_within(LONG, || other.must("DBSIZE").integer() == 2));
     server.stop();
-    assert_eq!(client.read_until_closed(), b"");
+    assert_eq!(client.read_until_closed(), b"*3\r\n");
     fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
     check_aof(&server);
     check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":100")]);

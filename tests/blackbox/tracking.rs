@@ -60,7 +60,7 @@ fn a_reader_is_told_once_when_a_key_changes() {
     });
 }
 
-/// One core drops its keys at once, another when its script has ended. What the reader says meanwhile brings no more copies.
+/// The flush waits for a core with a script. What the reader says after the first message brings no more copies.
 #[test]
 fn a_flush_is_told_once_however_long_it_takes() {
     const SLOW: &str = "local function now() local time = redis.call('TIME') return time[1] * 1000 + time[2] / 1000 end \

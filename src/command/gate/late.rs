@@ -33,19 +33,20 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
         return rules::loading_refusal(core, asked).map_or(Ok(false), Err);
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
-    rules::refusal(core, asked, || None).map_or(Ok(is_slot_open), Err)
+    refusal(core, asked).map_or(Ok(is_slot_open), Err)
 }
 
-/// Judges this core's share of a command of every core. Only shares that read or change keys can be refused: others
-/// must be done by all cores, or by none.
+/// Judges this core's share of a command of every core. Only shares that read or change keys can be refused. Others
+/// must be done by all cores or by none, and so must those of a request that was accepted at the barrier.
 ///
 /// # Errors
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     let has_keys = core.cluster.enabled || core.id == CoreId::FIRST;
-    match has_keys && call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY)) {
-        true => rules::refusal_of_data(core, asked_by(call), || None).map_or(Ok(()), Err),
+    let uses_keys = call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY));
+    match has_keys && uses_keys && !core.pause.is_at_barrier {
+        true => rules::data_refusal(core, asked_by(call)).map_or(Ok(()), Err),
         false => Ok(()),
     }
 }
@@ -58,7 +59,11 @@ pub fn judge_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError>
     let slot = exec.queue.iter().find_map(|queued| slot_of_keys(queued.command.spec(), queued.slot));
     let is_slot_open = route(core, slot, Standing::of_transaction(&exec.caller, &exec.queue))?;
     let asked = Asked { spec: exec.command.spec(), queue: &exec.queue, is_on_core_port: exec.caller.is_on_core_port };
-    rules::refusal(core, asked, || None).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
+    refusal(core, asked).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
+}
+
+fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    rules::data_refusal(core, asked).or_else(|| rules::busy_refusal(core, asked))
 }
 
 fn asked_by(call: &Call<'_>) -> Asked<'static> {

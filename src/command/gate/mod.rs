@@ -13,6 +13,7 @@ use super::client::{Client, CloseReason};
 use super::cluster::migration;
 use super::core::{Core, Effect};
 use super::error::CommandError;
+use super::flush;
 use super::memory_limit;
 use super::relocation;
 use super::routing::{self, Standing};
@@ -41,11 +42,19 @@ pub enum Verdict {
     },
     /// The request waits in its client's transaction.
     Queued,
-    /// The request must wait for the end of CLIENT PAUSE, of a migration or of a relocation. Then it must be checked
-    /// again.
-    Paused,
+    /// The request must wait. Then it must be checked again.
+    Wait(Awaited),
     /// There is no reply. The connection is closed.
     Dropped,
+}
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// The end of CLIENT PAUSE, of a migration or of a relocation.
+    EndOfPause,
+    /// The moment at which all cores stand between two requests.
+    Barrier,
 }
 
 /// Where an accepted request runs.
@@ -96,7 +105,8 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     Verdict::Queued
                 }
                 false if is_exec(command.spec()) && !client.transaction.as_ref().is_some_and(|t| t.failed) => {
-                    Verdict::Run { command: *command, place: Place::Transaction, slot: *slot, is_slot_open: false }
+                    let (command, place) = (*command, Place::Transaction);
+                    or_barrier(core, index, Verdict::Run { command, place, slot: *slot, is_slot_open: false })
                 }
                 false if is_watch(command.spec()) => Verdict::Refused {
                     error: CommandError::text_static("ERR WATCH inside MULTI is not allowed"),
@@ -113,7 +123,20 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             }
             verdict
         }
+        Verdict::Run { place: Place::Every, .. } => or_barrier(core, index, verdict),
         _ => verdict,
+    }
+}
+
+/// Lets an accepted request wait for the barrier if it removes the keys of several cores.
+fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
+    let Verdict::Run { command, .. } = &verdict else { return verdict };
+    let client = &core.clients[index as usize];
+    let queued = queue_of_exec(client, command.spec()).iter().map(|queued| &queued.command);
+    let flushes = || queued.chain([command]).any(|command| flush::drops_all_keys(command.spec()));
+    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() {
+        true => Verdict::Wait(Awaited::Barrier),
+        false => verdict,
     }
 }
 
@@ -174,13 +197,13 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error, command: Some(command) };
     }
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
-        return Verdict::Paused;
+        return Verdict::Wait(Awaited::EndOfPause);
     }
     if core.migration.held.is_some() && migration::is_held(core, client, spec, slot) {
-        return Verdict::Paused;
+        return Verdict::Wait(Awaited::EndOfPause);
     }
     if core.relocation.is_some() && relocation::is_held(core, client, spec, slot) {
-        return Verdict::Paused;
+        return Verdict::Wait(Awaited::EndOfPause);
     }
     Verdict::Run { command, place, slot, is_slot_open }
 }

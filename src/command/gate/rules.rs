@@ -1,7 +1,7 @@
 //! What the state of the node refuses: a failed disk, too few replicas, the role, loading, a slow script.
 //!
-//! These rules stand here only. The gate applies them when a request arrives, and `late` again if the state may have
-//! changed since. `routing` has the rules for slots.
+//! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
+//! protect the data, if the state may have changed since. `routing` has the rules for slots.
 
 use crate::command::core::Core;
 use crate::command::error::CommandError;
@@ -42,30 +42,32 @@ impl Asked<'_> {
     }
 }
 
-/// Returns the first reason to refuse a request, in Redis's order. `of_client` gives the reason that lies with the
-/// client, which has its place in that order.
+/// Returns the first reason to refuse a request that has just arrived, in Redis's order. `of_client` gives the reason
+/// that lies with the client, which has its place in that order.
 #[inline]
 pub(super) fn refusal(
     core: &Core,
     asked: Asked<'_>,
     of_client: impl FnOnce() -> Option<CommandError>,
 ) -> Option<CommandError> {
-    refusal_of_data(core, asked, of_client).or_else(|| busy_refusal(core, asked))
-}
-
-/// Like [`refusal`], for work that waits for a slow script or may run beside it.
-#[inline]
-pub(super) fn refusal_of_data(
-    core: &Core,
-    asked: Asked<'_>,
-    of_client: impl FnOnce() -> Option<CommandError>,
-) -> Option<CommandError> {
     disk_refusal(core, asked)
         .or_else(|| (lacks_replicas(core) && asked.writes()).then_some(CommandError::NoReplicas))
-        .or_else(|| (is_read_only(core) && asked.writes()).then_some(CommandError::ReadOnly))
+        .or_else(|| role_refusal(core, asked))
         .or_else(of_client)
         .or_else(|| (is_stale(core) && asked.any(|flags| !flags.has(Flags::STALE))).then_some(STALE))
         .or_else(|| loading_refusal(core, asked))
+        .or_else(|| busy_refusal(core, asked))
+}
+
+/// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
+/// whether the node takes new work: Redis would have run the request before their state changed.
+pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    role_refusal(core, asked).or_else(|| loading_refusal(core, asked))
+}
+
+#[inline]
+fn role_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    (is_read_only(core) && asked.writes()).then_some(CommandError::ReadOnly)
 }
 
 /// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.
@@ -84,7 +86,7 @@ pub(super) fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandEr
 /// Refuses nearly everything while a script of this core takes too long. A command that all cores take part in is
 /// refused while a script of any core does, before any of them has done its share.
 #[inline]
-fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     match asked.spec.flags.has(Flags::ALLOW_BUSY) {
         true => None,
         false if core.is_busy() => Some(core.busy_error()),

@@ -8,6 +8,7 @@
 
 use crate::base::slot::Slot;
 use crate::command::arguments::is_word;
+use crate::command::flush;
 use crate::command::persistence::replay::{Destination, Routes};
 use crate::command::table::{CommandId, table};
 use crate::persist::aof::{CommandReader, Step};
@@ -55,6 +56,8 @@ pub struct Group {
     pub end: usize,
     /// Nothing more can be had of these data.
     pub is_last: bool,
+    /// The database that is selected at their beginning.
+    db: u16,
 }
 
 /// Where the replica stands in its primary's stream.
@@ -113,7 +116,7 @@ impl Stream {
     /// # Errors
     /// What is no command, for the log; nothing can be read any more.
     pub fn read(&mut self, data: &[u8], routes: &Routes) -> Result<Group, String> {
-        let begin = self.unit_at;
+        let (begin, db) = (self.unit_at, self.unit_db);
         while self.whole_items < GROUP_ITEMS {
             let rest = data.get(self.at..).unwrap_or_default();
             match self.reader.next(rest) {
@@ -121,12 +124,12 @@ impl Stream {
                     self.command(rest, bytes, routes);
                     self.reader.pass();
                 }
-                Ok(Step::Incomplete) => return Ok(Group { begin, end: self.unit_at, is_last: true }),
+                Ok(Step::Incomplete) => return Ok(Group { begin, end: self.unit_at, is_last: true, db }),
                 Ok(Step::Annotation { .. }) => return Err("a line that is no command".to_owned()),
                 Err(damage) => return Err(damage.reason.to_owned()),
             }
         }
-        Ok(Group { begin, end: self.unit_at, is_last: false })
+        Ok(Group { begin, end: self.unit_at, is_last: false, db })
     }
 
     /// The items of the group that was just read, with their words.
@@ -137,6 +140,21 @@ impl Stream {
             spans_begin = item.spans_end;
             (item, Args::from_parts(data.get(item.start..).unwrap_or_default(), spans, &[]))
         })
+    }
+
+    /// Whether the group that was just read has FLUSHALL or FLUSHDB.
+    pub fn has_flush(&self) -> bool {
+        let is_flush = |item: &Item| match item.action {
+            Action::Data(Destination::EveryCore(command)) => flush::drops_all_keys(command.spec()),
+            _ => false,
+        };
+        self.items.iter().take(self.whole_items).any(is_flush)
+    }
+
+    /// Goes back to the beginning of the group that was just read. Returns the data from there on, which must be handed in again.
+    pub fn take_back(&mut self, data: &[u8], group: Group) -> Vec<u8> {
+        *self = Stream::new(group.db);
+        data.get(group.begin..).unwrap_or_default().to_vec()
     }
 
     /// The group's items are done.

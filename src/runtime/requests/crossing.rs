@@ -8,7 +8,6 @@ use crate::command::client::Caller;
 use crate::command::core::Effect;
 use crate::command::debug;
 use crate::command::execute::{self, Call, Share};
-use crate::command::flush;
 use crate::command::gate::late;
 use crate::command::spec::{Flags, Group, Run};
 use crate::command::tracking;
@@ -53,7 +52,6 @@ impl Requests {
 
     /// Asks the other cores for their shares. The journal was at `before` when this core had not done its own.
     pub(super) fn gather_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, before: u64) {
-        self.note_flush(call);
         let others: Vec<CoreId> = self.mesh.others().collect();
         let mut shares: Vec<Option<Share>> = (0..=others.len()).map(|_| None).collect();
         let owned = Box::new(OwnedCall::new(call));
@@ -73,16 +71,6 @@ impl Requests {
         }
         for core in others {
             self.mesh.send(core, Message::Part { gather, call: owned.clone() });
-        }
-        if flush::drops_all_keys(call.command.spec()) {
-            self.mesh.tell_flush();
-        }
-    }
-
-    /// This core has done its share of a command of all cores. Each of them counts those that drop all keys.
-    pub(super) fn note_flush(&mut self, call: &Call<'_>) {
-        if flush::drops_all_keys(call.command.spec()) {
-            self.core.watches.note_flush();
         }
     }
 
@@ -128,27 +116,13 @@ impl Requests {
         self.carry_out_effects();
     }
 
-    /// Sends what this turn has collected for other cores. True if something had to stay, because a queue is full.
-    pub fn send_envelopes(&mut self) -> bool {
-        self.mesh.flush(self.core.watches.flushes_count())
-    }
-
     /// Takes in what other cores have sent. True when there was anything.
-    ///
-    /// What comes from a core that has dropped its keys waits until this one has been told to: it would find keys here that its client has seen
-    /// go, or be dropped with them.
     pub fn take_messages(&mut self) -> bool {
-        let (mut worked, mut later) = (false, Vec::new());
+        let mut worked = false;
         while let Some((from, envelope)) = self.mesh.receive() {
             worked = true;
-            let is_ahead = envelope.flushes > self.core.watches.flushes_count() && !envelope.brings_flush;
-            if is_ahead || later.iter().any(|(other, _)| *other == from) {
-                later.push((from, envelope));
-            } else {
-                self.open(from, envelope);
-            }
+            self.open(from, envelope);
         }
-        later.into_iter().for_each(|(from, envelope)| self.open(from, envelope));
         worked
     }
 
@@ -229,6 +203,7 @@ impl Requests {
                 Message::DropSlots(slots) => self.drop_slots(&slots),
                 Message::Migration(message) => self.migration_message(from, *message),
                 Message::Relocation(message) => self.relocation_message(*message),
+                Message::Barrier => self.at_barrier.is_invited = true,
                 Message::FreeMemory | Message::Cut => {}
                 Message::Feed(bytes) => self.fed(from, &bytes),
                 Message::FlushPassed { term } => self.flush_passed(from, term),

@@ -6,7 +6,7 @@ use crate::command::blocking;
 use crate::command::client::{Caller, CloseReason, ReplyMode};
 use crate::command::core::{Effect, Publication};
 use crate::command::execute::{self, Call};
-use crate::command::gate::{self, Place, Verdict};
+use crate::command::gate::{self, Awaited, Place, Verdict};
 use crate::command::monitor;
 use crate::command::spec::{Flags, Group, Run};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
@@ -30,11 +30,9 @@ impl Requests {
             connection.postponed.push(ArgsBuf::from(args));
             return;
         }
-        if let Verdict::Paused = verdict {
+        if let Verdict::Wait(awaited) = verdict {
             connection.postponed.push(ArgsBuf::from(args));
-            self.postponed.push(index);
-            self.core.clients[index as usize].postponed = true;
-            return;
+            return self.postpone(index, awaited);
         }
         let wanted = self.step_reply_mode(index);
         match verdict {
@@ -72,11 +70,23 @@ impl Requests {
             }
             Verdict::Queued if wanted => connection.reply_here(|out| Reply::new(out, RespVersion::V2).simple("QUEUED")),
             Verdict::Queued | Verdict::Dropped => {}
-            Verdict::Paused => unreachable!("answered above"),
+            Verdict::Wait(_) => unreachable!("answered above"),
         }
         if !self.core.effects.is_empty() || self.core.blocked.has_ready() {
             self.serve_own_effects(index, connection);
             self.carry_out_effects();
+        }
+    }
+
+    /// The client's next request passes the gate again when what it waits for has come.
+    #[cold]
+    fn postpone(&mut self, index: u32, awaited: Awaited) {
+        match awaited {
+            Awaited::EndOfPause => {
+                self.postponed.push(index);
+                self.core.clients[index as usize].postponed = true;
+            }
+            Awaited::Barrier => self.at_barrier.add_client(index),
         }
     }
 
@@ -335,6 +345,7 @@ impl Requests {
         publications: Vec<Publication>,
         answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
     ) {
+        assert!(self.core.id == CoreId::FIRST || publications.is_empty(), "only core 0 gives decrees their order");
         let others: Vec<CoreId> = self.mesh.others().collect();
         let missing = publications.len() * others.len();
         let ticket = (missing > 0).then(|| self.publishing.insert(Publishing { answer, missing }) as u32);
@@ -379,5 +390,9 @@ impl Requests {
 /// Whether earlier requests of the client must have run first. WAIT asks which replicas have these writes, and SAVE
 /// must include them in the file.
 fn is_about_own_writes(verdict: &Verdict) -> bool {
-    matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has(Flags::ABOUT_OWN_WRITES))
+    match verdict {
+        Verdict::Run { command, .. } => command.spec().flags.has(Flags::ABOUT_OWN_WRITES),
+        Verdict::Wait(awaited) => *awaited == Awaited::Barrier,
+        _ => false,
+    }
 }

@@ -36,6 +36,7 @@ impl Requests {
             return;
         }
         // Replies and files wait for them, and a script may have no end.
+        self.apply_put_aside_now();
         self.do_put_off();
         self.send_to_others(|| Message::DoPutOff);
         let Some(waiting) = self.wait_before_end(options, waiting) else { return };

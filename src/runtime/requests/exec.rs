@@ -79,7 +79,7 @@ impl Requests {
         };
         let runs_on = self.runs_on(&plan);
         let others: Vec<CoreId> = watch_cores.iter().copied().filter(|core| *core != runs_on).collect();
-        let state = (!others.is_empty()).then(|| SharedState::new(runs_on, others.len()));
+        let state = (!others.is_empty()).then(|| SharedState::new(runs_on));
         self.last_exec += 1;
         // Monitors are shown where a command came from.
         let is_seen = Exec::needs_client(&transaction.queue) || !self.core.monitors.is_empty();
@@ -103,8 +103,8 @@ impl Requests {
         connection.begin_exec(sequence);
         let (client_id, number) = (target.client.id, exec.number);
         let ticket = self.execs.insert(WatchedExec { exec, plan, target, missing: others.len(), intact: true }) as u32;
-        for (place, core) in others.into_iter().enumerate() {
-            let state = Box::new(state.of_core(place));
+        for core in others {
+            let state = Box::new(state.clone());
             if core == self.core.id {
                 // Answered at once as by any other core, but through the mailbox: the connection is in use here.
                 let intact = transactions::leave_watches(&mut self.core, client_id, number, state);
@@ -200,7 +200,7 @@ impl Requests {
     fn run_in_pieces(&mut self, connection: &mut Connection, exec: &Exec, target: ReplyTarget) {
         let mut header = ReplyBuffer::new();
         let intact = !exec.watches || transactions::end_watches(&mut self.core, exec.caller.client.id);
-        let intact = intact && exec.state.as_ref().is_none_or(|state| state.begin(self.core.watches.flushes_count()));
+        let intact = intact && exec.state.as_ref().is_none_or(|state| state.begin());
         if !intact {
             transactions::write_aborted(&exec.caller, &mut header);
             return connection.arrived(target.sequence, header.len_bytes(), &mut header);

@@ -283,7 +283,6 @@ impl Requests {
             Ok(()) => self.run_part(&call),
             Err(error) => Share { part: Err(error), duration_ns: 0 },
         };
-        self.note_flush(&call);
         if self.must_hold_share(before) {
             self.hold_share(from, gather, share);
         } else {

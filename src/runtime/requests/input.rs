@@ -49,6 +49,7 @@ impl Requests {
     /// Runs the requests that a client has sent while they had to wait.
     pub(super) fn resume(&mut self, index: u32) {
         let Some(mut connection) = self.connections.get_mut(index as usize).and_then(Option::take) else { return };
+        connection.is_released = false;
         if connection.awaits_answer() {
             return self.put_back(index, connection);
         }
@@ -61,6 +62,21 @@ impl Requests {
         }
         self.consume(index, &mut connection, &[]);
         self.resumed.push(index);
+        self.put_back(index, connection);
+    }
+
+    /// Like `resume`, for the first of these requests only. The others run in the next turn.
+    pub(super) fn run_first_postponed(&mut self, index: u32) {
+        let Some(mut connection) = self.connections.get_mut(index as usize).and_then(Option::take) else { return };
+        let mut requests = std::mem::take(&mut connection.postponed).into_iter();
+        if let Some(first) = requests.next() {
+            self.request(index, &mut connection, &first.as_args());
+        }
+        if connection.postponed.is_empty() {
+            connection.is_released = true;
+            self.released.push(index);
+        }
+        connection.postponed.extend(requests);
         self.put_back(index, connection);
     }
 
@@ -213,6 +229,11 @@ impl Requests {
                 }
                 Stopped::Other(Parse::Incomplete { keep }) => break at + keep,
                 Stopped::Other(Parse::Request { .. }) => unreachable!("kept aside or single"),
+                Stopped::Other(Parse::Error(_)) if connection.is_held() => {
+                    // The error comes in its turn: the same bytes are parsed again when the earlier requests have run.
+                    parser = Default::default();
+                    break data.len();
+                }
                 Stopped::Other(Parse::Error(error)) => {
                     self.protocol_error(index, connection, error);
                     break at;

@@ -2,13 +2,14 @@
 //! connection in order.
 //!
 //! [`Requests`] owns the core's data and its connections. The turn loop in `worker` calls it and moves the bytes.
-//! Nothing here waits or uses the ring.
+//! Nothing here uses the ring, and only `at_barrier` waits.
 //!
 //! The submodules, in the order in which a request meets them:
 //!
 //! - `input`: parsing
 //! - `dispatch`: the gate, and commands that run on this core
 //! - `crossing`: commands that run on another core, on every core, or on core 0
+//! - `at_barrier`: commands that run at one moment for all cores
 //! - `effects`: what handlers leave to the runtime
 //! - `bus`: other nodes
 //! - `durable`: replies that wait for the disk
@@ -18,6 +19,7 @@
 //! - `limits` and `snapshots`: work at the end of a turn
 //! - `ending`: the end of the node
 
+mod at_barrier;
 mod bus;
 mod crossing;
 mod debts;
@@ -56,6 +58,7 @@ use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
+use at_barrier::AtBarrier;
 use bytes::Bytes;
 use durable::Durability;
 use ending::Ending;
@@ -73,7 +76,7 @@ use slab::Slab;
 use snapshots::Save;
 use standing::BegunExec;
 
-use crate::base::clock::thread_cpu_ns;
+use crate::base::clock::{TurnClock, thread_cpu_ns};
 use crate::base::core_id::CoreId;
 use crate::cluster::membership::Step;
 use crate::command::blocking;
@@ -213,6 +216,7 @@ pub struct Requests {
     /// What waits for the end of a script that stands still.
     put_off: PutOff,
     pauses: Pauses,
+    at_barrier: AtBarrier,
     /// The cluster bus (core 0 only, in cluster mode).
     pub on_bus: Option<Box<OnBus>>,
     /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
@@ -282,11 +286,20 @@ impl Requests {
             held_requests: HeldRequests::default(),
             put_off: PutOff::default(),
             pauses: Pauses::default(),
+            at_barrier: AtBarrier::default(),
             on_bus: None,
             ticked_ms: 0,
             listened_ms: 0,
             ahead: Lookahead::default(),
         }
+    }
+
+    /// Sets the time for the requests that run next.
+    #[inline]
+    pub fn set_clock(&mut self, clock: &mut TurnClock) {
+        let now_ns = self.core.nanos.now_ns();
+        self.core.set_clock(clock.at(now_ns));
+        self.core.stats.turn_begins(now_ns);
     }
 
     pub fn connection(&mut self, index: u32) -> Option<&mut Connection> {
@@ -384,6 +397,7 @@ impl Requests {
             }
             self.released.retain(|released| *released != index);
             self.postponed.retain(|postponed| *postponed != index);
+            self.at_barrier.forget_client(index);
         }
         finished
     }
@@ -466,6 +480,7 @@ impl Requests {
             || self.is_reload_due()
             || self.has_bus_work()
             || self.has_key_moves_work()
+            || self.is_barrier_due()
     }
 
     /// Announces that this core is about to sleep. Returns false if something has arrived meanwhile. The core must not
@@ -499,6 +514,7 @@ impl Requests {
         if let Some(chunk) = self.walk.tick() {
             self.send_chunk(chunk);
         }
+        self.at_barrier.tick();
         if self.core.paused_tick {
             return;
         }

@@ -3,8 +3,10 @@
 //! ```text
 //! busy core    tells every other that it is (`Busy`), and when it is not any more
 //! the others   refuse commands of all cores at their gates, before any core has done its share
-//! busy core    puts off its share of a flush that had passed a gate before: others have done theirs
+//! busy core    puts off a share that had passed a gate before, if it would disturb the script
 //! ```
+//!
+//! In a cluster node a client's flush is never put off: it is judged and run at the barrier (`at_barrier`).
 //!
 //! A replica puts off what its primary sends as well: the script would see its keys change.
 
@@ -54,7 +56,7 @@ impl Requests {
     pub(super) fn script_has_ended(&mut self) {
         self.tell_whether_busy();
         self.do_put_off();
-        self.apply_put_aside();
+        self.apply_put_aside_with_flush();
         // Writes among them may have to wait on.
         self.has_held_behind_script = true;
     }

@@ -1,6 +1,6 @@
 //! Snapshots that were asked for and have not begun (core 0).
 //!
-//! They begin in the order in which they were asked for: each when no other is under way, no slots are changing their core, and, on a
+//! They begin in the order in which they were asked for: each when no other is under way, no slots are changing their core, no request runs at the barrier, and, on a
 //! replica, every core has applied what has come from the primary. Nothing more is received from it until then.
 
 use super::Requests;
@@ -27,7 +27,7 @@ impl Requests {
 
     /// Begins the next snapshot if nothing is in its way.
     pub(super) fn begin_asked_save(&mut self) {
-        if !self.is_save_next() || self.is_relocating() {
+        if !self.is_save_next() || self.is_relocating() || self.core.pause.is_at_barrier {
             return;
         }
         self.save_waits_since_ms =

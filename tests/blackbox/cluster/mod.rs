@@ -9,6 +9,7 @@ mod crossing_moves;
 mod fabric;
 mod failover;
 mod faults;
+mod flushes;
 mod given_away;
 mod known;
 mod leaving;

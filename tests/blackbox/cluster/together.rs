@@ -13,12 +13,12 @@ use crate::support::{Client, Kind, Server, StopAtEnd, holds_within};
 const BUSY: &str = "for _ = 1, ARGV[1] do end return 'done'";
 
 /// A client of one core, whose port it has.
-fn connect(server: &Server, core: u16) -> Client {
+pub(super) fn connect(server: &Server, core: u16) -> Client {
     Client::connect(&format!("127.0.0.1:{}", server.port + 100 + core)).expect("the core listens")
 }
 
 /// A key that a core has as long as no slots move between cores.
-fn key_of(core: u16) -> String {
+pub(super) fn key_of(core: u16) -> String {
     tags(core * 64, core * 64 + 63, 1).swap_remove(0)
 }
 
@@ -188,9 +188,9 @@ fn have_keys(servers: &[&Server], count: i64) -> bool {
     servers.iter().all(|server| server.connect().line("DBSIZE").to_string() == format!(":{count}"))
 }
 
-/// A primary is replaced when only one of its cores has carried out FLUSHALL: its replica has not heard of that.
+/// A primary is replaced while FLUSHALL waits for one of its cores: its replica has not heard of the flush.
 #[test]
-fn a_flush_of_half_a_node_is_undone_when_it_is_replaced() {
+fn a_flush_that_waits_for_a_core_leaves_no_trace_when_the_node_is_replaced() {
     const KEYS: i64 = 200;
     let [primary, replica] =
         [&["--cores", "2", "--core-ports", "yes"][..], &[]].map(|args| node(Kind::Slotcore, &[PATIENT, args].concat()));
@@ -213,7 +213,7 @@ fn a_flush_of_half_a_node_is_undone_when_it_is_replaced() {
     assert!(holds_within(LIMIT, || have_keys(&[&primary, &replica], KEYS)), "{}", primary.log());
 }
 
-/// A replica takes over when only one of its cores has carried out its primary's FLUSHALL. Its own replica has heard of that already.
+/// A replica takes over while its primary's FLUSHALL waits for one of its cores.
 #[test]
 fn a_flush_is_not_repeated_by_a_replica_that_takes_over() {
     const KEYS: i64 = 100;

@@ -415,3 +415,25 @@ fn a_flush_behind_a_write_that_waits_begins_on_no_core() {
     }
     assert_eq!(mover.must("DBSIZE").integer(), 0);
 }
+
+#[test]
+fn a_transaction_with_a_flush_waits_as_a_whole() {
+    let (server, target) = (alone(&[]), Target::start());
+    let mut mover = server.connect();
+    mover.must("SET k old");
+    mover.must("SET other old");
+    send(&mut mover, &[&format!("MIGRATE 127.0.0.1 {} k 0 20000", target.port)]);
+    let mut link = target.accept();
+    link.must_get(&["SELECT", "0"]);
+    link.must_get(&["RESTORE-ASKING"]);
+    let mut flushers = [(); 2].map(|()| server.connect());
+    for flusher in &mut flushers {
+        send(flusher, &["MULTI", "SET k new", "FLUSHALL", "EXEC"]);
+        assert_eq!([(); 3].map(|()| flusher.read().to_string()), ["+OK", "+QUEUED", "+QUEUED"]);
+    }
+    assert_eq!(server.connect().must("DBSIZE").integer(), 2);
+    link.send("+OK\r\n+OK\r\n");
+    assert_eq!(mover.read().to_string(), "+OK");
+    flushers.iter_mut().for_each(|flusher| assert_eq!(flusher.read().to_string(), "[+OK, +OK]"));
+    assert_eq!(mover.must("DBSIZE").integer(), 0);
+}

@@ -46,16 +46,16 @@ fn a_command_of_all_cores_is_refused_as_a_whole() {
 }
 
 #[test]
-fn a_flush_that_meets_a_slow_script_is_done_everywhere() {
+fn a_flush_that_meets_a_slow_script_is_done_everywhere_or_refused() {
     let server = node("300");
     let (mut runner, mut writer, mut client) = (server.connect(), server.connect(), server.connect());
     runner.send(&encode(&["EVAL", ENDLESS, "1", "foo"]));
     // Nobody knows yet that the script is slow.
     writer.send(b"FLUSHALL\r\n");
     assert!(is_busy(&mut client, "foo"));
+    let said = writer.read().to_string();
     assert_eq!(client.line("SCRIPT KILL").to_string(), "+OK");
     assert!(runner.read().is_error());
-    let said = writer.read().to_string();
     let left = if said == "+OK" { ":0" } else { ":4" };
     assert!(said == "+OK" || said == BUSY, "{said}");
     assert!(holds_within(LIMIT, || client.line("DBSIZE").to_string() == left), "{said}");

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::base::core_id::CoreId;
 use crate::command::client::{Caller, ClientRef, CloseReason, NO_DESCRIPTOR};
 use crate::command::execute::{self, Call};
+use crate::command::flush;
 use crate::command::monitor;
 use crate::command::persistence::replay::{Destination, Routes};
 use crate::command::replication::stream::{Action, Data, Group, Item, Stream};
@@ -68,6 +69,8 @@ pub(super) struct Applying {
     asked: Option<u64>,
     /// What came while this node's own files are loaded, or while a script of core 0 takes long: it is applied behind that.
     put_aside: Vec<u8>,
+    /// Those bytes begin with a flush, which waits for the barrier.
+    awaits_barrier: bool,
     /// No more is received until the cores have caught up.
     is_paused: bool,
     /// Errors in this second, and which second that is.
@@ -99,7 +102,7 @@ impl Applying {
     /// The stream has ended somewhere: what is not complete comes again.
     pub fn cut_off(&mut self) {
         self.stream = Stream::new(self.stream.db());
-        self.put_aside = Vec::new();
+        (self.put_aside, self.awaits_barrier) = (Vec::new(), false);
     }
 
     /// Up to where all cores have applied it; `end` is the place up to which all was handed to them.
@@ -137,16 +140,25 @@ impl Requests {
             }
             return;
         }
-        self.apply_stream(index, chunk, is_current);
+        if is_current {
+            self.apply_stream(index, chunk, true);
+        }
     }
 
-    fn apply_stream(&mut self, index: u32, chunk: &[u8], is_current: bool) {
-        let Some(routes) = self.following.applying.routes.take_if(|_| is_current) else { return };
+    /// With `may_wait`, a flush and all behind it are put aside until all cores stand at the barrier.
+    fn apply_stream(&mut self, index: u32, chunk: &[u8], may_wait: bool) {
+        let Some(routes) = self.following.applying.routes.take() else { return };
+        let flush_waits = may_wait && self.ending.is_none() && flush::needs_barrier(&self.core);
         let mut stream = std::mem::take(&mut self.following.applying.stream);
         let joined = stream.joined(chunk);
         let data = joined.as_deref().unwrap_or(chunk);
         let outcome = loop {
             match stream.read(data, &routes) {
+                Ok(group) if flush_waits && stream.has_flush() => {
+                    let applying = &mut self.following.applying;
+                    (applying.put_aside, applying.awaits_barrier) = (stream.take_back(data, group), true);
+                    break Ok(());
+                }
                 Ok(group) => {
                     self.apply_group(&stream, data, group);
                     stream.pass();
@@ -162,7 +174,7 @@ impl Requests {
             tracing::warn!("Protocol error from the master ({reason}): the link is given up");
             self.distrust_history();
             self.close(index, CloseReason::Killed);
-        } else {
+        } else if !self.following.applying.awaits_barrier {
             stream.keep(match joined {
                 Some(data) => Data::Joined(data),
                 None => Data::Chunk(chunk),
@@ -180,22 +192,52 @@ impl Requests {
         self.carry_out_effects();
     }
 
-    /// This node's own files are loaded, or the script of core 0 has ended: what came meanwhile is applied, and more is received.
-    pub(in crate::runtime::requests) fn apply_put_aside(&mut self) {
-        if !self.core.disk.loading && !self.core.is_busy() {
-            self.apply_put_aside_now();
+    /// This node's own files are loaded: what came meanwhile is applied, and more is received. Returns true if there was
+    /// anything that need not wait any more.
+    pub(super) fn apply_put_aside(&mut self) -> bool {
+        let applying = &self.following.applying;
+        let is_due = applying.has_put_aside() && !applying.awaits_barrier && self.may_apply();
+        if is_due {
+            self.apply_what_waits(true);
+            self.resume_if_caught_up();
+        }
+        is_due
+    }
+
+    /// Like `apply_put_aside`, also for a flush. Either all cores stand at the barrier, or a slow script of this core has
+    /// ended. The next script might begin before the barrier does, and the one after that, too.
+    pub(in crate::runtime::requests) fn apply_put_aside_with_flush(&mut self) {
+        if self.following.applying.has_put_aside() && self.may_apply() {
+            self.apply_what_waits(false);
             self.resume_if_caught_up();
         }
     }
 
-    /// Applies what was put aside although a script may stand still: nothing more comes over this link, or this node is about to lead.
-    pub(super) fn apply_put_aside_now(&mut self) {
-        if self.core.disk.loading {
-            return;
+    fn may_apply(&self) -> bool {
+        !self.core.disk.loading && !self.core.is_busy()
+    }
+
+    /// Applies what was put aside although a script may stand still: nothing more comes over this link, or this node is about to
+    /// lead or to end.
+    pub(in crate::runtime::requests) fn apply_put_aside_now(&mut self) {
+        if !self.core.disk.loading {
+            self.apply_what_waits(false);
         }
-        let Some(client) = self.following.client.filter(|_| self.following.applying.has_put_aside()) else { return };
-        let bytes = std::mem::take(&mut self.following.applying.put_aside);
-        self.apply_stream(client.index, &bytes, true);
+    }
+
+    /// Whether a flush of the primary waits for nothing but the barrier. A slow script of another core is no obstacle:
+    /// that core serves nobody until the script has ended, and flushes first then.
+    #[inline]
+    pub(in crate::runtime::requests) fn is_flush_of_primary_due(&self) -> bool {
+        self.following.applying.awaits_barrier && self.may_apply() && !self.is_relocating()
+    }
+
+    fn apply_what_waits(&mut self, may_wait: bool) {
+        let applying = &mut self.following.applying;
+        applying.awaits_barrier = false;
+        let Some(client) = self.following.client.filter(|_| applying.has_put_aside()) else { return };
+        let bytes = std::mem::take(&mut applying.put_aside);
+        self.apply_stream(client.index, &bytes, may_wait);
     }
 
     fn apply_group(&mut self, stream: &Stream, data: &[u8], group: Group) {

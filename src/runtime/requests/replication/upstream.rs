@@ -141,10 +141,7 @@ impl Requests {
         if self.following.due_ms.is_some() {
             self.begin_link_if_due();
         }
-        if self.following.applying.has_put_aside() && !self.core.disk.loading && !self.core.is_busy() {
-            worked = true;
-            self.apply_put_aside();
-        }
+        worked |= self.apply_put_aside();
         if self.following.applying.is_paused() {
             self.resume_if_caught_up();
         }

@@ -189,7 +189,7 @@ fn append_only_files_have_changes_of_all_cores_in_their_order() {
     }
 }
 
-/// FLUSHALL is done by each core in its own time: it must meet a slot on one of them, and what the files and a replica are told of
+/// FLUSHALL must meet a slot on one of the cores, and what the files and a replica are told of
 /// it must fit in.
 #[test]
 fn a_flush_takes_slots_that_hop_as_well() {

@@ -178,7 +178,7 @@ impl Connection {
     #[inline]
     pub fn is_overdue(&self) -> bool {
         self.pending.len() > UNANSWERED_MAX
-            || self.unanswered_bytes > UNANSWERED_BYTES_MAX
+            || self.unanswered_bytes > UNANSWERED_BYTES_MAX && !self.pending.is_empty()
             || self.held.len_bytes() > UNANSWERED_BYTES_MAX
     }
 

@@ -314,6 +314,19 @@ fn a_client_counts_as_blocked_only_while_it_waits() {
 }
 
 #[test]
+fn large_requests_behind_short_waits_are_read_whole_and_for_ever() {
+    let value: String = (0..70_000).map(|number| format!("{number},")).collect();
+    on_both(|server| {
+        let mut client = server.connect();
+        for round in 0..30 {
+            client.send(&[encode(&["BLPOP", "q", "0.005"]), encode(&["ECHO", &value])].concat());
+            expect(&mut client, "nil*");
+            assert!(client.read().text() == value, "round {round}");
+        }
+    });
+}
+
+#[test]
 fn many_producers_and_consumers_lose_and_double_nothing() {
     let server = Server::slotcore(&[]);
     let consumers: Vec<_> = (0..4)

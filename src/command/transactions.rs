@@ -300,6 +300,7 @@ pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> 
     let transaction = client.transaction.take();
     let cores = std::mem::take(&mut client.watch_cores);
     let caller = client.caller(core.id);
+    (client.asking, client.watched_count) = (false, 0);
     if !cores.is_empty() {
         core.effects.push(Effect::Unwatch { client: caller.client, cores });
     }

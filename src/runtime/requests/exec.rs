@@ -209,8 +209,9 @@ impl Requests {
         connection.arrived(target.sequence, header.len_bytes(), &mut header);
         for queued in &exec.queue {
             let client = &self.core.clients[target.client.index as usize];
-            let Caller { is_slot_open, lacks_memory, .. } = exec.caller;
-            let caller = Caller { must_not_wait: true, is_slot_open, lacks_memory, ..client.caller(self.core.id) };
+            let Caller { asking, is_slot_open, lacks_memory, .. } = exec.caller;
+            let caller =
+                Caller { must_not_wait: true, asking, is_slot_open, lacks_memory, ..client.caller(self.core.id) };
             let args = queued.args.as_args();
             let call = Call { command: queued.command, caller, slot: queued.slot, args };
             let place = match (call.command.spec().run, queued.slot) {

@@ -144,12 +144,12 @@ impl Requests {
     }
 
     /// Judges what is left of a transaction that has stood still.
-    fn judge_rest(&self, exec: &mut Exec, is_stale: bool) -> Result<(), CommandError> {
+    fn judge_rest(&self, exec: &Exec, is_stale: bool) -> Result<(), CommandError> {
         let must_not_write = is_stale || self.is_giving_up || self.core.is_handing_over();
         if must_not_write && exec.may_write() {
             return Err(CommandError::STATE_CHANGED);
         }
-        exec.caller.is_slot_open = late::judge_transaction(&self.core, exec)?;
-        Ok(())
+        // It does not matter whether the slot is open: no key has left this core while the script stood still.
+        late::judge_transaction(&self.core, exec).map(drop)
     }
 }

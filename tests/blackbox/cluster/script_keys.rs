@@ -98,3 +98,27 @@ fn a_script_writes_nothing_to_a_slot_that_is_being_handed_over() {
     let owner = if last_job(&source, "state") == "success" { &target.server } else { &source };
     assert!(holds_within(LIMIT, || owner.connect().line(&format!("GET {moving}")).to_string() == "'old'"));
 }
+
+#[test]
+fn asking_counts_for_a_whole_transaction_and_ends_with_it() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let [target, _source] = &half_moved(kind);
+        let (mut client, mut other) = (target.connect(), target.connect());
+        let replies = client.pipeline(&["ASKING", "MULTI", "SET {t}gone new", "DBSIZE", "EXEC"]);
+        assert_eq!(replies[4].to_string(), "[+OK, :1]", "{kind:?}");
+        client.pipeline(&["ASKING", "MULTI", "SET {t}gone refused"]);
+        other.must("CONFIG SET min-replicas-to-write 1");
+        assert!(client.line("EXEC").to_string().starts_with("-EXECABORT"), "{kind:?}");
+        assert!(client.line("GET {t}gone").to_string().starts_with("-MOVED"), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_transaction_on_a_moving_slot_runs_to_its_end_after_a_slow_script() {
+    let [_target, source] = &half_moved(Kind::Slotcore);
+    let mut client = source.connect();
+    client.must("CONFIG SET busy-reply-threshold 1");
+    let slow = "EVAL \"for _ = 1, 3000000 do end return 1\" 1 {t}here";
+    let replies = client.pipeline(&["MULTI", slow, "DEL {t}here", "SET {t}here new", "EXEC"]);
+    assert_eq!(replies[4].to_string(), "[:1, :1, +OK]");
+}

@@ -89,7 +89,8 @@ pub(super) fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandEr
 pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     match asked.spec.flags.has(Flags::ALLOW_BUSY) {
         true => None,
-        false if core.is_busy() => Some(core.busy_error()),
+        // A redis-server would take BUSY to mean that PSYNC is unknown here. It would use SYNC, and never acknowledge.
+        false if core.is_busy() => (asked.spec.name != "psync").then(|| core.busy_error()),
         false if asked.concerns_all_cores() => core.busy_error_of_any(),
         false => None,
     }

@@ -1,5 +1,6 @@
 //! Slow scripts beside requests that concern several cores: nobody sees half of anything.
 
+use std::io::{BufRead, BufReader};
 use std::time::Duration;
 
 use super::busy::{BUSY, ENDLESS, LIMIT};
@@ -101,5 +102,22 @@ fn what_a_client_sends_behind_its_slow_script_is_not_refused() {
         client.send(&[slow, encode(&["INCR", key]), transaction.concat()].concat());
         let replies = [(); 5].map(|()| client.read().to_string());
         assert_eq!(replies, ["'slow'", ":6", "+OK", "+QUEUED", "[:7]"], "{key}");
+    }
+}
+
+#[test]
+fn a_replica_may_ask_for_the_data_while_a_script_takes_long() {
+    let server = Server::slotcore(&["--busy-reply-threshold", "10", "--repl-diskless-sync-delay", "0"]);
+    // On each of the cores there is one.
+    let mut replicas: Vec<Client> = (0..server::cores()).map(|_| server.connect()).collect();
+    let mut runner = server.connect();
+    runner.send(&encode(&["EVAL", ENDLESS, "0"]));
+    for replica in &mut replicas {
+        assert!(is_busy(replica, "k"));
+        replica.must("REPLCONF capa eof");
+        replica.send(b"PSYNC ? -1\r\n");
+        let mut lines = BufReader::new(replica.writer()).lines().map(|line| line.expect("a line"));
+        let said = lines.find(|line| !line.is_empty());
+        assert!(said.as_ref().is_some_and(|said| said.starts_with("+FULLRESYNC")), "{said:?}");
     }
 }

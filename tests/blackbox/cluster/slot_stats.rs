@@ -55,13 +55,18 @@ fn a_core_that_works_is_busy_and_one_that_rests_is_not() {
     let server = one_node(&[]);
     let mut client = server.connect();
     let lines = vec!["EVAL 'for i = 1, 20000 do redis.call(\"GET\", KEYS[1]) end' 1 {a}"; 2];
+    // On a busy machine, a core that works all the time gets a small part of a CPU.
     let busy = holds_within(Duration::from_secs(20), || {
         client.pipeline(&lines);
-        of_cores(&mut client, "busy").iter().any(|busy| *busy > 20.0)
+        of_cores(&mut client, "busy").iter().any(|busy| *busy > 4.0)
     });
     assert!(busy, "{:?}", of_cores(&mut client, "busy"));
     assert!(of_cores(&mut client, "busy").iter().all(|busy| *busy <= 101.0));
-    let rests = || of_cores(&mut client, "busy").iter().all(|busy| *busy < 10.0);
+    let rests = || {
+        // INFO is work, too.
+        std::thread::sleep(Duration::from_millis(200));
+        of_cores(&mut client, "busy").iter().all(|busy| *busy < 2.0)
+    };
     assert!(holds_within(Duration::from_secs(20), rests));
 }
 

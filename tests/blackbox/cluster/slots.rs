@@ -153,8 +153,8 @@ fn open_slots_survive_restart_and_failover() {
     let ask = format!("-ASK 0 127.0.0.1:{}", late.port);
     assert!(holds_within(LIMIT, || replica.connect().line("GET {06S}k").to_string() == ask));
     let mut client = late.connect();
-    client.must("ASKING");
-    assert!(client.must("GET {06S}k").is_nil());
+    // It may hear that the source is a replica before it hears who has the slots. The cluster is down for it meanwhile.
+    assert!(holds_within(LIMIT, || client.pipeline(&["ASKING", "GET {06S}k"])[1].is_nil()));
     // Closed on the new primaries, it is closed for those who copy them.
     for node in [&replica, &late] {
         node.connect().must("CLUSTER SETSLOT 0 STABLE");

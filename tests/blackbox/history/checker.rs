@@ -35,6 +35,8 @@ pub enum Outcome {
 /// What one client has asked for at once.
 #[derive(Clone, Debug)]
 pub struct Transaction {
+    /// The node that was asked.
+    pub node: usize,
     pub began_ns: u64,
     pub ended_ns: u64,
     pub outcome: Outcome,
@@ -278,7 +280,7 @@ mod tests {
     use super::*;
 
     fn ran(began_ns: u64, ended_ns: u64, steps: &[Step]) -> Transaction {
-        Transaction { began_ns, ended_ns, outcome: Outcome::Ran, steps: steps.to_vec() }
+        Transaction { node: 0, began_ns, ended_ns, outcome: Outcome::Ran, steps: steps.to_vec() }
     }
 
     fn append(list: usize, element: u64) -> Step {

@@ -6,12 +6,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use super::checker::{Outcome, Step, Transaction};
+use super::failovers::Failovers;
 use super::moves;
 use super::stage::{Stage, StageKind};
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::reply::Value;
-use crate::support::{Client, Server, StopAtEnd, holds_within};
+use crate::support::{Client, Server, StopAtEnd, WRONG_DATA, holds_within};
 
 const CLIENTS: u64 = 20;
 /// Of each client in a round.
@@ -27,12 +28,14 @@ const SCRIPT: &str = "for _ = 1, ARGV[2] do end local seen = redis.call('LRANGE'
 const SLOW_READ: &str = "for _ = 1, ARGV[1] do end return redis.call('LRANGE', KEYS[1], 0, -1)";
 /// What a script is told whose slot has left while it stood still.
 const GONE: &str = "-ERR Script attempted to access a non local key";
-/// Longer than `busy-reply-threshold`.
-const LOOPS: &str = "1500000";
+/// Rounds of a loop that takes longer than `busy-reply-threshold`: most often just so, and sometimes five times as long.
+const LOOPS: [u64; 8] = [300_000, 300_000, 300_000, 300_000, 300_000, 300_000, 300_000, 1_500_000];
 
 /// What has happened in all rounds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Counts {
+    /// Appends, reads and flushes whose result was checked, and the requests and transactions that they belong to.
+    pub operations: usize,
     pub ran: usize,
     pub refused: usize,
     /// Transactions that have run after WATCH, and those that were aborted.
@@ -48,7 +51,8 @@ pub struct Counts {
 enum Plan {
     Append(usize, u64),
     Read(usize),
-    ReadSlowly(usize),
+    /// After so many rounds of a loop.
+    ReadSlowly(usize, u64),
 }
 
 /// The names of one round's lists.
@@ -71,14 +75,14 @@ impl Plan {
         match self {
             Plan::Append(list, element) => words(&["RPUSH", &names.list(list), &element.to_string()]),
             Plan::Read(list) => words(&["LRANGE", &names.list(list), "0", "-1"]),
-            Plan::ReadSlowly(list) => words(&["EVAL", SLOW_READ, "1", &names.list(list), LOOPS]),
+            Plan::ReadSlowly(list, loops) => words(&["EVAL", SLOW_READ, "1", &names.list(list), &loops.to_string()]),
         }
     }
 
     fn step(self, reply: &Value) -> Step {
         match self {
             Plan::Append(list, element) => appended(list, element, reply),
-            Plan::Read(list) | Plan::ReadSlowly(list) => Step::Read { list, elements: numbers(reply) },
+            Plan::Read(list) | Plan::ReadSlowly(list, _) => Step::Read { list, elements: numbers(reply) },
         }
     }
 }
@@ -110,6 +114,8 @@ struct Writer<'a> {
     clients: Vec<Client>,
     /// The node that serves each tag, as far as this client knows.
     owners: [usize; TAGS.len()],
+    /// The node that it has asked last.
+    asked: usize,
     names: Names,
     random: Random,
     origin: Instant,
@@ -123,19 +129,20 @@ struct Writer<'a> {
 /// Runs one round, and returns what all clients have done, and each list as it is in the end.
 pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, Vec<Vec<u64>>) {
     let (names, origin, is_over) = (Names(seed), Instant::now(), AtomicBool::new(false));
-    let done = Mutex::new(Vec::new());
+    let (done, mut failovers) = (Mutex::new(Vec::new()), Failovers::new(stage, origin));
     // Every second round, one client drops all keys once. Of two nodes with slots each drops its own: that is not one moment.
     let is_flushed = seed.is_multiple_of(2) && stage.kind != StageKind::Primaries;
     let flushes = is_flushed.then(|| (0, Random::new(seed).index(TRANSACTIONS)));
     std::thread::scope(|scope| {
         let running = StopAtEnd(&is_over);
-        let mover = scope.spawn(|| moves::go_on(stage, &mut Random::new(seed), &is_over));
+        let mover = scope.spawn(|| moves::go_on(stage, &mut failovers, &mut Random::new(seed), &is_over));
         let writers: Vec<_> = (0..CLIENTS)
             .map(|number| {
                 let mut writer = Writer {
                     stage,
                     clients: stage.nodes.iter().map(Server::connect).collect(),
                     owners: [0; TAGS.len()],
+                    asked: 0,
                     names,
                     random: Random::new(seed ^ (number + 1) << 32),
                     origin,
@@ -168,11 +175,13 @@ pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, 
         all.pushed.extend(jobs.pushed);
         all.maybe_pushed.extend(jobs.maybe_pushed);
         all.popped.extend(jobs.popped);
+        counts.operations += own_counts.operations;
         counts.ran += own_counts.ran;
         counts.refused += own_counts.refused;
         counts.watched += own_counts.watched;
         counts.aborted += own_counts.aborted;
     }
+    failovers.excuse_reads(&mut history);
     counts.jobs += all.popped.len();
     let mut reader = Reader(stage.nodes.iter().map(Server::connect).collect());
     let mut last = reader.read_lists(names);
@@ -186,15 +195,18 @@ pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, 
         all.maybe_pushed.append(&mut all.pushed);
     }
     check_jobs(&all, seed);
+    // Otherwise snapshots and moves take longer with each round.
+    let lists = (0..LISTS).map(|list| names.list(list));
+    lists.chain((0..TAGS.len()).map(|tag| names.jobs(tag))).for_each(|name| _ = reader.ask(&["DEL", &name]));
     (history, last)
 }
 
 /// Each job comes to one client, or is still there.
 fn check_jobs(jobs: &Jobs, seed: u64) {
     let found: BTreeSet<u64> = jobs.popped.iter().copied().collect();
-    assert_eq!(found.len(), jobs.popped.len(), "a job was done twice: SLOTCORE_TEST_SEED={seed}");
+    assert_eq!(found.len(), jobs.popped.len(), "{WRONG_DATA} a job was done twice: SLOTCORE_TEST_SEED={seed}");
     let lost: Vec<&u64> = jobs.pushed.difference(&found).collect();
-    assert!(lost.is_empty(), "jobs are lost: {lost:?}, SLOTCORE_TEST_SEED={seed}");
+    assert!(lost.is_empty(), "{WRONG_DATA} jobs are lost: {lost:?}, SLOTCORE_TEST_SEED={seed}");
     let strange = found.iter().filter(|job| !jobs.pushed.contains(job) && !jobs.maybe_pushed.contains(job));
     assert_eq!(strange.count(), 0, "nobody has pushed some jobs: SLOTCORE_TEST_SEED={seed}");
 }
@@ -213,13 +225,18 @@ impl Reader {
     }
 
     fn read(&mut self, name: &str) -> Vec<u64> {
-        let (words, mut found) = (["LRANGE", name, "0", "-1"], None);
-        let is_read = holds_within(LIMIT, || {
-            found = self.0.iter_mut().map(|client| client.cmd(&words)).find(|reply| !reply.is_error());
+        numbers(&self.ask(&["LRANGE", name, "0", "-1"]))
+    }
+
+    /// The reply of the node that serves the key.
+    fn ask(&mut self, words: &[&str]) -> Value {
+        let mut found = None;
+        let is_served = holds_within(LIMIT, || {
+            found = self.0.iter_mut().map(|client| client.cmd(words)).find(|reply| !reply.is_error());
             found.is_some()
         });
-        assert!(is_read, "{name} cannot be read");
-        numbers(&found.expect("a reply").value)
+        assert!(is_served, "nobody serves {words:?}");
+        found.expect("a reply").value
     }
 }
 
@@ -245,10 +262,14 @@ impl Writer<'_> {
         self.element
     }
 
+    fn loops(&mut self) -> u64 {
+        LOOPS[self.random.index(LOOPS.len())]
+    }
+
     fn plan(&mut self, tag: usize) -> Plan {
         let list = tag * 2 + self.random.index(2);
         match self.random.below(200) {
-            0 => Plan::ReadSlowly(list),
+            0 => Plan::ReadSlowly(list, self.loops()),
             1..100 => Plan::Read(list),
             _ => Plan::Append(list, self.element()),
         }
@@ -269,7 +290,8 @@ impl Writer<'_> {
     }
 
     fn client(&mut self, tag: usize) -> &mut Client {
-        &mut self.clients[self.owners[tag]]
+        self.asked = self.owners[tag];
+        &mut self.clients[self.asked]
     }
 
     /// Asks the next node from now on if this one has sent the client away.
@@ -282,19 +304,22 @@ impl Writer<'_> {
     /// Notes what has happened between a moment and now.
     fn note(&mut self, began_ns: u64, outcome: Outcome, steps: Vec<Step>) {
         match outcome {
-            Outcome::Ran => self.counts.ran += 1,
+            Outcome::Ran => {
+                self.counts.ran += 1;
+                self.counts.operations += steps.len();
+            }
             Outcome::Refused => self.counts.refused += 1,
             Outcome::Unknown => {}
         }
         let ended_ns = if outcome == Outcome::Unknown { u64::MAX } else { self.now_ns() };
-        self.history.push(Transaction { began_ns, ended_ns, outcome, steps });
+        self.history.push(Transaction { node: self.asked, began_ns, ended_ns, outcome, steps });
     }
 
     /// What a request would have appended that was refused, or whose reply nobody has read.
     fn note_planned(&mut self, began_ns: u64, outcome: Outcome, plans: &[Plan]) {
         let appended = plans.iter().filter_map(|plan| match plan {
             Plan::Append(list, element) => Some(Step::Appended { list: *list, element: *element, length: None }),
-            Plan::Read(_) | Plan::ReadSlowly(_) => None,
+            Plan::Read(_) | Plan::ReadSlowly(..) => None,
         });
         self.note(began_ns, outcome, appended.collect());
     }
@@ -318,7 +343,7 @@ impl Writer<'_> {
             .collect();
         let requests: Vec<Vec<u8>> = plans.iter().map(|(_, plan)| encode(&plan.words(self.names))).collect();
         let (began_ns, at) = (self.now_ns(), self.owners[first]);
-        self.clients[at].send(&requests.concat());
+        self.client(first).send(&requests.concat());
         for (tag, plan) in plans {
             let reply = self.clients[at].read().value;
             if reply.is_error() {
@@ -383,8 +408,8 @@ impl Writer<'_> {
         let (tag, element) = (self.tag(), self.element());
         let [from, to] = [tag * 2, tag * 2 + 1];
         let names = [from, to].map(|list| self.names.list(list));
-        let loops = if self.random.chance(3) { LOOPS } else { "1" };
-        let words = ["EVAL", SCRIPT, "2", &names[0], &names[1], &element.to_string(), loops];
+        let loops = if self.random.chance(3) { self.loops() } else { 1 };
+        let words = ["EVAL", SCRIPT, "2", &names[0], &names[1], &element.to_string(), &loops.to_string()];
         let began_ns = self.now_ns();
         let reply = self.client(tag).cmd(&words).value;
         if reply.is_error() {
@@ -402,7 +427,7 @@ impl Writer<'_> {
         let mut began_ns = 0;
         let is_flushed = holds_within(LIMIT, || {
             (0..self.clients.len()).any(|at| {
-                began_ns = self.now_ns();
+                (began_ns, self.asked) = (self.now_ns(), at);
                 let said = self.clients[at].line("FLUSHALL").to_string();
                 assert!(said == "+OK" || REFUSALS.iter().any(|word| said.starts_with(word)), "{said}");
                 said == "+OK"

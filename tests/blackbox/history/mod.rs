@@ -4,6 +4,7 @@
 //! `SLOTCORE_HISTORY_SECONDS` (default 7) is how long each test takes, and `SLOTCORE_TEST_SEED` begins with the round that printed it.
 
 mod checker;
+mod failovers;
 mod load;
 mod moves;
 mod stage;
@@ -14,7 +15,7 @@ use std::time::{Duration, Instant};
 use load::Counts;
 use stage::{Stage, StageKind};
 
-use crate::support::{fresh_seed, number_from_env, server};
+use crate::support::{WRONG_DATA, fresh_seed, number_from_env, server};
 
 fn check_rounds(test: &str, kind: StageKind) {
     let first = number_from_env("SLOTCORE_TEST_SEED", fresh_seed());
@@ -25,7 +26,7 @@ fn check_rounds(test: &str, kind: StageKind) {
         let seed = first + round;
         let checked = catch_unwind(AssertUnwindSafe(|| {
             let (history, last) = load::run(&stage, seed, &mut counts);
-            checker::check(&history, &last).unwrap_or_else(|fault| panic!("{fault}"));
+            checker::check(&history, &last).unwrap_or_else(|fault| panic!("{WRONG_DATA} {fault}"));
         }));
         let cores = server::cores();
         assert!(

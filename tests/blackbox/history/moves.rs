@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::failovers::Failovers;
 use super::load::TAGS;
 use super::stage::{Stage, StageKind};
 use crate::cluster::migrate_slots::{is_over, last_job};
@@ -12,10 +13,11 @@ use crate::support::random::Random;
 use crate::support::{holds_within, server};
 
 /// Lets slots change their core or their node, and nodes their role. Makes snapshots. Returns how often something has moved.
-pub fn go_on(stage: &Stage, random: &mut Random, has_ended: &AtomicBool) -> usize {
+pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, has_ended: &AtomicBool) -> usize {
     let mut count = 0;
     while !has_ended.load(Ordering::Relaxed) {
         std::thread::sleep(Duration::from_millis(random.below(20)));
+        failovers.look();
         let (at, slot) = (random.index(stage.nodes.len()), slot_of(TAGS[random.index(TAGS.len())]));
         let mut client = stage.nodes[at].connect();
         // Each may be refused, because a core is busy.
@@ -25,7 +27,7 @@ pub fn go_on(stage: &Stage, random: &mut Random, has_ended: &AtomicBool) -> usiz
                 false
             }
             (1..8, StageKind::Primaries) => move_to_next(stage, at, slot),
-            (1..4, StageKind::Shard) => !client.line("CLUSTER FAILOVER").is_error(),
+            (1..4, StageKind::Shard) => failovers.order(at),
             _ => !client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(server::cores()))).is_error(),
         };
         count += usize::from(is_done);

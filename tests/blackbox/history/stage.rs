@@ -1,5 +1,7 @@
 //! The nodes that clients are at work with.
 
+use std::sync::atomic::AtomicBool;
+
 use crate::cluster::nodes::{PATIENT, id_of, join, meet, node, replicate};
 use crate::support::{Kind, Server};
 
@@ -16,11 +18,13 @@ pub struct Stage {
     pub kind: StageKind,
     pub nodes: Vec<Server>,
     pub ids: Vec<String>,
+    /// For each node: its replica was told to take over, and it is not known to be a replica itself yet.
+    pub is_replaced: [AtomicBool; 2],
 }
 
 impl Stage {
     pub fn new(kind: StageKind) -> Stage {
-        let args = [PATIENT, &["--busy-reply-threshold", "5", "--appendonly", "yes", "--appendfsync", "no"]].concat();
+        let args = [PATIENT, &["--busy-reply-threshold", "1", "--appendonly", "yes", "--appendfsync", "no"]].concat();
         let count = if kind == StageKind::Alone { 1 } else { 2 };
         let nodes: Vec<Server> = (0..count).map(|_| node(Kind::Slotcore, &args)).collect();
         let all: Vec<&Server> = nodes.iter().collect();
@@ -32,6 +36,6 @@ impl Stage {
             join(&all);
         }
         let ids = nodes.iter().map(id_of).collect();
-        Stage { kind, nodes, ids }
+        Stage { kind, nodes, ids, is_replaced: Default::default() }
     }
 }

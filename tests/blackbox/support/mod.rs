@@ -23,6 +23,10 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+/// Begins the message of a check that has found lost or wrong data. That is a fault even if it does not happen again, so
+/// tools/retry does not repeat the test.
+pub const WRONG_DATA: &str = "WRONG DATA:";
+
 /// Sets the flag that stops a test's threads when it is dropped. Without it they would go on after a failed
 /// assertion, and their scope would never end.
 pub struct StopAtEnd<Flag: Deref<Target = AtomicBool>>(pub Flag);

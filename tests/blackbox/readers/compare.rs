@@ -11,7 +11,7 @@ use crate::cluster::nodes::state;
 use crate::replication::compare::{Entries, Sameness, compare_payloads, differing, entries, expire_all};
 use crate::replication::nodes::{settle, wait_until_up};
 use crate::support::server::fresh_dir;
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, WRONG_DATA, holds_within};
 
 const SHOWN_MAX: usize = 12;
 
@@ -36,7 +36,7 @@ fn check_counts(stage: &Stage, written: &Written, diary: &Diary) {
         let value = value.unwrap_or_else(|| panic!("nobody serves {}", place.1.escape_ascii()));
         assert!(
             count.may_be(value),
-            "{} {} is {value}, not as {count:?} says\n{}",
+            "{WRONG_DATA} {} {} is {value}, not as {count:?} says\n{}",
             place.0,
             place.1.escape_ascii(),
             written.history(place, |at| diary.ms(at))
@@ -90,7 +90,7 @@ pub fn assert_same(what: &str, ours: &Entries, theirs: &Entries, written: &Writt
     let shown: String = differing.iter().take(SHOWN_MAX).map(shown).collect();
     assert!(
         differing.is_empty(),
-        "{} of {} and {} keys differ: {what}\n{shown}",
+        "{WRONG_DATA} {} of {} and {} keys differ: {what}\n{shown}",
         differing.len(),
         ours.len(),
         theirs.len()

@@ -3,8 +3,10 @@
 use nix::sys::signal::Signal;
 
 use super::diary::Diary;
-use super::stage::{Node, Stage};
+use super::requests::slowly;
+use super::stage::{LIMIT, Node, Stage, field};
 use crate::support::random::Random;
+use crate::support::{Server, holds_within};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
@@ -30,6 +32,10 @@ pub enum Event {
     Hop,
     /// A slot changes its node; the next events need not wait for it.
     Move,
+    /// A replica takes over, and hands back.
+    Failover,
+    /// The replica's own clients run slow scripts.
+    BusyReplica,
     /// A library takes the place of an older one.
     Library,
     /// The node is asked to end, and started again.
@@ -57,6 +63,8 @@ pub fn draw(random: &mut Random, in_cluster: bool) -> Vec<Event> {
     events.extend((0..1 + random.below(4)).map(|_| match random.below(100) {
         _ if in_cluster && random.chance(15) => Event::Hop,
         _ if in_cluster && random.chance(20) => Event::Move,
+        _ if readers != Readers::Files && random.chance(12) => Event::Failover,
+        _ if readers != Readers::Files && random.chance(8) => Event::BusyReplica,
         0..10 => Event::Rewrite,
         10..20 => Event::Save,
         20..25 => Event::Reload,
@@ -79,6 +87,10 @@ impl Event {
         if let Event::Move = self {
             let tag = random.index(stage.plan.tags.len());
             return super::moves::begin(stage, tag, number, &|line| diary.note(line));
+        }
+        if let Event::BusyReplica = self {
+            diary.note(format!("node {number}: its replica runs slow scripts"));
+            return keep_busy(&stage.nodes[number].followers[0].server, &stage.plan.tags);
         }
         if let Event::SomebodyReads = self {
             return stage.nodes.iter_mut().enumerate().for_each(|(number, node)| {
@@ -135,6 +147,13 @@ impl Event {
                 ask(node, line, note);
             }
             Event::Hop => super::moves::hop(node, random, note),
+            Event::Failover => {
+                if !node.followers[0].follows {
+                    note("replica 0 comes");
+                    node.attach(0);
+                }
+                super::roles::there_and_back(node, note);
+            }
             Event::Library => {
                 note("FUNCTION LOAD");
                 node.load_library();
@@ -148,9 +167,21 @@ impl Event {
                 node.server.restart();
                 note("started again");
             }
-            Event::Kill | Event::SomebodyReads | Event::Move => {}
+            Event::Kill | Event::SomebodyReads | Event::Move | Event::BusyReplica => {}
         }
     }
+}
+
+/// Runs slow scripts that only read. The server refuses those whose keys it does not have.
+fn keep_busy(server: &Server, tags: &[String]) {
+    const SCRIPTS: usize = 12;
+    let mut client = server.connect();
+    client.line("READONLY");
+    for tag in tags.iter().cycle().take(SCRIPTS) {
+        client.cmd(&["EVAL_RO", &slowly("return redis.call('EXISTS', KEYS[1])"), "1", &format!("{tag}s0")]);
+    }
+    // Other cores hear a moment later that the last script has ended.
+    field(server, "role");
 }
 
 /// Asks for what may be refused just now.
@@ -167,10 +198,13 @@ fn restart(node: &mut Node, note: &dyn Fn(&str)) {
     } else {
         note("SHUTDOWN SAVE");
         let mut client = node.server.connect();
-        client.send(b"SHUTDOWN SAVE\r\n");
-        if let Ok(reply) = client.try_read() {
-            panic!("SHUTDOWN SAVE: {reply}");
-        }
+        let is_ending = holds_within(LIMIT, || {
+            client.send(b"SHUTDOWN SAVE\r\n");
+            let Ok(reply) = client.try_read() else { return true };
+            assert!(reply.to_string().starts_with("-BUSY"), "SHUTDOWN SAVE: {reply}");
+            false
+        });
+        assert!(is_ending, "scripts keep the node busy");
         node.server.wait_for_exit();
     }
     node.server.restart();

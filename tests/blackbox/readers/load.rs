@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -12,7 +13,7 @@ use super::requests::{self, Here, Unit, Words};
 use crate::support::aof::shown;
 use crate::support::client::encode;
 use crate::support::random::Random;
-use crate::support::{Client, Reply};
+use crate::support::{Client, Reply, WRONG_DATA, holds_within};
 
 const WRITERS: usize = 3;
 /// Units that are sent in one piece.
@@ -21,10 +22,23 @@ const DATABASES: usize = 3;
 /// No node is away for longer.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// What a node says that cannot serve just now, or not these keys.
-const ELSEWHERE: &[&str] = &["-MOVED", "-CLUSTERDOWN", "-LOADING", "-TRYAGAIN", "-EXECABORT", "-UNBLOCKED", "-ASK"];
+const ELSEWHERE: &[&str] = &[
+    "-MOVED",
+    "-CLUSTERDOWN",
+    "-LOADING",
+    "-TRYAGAIN",
+    "-EXECABORT",
+    "-UNBLOCKED",
+    "-ASK",
+    "-BUSY",
+    "-READONLY",
+    // To a script that stood still while its slot left, or while the node was a replica.
+    "-ERR Script attempted to access a non local key",
+    "-ERR Write commands are not allowed",
+];
 /// What no request of the load is answered.
 const UNEXPECTED: &[&str] =
-    &["-ERR unknown", "-ERR syntax", "-ERR wrong number", "-READONLY", "-MISCONF", "-OOM", "-MASTERDOWN", "-CROSSSLOT"];
+    &["-ERR unknown", "-ERR syntax", "-ERR wrong number", "-MISCONF", "-OOM", "-MASTERDOWN", "-CROSSSLOT"];
 
 /// What the writers are to do.
 #[derive(Clone)]
@@ -71,6 +85,7 @@ impl Load {
                 homes: HashMap::new(),
                 clients: HashMap::new(),
                 known: Written::default(),
+                counted_count: 0,
                 is_given_up: given_up.clone(),
             };
             let stop = stop.clone();
@@ -122,6 +137,16 @@ impl Written {
     }
 }
 
+/// What a writer does with its connection behind a batch.
+#[derive(Clone, Copy, PartialEq)]
+enum End {
+    Stays,
+    /// It sends nothing more, and reads all replies.
+    HalfCloses,
+    /// It reads no reply.
+    Closes,
+}
+
 struct Writer {
     plan: Plan,
     number: usize,
@@ -130,6 +155,8 @@ struct Writer {
     homes: HashMap<usize, u16>,
     clients: HashMap<u16, Client>,
     known: Written,
+    /// How many increments were acknowledged.
+    counted_count: usize,
     is_given_up: Arc<AtomicBool>,
 }
 
@@ -140,22 +167,32 @@ impl Writer {
         let here = Here { tag: &self.plan.tags[tag], database, writer: self.number, has_flushes };
         let count = 1 + self.random.below(BATCH_MAX);
         let units: Vec<Unit> = (0..count).map(|_| requests::unit(&mut self.random, &here)).collect();
-        self.send(tag, database, &units);
+        let end = match self.random.below(100) {
+            0 => End::Closes,
+            1 => End::HalfCloses,
+            _ => End::Stays,
+        };
+        self.send(tag, database, &units, end);
     }
 
     fn wait(&mut self) {
         let (tag, database) = self.place();
         let here = Here { tag: &self.plan.tags[tag], database, writer: self.number, has_flushes: false };
         let request = requests::wait(&mut self.random, &here);
-        self.send(tag, database, &[Unit { requests: vec![request], counts: None }]);
+        self.send(tag, database, &[Unit { requests: vec![request], counts: None }], End::Stays);
     }
 
-    /// Counts once more behind each tag.
+    /// Counts once more behind each tag, until that is acknowledged.
     fn end(&mut self) {
         for tag in 0..self.plan.tags.len() {
             let here = Here { tag: &self.plan.tags[tag], database: 0, writer: self.number, has_flushes: false };
             let unit = requests::count(&mut self.random, &here);
-            self.send(tag, 0, &[unit]);
+            let is_counted = holds_within(PATIENCE, || {
+                let before = self.counted_count;
+                self.send(tag, 0, std::slice::from_ref(&unit), End::Stays);
+                self.counted_count > before || self.is_given_up.load(Ordering::Relaxed)
+            });
+            assert!(is_counted, "nobody takes writes: {:?}", self.known.sent.last().map(|sent| &sent.reply));
         }
     }
 
@@ -170,7 +207,7 @@ impl Writer {
     }
 
     /// Sends it all in one piece, and reads the replies. What is refused is not sent again.
-    fn send(&mut self, tag: usize, database: usize, units: &[Unit]) {
+    fn send(&mut self, tag: usize, database: usize, units: &[Unit], end: End) {
         let select = (!self.is_in_cluster()).then(|| requests::words(&format!("SELECT {database}")));
         let port = *self.homes.entry(tag).or_insert(self.plan.ports[0]);
         let Some(mut client) = self.client(port) else { return };
@@ -178,13 +215,14 @@ impl Writer {
         let bytes: Vec<u8> = requests().flat_map(|request| encode(request)).collect();
         let at = Instant::now();
         let mut is_sound = client.try_send(&bytes).is_ok();
+        match end {
+            End::Stays => {}
+            End::HalfCloses => _ = client.writer().shutdown(Shutdown::Write),
+            End::Closes => is_sound = false,
+        }
         if select.is_some() && is_sound {
-            let reply = client.try_read();
-            is_sound = reply.is_ok();
-            if reply.is_ok_and(|reply| reply.is_error()) {
-                // It is loading, and the requests behind may go to another database.
-                return self.pause();
-            }
+            // If it is refused, the requests behind it may go to another database.
+            is_sound = client.try_read().is_ok_and(|reply| !reply.is_error());
         }
         let mut moved = None;
         for unit in units {
@@ -208,7 +246,9 @@ impl Writer {
             None if !is_sound => return self.pause(),
             None => {}
         }
-        self.clients.insert(port, client);
+        if end == End::Stays {
+            self.clients.insert(port, client);
+        }
     }
 
     fn counted(&mut self, place: Place, reply: Option<Reply>) {
@@ -222,11 +262,12 @@ impl Writer {
         let number = text.trim_end_matches(']').rsplit(':').next().and_then(|number| number.parse().ok());
         let number: i64 = number.unwrap_or_else(|| panic!("{} is counted up: {text}", place.1.escape_ascii()));
         let outcome = count.answered(number);
+        self.counted_count += 1;
         if self.plan.has_flushes {
             return;
         }
         if let Err(why) = outcome {
-            panic!("{} {} after a write: {why}", place.0, place.1.escape_ascii());
+            panic!("{WRONG_DATA} {} {} after a write: {why}", place.0, place.1.escape_ascii());
         }
     }
 

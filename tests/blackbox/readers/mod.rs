@@ -1,9 +1,10 @@
-//! Readers of a node's changes come and go at random while it is written to: replicas, append-only files.
+//! Readers of a node's changes come and go at random while it is written to: replicas, append-only files. Meanwhile scripts
+//! take too long, clients leave, slots move, and replicas take over.
 //!
 //! After each round, all that was made from the node's changes is compared with it, and what was acknowledged must be there.
 //!
 //! `SLOTCORE_READERS_ROUNDS` (default 3) is how many rounds each test has, and `SLOTCORE_TEST_SEED` begins with the round that
-//! printed it. `SLOTCORE_READERS_FLUSHES=1` has FLUSHALL and its like among the requests.
+//! printed it.
 
 mod compare;
 mod counts;
@@ -12,6 +13,7 @@ mod events;
 mod load;
 mod moves;
 mod requests;
+mod roles;
 mod stage;
 
 use std::time::Duration;
@@ -26,15 +28,14 @@ use crate::support::{fresh_seed, number_from_env, server};
 /// Rounds with the same nodes.
 const ROUNDS_OF_A_STAGE: u64 = 25;
 
-fn rounds(test: &str, stage: fn(&mut Random, bool) -> Stage) {
+fn rounds(test: &str, stage: fn(&mut Random) -> Stage) {
     let first = number_from_env("SLOTCORE_TEST_SEED", fresh_seed());
     let count = number_from_env("SLOTCORE_READERS_ROUNDS", 3);
-    let has_flushes = number_from_env("SLOTCORE_READERS_FLUSHES", 0) > 0;
     println!("{test}: SLOTCORE_TEST_SEED={first}, {count} rounds");
-    let mut on = stage(&mut Random::new(first), has_flushes);
+    let mut on = stage(&mut Random::new(first));
     for round in 0..count {
         if round % ROUNDS_OF_A_STAGE == ROUNDS_OF_A_STAGE - 1 {
-            on = stage(&mut Random::new(first + round), has_flushes);
+            on = stage(&mut Random::new(first + round));
         }
         let command = format!(
             "SLOTCORE_TEST_SEED={} SLOTCORE_READERS_ROUNDS=50 SLOTCORE_TEST_CORES={} cargo test --test blackbox {test}",
@@ -47,6 +48,8 @@ fn rounds(test: &str, stage: fn(&mut Random, bool) -> Stage) {
 
 /// One round: events one after the other beside the load, then the comparison.
 fn one(stage: &mut Stage, random: &mut Random, diary: &Diary) {
+    // In these rounds nobody knows what the counters should be.
+    stage.plan.has_flushes = random.chance(30);
     let load = Load::start(&stage.plan, random);
     for event in events::draw(random, stage.nodes.len() > 1) {
         std::thread::sleep(Duration::from_millis(random.below(150)));

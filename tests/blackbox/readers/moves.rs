@@ -3,7 +3,7 @@
 use super::compare::assert_same;
 use super::diary::Diary;
 use super::load::Written;
-use super::stage::{LIMIT, Node, Stage};
+use super::stage::{LIMIT, Node, Stage, reply};
 use crate::cluster::moving::slot_of;
 use crate::replication::compare::{Entries, Sameness, entries, expire_all};
 use crate::support::random::Random;
@@ -20,7 +20,7 @@ pub fn hop(node: &Node, random: &mut Random, note: &dyn Fn(&str)) {
         if keys.is_error() || keys.is_nil() {
             return;
         }
-        let slot = client.line(&format!("CLUSTER KEYSLOT \"{}\"", keys.value.bytes().escape_ascii())).value.integer();
+        let slot = reply(&node.server, &format!("CLUSTER KEYSLOT \"{}\"", keys.value.bytes().escape_ascii())).integer();
         client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(server::cores())));
     }
 }

@@ -73,8 +73,17 @@ pub fn unit(random: &mut Random, here: &Here<'_>) -> Unit {
             Unit { requests, counts: None }
         }
         68..70 => one(tagged(words("RPUSH wait:l served"), here.tag)),
+        70 if random.chance(20) => {
+            let script = slowly("return redis.call('SET', KEYS[1], ARGV[1])");
+            one(eval(&script, "1 <s> <v>", random, here))
+        }
         _ => one(any(random, here)),
     }
+}
+
+/// The script, behind a loop that takes longer than `busy-reply-threshold`.
+pub fn slowly(script: &str) -> String {
+    format!("for _ = 1, 1500000 do end {script}")
 }
 
 /// A request that waits.
@@ -121,6 +130,10 @@ pub fn words(line: &str) -> Words {
 
 fn words_of_script(random: &mut Random, here: &Here<'_>) -> Words {
     let (script, arguments) = SCRIPTS[random.index(SCRIPTS.len())];
+    eval(script, arguments, random, here)
+}
+
+fn eval(script: &str, arguments: &str, random: &mut Random, here: &Here<'_>) -> Words {
     let mut request = vec![b"EVAL".to_vec(), script.as_bytes().to_vec()];
     request.extend(tagged(fill(random, &format!("EVAL {arguments}")), here.tag).split_off(1));
     request
@@ -131,8 +144,9 @@ fn any(random: &mut Random, here: &Here<'_>) -> Words {
     loop {
         let request = if here.has_flushes { next(random) } else { next_that_leaves_the_rest(random) };
         let selects = [&b"SELECT"[..], b"MOVE", b"SWAPDB"].contains(&&*request[0]) || request.contains(&b"DB".to_vec());
-        // Within a transaction a SELECT would count elsewhere.
-        if request[0] != b"SELECT" && (here.tag.is_empty() || !selects) {
+        // Within a transaction a SELECT would count elsewhere. PFCOUNT changes the bytes of its key even on a node that is a
+        // replica for the moment, as in Redis.
+        if request[0] != b"SELECT" && request[0] != b"PFCOUNT" && (here.tag.is_empty() || !selects) {
             return tagged(request, here.tag);
         }
     }

@@ -11,11 +11,14 @@ use crate::cluster::nodes::{CLUSTER, PATIENT, join, meet, wait_until_all_agree};
 use crate::replication::nodes::{follow, follow_nobody, node};
 use crate::support::random::Random;
 use crate::support::server::fresh_dir;
-use crate::support::{Kind, Server, holds_within};
+use crate::support::{Kind, Reply, Server, holds_within};
 
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// Hash tags of a cluster's keys.
 const TAGS: usize = 6;
+
+/// Slow scripts stand still soon.
+const IMPATIENT: &[&str] = &["--busy-reply-threshold", "5"];
 
 /// Of every node that is written to.
 pub const ARGS: &[&str] = &[
@@ -50,21 +53,21 @@ pub struct Stage {
 
 impl Stage {
     /// One node, with a replica of either kind.
-    pub fn alone(random: &mut Random, has_flushes: bool) -> Stage {
+    pub fn alone(random: &mut Random) -> Stage {
         let node = Node::new(random, &[], &[Kind::Slotcore, Kind::Redis]);
         node.load_library();
-        let plan = Plan { ports: vec![node.server.port], tags: vec![String::new()], has_flushes };
+        let plan = Plan { ports: vec![node.server.port], tags: vec![String::new()], has_flushes: false };
         Stage { nodes: vec![node], plan }
     }
 
     /// A cluster of two nodes with slots, and a member for each that may be its replica.
-    pub fn cluster(random: &mut Random, has_flushes: bool) -> Stage {
+    pub fn cluster(random: &mut Random) -> Stage {
         let nodes = [(); 2].map(|()| Node::new(random, &[CLUSTER, PATIENT].concat(), &[Kind::Slotcore]));
         join(&[&nodes[0].server, &nodes[1].server]);
         nodes.iter().flat_map(|node| &node.followers).for_each(|follower| meet(&follower.server, &[&nodes[0].server]));
         nodes.iter().for_each(Node::load_library);
         let ports = nodes.iter().map(|node| node.server.port).collect();
-        let plan = Plan { ports, tags: tags(0, 16383, TAGS), has_flushes };
+        let plan = Plan { ports, tags: tags(0, 16383, TAGS), has_flushes: false };
         Stage { nodes: nodes.into(), plan }
     }
 }
@@ -74,6 +77,9 @@ impl Stage {
     pub fn wait_until_calm(&self) {
         for node in &self.nodes {
             node.wait_for("loading", "0");
+            // Requests of clients that have gone may still run.
+            let is_alone = || node.ask("CLIENT LIST TYPE normal").matches(" cmd=").count() == 1;
+            assert!(holds_within(LIMIT, is_alone), "clients do not go");
         }
         if self.nodes.len() > 1 {
             // Who has left says so to all: their next ping may be seconds away.
@@ -100,10 +106,11 @@ impl Node {
         let file = fresh_dir().join("node.conf");
         let policy = if is_safe { "always" } else { "everysec" };
         fs::write(&file, format!("appendfsync {policy}\n")).expect("a configuration");
-        let server = Server::start_with_file(Kind::Slotcore, &file, &[ARGS, args].concat());
+        let server = Server::start_with_file(Kind::Slotcore, &file, &[ARGS, IMPATIENT, args].concat());
         let in_cluster = !args.is_empty();
         // A node that is away for a moment comes back as what it was.
         let args = if in_cluster { [args, &["--cluster-replica-no-failover", "yes"]].concat() } else { Vec::new() };
+        let args = [IMPATIENT, &args].concat();
         let followers = followers.iter().map(|kind| Follower { server: node(*kind, &args), follows: false });
         Node { server, followers: followers.collect(), is_safe, in_cluster }
     }
@@ -130,16 +137,9 @@ impl Node {
         self.ask("CLUSTER MYID").trim_matches('\'').to_owned()
     }
 
-    /// What the node says, once it has its data.
+    /// What the node says, once it can.
     pub fn ask(&self, line: &str) -> String {
-        let client = &mut self.server.connect();
-        let mut said = String::new();
-        let is_answered = holds_within(LIMIT, || {
-            said = client.line(line).to_string();
-            !said.starts_with("-LOADING")
-        });
-        assert!(is_answered, "{line}: {said}");
-        said
+        ask(&self.server, line)
     }
 
     /// Has the node do what it does not refuse.
@@ -149,14 +149,13 @@ impl Node {
     }
 
     /// Waits for a field of the node's INFO.
-    pub fn wait_for(&self, field: &str, value: &str) {
-        let client = &mut self.server.connect();
+    pub fn wait_for(&self, name: &str, value: &str) {
         let mut said = None;
         let is_so = holds_within(LIMIT, || {
-            said = client.info(field);
+            said = field(&self.server, name);
             said.as_deref() == Some(value)
         });
-        assert!(is_so, "{field} does not become {value}: {said:?}");
+        assert!(is_so, "{name} does not become {value}: {said:?}");
     }
 
     /// Waits until all that was acknowledged is in files that a start would read.
@@ -197,4 +196,28 @@ impl Node {
             follow_nobody(&follower.server);
         }
     }
+}
+
+/// What a server says, once it has its data and no script keeps it busy.
+pub fn ask(server: &Server, line: &str) -> String {
+    reply(server, line).to_string()
+}
+
+/// A field of a server's INFO, once no script keeps it busy.
+pub fn field(server: &Server, name: &str) -> Option<String> {
+    let info = reply(server, "INFO").text();
+    info.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
+}
+
+/// As [`ask`], for a reply that is taken apart.
+pub fn reply(server: &Server, line: &str) -> Reply {
+    let client = &mut server.connect();
+    let mut last = None;
+    let is_answered = holds_within(LIMIT, || {
+        let said = last.insert(client.line(line)).to_string();
+        !said.starts_with("-LOADING") && !said.starts_with("-BUSY")
+    });
+    let last = last.expect("it was asked");
+    assert!(is_answered, "{line}: {last}");
+    last
 }

@@ -17,6 +17,8 @@ SERVER = re.compile(r"^--- (?:output of|node) .* ---$")
 # Lines of a failed assertion, and of each server's output, that are shown again at the end of a run.
 ASSERTION_LINES, SERVER_LINES, SERVERS = 8, 5, 4
 LINE_LENGTH = 400
+# A node has panicked, or a check has found lost or wrong data.
+PROOFS = ("=== BUG:", "WRONG DATA:")
 
 
 @dataclass
@@ -56,6 +58,10 @@ class Failure:
             end = next((at for at in range(start, len(self.said)) if self.said[at] == "---"), len(self.said))
             shown += [self.said[start], *self.said[max(start + 1, end - SERVER_LINES) : end]]
         return shown
+
+    def proves_fault(self):
+        """Whether the node is at fault even if the test passes the next time."""
+        return any(proof in line for line in self.said for proof in PROOFS)
 
     def passes(self):
         passed, output = run_tests([self.program, "--exact", self.name], self.settings(), LIMIT_S)

@@ -85,7 +85,10 @@ jobs:
         if: always()
         run: docker compose down -v
       - name: Drills
-        run: sudo --preserve-env=PATH,HOME tools/compose-test
+        shell: bash
+        run: |
+          sudo --preserve-env=PATH,HOME tools/compose-test 2>&1 | tee "$RUNNER_TEMP/drills"
+          if grep SKIPPED "$RUNNER_TEMP/drills"; then exit 1; fi
       - name: Logs of the drills
         if: failure()
         uses: actions/upload-artifact@v4

@@ -284,7 +284,7 @@ fn writes_go_on_while_slots_move_and_none_is_lost() {
     let load = Load::begin(&nodes.each_ref(), &tags, seed);
     let mut at = 0;
     for round in 0..6 {
-        std::thread::sleep(Duration::from_millis(100));
+        load.wait_for_writes(200);
         let to = (at + 1 + round % 2) % 3;
         assert_eq!(
             moves(&nodes[at], &nodes[to], 0, 199),
@@ -295,8 +295,8 @@ fn writes_go_on_while_slots_move_and_none_is_lost() {
         at = to;
         assert!(load.goes_on());
     }
-    let writes = load.end();
-    assert!(writes > 1000, "{writes}");
+    load.wait_for_writes(200);
+    load.end();
 }
 
 /// A read may be on its way to another core when its slot leaves.

@@ -275,6 +275,7 @@ pub struct Load {
     stop: StopAtEnd<Arc<AtomicBool>>,
     writers: Vec<JoinHandle<Vec<Expected>>>,
     ports: Vec<u16>,
+    writes_count: Arc<AtomicU32>,
 }
 
 impl Load {
@@ -283,20 +284,28 @@ impl Load {
         let ports: Vec<u16> = nodes.iter().map(|node| node.port).collect();
         // Each load has keys of its own.
         let number = LOADS.fetch_add(1, Ordering::Relaxed);
-        let stop = Arc::new(AtomicBool::new(false));
+        let (stop, writes_count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
         let writers = tags.chunks(tags.len().div_ceil(3)).enumerate().map(|(place, tags)| {
             let mut keys: Vec<Expected> = tags.iter().map(|tag| Expected::new(format!("{tag}{number}:"))).collect();
-            let (stop, mut client) = (stop.clone(), ClusterClient::new(&ports));
+            let (stop, writes_count, mut client) = (stop.clone(), writes_count.clone(), ClusterClient::new(&ports));
             let mut random = Random::new(seed ^ (place as u64) << 32);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     let at = random.below(keys.len() as u64) as usize;
                     keys[at].write(&mut client, &mut random);
+                    writes_count.fetch_add(1, Ordering::Relaxed);
                 }
                 keys
             })
         });
-        Load { stop: StopAtEnd(stop.clone()), writers: writers.collect(), ports }
+        Load { stop: StopAtEnd(stop.clone()), writers: writers.collect(), ports, writes_count }
+    }
+
+    /// Waits until the writers have made so many more writes.
+    pub fn wait_for_writes(&self, count: u32) {
+        let wanted = self.writes_count.load(Ordering::Relaxed) + count;
+        let are_made = holds_within(PATIENCE, || self.writes_count.load(Ordering::Relaxed) >= wanted);
+        assert!(are_made, "the writers do not get on");
     }
 
     /// Whether all writers are well.

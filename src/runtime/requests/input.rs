@@ -111,7 +111,8 @@ impl Requests {
     pub fn connection_broke(&mut self, index: u32) {
         let Some(client) = self.core.clients.get(index as usize) else { return };
         let goes_on = client.closing.is_none() && !client.blocked && !client.postponed;
-        match self.connection(index).filter(|connection| goes_on && !connection.postponed.is_empty()) {
+        let has_requests = |connection: &Connection| !connection.postponed.is_empty() || connection.is_released;
+        match self.connection(index).filter(|connection| goes_on && has_requests(connection)) {
             Some(connection) => {
                 connection.is_broken = true;
                 self.peer_ended(index);

@@ -490,6 +490,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if matches!(spec.name, "ping" | "select") {
         return run(Place::Connection, None);
     }
+    if core.replication.role.is_replica() {
+        // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
+        return Verdict::Dropped;
+    }
     let Run::OnOwner(_) = spec.run else { return refusal(refused("ERR not a command about a key")) };
     let mut common = None;
     let outcome = gate::for_each_key(spec, args, &mut |key| {

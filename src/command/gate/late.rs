@@ -30,7 +30,7 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
     let (spec, asked) = (call.command.spec(), asked_by(call));
     if call.caller.is_import {
         // It has run on another node already. No client and no script sees its slot yet.
-        return rules::loading_refusal(core, asked).map_or(Ok(false), Err);
+        return rules::data_refusal(core, asked).map_or(Ok(false), Err);
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
     refusal(core, asked).map_or(Ok(is_slot_open), Err)

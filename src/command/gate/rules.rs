@@ -79,7 +79,7 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 
 /// Refuses most commands while data are loaded.
 #[inline]
-pub(super) fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     (core.disk.loading && asked.any(|flags| !flags.has(Flags::LOADING))).then_some(CommandError::Loading)
 }
 

@@ -1,7 +1,8 @@
-//! When a shard may have two nodes that serve its keys.
+//! When two nodes may serve the same keys.
 //!
 //! As in Redis, a primary that hands over holds only writes. It serves reads until it hears that its replica has taken
 //! over, and these may miss what was written there. So its reads during a failover count as of the failover's beginning.
+//! The source of a slot does the same until it hears that the target has the slot.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -9,6 +10,8 @@ use std::time::Instant;
 
 use super::checker::{Step, Transaction};
 use super::stage::Stage;
+use crate::cluster::nodes::LIMIT;
+use crate::support::holds_within;
 
 /// The failovers of one round.
 pub struct Failovers<'s> {
@@ -39,6 +42,21 @@ impl<'s> Failovers<'s> {
             self.times[primary].push(began_ns..u64::MAX);
         }
         is_accepted
+    }
+
+    /// Notes the time in which `move_slot` moves a slot away from this node, and returns its result.
+    pub fn during_move(&mut self, source: usize, move_slot: impl FnOnce() -> bool) -> bool {
+        let began_ns = self.now_ns();
+        let has_moved = move_slot();
+        if has_moved {
+            // All cores know the new owner at the second reply.
+            let mut client = self.stage.nodes[source].connect();
+            let knows = || (0..2).all(|_| !client.line("INFO replication").is_error());
+            assert!(holds_within(LIMIT, knows), "scripts keep the node busy");
+            let ended_ns = self.now_ns();
+            self.times[source].push(began_ns..ended_ns);
+        }
+        has_moved
     }
 
     /// Notes the end of failovers that have ended.

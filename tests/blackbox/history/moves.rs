@@ -26,7 +26,7 @@ pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, 
                 _ = client.line("BGSAVE");
                 false
             }
-            (1..8, StageKind::Primaries) => move_to_next(stage, at, slot),
+            (1..8, StageKind::Primaries) => failovers.during_move(at, || move_to_next(stage, at, slot)),
             (1..4, StageKind::Shard) => failovers.order(at),
             _ => !client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(server::cores()))).is_error(),
         };

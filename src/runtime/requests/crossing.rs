@@ -1,15 +1,13 @@
-//! Requests and replies that cross between cores: batches, commands of every core, what core 0 publishes.
+//! Requests and replies that cross between cores: batches, commands of every core, and all other messages.
 
-use super::held::EndOfWatches;
-use super::{Gather, PREFETCH_MIN, Requests, pausing};
+use super::door::{WatchingExec, Work};
+use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
 use crate::command::blocking;
-use crate::command::client::Caller;
 use crate::command::core::Effect;
 use crate::command::debug;
 use crate::command::execute::{self, Call, Share};
-use crate::command::gate::late;
-use crate::command::spec::{Flags, Group, Run};
+use crate::command::spec::Group;
 use crate::command::tracking;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
@@ -26,24 +24,12 @@ impl Requests {
         }
         let before = self.core.journal.position();
         let own = self.run_part(call);
-        let is_alone = call.is_for_own_core() || self.mesh.others().next().is_none();
-        if is_alone {
-            if self.core.journal.position() != before && self.holds_replies() {
-                let target = ReplyTarget { client: call.caller.client, sequence: connection.await_reply(wanted) };
-                let mut reply = Box::new(ReplyBuffer::new());
-                execute::merge(&mut self.core, call, vec![own], &mut reply);
-                return self.hold_reply(self.core.journal.position(), target, reply);
-            }
-            let core = &mut self.core;
-            let mut unwanted = ReplyBuffer::new();
-            if wanted {
-                connection.reply_here(|out| execute::merge(core, call, vec![own], out));
-            } else {
-                execute::merge(core, call, vec![own], &mut unwanted);
-            }
-            return;
-        }
         let target = ReplyTarget { client: call.caller.client, sequence: connection.await_reply(wanted) };
+        if call.is_for_own_core() || self.mesh.others().next().is_none() {
+            let mut reply = Box::new(ReplyBuffer::new());
+            execute::merge(&mut self.core, call, vec![own], &mut reply);
+            return self.finish(before, target, reply, Some(connection));
+        }
         if tracking::seeks_redirection(call) {
             connection.hold_until(target.sequence);
         }
@@ -53,22 +39,10 @@ impl Requests {
     /// Asks the other cores for their shares. The journal was at `before` when this core had not done its own.
     pub(super) fn gather_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, before: u64) {
         let others: Vec<CoreId> = self.mesh.others().collect();
-        let mut shares: Vec<Option<Share>> = (0..=others.len()).map(|_| None).collect();
-        let owned = Box::new(OwnedCall::new(call));
-        let (is_held, is_pause) = (self.must_hold_share(before), pausing::is_pause(call.command));
-        let own = if is_held || is_pause {
-            Some(own)
-        } else {
-            shares[self.core.id.index()] = Some(own);
-            None
-        };
-        let missing = others.len() + usize::from(own.is_some());
+        let shares: Vec<Option<Share>> = (0..=others.len()).map(|_| None).collect();
+        let (owned, missing) = (Box::new(OwnedCall::new(call)), shares.len());
         let gather = self.gathers.insert(Gather { call: owned.clone(), target, shares, missing }) as u32;
-        match own {
-            Some(own) if is_pause => self.give_share(self.core.id, gather, call.command, own),
-            Some(own) => self.hold_share(self.core.id, gather, own),
-            None => {}
-        }
+        self.finish_share(before, self.core.id, gather, call.command, own);
         for core in others {
             self.mesh.send(core, Message::Part { gather, call: owned.clone() });
         }
@@ -106,13 +80,13 @@ impl Requests {
         let mut reply = Box::new(ReplyBuffer::new());
         if call.command.spec().run.is_for_first_core() {
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
-            return self.answer_from_first(target, reply, None, before);
+            return self.finish_for_node(before, target, reply, None);
         }
         // The client may have gone; its books are kept all the same.
         if self.core.own_client(call.caller.client).is_some() {
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
         }
-        self.deliver(target, &mut reply);
+        self.finish(before, target, reply, None);
         self.carry_out_effects();
     }
 
@@ -138,11 +112,9 @@ impl Requests {
             match message {
                 Message::Requests(batch) => self.run_batch(from, &batch),
                 Message::Part { gather, call } => {
-                    if let Some(call) = self.hold_part(from, gather, call) {
-                        self.run_part_for(from, gather, &call);
-                        // Whoever has copies of keys that have gone hears of it before any later request runs.
-                        self.carry_out_effects();
-                    }
+                    self.enter(Work::Share { from, gather, call }, None);
+                    // Whoever has copies of keys that have gone hears of it before any later request runs.
+                    self.carry_out_effects();
                 }
                 Message::Share { gather, share } => self.share_arrived(gather, from, share),
                 Message::Publish { ticket, publication } => {
@@ -162,18 +134,16 @@ impl Requests {
                 Message::Deliver { to, delivery } => self.deliver_here(&to, &delivery),
                 Message::Exec { target, exec } => {
                     self.core.stats.requests_for_others += 1;
-                    match self.core.migrations.is_active() || self.core.is_busy_with(target.client.id) {
-                        true => self.run_or_hold_exec(target, exec),
-                        false => self.run_exec(target, exec),
-                    }
+                    self.enter(Work::Exec { target, exec }, None);
                 }
                 Message::ClientChanged(client) => self.client_changed(*client),
                 Message::EndWatches { ticket, client_id, number, state } => {
-                    self.end_watches_or_wait(EndOfWatches { from, ticket, client_id, number, state });
+                    let exec = Some(WatchingExec { from, ticket, number, state });
+                    self.enter(Work::EndWatches { client_id, exec }, None);
                 }
                 Message::WatchesEnded { ticket, intact } => self.watches_ended(ticket, intact),
                 Message::LetGo { number } => self.core.watches.let_go(&mut self.core.keyspace, number),
-                Message::Unwatch { client_id } => self.unwatch_or_wait(client_id),
+                Message::Unwatch { client_id } => self.enter(Work::EndWatches { client_id, exec: None }, None),
                 Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
                 Message::ClientLeft(client) => {
                     self.forget_held(client);
@@ -230,145 +200,25 @@ impl Requests {
         self.carry_out_effects();
     }
 
-    pub(super) fn run_batch(&mut self, from: CoreId, batch: &RequestBatch) {
+    /// Runs requests of the clients of another core.
+    fn run_batch(&mut self, from: CoreId, batch: &RequestBatch) {
         self.core.stats.requests_for_others += batch.len() as u64;
         for (place, (call, sequence)) in batch.calls_from(0).enumerate() {
             if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
                 let next = batch.calls_from(place).take(LOOKAHEAD_MAX).map(|(call, _)| call.args);
                 self.core.prefetch(call.caller.db as usize, next);
             }
-            self.run_for(from, &call, sequence, batch.decree());
+            if !self.is_still_admitted(&call, batch.decree()) {
+                self.enter(Work::call(&call, sequence), None);
+            } else if !call.may_wait() && self.replies_at_once(&call) {
+                let (core, target) = (&mut self.core, ReplyTarget { client: call.caller.client, sequence });
+                self.mesh.replies_to(from).push(target, |out| execute::run(core, &call, out));
+            } else {
+                self.run_call(&call, sequence, None);
+            }
             if self.core.blocked.has_ready() {
                 blocking::serve(&mut self.core);
             }
-        }
-    }
-
-    /// Runs a request of another core's client. That core had applied `decree` when its gate accepted the request.
-    #[inline]
-    fn run_for(&mut self, from: CoreId, call: &Call<'_>, sequence: u32, decree: u64) {
-        match decree != self.mesh.decree() || late::has_own_objections(&self.core) {
-            true => self.judge_and_run(from, call, sequence),
-            false => self.run_admitted(from, call, sequence),
-        }
-    }
-
-    #[inline]
-    fn run_admitted(&mut self, from: CoreId, call: &Call<'_>, sequence: u32) {
-        if call.command.spec().run.is_for_first_core() {
-            return self.run_on_first(call, sequence, None);
-        }
-        if self.core.migrations.is_active() && self.core.migrations.holds(call) {
-            return self.hold_call(call, sequence);
-        }
-        self.run_owned(from, call, sequence);
-    }
-
-    /// Runs a request of another core's client, unless it must not run any more.
-    #[cold]
-    fn judge_and_run(&mut self, from: CoreId, call: &Call<'_>, sequence: u32) {
-        let spec = call.command.spec();
-        // WATCH is allowed beside a slow script, but must not overtake its own client's.
-        let may_wait =
-            matches!(spec.run, Run::OnOwner(_)) || spec.run.is_for_first_core() && !spec.flags.has(Flags::ALLOW_BUSY);
-        if may_wait && self.core.is_busy_with(call.caller.client.id) {
-            // In Redis, a client's next request runs when its script has ended.
-            return self.hold_call(call, sequence);
-        }
-        match late::judge_call(&self.core, call) {
-            Ok(is_slot_open) => {
-                let caller = Caller { is_slot_open, ..call.caller };
-                self.run_admitted(from, &Call { caller, ..*call }, sequence);
-            }
-            Err(error) => {
-                let (core, target) = (&mut self.core, ReplyTarget { client: call.caller.client, sequence });
-                self.mesh.replies_to(from).push(target, |out| execute::refuse_late(core, call, &error, out));
-            }
-        }
-    }
-
-    /// Runs a request of another core's client whose keys are of this core.
-    #[inline]
-    fn run_owned(&mut self, from: CoreId, call: &Call<'_>, sequence: u32) {
-        let target = ReplyTarget { client: call.caller.client, sequence };
-        let flags = call.command.spec().flags;
-        if call.command.spec().runs_script() {
-            if let Some((before, reply)) = self.run_script(call, target) {
-                self.answer_durably(before, target, reply);
-            }
-            return;
-        }
-        let holds = (flags.has(Flags::WRITE) || call.caller.is_slot_open) && self.holds_replies();
-        let before = self.before_call(&call.caller);
-        let core = &mut self.core;
-        if call.may_wait() {
-            let mut reply = Box::new(ReplyBuffer::new());
-            match blocking::run(core, call, sequence, &mut reply) {
-                true => self.answer_durably(before, target, reply),
-                false => self.wait_begun(target),
-            }
-        } else if holds {
-            let mut reply = Box::new(ReplyBuffer::new());
-            execute::run(core, call, &mut reply);
-            self.answer_durably(before, target, reply);
-        } else {
-            self.mesh.replies_to(from).push(target, |out| execute::run(core, call, out));
-        }
-    }
-
-    pub(super) fn published(&mut self, ticket: u32) {
-        let waiting = &mut self.publishing[ticket as usize];
-        waiting.missing -= 1;
-        if waiting.missing == 0
-            && let Some((before, target, reply)) = self.publishing.remove(ticket as usize).answer
-        {
-            self.answer_durably(before, target, reply);
-        }
-    }
-
-    /// Sends a finished reply to wherever its client is.
-    pub(super) fn answer(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
-        if target.client.core == self.core.id {
-            self.deliver(target, &mut reply);
-        } else {
-            self.mesh.send(target.client.core, Message::Reply { target, reply });
-        }
-    }
-
-    pub(super) fn deliver(&mut self, target: ReplyTarget, reply: &mut ReplyBuffer) {
-        let length = reply.len_bytes();
-        self.reply_arrived(target.client.index, target.client.id, target.sequence, length, reply);
-    }
-
-    #[inline]
-    pub(super) fn reply_arrived(
-        &mut self,
-        index: u32,
-        id: u64,
-        sequence: u32,
-        length: usize,
-        buffer: &mut ReplyBuffer,
-    ) {
-        let known = self.core.clients.get(index as usize).is_some_and(|client| client.id == id);
-        let connection = self.connections.get_mut(index as usize).and_then(Option::as_deref_mut);
-        match connection.filter(|_| known) {
-            Some(connection) => {
-                connection.arrived(sequence, length, buffer);
-                if connection.end_await(sequence) {
-                    let client = &mut self.core.clients[index as usize];
-                    (client.blocked, client.is_wait_ahead) = (false, false);
-                    client.last_interaction = self.core.clock.unix();
-                    self.released.push(index);
-                }
-                if connection.ends_pause() {
-                    self.resumed.push(index);
-                }
-                if !connection.is_dirty && !connection.output.is_empty() {
-                    connection.is_dirty = true;
-                    self.dirty.push(index);
-                }
-            }
-            None => buffer.advance(length), // the client has gone
         }
     }
 }

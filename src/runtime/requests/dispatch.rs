@@ -1,10 +1,9 @@
 //! Passes one request through the gate and to the core that runs it.
 
-use super::{Publishing, Requests};
-use crate::base::core_id::CoreId;
+use super::Requests;
 use crate::command::blocking;
 use crate::command::client::{Caller, CloseReason, ReplyMode};
-use crate::command::core::{Effect, Publication};
+use crate::command::core::Effect;
 use crate::command::execute::{self, Call};
 use crate::command::gate::{self, Awaited, Place, Verdict};
 use crate::command::monitor;
@@ -131,7 +130,7 @@ impl Requests {
     #[inline]
     pub(super) fn dispatch(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
         let is_here = matches!(place, Place::Core(core) if core == self.core.id);
-        if is_here && self.core.migrations.is_active() && self.core.migrations.holds(call) {
+        if is_here && self.awaits_keys(call) {
             return self.hold_back(connection, call, wanted);
         }
         if call.may_wait() {
@@ -163,18 +162,10 @@ impl Requests {
                 self.core.stats.requests_forwarded += 1;
                 self.mesh.requests_to(core).push(call, sequence);
             }
-            _ if spec.run.is_for_first_core() => {
-                self.run_on_first(call, sequence, Some(connection));
-                if connection.has_arrived(sequence) {
-                    return;
-                }
-            }
             _ => {
-                let before = self.before_call(&call.caller);
-                let mut reply = Box::new(ReplyBuffer::new());
-                if blocking::run(&mut self.core, call, sequence, &mut reply) {
-                    let target = ReplyTarget { client: call.caller.client, sequence };
-                    return self.answer_here(before, target, reply, connection);
+                let has_run = self.run_call(call, sequence, Some(connection));
+                if has_run && (!spec.run.is_for_first_core() || connection.has_arrived(sequence)) {
+                    return;
                 }
             }
         }
@@ -202,20 +193,15 @@ impl Requests {
     }
 
     #[inline]
-    pub(super) fn run_here(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
-        if call.command.spec().run.is_for_first_core() {
-            let sequence = connection.await_reply(wanted);
-            return self.run_on_first(call, sequence, Some(connection));
-        }
+    fn run_here(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
         let spec = call.command.spec();
         if spec.group == Group::Connection && !spec.flags.has(Flags::FAST) {
             crate::runtime::tick::report(&mut self.core.clients[call.caller.client.index as usize], connection);
         }
-        if spec.runs_script() {
-            return self.run_script_here(connection, call, wanted);
-        }
-        if (spec.flags.has(Flags::WRITE) || call.caller.is_slot_open) && self.holds_replies() {
-            return self.run_write_here(connection, call, wanted);
+        if !self.replies_at_once(call) {
+            let sequence = connection.await_reply(wanted);
+            self.run_call(call, sequence, Some(connection));
+            return;
         }
         let core = &mut self.core;
         if wanted {
@@ -231,70 +217,37 @@ impl Requests {
         }
     }
 
-    /// Runs a script. If it takes too long, it is suspended, and the reply follows when it is done. No later request of
-    /// the client runs before that.
-    fn run_script_here(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
-        let sequence = connection.await_reply(wanted);
-        let target = ReplyTarget { client: call.caller.client, sequence };
-        if let Some((before, reply)) = self.run_script(call, target) {
-            return self.answer_here(before, target, reply, connection);
+    /// Runs an admitted request whose reply has its place, `sequence`. `connection` is the client's, if its input is
+    /// being run. Returns false if the request has begun to wait, or is a script that takes too long.
+    pub(super) fn run_call(&mut self, call: &Call<'_>, sequence: u32, connection: Option<&mut Connection>) -> bool {
+        let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        if spec.run.is_for_first_core() {
+            self.run_on_first(call, target, connection);
+            return true;
         }
-        connection.hold_until(sequence);
-        let client = &mut self.core.clients[call.caller.client.index as usize];
-        (client.blocked, client.has_footprint) = (true, true);
-    }
-
-    /// Runs a script. Returns the journal's position before it and the reply, or `None` if the script was suspended.
-    pub(super) fn run_script(&mut self, call: &Call<'_>, target: ReplyTarget) -> Option<(u64, Box<ReplyBuffer>)> {
         let before = self.before_call(&call.caller);
         let mut reply = Box::new(ReplyBuffer::new());
-        // Within a transaction that is run in pieces, the next one would come first.
-        self.core.scripting.may_park = !call.caller.must_not_wait;
-        execute::run(&mut self.core, call, &mut reply);
-        self.core.scripting.may_park = false;
-        if self.core.is_busy() {
-            self.script_stands(target);
-            return None;
+        if spec.runs_script() {
+            // Within a transaction that is run in pieces, the next piece would overtake a script that stands still.
+            self.core.scripting.may_park = !call.caller.must_not_wait;
+            execute::run(&mut self.core, call, &mut reply);
+            self.core.scripting.may_park = false;
+            if self.core.is_busy() {
+                self.script_stands(target, connection);
+                return false;
+            }
+        } else if !call.may_wait() {
+            execute::run(&mut self.core, call, &mut reply);
+        } else if !blocking::run(&mut self.core, call, sequence, &mut reply) {
+            self.wait_begun(target);
+            return false;
         }
-        Some((before, reply))
-    }
-
-    /// Runs a command whose reply must wait for the disk if the command changes anything. The reply also waits if the
-    /// slot is moving between nodes.
-    fn run_write_here(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
-        let before = self.before_call(&call.caller);
-        let mut reply = Box::new(ReplyBuffer::new());
-        execute::run(&mut self.core, call, &mut reply);
-        if !wanted {
-            return;
-        }
-        let position = self.core.journal.position();
-        if position == before {
-            let length = reply.len_bytes();
-            return connection.reply_here(|out| reply.drain_into(out, length));
-        }
-        let target = ReplyTarget { client: call.caller.client, sequence: connection.await_reply(true) };
-        self.hold_reply(position, target, reply);
-    }
-
-    /// Like `answer_durably`, if the client's connection is available.
-    pub(super) fn answer_here(
-        &mut self,
-        before: u64,
-        target: ReplyTarget,
-        mut reply: Box<ReplyBuffer>,
-        connection: &mut Connection,
-    ) {
-        let position = self.core.journal.position();
-        if position != before && self.holds_replies() {
-            return self.hold_reply(position, target, reply);
-        }
-        connection.arrived(target.sequence, reply.len_bytes(), &mut reply);
+        self.finish(before, target, reply, connection);
+        true
     }
 
     /// Runs a command of core 0. If it concerns all cores, they do their shares first.
-    pub(super) fn run_on_first(&mut self, call: &Call<'_>, sequence: u32, connection: Option<&mut Connection>) {
-        let target = ReplyTarget { client: call.caller.client, sequence };
+    fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget, connection: Option<&mut Connection>) {
         let before = self.core.journal.position();
         let mut reply = Box::new(ReplyBuffer::new());
         if let Run::OnFirstCoreAfterAll { prepare, .. } = call.command.spec().run {
@@ -312,78 +265,7 @@ impl Requests {
         } else {
             execute::run(&mut self.core, call, &mut reply);
         }
-        self.answer_from_first(target, reply, connection, before);
-    }
-
-    /// Sends the reply of a command that has run on core 0. If the command has published something, the reply waits
-    /// until every core has it. `before` is the journal's position before the command ran.
-    pub(super) fn answer_from_first(
-        &mut self,
-        target: ReplyTarget,
-        reply: Box<ReplyBuffer>,
-        connection: Option<&mut Connection>,
-        before: u64,
-    ) {
-        let publications: Vec<Publication> = self.take_publications();
-        let Some((target, reply)) = self.hold_for_save(target, reply) else {
-            return self.publish(publications, None);
-        };
-        if !publications.is_empty() && self.mesh.others().next().is_some() {
-            // A transaction may also have recorded changes. These must be durable, too.
-            return self.publish(publications, Some((before, target, reply)));
-        }
-        publications.into_iter().for_each(|publication| self.take_published(publication));
-        match connection {
-            Some(connection) => self.answer_here(before, target, reply, connection),
-            None => self.answer_durably(before, target, reply),
-        }
-    }
-
-    /// Sends publications to every core. The reply leaves when all cores have them.
-    pub(super) fn publish(
-        &mut self,
-        publications: Vec<Publication>,
-        answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
-    ) {
-        assert!(self.core.id == CoreId::FIRST || publications.is_empty(), "only core 0 gives decrees their order");
-        let others: Vec<CoreId> = self.mesh.others().collect();
-        let missing = publications.len() * others.len();
-        let ticket = (missing > 0).then(|| self.publishing.insert(Publishing { answer, missing }) as u32);
-        for publication in publications {
-            for (core, ticket) in others.iter().zip(std::iter::repeat(ticket)) {
-                let ticket = ticket.expect("there are others");
-                self.mesh.send(*core, Message::Publish { ticket, publication: publication.clone() });
-            }
-            self.take_published(publication);
-        }
-    }
-
-    /// Applies a decree: takes over a value that core 0 has published.
-    pub(super) fn take_published(&mut self, publication: Publication) {
-        if let Publication::Replication(view) = &publication {
-            if view.role.is_replica() != self.core.replication.role.is_replica() {
-                if view.role.is_replica() {
-                    self.forbid_writes_of_script();
-                }
-                self.do_put_off();
-            }
-            // What this core has recorded in its old role belongs in the log, which may end for this core now.
-            self.feed_log();
-        }
-        self.core.apply(publication);
-        self.mesh.count_decree();
-    }
-
-    pub(super) fn take_publications(&mut self) -> Vec<Publication> {
-        let mut publications = Vec::new();
-        let effects = std::mem::take(&mut self.core.effects);
-        for effect in effects {
-            match effect {
-                Effect::Publish(publication) => publications.push(publication),
-                other => self.core.effects.push(other),
-            }
-        }
-        publications
+        self.finish_for_node(before, target, reply, connection);
     }
 }
 

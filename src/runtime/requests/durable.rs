@@ -16,7 +16,7 @@ use slab::Slab;
 use super::Requests;
 use crate::base::core_id::CoreId;
 use crate::command::blocking;
-use crate::command::client::{Caller, ClientRef};
+use crate::command::client::ClientRef;
 use crate::command::execute::Share;
 use crate::command::journal::JournalReader;
 use crate::config::AppendFsync;
@@ -87,6 +87,12 @@ pub struct Durability {
 }
 
 impl Durability {
+    /// The journal's position up to which an fsync has covered it.
+    #[inline]
+    pub(super) fn durable_position(&self) -> u64 {
+        self.durable_position
+    }
+
     /// Whether all was removed, and the file for what follows has not come.
     #[inline]
     fn awaits_flushed_file(&self) -> bool {
@@ -104,26 +110,6 @@ impl Requests {
     #[inline]
     fn awaits_fsync(&self) -> bool {
         self.core.config.appendfsync == AppendFsync::Always || self.durability.is_late
-    }
-
-    /// Where the journal is before a call runs, to be compared with where it is afterwards. Of a slot that is on its way it counts as further
-    /// back when not all is durable: the reply may send the client after a key that has just gone to another node, and if this node came
-    /// back from a crash with that key, it would hide what was written, and acknowledged, there.
-    #[inline]
-    pub(super) fn before_call(&self, caller: &Caller) -> u64 {
-        let position = self.core.journal.position();
-        let waits = caller.is_slot_open && self.holds_replies();
-        if waits { position.min(self.durability.durable_position) } else { position }
-    }
-
-    /// Answers a call before which the journal was at `before`: at once, or when what the call has recorded is durable.
-    pub(super) fn answer_durably(&mut self, before: u64, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        let position = self.core.journal.position();
-        if position != before && self.holds_replies() {
-            self.hold(position, Held::Reply { target, reply });
-        } else {
-            self.answer(target, reply);
-        }
     }
 
     /// From now on this core records what it changes, in this file.
@@ -187,9 +173,9 @@ impl Requests {
         }
     }
 
-    /// Answers when the journal's bytes up to `position` are durable.
-    pub(super) fn hold_reply(&mut self, position: u64, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        self.hold(position, Held::Reply { target, reply });
+    /// Holds a reply until everything is durable that the journal has recorded so far.
+    pub(super) fn hold_reply(&mut self, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        self.hold_for_disk(Held::Reply { target, reply });
     }
 
     /// Whether this core's share of a call before which the journal was at `before` has to wait.
@@ -198,14 +184,13 @@ impl Requests {
         (has_recorded || self.durability.flushed_slot.is_some()) && self.holds_replies()
     }
 
-    /// As `answer_durably`, for a share that another core, or this one, gathers.
+    /// Like `hold_reply`, for a share that the core `to` gathers.
     pub(super) fn hold_share(&mut self, to: CoreId, gather: u32, share: Share) {
         if let Some(slot) = self.durability.flushed_slot.take() {
             self.durability.held_for_files.push((slot, Held::Share { to, gather, share }));
             return;
         }
-        let position = self.core.journal.position();
-        self.hold(position, Held::Share { to, gather, share });
+        self.hold_for_disk(Held::Share { to, gather, share });
     }
 
     /// This core goes on to another file, from where the journal is now.
@@ -269,7 +254,8 @@ impl Requests {
         }
     }
 
-    fn hold(&mut self, position: u64, held: Held) {
+    fn hold_for_disk(&mut self, held: Held) {
+        let position = self.core.journal.position();
         if !self.awaits_fsync() && self.durability.awaits_flushed_file() {
             return self.durability.held_for_files.push((self.durability.last_flush, held));
         }

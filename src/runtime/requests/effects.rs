@@ -37,12 +37,8 @@ impl Requests {
             Effect::Deliver { to, delivery } => self.deliver_to_all(&to, &delivery),
             Effect::Gone(client) => self.end_wait(client),
             Effect::Answer { to, sequence, reply, recorded } => {
-                let target = ReplyTarget { client: to, sequence };
-                if recorded && self.holds_replies() {
-                    self.hold_reply(self.core.journal.position(), target, reply);
-                } else {
-                    self.answer(target, reply);
-                }
+                let before = if recorded { 0 } else { self.core.journal.position() };
+                self.finish(before, ReplyTarget { client: to, sequence }, reply, None);
             }
             Effect::Unwatch { client, cores } => self.unwatch(client.id, &cores),
             Effect::Untrack { client, prefixes } => {

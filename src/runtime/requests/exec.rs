@@ -11,6 +11,7 @@
 //! one moment for all cores.
 
 use super::Requests;
+use super::door::Work;
 use super::exec_state::SharedState;
 use super::standing::BegunExec;
 use crate::base::core_id::CoreId;
@@ -96,10 +97,7 @@ impl Requests {
             dirty_before: 0,
         });
         self.core.stats.called(call.command, 0, false, false);
-        let Some(state) = state else {
-            _ = self.launch(connection, exec, &plan, target);
-            return;
-        };
+        let Some(state) = state else { return self.launch(connection, exec, &plan, target) };
         connection.begin_exec(sequence);
         let (client_id, number) = (target.client.id, exec.number);
         let ticket = self.execs.insert(WatchedExec { exec, plan, target, missing: others.len(), intact: true }) as u32;
@@ -136,7 +134,6 @@ impl Requests {
             // The client has gone, and with it what it watched.
             return self.let_watched_go(&exec);
         };
-        let mut waits = false;
         let mut reply = ReplyBuffer::new();
         let verdict =
             late::judge_transaction(&self.core, &exec).and_then(|is_open| self.judge_pieces(&plan).map(|()| is_open));
@@ -153,48 +150,36 @@ impl Requests {
             }
         }
         if reply.is_empty() {
-            waits = self.launch(&mut connection, exec, &plan, target);
+            self.launch(&mut connection, exec, &plan, target);
         } else {
             self.let_watched_go(&exec);
             self.unwatch(target.client.id, &[self.runs_on(&plan)]);
             connection.arrived(target.sequence, reply.len_bytes(), &mut reply);
         }
-        if !waits && connection.end_await(target.sequence) {
+        if connection.has_arrived(target.sequence) && connection.end_await(target.sequence) {
             self.released.push(target.client.index);
         }
         self.put_back(target.client.index, connection);
     }
 
-    /// Runs the transaction here, sends it to its core, or takes it to pieces. Returns true if later requests of the client must wait
-    /// for the reply.
-    fn launch(&mut self, connection: &mut Connection, exec: Box<Exec>, plan: &Plan, target: ReplyTarget) -> bool {
-        let waits = match *plan {
-            Plan::Core(core) if core == self.core.id => {
-                if self.core.migrations.is_active() && self.core.migrations.holds_transaction(&exec) {
-                    self.hold_here(target, exec, Some(connection));
-                    true
-                } else {
-                    self.run_judged_exec(target, exec, Some(connection))
-                }
-            }
+    /// Runs the transaction here, sends it to its core, or takes it to pieces.
+    fn launch(&mut self, connection: &mut Connection, exec: Box<Exec>, plan: &Plan, target: ReplyTarget) {
+        match *plan {
+            Plan::Core(core) if core == self.core.id => self.enter(Work::Exec { target, exec }, Some(connection)),
             Plan::Core(core) => {
                 // The client's next request may change its settings, or a key that it has watched.
-                let waits = exec.guest.is_some() || exec.state.is_some();
-                if waits {
+                if exec.guest.is_some() || exec.state.is_some() {
                     connection.hold_until(target.sequence);
                 }
                 self.core.stats.requests_forwarded += 1;
                 self.mesh.send(core, Message::Exec { target, exec });
-                waits
             }
             Plan::Pieces => {
                 self.run_in_pieces(connection, &exec, target);
                 self.let_watched_go(&exec);
-                false
             }
-        };
+        }
         self.core.clients[target.client.index as usize].end_caching();
-        waits
     }
 
     fn run_in_pieces(&mut self, connection: &mut Connection, exec: &Exec, target: ReplyTarget) {
@@ -222,21 +207,6 @@ impl Requests {
         }
     }
 
-    /// As `run_exec`, while keys of this core are on their way to other nodes.
-    pub(super) fn run_or_hold_exec(&mut self, target: ReplyTarget, exec: Box<Exec>) {
-        let comes_behind = self.core.is_busy_with(target.client.id);
-        match comes_behind || self.core.migrations.holds_transaction(&exec) {
-            true => self.hold_here(target, exec, None),
-            false => self.run_exec(target, exec),
-        }
-    }
-
-    /// The transaction has to wait on this core.
-    fn hold_here(&mut self, target: ReplyTarget, mut exec: Box<Exec>, connection: Option<&mut Connection>) {
-        self.prepare_to_wait(target, &mut exec, connection);
-        self.hold_exec(target, exec);
-    }
-
     /// The transaction waits on this core. Later requests of its client wait, too, and the client may go.
     pub(super) fn prepare_to_wait(
         &mut self,
@@ -261,31 +231,22 @@ impl Requests {
         busy.map_or(Ok(()), |error| Err(transactions::discarded(&error)))
     }
 
-    /// A transaction of another core's client, or one that has waited.
-    pub(super) fn run_exec(&mut self, target: ReplyTarget, mut exec: Box<Exec>) {
-        match late::judge_transaction(&self.core, &exec) {
-            Err(error) => self.refuse_exec(target, exec, &error),
-            Ok(is_slot_open) => {
-                exec.caller.is_slot_open = is_slot_open;
-                self.run_judged_exec(target, exec, None);
-            }
-        }
-    }
-
-    pub(super) fn refuse_exec(&mut self, target: ReplyTarget, exec: Box<Exec>, error: &CommandError) {
+    /// Answers a transaction that the door has refused.
+    pub(super) fn refuse_exec(
+        &mut self,
+        target: ReplyTarget,
+        exec: Box<Exec>,
+        error: &CommandError,
+        connection: Option<&mut Connection>,
+    ) {
         let before = self.before_call(&exec.caller);
         let mut reply = Box::new(ReplyBuffer::new());
         transactions::refuse_late(&mut self.core, &exec, error, &mut reply);
-        self.exec_has_ended(BegunExec::new(target, exec, reply, before), None);
+        self.exec_has_ended(BegunExec::new(target, exec, reply, before), connection);
     }
 
-    /// Returns true if the transaction stands still with a script of its own.
-    fn run_judged_exec(
-        &mut self,
-        target: ReplyTarget,
-        mut exec: Box<Exec>,
-        connection: Option<&mut Connection>,
-    ) -> bool {
+    /// Runs a transaction that the door has admitted.
+    pub(super) fn run_exec(&mut self, target: ReplyTarget, mut exec: Box<Exec>, connection: Option<&mut Connection>) {
         let before = self.before_call(&exec.caller);
         let mut reply = Box::new(ReplyBuffer::new());
         if target.client.core == self.core.id && self.core.own_client(target.client).is_some() {
@@ -297,7 +258,6 @@ impl Requests {
             Ran::ToItsEnd => self.exec_has_ended(transaction, connection),
             Ran::UpToScript => self.stand_still(transaction, connection),
         }
-        ran == Ran::UpToScript
     }
 
     /// Answers a transaction that has run, or will not.
@@ -307,7 +267,7 @@ impl Requests {
             self.mesh.send(target.client.core, Message::ClientChanged(guest));
         }
         self.let_watched_go(&exec);
-        self.answer_from_first(target, reply, connection, before);
+        self.finish_for_node(before, target, reply, connection);
     }
 
     /// The transaction has run, or will not: other cores need not watch its keys any more.

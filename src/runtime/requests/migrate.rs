@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use super::Requests;
+use super::door::Work;
 use crate::command::migrate::{self, Dialogue, Dumper, Outcome};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bus::RingOrder;
@@ -316,7 +317,7 @@ impl Requests {
             let sequence = restore.sequence;
             self.core.stats.last_instant_ns = self.core.nanos.now_ns();
             let call = restore.prepare(&mut self.core);
-            self.run_call_late(&call.as_call(), sequence);
+            self.enter_without_waiting(Work::call(&call.as_call(), sequence));
             migrate::Restore::done(&mut self.core);
         }
         has_made
@@ -416,7 +417,7 @@ impl Requests {
             let before = self.core.journal.position();
             let answer = migrate::end(&mut self.core, active.number, &moved, outcome);
             let target = ReplyTarget { client: answer.client, sequence: answer.sequence };
-            self.answer_durably(before, target, answer.reply);
+            self.finish(before, target, answer.reply, None);
         }
         true
     }

@@ -9,11 +9,13 @@
 //! - `input`: parsing
 //! - `dispatch`: the gate, and commands that run on this core
 //! - `crossing`: commands that run on another core, on every core, or on core 0
+//! - `door`: the second look at work that has crossed or waited
+//! - `held`, `put_off`: work that waits at the door
+//! - `decrees`: what core 0 publishes
 //! - `at_barrier`: commands that run at one moment for all cores
 //! - `effects`: what handlers leave to the runtime
 //! - `bus`: other nodes
-//! - `durable`: replies that wait for the disk
-//! - `held`: requests that wait for keys which `migrate` sends to other nodes
+//! - `finish`, `durable`: replies, and those that wait for the disk
 //! - `loading`: data files that are loaded
 //! - `output`: what clients are sent, and how much may wait for them
 //! - `limits` and `snapshots`: work at the end of a turn
@@ -23,13 +25,16 @@ mod at_barrier;
 mod bus;
 mod crossing;
 mod debts;
+mod decrees;
 mod dispatch;
+mod door;
 mod durable;
 mod effects;
 mod ending;
 mod exec;
 mod exec_state;
 mod files;
+mod finish;
 mod held;
 mod input;
 mod limits;
@@ -60,6 +65,7 @@ use std::sync::Arc;
 
 use at_barrier::AtBarrier;
 use bytes::Bytes;
+use decrees::Publishing;
 use durable::Durability;
 use ending::Ending;
 use exec::WatchedExec;
@@ -87,7 +93,7 @@ use crate::command::flush;
 use crate::command::persistence::loading::Reload;
 use crate::command::tracking;
 use crate::keyspace::ExpireRound;
-use crate::resp::{Lookahead, ReplyBuffer};
+use crate::resp::Lookahead;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::census::Census;
 use crate::runtime::connection::Connection;
@@ -107,13 +113,6 @@ struct Gather {
     call: Box<OwnedCall>,
     target: ReplyTarget,
     shares: Vec<Option<Share>>,
-    missing: usize,
-}
-
-/// A value that core 0 has published, until every core has taken it over.
-struct Publishing {
-    /// The reply that waits until then, and the journal's position before its command ran. `None` if no client waits.
-    answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
     missing: usize,
 }
 

@@ -61,6 +61,6 @@ impl Requests {
 }
 
 /// Whether the shares of a command wait for one another.
-pub(super) fn is_pause(command: CommandId) -> bool {
+fn is_pause(command: CommandId) -> bool {
     command.spec().name == "client|pause"
 }

@@ -10,17 +10,16 @@
 //!
 //! A replica puts off what its primary sends as well: the script would see its keys change.
 
+use super::door::Work;
 use super::{ApplyBatch, Requests};
 use crate::base::core_id::CoreId;
-use crate::command::spec::{Flags, Group};
-use crate::runtime::batch::OwnedCall;
 use crate::runtime::mesh::Message;
 
 /// What waits on one core.
 #[derive(Default)]
 pub(super) struct PutOff {
-    /// Its shares of commands: who asks, and under which number.
-    shares: Vec<(CoreId, u32, Box<OwnedCall>)>,
+    /// Its shares of commands of all cores.
+    shares: Vec<Work>,
     /// Parts of the primary's stream, and who has sent them.
     batches: Vec<(CoreId, Box<ApplyBatch>)>,
 }
@@ -33,15 +32,9 @@ impl Requests {
         self.send_to_others(|| Message::Busy(error.clone()));
     }
 
-    /// A share that must not run under the script of this core waits: other cores have done theirs. False when it may run.
-    pub(super) fn puts_share_off(&mut self, from: CoreId, gather: u32, call: &OwnedCall) -> bool {
-        let spec = call.command.spec();
-        let disturbs = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
-        let waits = self.core.is_busy() && disturbs && !spec.flags.has(Flags::ALLOW_BUSY);
-        if waits {
-            self.put_off.shares.push((from, gather, Box::new(call.clone())));
-        }
-        waits
+    /// Keeps a share until the script of this core has ended.
+    pub(super) fn put_share_off(&mut self, share: Work) {
+        self.put_off.shares.push(share);
     }
 
     /// Applies a part of the primary's stream, unless it has to wait for a script.
@@ -66,8 +59,8 @@ impl Requests {
         for (from, batch) in std::mem::take(&mut self.put_off.batches) {
             self.apply_batch(from, &batch);
         }
-        for (from, gather, call) in std::mem::take(&mut self.put_off.shares) {
-            self.do_share_for(from, gather, &call);
+        for share in std::mem::take(&mut self.put_off.shares) {
+            self.enter_without_waiting(share);
         }
     }
 }

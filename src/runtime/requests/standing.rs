@@ -39,15 +39,18 @@ impl Requests {
     pub(super) fn stand_still(&mut self, mut standing: BegunExec, connection: Option<&mut Connection>) {
         let target = standing.target;
         self.prepare_to_wait(target, &mut standing.exec, connection);
-        if let Some(client) = self.core.own_client(target.client) {
-            client.blocked = true;
-        }
         self.standing = Some(Box::new(standing));
-        self.script_stands(target);
+        self.script_stands(target, None);
     }
 
-    /// The script that this client has sent takes too long.
-    pub(super) fn script_stands(&mut self, target: ReplyTarget) {
+    /// The script that this client has sent takes too long. No later request of the client runs before its reply.
+    pub(super) fn script_stands(&mut self, target: ReplyTarget, connection: Option<&mut Connection>) {
+        if let Some(connection) = connection {
+            connection.hold_until(target.sequence);
+        }
+        if let Some(client) = self.core.own_client(target.client) {
+            (client.blocked, client.has_footprint) = (true, true);
+        }
         self.core.answer_parked_as(target.sequence);
         self.tell_whether_busy();
         if target.client.core != self.core.id {

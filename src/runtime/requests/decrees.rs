@@ -1,0 +1,75 @@
+//! Decrees: values that core 0 publishes to all cores, in one order (see `mesh`).
+
+use super::Requests;
+use crate::base::core_id::CoreId;
+use crate::command::core::{Effect, Publication};
+use crate::resp::ReplyBuffer;
+use crate::runtime::batch::ReplyTarget;
+use crate::runtime::mesh::Message;
+
+/// Decrees that core 0 has sent, until every core has applied them.
+pub(super) struct Publishing {
+    /// The reply that waits until then, and the journal's position before its command ran. `None` if no client waits.
+    answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
+    missing: usize,
+}
+
+impl Requests {
+    pub(super) fn take_publications(&mut self) -> Vec<Publication> {
+        let mut publications = Vec::new();
+        let effects = std::mem::take(&mut self.core.effects);
+        for effect in effects {
+            match effect {
+                Effect::Publish(publication) => publications.push(publication),
+                other => self.core.effects.push(other),
+            }
+        }
+        publications
+    }
+
+    /// Sends publications to every core. The reply leaves when all cores have them.
+    pub(super) fn publish(
+        &mut self,
+        publications: Vec<Publication>,
+        answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
+    ) {
+        assert!(self.core.id == CoreId::FIRST || publications.is_empty(), "only core 0 gives decrees their order");
+        let others: Vec<CoreId> = self.mesh.others().collect();
+        let missing = publications.len() * others.len();
+        let ticket = (missing > 0).then(|| self.publishing.insert(Publishing { answer, missing }) as u32);
+        for publication in publications {
+            for (core, ticket) in others.iter().zip(std::iter::repeat(ticket)) {
+                let ticket = ticket.expect("there are others");
+                self.mesh.send(*core, Message::Publish { ticket, publication: publication.clone() });
+            }
+            self.take_published(publication);
+        }
+    }
+
+    /// Applies a decree: takes over a value that core 0 has published.
+    pub(super) fn take_published(&mut self, publication: Publication) {
+        if let Publication::Replication(view) = &publication {
+            if view.role.is_replica() != self.core.replication.role.is_replica() {
+                if view.role.is_replica() {
+                    self.forbid_writes_of_script();
+                }
+                self.do_put_off();
+            }
+            // What this core has recorded in its old role belongs in the log, which may end for this core now.
+            self.feed_log();
+        }
+        self.core.apply(publication);
+        self.mesh.count_decree();
+    }
+
+    /// Another core has applied a decree.
+    pub(super) fn published(&mut self, ticket: u32) {
+        let waiting = &mut self.publishing[ticket as usize];
+        waiting.missing -= 1;
+        if waiting.missing == 0
+            && let Some((before, target, reply)) = self.publishing.remove(ticket as usize).answer
+        {
+            self.finish(before, target, reply, None);
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! The door to the handlers for work that has left its connection: it has crossed to this core, or has waited here.
+//!
+//! The gate has accepted the work by the decrees of that moment. [`Requests::enter`] asks again, with the same rules
+//! (`gate::late`). The answer is one of three: the work runs, is refused, or waits (`held`, `put_off`). A request skips
+//! the door only if nothing has changed since the gate (`Requests::is_still_admitted`).
+
+use super::Requests;
+use super::exec_state::SharedState;
+use crate::base::core_id::CoreId;
+use crate::command::client::Caller;
+use crate::command::error::CommandError;
+use crate::command::execute::{self, Call, Share};
+use crate::command::gate::late;
+use crate::command::spec::{Flags, Group, Run};
+use crate::command::transactions::{self, Exec};
+use crate::resp::ReplyBuffer;
+use crate::runtime::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::connection::Connection;
+use crate::runtime::mesh::Message;
+
+/// What a client wants a core to do.
+pub(super) enum Work {
+    Call {
+        call: Box<OwnedCall>,
+        sequence: u32,
+    },
+    Exec {
+        target: ReplyTarget,
+        exec: Box<Exec>,
+    },
+    /// This core's share of a command of all cores, which the core `from` gathers.
+    Share {
+        from: CoreId,
+        gather: u32,
+        call: Box<OwnedCall>,
+    },
+    /// The end of the client's watches on this core: for EXEC, or else for UNWATCH, DISCARD or RESET.
+    EndWatches {
+        client_id: u64,
+        exec: Option<WatchingExec>,
+    },
+}
+
+/// A transaction whose core asks whether the watched keys of this core are unchanged.
+pub(super) struct WatchingExec {
+    pub from: CoreId,
+    pub ticket: u32,
+    pub number: u64,
+    pub state: Box<SharedState>,
+}
+
+/// The door's answer.
+enum Admission {
+    /// The work runs now. `is_slot_open` says whether its slot is moving between nodes.
+    Admitted {
+        is_slot_open: bool,
+    },
+    Refused(CommandError),
+    /// The work waits for keys that MIGRATE moves, or for earlier work of its client.
+    Held,
+    /// The work waits for the end of a slow script. It cannot be refused, because other cores have done their shares.
+    PutOff,
+}
+
+impl Work {
+    pub fn call(call: &Call<'_>, sequence: u32) -> Work {
+        Work::Call { call: Box::new(OwnedCall::new(call)), sequence }
+    }
+
+    pub fn client_id(&self) -> u64 {
+        match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => call.caller.client.id,
+            Work::Exec { exec, .. } => exec.caller.client.id,
+            Work::EndWatches { client_id, .. } => *client_id,
+        }
+    }
+
+    pub fn may_write(&self) -> bool {
+        match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
+            Work::Exec { exec, .. } => exec.may_write(),
+            Work::EndWatches { .. } => false,
+        }
+    }
+
+    /// Whether the work must not overtake a slow script of its own client. In Redis, a client's next request runs when
+    /// its script has ended. Here, what ends the script or only reports on the node may go ahead.
+    fn follows_own_script(&self) -> bool {
+        match self {
+            Work::Call { call, .. } => {
+                let spec = call.command.spec();
+                matches!(spec.run, Run::OnOwner(_)) || !spec.flags.has(Flags::ALLOW_BUSY)
+            }
+            Work::Share { call, .. } => call.command.spec().flags.has(Flags::READONLY),
+            Work::Exec { .. } => true,
+            Work::EndWatches { exec, .. } => exec.is_some(),
+        }
+    }
+
+    /// Whether this is a share that would change what a slow script sees.
+    fn disturbs_script(&self) -> bool {
+        let Work::Share { call, .. } = self else { return false };
+        let spec = call.command.spec();
+        (spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting) && !spec.flags.has(Flags::ALLOW_BUSY)
+    }
+}
+
+impl Requests {
+    /// Whether a request may run without a second look. The gate had applied `decree` when it accepted the request.
+    #[inline]
+    pub(super) fn is_still_admitted(&self, call: &Call<'_>, decree: u64) -> bool {
+        decree == self.mesh.decree() && !late::has_own_objections(&self.core) && !self.awaits_keys(call)
+    }
+
+    /// Whether a request must wait for keys that MIGRATE moves, or behind a request of its client that waits.
+    #[inline]
+    pub(super) fn awaits_keys(&self, call: &Call<'_>) -> bool {
+        self.core.migrations.is_active() && self.core.migrations.holds(call)
+    }
+
+    /// Runs the work, refuses it, or lets it wait. `connection` is the client's, if its input is being run.
+    pub(super) fn enter(&mut self, work: Work, connection: Option<&mut Connection>) {
+        let admission = self.admit(&work);
+        self.follow_admission(work, admission, connection);
+    }
+
+    /// Runs or refuses work whose wait has been ended for it.
+    pub(super) fn enter_without_waiting(&mut self, work: Work) {
+        let admission = self.judge(&work);
+        self.follow_admission(work, admission, None);
+    }
+
+    fn admit(&self, work: &Work) -> Admission {
+        let (migrations, client_id) = (&self.core.migrations, work.client_id());
+        let awaits_keys = migrations.is_active()
+            && match work {
+                Work::Call { call, .. } => migrations.holds(&call.as_call()),
+                Work::Exec { exec, .. } => migrations.holds_transaction(exec),
+                Work::Share { .. } | Work::EndWatches { .. } => migrations.holds_client(client_id),
+            };
+        if awaits_keys || self.core.is_busy_with(client_id) && work.follows_own_script() {
+            Admission::Held
+        } else if self.core.is_busy() && work.disturbs_script() {
+            Admission::PutOff
+        } else {
+            self.judge(work)
+        }
+    }
+
+    fn judge(&self, work: &Work) -> Admission {
+        let verdict = match work {
+            Work::Call { call, .. } => late::judge_call(&self.core, &call.as_call()),
+            Work::Exec { exec, .. } => late::judge_transaction(&self.core, exec),
+            Work::Share { call, .. } => late::judge_share(&self.core, &call.as_call()).map(|()| false),
+            Work::EndWatches { .. } => Ok(false),
+        };
+        verdict.map_or_else(Admission::Refused, |is_slot_open| Admission::Admitted { is_slot_open })
+    }
+
+    fn follow_admission(&mut self, mut work: Work, admission: Admission, connection: Option<&mut Connection>) {
+        match admission {
+            Admission::Admitted { is_slot_open } => self.run_work(work, is_slot_open, connection),
+            Admission::Refused(error) => self.refuse_work(work, error, connection),
+            Admission::Held => {
+                if let Work::Exec { target, exec } = &mut work {
+                    self.prepare_to_wait(*target, exec, connection);
+                }
+                self.hold(work);
+            }
+            Admission::PutOff => self.put_share_off(work),
+        }
+    }
+
+    fn run_work(&mut self, work: Work, is_slot_open: bool, connection: Option<&mut Connection>) {
+        match work {
+            Work::Call { mut call, sequence } => {
+                call.caller.is_slot_open = is_slot_open;
+                self.run_call(&call.as_call(), sequence, connection);
+            }
+            Work::Exec { target, mut exec } => {
+                exec.caller.is_slot_open = is_slot_open;
+                self.run_exec(target, exec, connection);
+            }
+            Work::Share { from, gather, call } => {
+                let before = self.core.journal.position();
+                let share = self.run_part(&call.as_call());
+                self.finish_share(before, from, gather, call.command, share);
+            }
+            Work::EndWatches { client_id, exec: None } => _ = transactions::end_watches(&mut self.core, client_id),
+            Work::EndWatches { client_id, exec: Some(WatchingExec { from, ticket, number, state }) } => {
+                let intact = transactions::leave_watches(&mut self.core, client_id, number, state);
+                self.mesh.send(from, Message::WatchesEnded { ticket, intact });
+            }
+        }
+    }
+
+    #[cold]
+    fn refuse_work(&mut self, work: Work, error: CommandError, connection: Option<&mut Connection>) {
+        match work {
+            Work::Call { call, sequence } => {
+                // The error may redirect the client to keys that have just left, so it waits as for an open slot.
+                let before = self.before_call(&Caller { is_slot_open: true, ..call.caller });
+                let mut reply = Box::new(ReplyBuffer::new());
+                execute::refuse_late(&mut self.core, &call.as_call(), &error, &mut reply);
+                self.finish(before, ReplyTarget { client: call.caller.client, sequence }, reply, connection);
+            }
+            Work::Exec { target, exec } => self.refuse_exec(target, exec, &error, connection),
+            Work::Share { from, gather, call } => {
+                self.give_share(from, gather, call.command, Share { part: Err(error), duration_ns: 0 });
+            }
+            Work::EndWatches { .. } => unreachable!("no rule refuses the end of watches"),
+        }
+    }
+}

@@ -23,6 +23,7 @@ use super::barrier::Barrier;
 use super::batch::{OwnedCall, ReplyBatch, ReplyTarget, RequestBatch};
 use super::bells::{BellPull, Bells};
 use super::heartbeat::Heartbeat;
+use super::inbox::{Inbox, Letter};
 use super::listen::Accepted;
 use super::persistence::append_only::{AppendFile, FileReport, Order};
 use super::persistence::loading::LoadOrder;
@@ -112,7 +113,9 @@ pub enum Message {
     WaitedInVain(ClientRef),
     /// A reply to this client of the receiver was cut off (`Effect::Overran`).
     Overran(ClientRef),
-    /// A message for clients of the receiver: of Pub/Sub or of client-side caching.
+    /// The sender has put messages of Pub/Sub into the receiver's inbox.
+    Inbox,
+    /// A message of client-side caching for clients of the receiver.
     Deliver {
         to: Vec<ClientRef>,
         delivery: Delivery,
@@ -306,6 +309,7 @@ pub struct Mesh {
     to: Vec<Option<Producer<Envelope>>>,
     from: Vec<Option<Consumer<Envelope>>>,
     outgoing: Vec<Envelope>,
+    inbox: Inbox,
     bells: Bells,
     barrier: Barrier,
     heartbeat: Heartbeat,
@@ -322,8 +326,11 @@ impl Mesh {
         let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
         let barrier = Barrier::new(count);
-        let mut ends: Vec<Mesh> = (0..count)
-            .map(|index| Mesh {
+        let mut ends: Vec<Mesh> = Inbox::build(count)
+            .into_iter()
+            .enumerate()
+            .map(|(index, inbox)| Mesh {
+                inbox,
                 me: CoreId::new(index),
                 cut: Cut::default(),
                 decree: 0,
@@ -430,6 +437,20 @@ impl Mesh {
     pub fn send(&mut self, core: CoreId, message: Message) {
         assert!(core != self.me, "a core does not write to itself");
         self.outgoing[core.index()].messages.push(message);
+    }
+
+    /// Sends a message of Pub/Sub to subscribers on `core`. It arrives behind all that any core has posted before.
+    pub fn post(&mut self, core: CoreId, letter: Letter) {
+        self.inbox.post(core, letter);
+        if !matches!(self.outgoing[core.index()].messages.last(), Some(Message::Inbox)) {
+            self.send(core, Message::Inbox);
+        }
+    }
+
+    /// Returns the next message of Pub/Sub for subscribers on this core.
+    #[inline]
+    pub fn take_letter(&self) -> Option<Letter> {
+        self.inbox.take()
     }
 
     /// Whether anything has been collected for other cores.

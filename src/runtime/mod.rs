@@ -30,6 +30,7 @@ mod crew;
 mod doors;
 mod forbidden;
 mod heartbeat;
+mod inbox;
 mod ledger;
 mod listen;
 pub mod log;

@@ -128,12 +128,7 @@ fn every_subscriber_on_any_core_gets_every_message_in_order() {
         assert_eq!(count, 12);
     }
     for listener in &mut listeners {
-        let mut last_of = [None; 4];
-        for _ in 0..200 {
-            let number: usize = listener.read().items()[2].text().parse().expect("a number");
-            assert!(last_of[number % 4].is_none_or(|last| last < number), "messages of one publisher keep their order");
-            last_of[number % 4] = Some(number);
-        }
+        (0..200).for_each(|number| assert_eq!(listener.read().items()[2].text(), number.to_string()));
     }
     drop(listeners);
     let gone = holds_within(std::time::Duration::from_secs(10), || publishers[0].must("PUBLISH news x").integer() == 0);

@@ -96,6 +96,18 @@ impl Subscriptions {
         self.names[kind as usize].get(name).map_or(0, HashMap::len)
     }
 
+    /// Removes the clients that have ended the subscription by which they were to get this message.
+    pub fn retain_subscribers(&self, clients: &mut Vec<ClientRef>, delivery: &Delivery) {
+        let (kind, name) = match delivery {
+            Delivery::Message { pattern: Some(pattern), .. } => (Kind::Pattern, pattern),
+            Delivery::Message { channel, .. } => (Kind::Channel, channel),
+            Delivery::ShardMessage { channel, .. } => (Kind::Shard, channel),
+            _ => return,
+        };
+        let subscribers = self.names[kind as usize].get(name);
+        clients.retain(|client| subscribers.is_some_and(|subscribers| subscribers.contains_key(&client.id)));
+    }
+
     /// Whether anyone at all listens to channels or patterns.
     #[inline]
     pub fn is_anyone_listening(&self) -> bool {

@@ -131,6 +131,7 @@ impl Requests {
                 Message::Overran(client) => self.overran(client),
                 Message::Script { digest, code } => self.core.scripting.learn(digest, code),
                 Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
+                Message::Inbox => self.empty_inbox(),
                 Message::Deliver { to, delivery } => self.deliver_here(&to, &delivery),
                 Message::Exec { target, exec } => {
                     self.core.stats.requests_for_others += 1;

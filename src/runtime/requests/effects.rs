@@ -108,16 +108,29 @@ impl Requests {
         }
     }
 
-    /// A message for clients of this core and of others.
+    /// Sends a message to clients of this core and of others.
     fn deliver_to_all(&mut self, to: &[ClientRef], delivery: &Delivery) {
-        let others: Vec<CoreId> = self.mesh.others().collect();
-        for core in others {
+        for core in self.mesh.others() {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
-            if !theirs.is_empty() {
-                self.mesh.send(core, Message::Deliver { to: theirs, delivery: delivery.clone() });
+            match theirs.is_empty() {
+                true => {}
+                false if delivery.is_about_copies() => {
+                    self.mesh.send(core, Message::Deliver { to: theirs, delivery: delivery.clone() });
+                }
+                false => self.mesh.post(core, (theirs, delivery.clone())),
             }
         }
+        self.empty_inbox();
         self.deliver_here(to, delivery);
+    }
+
+    /// Delivers what other cores have published so far.
+    pub(super) fn empty_inbox(&mut self) {
+        while let Some((mut to, delivery)) = self.mesh.take_letter() {
+            // A client would take a message behind the reply to its UNSUBSCRIBE for the reply to its next request.
+            self.core.subscriptions.retain_subscribers(&mut to, &delivery);
+            self.deliver_here(&to, &delivery);
+        }
     }
 
     /// A message for those of the clients that are on this core. It is written once for each version of the protocol.

@@ -14,8 +14,11 @@ use crate::runtime::mesh::Message;
 impl Requests {
     /// Takes received bytes and runs the complete requests in them.
     pub fn input(&mut self, index: u32, chunk: &[u8]) {
-        if self.core.clients.get(index as usize).is_some_and(|client| client.is_upstream) {
-            return self.stream_input(index, chunk);
+        match self.core.clients.get(index as usize) {
+            Some(client) if client.is_upstream => return self.stream_input(index, chunk),
+            // What was published before these requests comes before their replies.
+            Some(client) if client.is_listening() => self.empty_inbox(),
+            _ => {}
         }
         let Some(mut connection) = self.connections.get_mut(index as usize).and_then(Option::take) else { return };
         self.core.stats.received_bytes += chunk.len() as u64;
@@ -159,11 +162,16 @@ impl Requests {
         }
     }
 
-    pub(super) fn put_back(&mut self, index: u32, mut connection: Box<Connection>) {
+    /// Gives a connection the messages that have come for it while its input was being run.
+    pub(super) fn give_late_pushes(&mut self, index: u32, connection: &mut Connection) {
         for (to, bytes) in std::mem::take(&mut self.late_pushes) {
             assert!(to == index, "one connection's input is run at a time");
             connection.push(&bytes);
         }
+    }
+
+    pub(super) fn put_back(&mut self, index: u32, mut connection: Box<Connection>) {
+        self.give_late_pushes(index, &mut connection);
         self.check_input(index, &mut connection);
         if !connection.output.is_empty() && !connection.is_dirty {
             connection.is_dirty = true;

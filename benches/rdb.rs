@@ -12,8 +12,8 @@ use slotcore::base::clock::UnixMillis;
 use slotcore::config::Config;
 use slotcore::keyspace::hash::Hash;
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, StoredAccess};
-use slotcore::persist::rdb::file::{self, FileFacts};
-use slotcore::persist::rdb::{Checksum, Encoder, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
+use slotcore::persistence::rdb::file::{self, FileFacts};
+use slotcore::persistence::rdb::{Checksum, Encoder, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
 #[global_allocator]
 static GLOBAL: MiMalloc = MiMalloc;

@@ -1,16 +1,17 @@
 //! slotcore: one Linux process that is one node of a Redis Cluster.
 //!
-//! A module imports only from modules further right: `main` -> `runtime` -> `command` -> `cluster`, `replication`,
-//! `persist`, `script` -> `keyspace` -> `resp`, `config` -> `base`. `main` also uses `admin`, which uses `resp`,
-//! `config` and `base`.
+//! A module imports only from modules further right: `main` -> `runtime` -> `commands` -> `engine` -> `cluster`,
+//! `replication`, `persistence`, `script` -> `keyspace` -> `resp`, `config` -> `base`. `main` also uses `admin`, which
+//! uses `resp`, `config` and `base`.
 //!
 //! - `admin`: `slotcore cluster`, `health` and `announce`, which are clients of running nodes
 //! - `runtime`: threads, rings, sockets, signals, data files, and the turn loop that drives everything else
-//! - `command`: the command table, the checks before a command runs, and the handlers
+//! - `commands`: the handlers of all commands, with their rows of the command table
+//! - `engine`: what runs commands on one core: the gate, the journal, transactions, blocking, tracking, scripts
 //! - `script`: Lua as scripts see it
 //! - `cluster`: the members of the cluster, and which node serves which slot
-//! - `replication`: what replicas read, and how a replica is recognised
-//! - `persist`: the formats of snapshots and append-only files
+//! - `replication`: the node's role, its replicas and its primary, and what replicas read
+//! - `persistence`: the state and the formats of snapshots and append-only files
 //! - `keyspace`: keys and values, with one table per slot; expiry and scans
 //! - `config`: the table of directives
 //! - `resp`: parsing of requests, formatting of replies
@@ -19,10 +20,11 @@
 pub mod admin;
 pub mod base;
 pub mod cluster;
-pub mod command;
+pub mod commands;
 pub mod config;
+pub mod engine;
 pub mod keyspace;
-pub mod persist;
+pub mod persistence;
 pub mod replication;
 pub mod resp;
 pub mod runtime;

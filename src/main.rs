@@ -5,8 +5,9 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
 use slotcore::admin;
-use slotcore::command::table::rename_commands;
+use slotcore::commands::FAMILIES;
 use slotcore::config::{Applies, Arguments, Config, Environment, Sources, load};
+use slotcore::engine::table;
 use slotcore::runtime;
 
 #[global_allocator]
@@ -199,7 +200,7 @@ fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Config, String, Vec<Stri
         options: &arguments.options,
     };
     let loaded = load(sources).map_err(|error| error.to_string())?;
-    rename_commands(&loaded.config).map_err(|error| error.to_string())?;
+    table::build(FAMILIES, &loaded.config).map_err(|error| error.to_string())?;
     let file = arguments.file.as_deref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
     let file = file.map_or_else(String::new, |path| path.display().to_string());
     let warnings = environment.warnings.into_iter().chain(loaded.warnings).collect();

@@ -12,8 +12,8 @@ use std::process::Command;
 use slotcore::base::clock::UnixMillis;
 use slotcore::config::Config;
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, StoredAccess};
-use slotcore::persist::rdb::file::{self, FileFacts, ReplicationFacts};
-use slotcore::persist::rdb::{
+use slotcore::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
+use slotcore::persistence::rdb::{
     Checksum, ChecksumVerdict, Encoder, LoadLimits, ReaderOptions, Record, RecordReader, decode_value,
 };
 use support::random::Random;

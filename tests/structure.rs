@@ -1,6 +1,6 @@
 //! Holds the shape of the source tree: which folder may import which, and what stays inside `runtime/`.
 //!
-//! The order is `main -> {runtime, admin}`, then `runtime -> command -> {cluster, replication, persist, script} -> keyspace -> {resp, config} -> base`
+//! The order is `main -> {runtime, admin}`, then `runtime -> commands -> engine -> {cluster, replication, persistence, script} -> keyspace -> {resp, config} -> base`
 //! and `admin -> {resp, config} -> base`: code of one folder names only folders further right. Text is read, not parsed: comments and strings are cut out, then
 //! names are looked for.
 
@@ -15,13 +15,28 @@ const MAY_NAME: &[(&str, &[&str])] = &[
     ("config", &["base"]),
     ("resp", &["base"]),
     ("keyspace", &["base", "config", "resp"]),
-    ("persist", &["base", "config", "resp", "keyspace"]),
+    ("persistence", &["base", "config", "resp", "keyspace"]),
     ("replication", &["base", "config", "resp", "keyspace"]),
     ("cluster", &["base", "config", "resp", "keyspace"]),
     ("script", &["base", "resp"]),
-    ("command", &["base", "config", "resp", "keyspace", "persist", "replication", "cluster", "script"]),
+    ("engine", &["base", "config", "resp", "keyspace", "persistence", "replication", "cluster", "script"]),
+    ("commands", &["base", "config", "resp", "keyspace", "persistence", "replication", "cluster", "script", "engine"]),
     ("admin", &["base", "config", "resp"]),
-    ("runtime", &["base", "config", "resp", "keyspace", "persist", "replication", "cluster", "script", "command"]),
+    (
+        "runtime",
+        &[
+            "base",
+            "config",
+            "resp",
+            "keyspace",
+            "persistence",
+            "replication",
+            "cluster",
+            "script",
+            "engine",
+            "commands",
+        ],
+    ),
 ];
 
 /// What only `runtime/` may name: rings, sockets and what threads share.
@@ -82,7 +97,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "UnixStream",
         "the container engine is asked through a socket of that kind, by a process of its own",
     ),
-    ("command/table.rs", "OnceLock", "the table of commands is built once and never changes"),
+    ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];
 
 struct Source {

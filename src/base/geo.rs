@@ -3,7 +3,7 @@
 //!
 //! A geohash interleaves longitude and latitude, each as a fraction of its range with `step` bits; longitude has the
 //! odd bits, the highest first. A score is the geohash with 26 bits each. The formulas take their steps in Redis's
-//! order, so that every double comes out the same to the last bit. Pure functions; called by `command::geo`.
+//! order, so that every double comes out the same to the last bit. Pure functions; called by `commands::data::geo`.
 
 /// Bits of each coordinate in a score.
 const STEP_MAX: u32 = 26;

@@ -2,7 +2,7 @@
 //!
 //! For slots that are another node's now: nobody finds the keys here any more from [`Keyspace::set_slot_aside`] on, which takes the same time
 //! whatever is in the slot. Whoever called it takes their names with [`Keyspace::take_leavers`], and their memory is given back on the way.
-//! `command::flush` does both, and sees to it that all names of a slot are told before a key can come to it again. A flush of all keys is
+//! `engine::flush` does both, and sees to it that all names of a slot are told before a key can come to it again. A flush of all keys is
 //! told as that: names that are left are nobody's business then.
 
 use std::collections::VecDeque;
@@ -90,9 +90,9 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Key;
-    use super::super::model_tests::{check, keyspace};
     use super::*;
+    use crate::keyspace::Key;
+    use crate::keyspace::model_tests::{check, keyspace};
 
     fn with_keys(count: usize) -> (Keyspace, Slot) {
         let mut keyspace = keyspace(1);

@@ -4,7 +4,7 @@
 //! snapshot is under way a slot stays until the walk has been through it ([`Keyspace::walk_first`]): from then on all its entries are
 //! behind that snapshot, on whichever core, and no core's walk sees one of them twice or never.
 //!
-//! What others keep about keys (marks) is theirs to take along. Called by `command::relocation`.
+//! What others keep about keys (marks) is theirs to take along. Called by `engine::relocation`.
 
 use super::Keyspace;
 use super::table::SlotTable;

@@ -1,12 +1,21 @@
-//! The formats and the bookkeeping of replication, without I/O.
+//! Replication without I/O: its state and its formats.
 //!
+//! - `state`: what core 0 keeps, and what every core must know of it. `figures`: what INFO shows of it
+//! - `replicas`, `upstream`, `failover`: this node's replicas, its primary, and the state of FAILOVER
 //! - `history`: the names of what a node has written, by which a replica is recognised
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
+//!
+//! `commands::replication` has the commands. `runtime::requests::replication` serves the connections.
 
+pub mod failover;
+pub mod figures;
 pub mod handshake;
 pub mod history;
 pub mod intake;
 pub mod log;
 pub mod payload;
+pub mod replicas;
+pub mod state;
+pub mod upstream;

@@ -12,7 +12,7 @@ use std::ops::Deref;
 
 use mimalloc::MiMalloc;
 
-use crate::command::core::MemoryFigures;
+use crate::engine::core::MemoryFigures;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 
+use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
-use crate::command::client::{Caller, ClientRef};
-use crate::command::execute::Call;
-use crate::command::table::CommandId;
+use crate::engine::client::Caller;
+use crate::engine::execute::Call;
+use crate::engine::table::CommandId;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer, Span};
 
 /// Where a reply belongs: a client and the place of the request among its requests.

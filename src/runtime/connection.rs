@@ -9,7 +9,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::command::client::NO_DESCRIPTOR;
+use crate::engine::client::NO_DESCRIPTOR;
 use crate::resp::{ArgsBuf, ReplyBuffer, RequestParser};
 
 /// Most pieces in one vectored send (the kernel's UIO_MAXIOV).

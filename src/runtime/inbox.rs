@@ -7,9 +7,9 @@
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::command::client::ClientRef;
-use crate::command::pubsub::Delivery;
+use crate::engine::pubsub::Delivery;
 
 /// A message, and its subscribers on one core.
 pub type Letter = (Vec<ClientRef>, Delivery);

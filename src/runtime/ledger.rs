@@ -1,13 +1,13 @@
 //! What the cores share about memory: the sum of what they have allocated, what each could evict and is asked to free.
 //!
-//! One per node, with a handle for each core ([`CoreLedger`]), through which `command::memory_limit` reads and writes it. A core
+//! One per node, with a handle for each core ([`CoreLedger`]), through which `engine::memory_limit` reads and writes it. A core
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::command::memory_limit::Ledger;
+use crate::engine::memory_limit::Ledger;
 
 /// Changes smaller than this are not told to the others at once.
 const STEP_BYTES: i64 = 1024;

@@ -18,8 +18,8 @@ use super::process;
 use crate::base::core_id::CoreId;
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::settings::ClusterSettings;
-use crate::command::client::Endpoint;
 use crate::config::Config;
+use crate::engine::client::Endpoint;
 
 /// How long a node that starts waits for a port: whoever starts it may not have waited for the end of the one before.
 const START_PATIENCE: Duration = Duration::from_millis(1000);

@@ -13,11 +13,13 @@ use nix::sys::time::TimeVal;
 
 use super::census::Census;
 use super::doors::Doors;
+use super::log;
+use super::open_files;
 use super::persistence::append_only::Folder;
-use super::{log, open_files, process};
+use super::process;
 use crate::base::folder;
-use crate::command::machine::{CpuTime, CpuTimes, Machine, ProcessMemory};
 use crate::config::{Config, LogLevel};
+use crate::engine::machine::{CpuTime, CpuTimes, Machine, ProcessMemory};
 
 /// This process.
 pub struct Process {

@@ -29,17 +29,18 @@ use super::persistence::append_only::{AppendFile, FileReport, Order};
 use super::persistence::loading::LoadOrder;
 use super::persistence::snapshot::{AtCut, Chunk, Cut};
 use super::requests::{ApplyBatch, Arrival, LogMark, MigrationMessage, RelocationMessage, SharedState};
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::command::client::{Client, ClientRef};
-use crate::command::core::Publication;
-use crate::command::error::CommandError;
-use crate::command::execute::Share;
-use crate::command::persistence::loading::Reload;
-use crate::command::pubsub::Delivery;
-use crate::command::replication::Hold;
-use crate::command::slowlog::SlowEntry;
-use crate::command::transactions::Exec;
+use crate::engine::client::Client;
+use crate::engine::core::Publication;
+use crate::engine::error::CommandError;
+use crate::engine::execute::Share;
+use crate::engine::pubsub::Delivery;
+use crate::engine::slowlog::SlowEntry;
+use crate::engine::transactions::Exec;
+use crate::persistence::loading::Reload;
+use crate::replication::state::Hold;
 
 /// Most envelopes in one queue. A turn sends one, so this is how many turns the sender may be ahead. If the queue is
 /// full, the envelope stays with the sender and keeps growing. Its size is limited by what clients have sent.

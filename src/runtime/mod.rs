@@ -61,39 +61,39 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use slab::Slab;
 
+use bus::Bus;
+use census::Census;
+use crew::{Crew, Work};
+use doors::Doors;
+use ledger::CoreLedger;
+use mesh::Mesh;
+use persistence::append_only::{AppendFile, Folder, Loaded};
+use persistence::loading::{Ends, Inbox, KeyRules, Part, Plan, Prepared, Underway};
+use requests::OnBus;
+use ring::ClientRing;
+use worker::Worker;
+
 use crate::base::clock::{Clock, NanoClock};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::cluster::membership::Membership;
 use crate::cluster::view::{ClusterView, SlotOwners};
-use crate::command::core::{Core, NodeFacts};
-use crate::command::latency::LatencyEvents;
-use crate::command::node::Node;
-use crate::command::pause::Pause;
-use crate::command::persistence::DiskView;
-use crate::command::persistence::Persistence;
-use crate::command::persistence::saving::Saving;
-use crate::command::replication::upstream::Upstream;
-use crate::command::replication::{Replication, ReplicationView, Role};
-use crate::command::slot_usage::SlotUsage;
-use crate::command::slowlog::SlowLog;
-use crate::command::stats::CoreStats;
 use crate::config::{Config, Cores, Primary};
+use crate::engine::core::{Core, NodeFacts};
+use crate::engine::latency::LatencyEvents;
+use crate::engine::node::Node;
+use crate::engine::pause::Pause;
+use crate::engine::slot_usage::SlotUsage;
+use crate::engine::slowlog::SlowLog;
+use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
-use bus::Bus;
-use crew::{Crew, Work};
-use doors::Doors;
-use ledger::CoreLedger;
-use mesh::Mesh;
-pub use persistence::check_aof;
+use crate::persistence::saving::Saving;
+use crate::persistence::state::{DiskView, Persistence};
+use crate::replication::state::{Replication, ReplicationView, Role};
+use crate::replication::upstream::Upstream;
 
-use census::Census;
-use persistence::append_only::{AppendFile, Folder, Loaded};
-use persistence::loading::{Ends, Inbox, KeyRules, Part, Plan, Prepared, Underway};
-use requests::OnBus;
-use ring::ClientRing;
-use worker::Worker;
+pub use persistence::check_aof;
 
 /// Code that runs on a thread beside the cores and uses the node as a client does.
 pub type Companion = Box<dyn FnOnce() + Send>;
@@ -361,7 +361,7 @@ fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors:
         })
     });
     let databases = if config.cluster_enabled { 1 } else { config.databases as usize };
-    let access = crate::command::server::access_policy(&config);
+    let access = crate::engine::settings::access_policy(&config);
     let mut core = Core {
         id,
         facts: Rc::new(seed.facts.clone()),
@@ -380,7 +380,7 @@ fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors:
         clock: Clock::read(),
         nanos: NanoClock::new(),
         random,
-        stats: CoreStats::new(crate::command::table::table().len()),
+        stats: CoreStats::new(crate::engine::table::table().len()),
         slot_usage: SlotUsage::default(),
         slowlog: SlowLog::new(config.slowlog_max_len as usize),
         latency: LatencyEvents::default(),

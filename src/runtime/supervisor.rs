@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, raise};
 
-use crate::command::persistence::loading::Progress;
 use crate::config::Supervised;
+use crate::persistence::loading::Progress;
 
 const SYSTEMD_VARIABLE: &str = "NOTIFY_SOCKET";
 const UPSTART_VARIABLE: &str = "UPSTART_JOB";

@@ -2,9 +2,9 @@
 
 use super::connection::Connection;
 use crate::base::clock::UnixMillis;
-use crate::command::client::Client;
-use crate::command::core::Core;
-use crate::command::replication::own_expiries::{self, OwnExpiries};
+use crate::engine::client::Client;
+use crate::engine::core::Core;
+use crate::engine::own_expiries::{self, OwnExpiries};
 use crate::keyspace::ExpireRound;
 
 /// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.

@@ -34,10 +34,11 @@ use super::requests::Requests;
 use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
 use crate::base::clock::TurnClock;
-use crate::command::client::Client;
-use crate::command::core::{Core, ShutdownOptions};
-use crate::command::journal::JournalReader;
-use crate::command::memory_limit;
+use crate::engine::client::Client;
+use crate::engine::core::Core;
+use crate::engine::journal::JournalReader;
+use crate::engine::memory_limit;
+use crate::persistence::saving::ShutdownOptions;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// an append-only file that is written to once per millisecond, and a send that found its socket full.

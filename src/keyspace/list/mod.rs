@@ -377,3 +377,16 @@ fn position(index: i64, len: usize) -> Option<usize> {
     let position = if index < 0 { len.checked_sub(distance)? } else { distance };
     (position < len).then_some(position)
 }
+
+/// First index and length of what `start` and `stop`, both inclusive and negative from the end, mean in a list of `len`
+/// elements.
+pub fn span(start: i64, stop: i64, len: usize) -> (usize, usize) {
+    let forward = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
+    let start = forward(start).max(0);
+    let stop = forward(stop).min(len as i64 - 1);
+    if start > stop {
+        return (0, 0);
+    }
+    // Both are within the list now.
+    (start as usize, (stop - start) as usize + 1)
+}

@@ -6,10 +6,10 @@ use std::os::fd::{AsRawFd, RawFd};
 
 use bytes::Bytes;
 
-use super::super::send_queue::SendQueue;
 use crate::cluster::machine::LinkId;
 use crate::cluster::message::{Damage, Message, decode, packet_len};
-use crate::command::node::LinkBuffers;
+use crate::engine::node::LinkBuffers;
+use crate::runtime::send_queue::SendQueue;
 
 /// The longest packet of somebody who is not known: more than the longest introduction, which is a ping with gossip of 1000 nodes.
 pub const STRANGERS_PACKET_MAX: usize = 1 << 20;

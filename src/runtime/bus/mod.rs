@@ -22,14 +22,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
+use link::{Link, Taken};
+
 use super::arrivals::Arrivals;
 use super::listen::Listener;
 use super::ring::{ClientRing, Operation};
 use crate::cluster::machine::{Ends, LinkId};
 use crate::cluster::message::{Damage, Message};
-use crate::command::node::LinkBuffers;
 use crate::config::Config;
-use link::{Link, Taken};
+use crate::engine::node::LinkBuffers;
 
 /// Bytes of one read: two dozen pings of a large cluster.
 const READ_BYTES: usize = 64 << 10;

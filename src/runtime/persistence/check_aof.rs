@@ -11,8 +11,8 @@ use std::path::Path;
 use super::append_only::folder::{reason, replace_manifest};
 use super::append_only::lock::FilesLock;
 use crate::config::Config;
-use crate::persist::aof::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units};
-use crate::persist::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
+use crate::persistence::aof::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units};
+use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
 /// Bytes read at a time.
 const CHUNK_BYTES: u64 = 1 << 20;

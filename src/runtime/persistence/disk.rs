@@ -7,7 +7,7 @@
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
 
-use crate::command::persistence::append_only::{DiskFault, DiskOperation, FaultKind};
+use crate::persistence::append_only::{DiskFault, DiskOperation, FaultKind};
 use crate::runtime::ring::{ClientRing, Operation};
 
 /// Bytes of one write: the rest is another.

@@ -16,10 +16,10 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, send};
 
-use super::super::bells::BellPull;
 use super::snapshot_file::Retired;
 use super::snapshot_stream::{LOOK_EVERY, Sink, spawn};
-use crate::command::core::MemoryFigures;
+use crate::engine::core::MemoryFigures;
+use crate::runtime::bells::BellPull;
 
 /// Bytes of the file that are read at once, for one replica.
 const READ_BYTES: usize = 256 << 10;
@@ -162,7 +162,7 @@ mod tests {
             (Sink { client_id, socket: ours.into(), sent_bytes: Arc::default() }, theirs)
         });
         let (sinks, readers) = pairs.unzip();
-        let bell = super::super::super::mesh::Mesh::build(1).unwrap().remove(0).bell_pull();
+        let bell = crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull();
         (FileStream::begin(source, patience, sinks, bell).unwrap(), readers)
     }
 

@@ -1,4 +1,4 @@
-//! Persistence at work: the files behind `command::persistence` and `persist`.
+//! Persistence at work: the files behind `commands::persistence` and `persistence`.
 //!
 //! **A change on its way to the disk** (`append_only`): a handler changes keys and `execute` records the change in its core's
 //! `Journal`. At the end of a turn that core takes the bytes and writes them to its own incremental file through its client ring,
@@ -10,7 +10,7 @@
 //! **A snapshot** (`snapshot`): core 0 begins a *cut*. Its number goes with every envelope of the mesh, so that a core that
 //! hears from one behind the cut begins its own before it runs anything that came after; until all cores have begun, none lets
 //! a reply out. From its cut on, a core's keyspace hands each old value out before it changes, and a walker hands out
-//! the others in slices, as the `pace` allows. What they hand out is encoded at once (`persist::rdb`) and goes in chunks
+//! the others in slices, as the `pace` allows. What they hand out is encoded at once (`persistence::rdb`) and goes in chunks
 //! to core 0, which appends them to one file. BGSAVE, BGREWRITEAOF's base, a full synchronisation and a slot that leaves
 //! all use it.
 //!

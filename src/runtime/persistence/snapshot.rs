@@ -6,12 +6,12 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use super::super::allocator::Uncounted;
 use super::pace::Pace;
-use crate::command::core::Core;
 use crate::config::{Config, MaxmemoryPolicy};
+use crate::engine::core::Core;
 use crate::keyspace::{SnapshotEntry, SnapshotSink, StoredAccess, Value};
-use crate::persist::rdb::{Encoder, Parts, file};
+use crate::persistence::rdb::{Encoder, Parts, file};
+use crate::runtime::allocator::Uncounted;
 
 /// Encoded bytes that are sent off together.
 const CHUNK_BYTES: usize = 256 << 10;

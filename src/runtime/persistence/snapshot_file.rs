@@ -15,13 +15,13 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 
-use super::super::allocator::{self, Uncounted};
-use super::super::bells::BellPull;
 use super::priority;
 use crate::base::core_id::CoreId;
 use crate::base::folder;
-use crate::command::core::MemoryFigures;
-use crate::persist::rdb::{Checksum, file};
+use crate::engine::core::MemoryFigures;
+use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::allocator::{self, Uncounted};
+use crate::runtime::bells::BellPull;
 
 /// With `rdb-save-incremental-fsync` the disk is this far behind at most.
 const SYNC_STEP_BYTES: usize = 4 << 20;
@@ -301,7 +301,7 @@ mod tests {
     }
 
     fn bell() -> BellPull {
-        super::super::super::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
+        crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
     }
 
     #[test]

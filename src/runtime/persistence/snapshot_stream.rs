@@ -15,13 +15,13 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{MsgFlags, send};
 
-use super::super::allocator::{self, Uncounted};
-use super::super::bells::BellPull;
 use super::priority;
 use super::snapshot_file::{Retired, Written};
 use crate::base::core_id::CoreId;
-use crate::command::core::MemoryFigures;
-use crate::persist::rdb::{Checksum, file};
+use crate::engine::core::MemoryFigures;
+use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::allocator::{self, Uncounted};
+use crate::runtime::bells::BellPull;
 
 /// How often a thread that waits for sockets looks whether anybody still wants what it sends.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -261,7 +261,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     fn bell() -> BellPull {
-        super::super::super::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
+        crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
     }
 
     fn settings(patience_ms: u64) -> StreamSettings {

@@ -20,13 +20,13 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
 use nix::sys::time::TimeVal;
 
-use super::super::allocator;
-use super::super::bells::BellPull;
-use super::super::persistence::snapshot_file::Retired;
 use crate::base::hex::HexId;
-use crate::command::core::MemoryFigures;
+use crate::engine::core::MemoryFigures;
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
+use crate::runtime::allocator;
+use crate::runtime::bells::BellPull;
+use crate::runtime::persistence::snapshot_file::Retired;
 
 /// Stack of the thread.
 const STACK_BYTES: usize = 256 << 10;

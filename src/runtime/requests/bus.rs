@@ -5,7 +5,7 @@
 //! a link is readable   `bus_readable`: its messages, as many as one read has, are one step; nodes.conf is saved by then if it must be
 //! 100 ms have passed   `bus_tick`
 //! a client publishes   `broadcast`, on core 0: with all others of this turn, one step in `attend_bus`
-//! a client orders      `command::cluster` makes the step itself and leaves its actions as `Effect::Cluster`
+//! a client orders      `commands::cluster` makes the step itself and leaves its actions as `Effect::Cluster`
 //!                      -> `take_step`: the view for every core, then `act_for_cluster`, the actions in their order
 //! ```
 //!
@@ -24,8 +24,9 @@ use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, standstill_ms}
 use crate::cluster::membership::Membership;
 use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
-use crate::command::core::Publication;
-use crate::command::{flush, pubsub};
+use crate::engine::core::Publication;
+use crate::engine::flush;
+use crate::engine::pubsub;
 use crate::runtime::bus::{Bus, Flow, RingOrder};
 use crate::runtime::mesh::Message as ToCore;
 

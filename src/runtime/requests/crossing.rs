@@ -3,12 +3,12 @@
 use super::door::{WatchingExec, Work};
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
-use crate::command::blocking;
-use crate::command::core::Effect;
-use crate::command::debug;
-use crate::command::execute::{self, Call, Share};
-use crate::command::spec::Group;
-use crate::command::tracking;
+use crate::commands::clients::tracking;
+use crate::commands::debug;
+use crate::engine::blocking;
+use crate::engine::core::Effect;
+use crate::engine::execute::{self, Call, Share};
+use crate::engine::spec::Group;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::connection::Connection;

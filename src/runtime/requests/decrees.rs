@@ -2,7 +2,7 @@
 
 use super::Requests;
 use crate::base::core_id::CoreId;
-use crate::command::core::{Effect, Publication};
+use crate::engine::core::{Effect, Publication};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::mesh::Message;

@@ -1,13 +1,13 @@
 //! Passes one request through the gate and to the core that runs it.
 
 use super::Requests;
-use crate::command::blocking;
-use crate::command::client::{Caller, CloseReason, ReplyMode};
-use crate::command::core::Effect;
-use crate::command::execute::{self, Call};
-use crate::command::gate::{self, Awaited, Place, Verdict};
-use crate::command::monitor;
-use crate::command::spec::{Flags, Group, Run};
+use crate::engine::blocking;
+use crate::engine::client::{Caller, CloseReason, ReplyMode};
+use crate::engine::core::Effect;
+use crate::engine::execute::{self, Call};
+use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::monitor;
+use crate::engine::spec::{Flags, Group, Run};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;

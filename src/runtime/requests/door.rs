@@ -7,12 +7,12 @@
 use super::Requests;
 use super::exec_state::SharedState;
 use crate::base::core_id::CoreId;
-use crate::command::client::Caller;
-use crate::command::error::CommandError;
-use crate::command::execute::{self, Call, Share};
-use crate::command::gate::late;
-use crate::command::spec::{Flags, Group, Run};
-use crate::command::transactions::{self, Exec};
+use crate::engine::client::Caller;
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call, Share};
+use crate::engine::gate::late;
+use crate::engine::spec::{Flags, Group, Run};
+use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::connection::Connection;

@@ -14,12 +14,12 @@ use hashbrown::HashMap;
 use slab::Slab;
 
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::command::blocking;
-use crate::command::client::ClientRef;
-use crate::command::execute::Share;
-use crate::command::journal::JournalReader;
 use crate::config::AppendFsync;
+use crate::engine::blocking;
+use crate::engine::execute::Share;
+use crate::engine::journal::JournalReader;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::mesh::Message;

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::command::blocking;
-use crate::command::client::ClientRef;
-use crate::command::core::Effect;
-use crate::command::pubsub::Delivery;
-use crate::command::slowlog::SlowEntry;
-use crate::command::tracking::{self, Told};
+use crate::engine::blocking;
+use crate::engine::core::Effect;
+use crate::engine::pubsub::Delivery;
+use crate::engine::slowlog::SlowEntry;
+use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::mesh::Message;

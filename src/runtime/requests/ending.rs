@@ -1,7 +1,7 @@
 //! The end of the node, by SHUTDOWN or a signal (core 0).
 //!
 //! ```text
-//! `may_end`             its data would not be lost with it (`command::shutdown`)
+//! `may_end`             its data would not be lost with it (`commands::server::shutdown`)
 //! `wait_before_end`     keys that move arrive, and replicas get everything, or have had their time (`replication::leave`)
 //! `go_on_ending`        where there are save points, or with SAVE: a snapshot, unless data are being loaded; else SAVE ends first
 //! `end_node_with_files` when no core waits for an append-only file (`files`), every core stops after its turn
@@ -13,12 +13,12 @@
 use super::Requests;
 use super::snapshots::{Outcome, Waiting, error_reply};
 use crate::base::core_id::CoreId;
-use crate::command::core::ShutdownOptions;
-use crate::command::error::CommandError;
-use crate::command::persistence::saving::SaveFor;
-use crate::command::shutdown;
+use crate::commands::server::shutdown;
+use crate::engine::error::CommandError;
+use crate::persistence::saving::{SaveFor, ShutdownOptions};
 use crate::runtime::mesh::Message;
-use crate::runtime::{process, supervisor};
+use crate::runtime::process;
+use crate::runtime::supervisor;
 
 /// SHUTDOWN, while it waits for a snapshot; core 0's.
 pub(super) struct Ending {

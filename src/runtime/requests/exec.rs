@@ -1,4 +1,4 @@
-//! EXEC on its way (see `command::transactions`).
+//! EXEC on its way (see `engine::transactions`).
 //!
 //! ```text
 //! client's core    asks the other cores on which the client has watched keys (`EndWatches`)
@@ -15,15 +15,15 @@ use super::door::Work;
 use super::exec_state::SharedState;
 use super::standing::BegunExec;
 use crate::base::core_id::CoreId;
-use crate::command::client::{Caller, Client};
-use crate::command::error::CommandError;
-use crate::command::execute::{self, Call};
-use crate::command::gate::{self, Place, late};
-use crate::command::memory_limit;
-use crate::command::relocation::Relocation;
-use crate::command::spec::{Flags, Run};
-use crate::command::transactions::{self, Exec, Plan, Queued, Ran};
-use crate::command::watch::ExecState;
+use crate::engine::client::{Caller, Client};
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call};
+use crate::engine::gate::{self, Place, late};
+use crate::engine::memory_limit;
+use crate::engine::relocation::Relocation;
+use crate::engine::spec::{Flags, Run};
+use crate::engine::transactions::{self, Exec, Plan, Queued, Ran};
+use crate::engine::watch::ExecState;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::command::watch::ExecState;
+use crate::engine::watch::ExecState;
 
 const WAITING: u8 = 0;
 const BEGUN: u8 = 1;

@@ -5,10 +5,10 @@
 
 use super::Requests;
 use crate::base::core_id::CoreId;
-use crate::command::client::Caller;
-use crate::command::execute::{Call, Share};
-use crate::command::spec::Flags;
-use crate::command::table::CommandId;
+use crate::engine::client::Caller;
+use crate::engine::execute::{Call, Share};
+use crate::engine::spec::Flags;
+use crate::engine::table::CommandId;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;

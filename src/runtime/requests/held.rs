@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 
 use super::Requests;
 use super::door::Work;
+use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, SlotSet};
-use crate::command::client::ClientRef;
-use crate::command::execute::Call;
-use crate::command::spec::{CommandSpec, Flags};
+use crate::engine::execute::Call;
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::runtime::connection::Connection;
 
 /// The work that waits on one core.

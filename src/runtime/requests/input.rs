@@ -2,8 +2,9 @@
 //! wait.
 
 use super::{PREFETCH_MIN, Requests};
-use crate::command::blocking;
-use crate::command::client::{ClientRef, CloseReason};
+use crate::base::client_ref::ClientRef;
+use crate::engine::blocking;
+use crate::engine::client::CloseReason;
 use crate::resp::{
     LOOKAHEAD_MAX, Lookahead, Parse, ProtocolError, Reply, ReplyBuffer, RequestLimits, RespVersion, Stopped,
 };

@@ -1,9 +1,9 @@
 //! Memory within its limits, at the end of a turn: `maxmemory` and `maxmemory-clients`.
 
 use super::Requests;
-use crate::command::client::{Client, CloseReason};
-use crate::command::core::Effect;
-use crate::command::memory_limit::{self, Pressure};
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::Effect;
+use crate::engine::memory_limit::{self, Pressure};
 use crate::runtime::tick::report;
 
 impl Requests {

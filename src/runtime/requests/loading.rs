@@ -9,16 +9,16 @@ use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::cluster::machine::{Machine, SetSlot};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::SlotOrder;
-use crate::command::core::{Core, Effect, Publication};
-use crate::command::error::CommandError;
-use crate::command::execute::{self, Call};
-use crate::command::flush;
-use crate::command::persistence::DiskView;
-use crate::command::persistence::loading::Reload;
-use crate::command::persistence::saving::SaveFor;
-use crate::command::scripting::functions;
-use crate::command::tracking;
+use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call};
+use crate::engine::flush;
+use crate::engine::scripting::libraries;
+use crate::engine::tracking;
 use crate::keyspace::Disposal;
+use crate::persistence::loading::Reload;
+use crate::persistence::saving::SaveFor;
+use crate::persistence::state::DiskView;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -26,7 +26,8 @@ use crate::runtime::log;
 use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::loading::{Ends, LoadOrder, Part, Plan, Prepared, Slice, Source, Underway};
-use crate::runtime::{process, supervisor};
+use crate::runtime::process;
+use crate::runtime::supervisor;
 
 impl Requests {
     /// Loads a slice, while there is something to load. True when there was.
@@ -251,7 +252,7 @@ impl Requests {
         if order.empties {
             tracking::flushed(&mut self.core);
             if self.core.id == CoreId::FIRST {
-                functions::forget_all(&mut self.core);
+                libraries::forget_all(&mut self.core);
             }
             let in_background = order.is_primarys && self.core.config.replica_lazy_flush;
             self.core.keyspace.flush(None, if in_background { Disposal::Background } else { Disposal::Now });

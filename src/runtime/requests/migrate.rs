@@ -1,4 +1,4 @@
-//! Keys of this core on their way to other nodes (see `command::migrate`); the requests that wait for them are in `held`.
+//! Keys of this core on their way to other nodes (see `engine::migrate`); the requests that wait for them are in `held`.
 //!
 //! ```text
 //! a job is new      `attend_migrations`, at the end of each turn: a connection that is kept, or another, or a place in the line
@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::Requests;
 use super::door::Work;
-use crate::command::migrate::{self, Dialogue, Dumper, Outcome};
+use crate::engine::migrate::{self, Dialogue, Dumper, Outcome};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bus::RingOrder;
 use crate::runtime::migrate::{Event, Found, LINKS_PER_TARGET_MAX, Links, Search, Target};

@@ -63,8 +63,10 @@ use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
-use at_barrier::AtBarrier;
 use bytes::Bytes;
+use slab::Slab;
+
+use at_barrier::AtBarrier;
 use decrees::Publishing;
 use durable::Durability;
 use ending::Ending;
@@ -78,32 +80,32 @@ use put_off::PutOff;
 use replication::Replicating;
 use replication::upstream::Following;
 use save_queue::AskedSave;
-use slab::Slab;
 use snapshots::Save;
 use standing::BegunExec;
 
+use super::batch::{OwnedCall, ReplyTarget};
+use super::census::Census;
+use super::connection::Connection;
+use super::listen::Accepted;
+use super::mesh::{Mesh, Message};
+use super::persistence::append_only::Folder;
+use super::persistence::loading::{Part, Underway};
+use super::persistence::snapshot::CoreWalk;
+use super::persistence::snapshot_file::Retired;
+use super::upkeep::Upkeep;
 use crate::base::clock::{TurnClock, thread_cpu_ns};
 use crate::base::core_id::CoreId;
 use crate::cluster::membership::Step;
-use crate::command::blocking;
-use crate::command::client::{Client, CloseReason};
-use crate::command::core::{Core, Effect, Publication, ShutdownOptions};
-use crate::command::execute::Share;
-use crate::command::flush;
-use crate::command::persistence::loading::Reload;
-use crate::command::tracking;
+use crate::engine::blocking;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::execute::Share;
+use crate::engine::flush;
+use crate::engine::tracking;
 use crate::keyspace::ExpireRound;
+use crate::persistence::loading::Reload;
+use crate::persistence::saving::ShutdownOptions;
 use crate::resp::Lookahead;
-use crate::runtime::batch::{OwnedCall, ReplyTarget};
-use crate::runtime::census::Census;
-use crate::runtime::connection::Connection;
-use crate::runtime::listen::Accepted;
-use crate::runtime::mesh::{Mesh, Message};
-use crate::runtime::persistence::append_only::Folder;
-use crate::runtime::persistence::loading::{Part, Underway};
-use crate::runtime::persistence::snapshot::CoreWalk;
-use crate::runtime::persistence::snapshot_file::Retired;
-use crate::runtime::upkeep::Upkeep;
 
 /// Prefetching keys is worth it from this many requests on.
 const PREFETCH_MIN: usize = 4;
@@ -528,7 +530,7 @@ impl Requests {
         let mut idle = Vec::new();
         for (index, client) in &mut self.core.clients {
             let Some(Some(connection)) = self.connections.get_mut(index) else { continue };
-            crate::runtime::tick::observe(client, connection, now);
+            super::tick::observe(client, connection, now);
             if !connection.is_dirty && traffic_waits(client) {
                 // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
                 connection.is_dirty = true;
@@ -538,7 +540,7 @@ impl Requests {
             let is_idle = timeout_ms > 0
                 && !self.output_held
                 && now.since(client.last_interaction) > idle_ms
-                && crate::runtime::tick::may_time_out(client, connection);
+                && super::tick::may_time_out(client, connection);
             if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
                 idle.push(index as u32);
             }

@@ -1,9 +1,10 @@
 //! What clients are sent: how far it has come, and how much may wait for them.
 
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
-use crate::command::client::{ClientRef, CloseReason};
 use crate::config::OutputLimit;
+use crate::engine::client::CloseReason;
 
 impl Requests {
     /// Handles a send that has moved `count` bytes.

@@ -9,8 +9,8 @@ use hashbrown::HashMap;
 
 use super::Requests;
 use crate::base::core_id::CoreId;
-use crate::command::execute::Share;
-use crate::command::table::CommandId;
+use crate::engine::execute::Share;
+use crate::engine::table::CommandId;
 use crate::runtime::mesh::Message;
 
 /// A share of this core that waits for the others.

@@ -1,4 +1,4 @@
-//! Commands that all cores take part in, while a script of one of them stands still (`command::scripting::parked`).
+//! Commands that all cores take part in, while a script of one of them stands still (`engine::scripting::parked`).
 //!
 //! ```text
 //! busy core    tells every other that it is (`Busy`), and when it is not any more

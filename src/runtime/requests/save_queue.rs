@@ -5,7 +5,7 @@
 
 use super::Requests;
 use super::snapshots::Waiting;
-use crate::command::persistence::saving::SaveFor;
+use crate::persistence::saving::SaveFor;
 use crate::runtime::mesh::Message;
 
 /// How long replicas, rewrites and DEBUG RELOAD wait for a slow script.
@@ -15,7 +15,7 @@ const PATIENCE_MS: u64 = 5000;
 pub(super) type AskedSave = (SaveFor, Option<Waiting>);
 
 impl Requests {
-    /// Begins a snapshot as soon as it can begin. `command::persistence` has it in its books already.
+    /// Begins a snapshot as soon as it can begin. `commands::persistence` has it in its books already.
     pub(super) fn begin_save(&mut self, purpose: SaveFor, waiting: Option<Waiting>) {
         if self.ending.is_some() && !matches!(purpose, SaveFor::Shutdown(_)) {
             // The last one comes first.

@@ -4,9 +4,9 @@ use bytes::Bytes;
 
 use super::Requests;
 use crate::cluster::migration::{End, Job};
-use crate::command::persistence::saving::SaveFor;
-use crate::persist::rdb::file::{self, FileFacts, ReplicationFacts};
-use crate::persist::rdb::{Checksum, Encoder};
+use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
+use crate::persistence::rdb::{Checksum, Encoder};
+use crate::persistence::saving::SaveFor;
 
 /// `redis-ver` in a file: whose formats these are, as in INFO.
 const REDIS_VERSION: &str = "7.2.4";

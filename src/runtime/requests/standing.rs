@@ -1,11 +1,11 @@
-//! Scripts that take too long, and transactions that stand still with a script of theirs (`command::scripting::parked`).
+//! Scripts that take too long, and transactions that stand still with a script of theirs (`engine::scripting::parked`).
 
 use super::Requests;
-use crate::command::core::Effect;
-use crate::command::error::CommandError;
-use crate::command::execute;
-use crate::command::gate::late;
-use crate::command::transactions::{self, Exec, Ran};
+use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
+use crate::engine::execute;
+use crate::engine::gate::late;
+use crate::engine::transactions::{self, Exec, Ran};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;

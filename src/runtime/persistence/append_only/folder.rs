@@ -17,7 +17,7 @@ use super::owner;
 use crate::base::core_id::CoreId;
 use crate::base::folder;
 use crate::config::Config;
-use crate::persist::aof::{self, FileEntry, Manifest};
+use crate::persistence::aof::{self, FileEntry, Manifest};
 
 /// Larger than any manifest that is one.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;

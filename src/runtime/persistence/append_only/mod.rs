@@ -9,11 +9,11 @@ pub mod writer;
 
 use std::path::PathBuf;
 
+use crate::base::core_id::CoreId;
+use crate::persistence::append_only::DiskFault;
+
 pub use folder::{AppendFile, Folder, Loaded};
 pub use writer::Writer;
-
-use crate::base::core_id::CoreId;
-use crate::command::persistence::append_only::DiskFault;
 
 /// Why a core has gone on to another file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -26,10 +26,10 @@ use super::AppendFile;
 use super::backlog::{Backlog, Reach};
 use super::folder::reason;
 use crate::base::clock::Clock;
-use crate::command::journal::Journal;
-use crate::command::persistence::append_only::{AppendFigures, DiskFault};
 use crate::config::{AppendFsync, Config};
-use crate::persist::aof;
+use crate::engine::journal::Journal;
+use crate::persistence::aof;
+use crate::persistence::append_only::{AppendFigures, DiskFault};
 use crate::runtime::persistence::disk::Disk;
 use crate::runtime::ring::ClientRing;
 

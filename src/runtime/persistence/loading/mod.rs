@@ -15,22 +15,23 @@ mod window;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-pub use parcel::{HistoryFacts, Inbox, Shared};
-pub use part::{KeyRules, Part, Slice};
-pub use plan::{Plan, Source};
+use reader::{Failure, Reader, ReaderSettings};
 
+use super::append_only::{Folder, Loaded};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::SlotSet;
 use crate::cluster::view::SlotOwners;
-use crate::command::persistence::loading::Progress;
-use crate::command::persistence::replay::Routes;
 use crate::config::Config;
+use crate::engine::replay::Routes;
+use crate::persistence::loading::Progress;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bells::Bells;
 use crate::runtime::log;
-use crate::runtime::persistence::append_only::{Folder, Loaded};
 use crate::runtime::process;
-use reader::{Failure, Reader, ReaderSettings};
+
+pub use parcel::{HistoryFacts, Inbox, Shared};
+pub use part::{KeyRules, Part, Slice};
+pub use plan::{Plan, Source};
 
 /// Stack of the thread that reads.
 const STACK_BYTES: usize = 1 << 20;

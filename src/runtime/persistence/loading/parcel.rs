@@ -15,7 +15,7 @@ use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::Slot;
-use crate::command::table::CommandId;
+use crate::engine::table::CommandId;
 use crate::keyspace::StoredAccess;
 use crate::resp::Span;
 use crate::runtime::bells::Bells;

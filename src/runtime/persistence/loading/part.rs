@@ -1,14 +1,16 @@
 //! A core's part in loading: it takes parcels between its turns, a slice at a time.
 
-use super::parcel::{Inbox, KeyItem, Parcel};
-use crate::command::client::{Caller, ClientRef, NO_DESCRIPTOR};
-use crate::command::core::Core;
-use crate::command::execute::{self, Call};
-use crate::command::scripting::functions;
-use crate::keyspace::{Disposal, Key};
-use crate::persist::rdb::{LoadLimits, decode_value, form_name};
-use crate::resp::{Args, ReplyBuffer, RespVersion};
 use std::sync::atomic::Ordering;
+
+use super::parcel::{Inbox, KeyItem, Parcel};
+use crate::base::client_ref::ClientRef;
+use crate::engine::client::{Caller, NO_DESCRIPTOR};
+use crate::engine::core::Core;
+use crate::engine::execute::{self, Call};
+use crate::engine::scripting::libraries;
+use crate::keyspace::{Disposal, Key};
+use crate::persistence::rdb::{LoadLimits, decode_value, form_name};
+use crate::resp::{Args, ReplyBuffer, RespVersion};
 
 /// Longest that a core loads before it serves its clients again.
 const SLICE_NS: u64 = 1_000_000;
@@ -102,7 +104,7 @@ impl Part {
             return 0;
         }
         for code in std::mem::take(&mut current.parcel.libraries) {
-            if let Err(text) = functions::load_from_file(core, &code) {
+            if let Err(text) = libraries::load_from_file(core, &code) {
                 let line = format!("Failed creating the library: {}", String::from_utf8_lossy(&text));
                 self.failed(line);
                 return 0;

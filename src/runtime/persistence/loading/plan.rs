@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use crate::config::Config;
-use crate::persist::aof::{FileEntry, Manifest, number_in_name};
+use crate::persistence::aof::{FileEntry, Manifest, number_in_name};
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::append_only::folder::reason;
 

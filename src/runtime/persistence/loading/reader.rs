@@ -15,10 +15,10 @@ use super::window::Window;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::key_slot;
-use crate::command::persistence::replay::{Destination, Routes};
-use crate::persist::aof::{CommandReader, Mark, Step, Units};
-use crate::persist::rdb::file::SLOT_IMPORT_FACT;
-use crate::persist::rdb::{ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader};
+use crate::engine::replay::{Destination, Routes};
+use crate::persistence::aof::{CommandReader, Mark, Step, Units};
+use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
+use crate::persistence::rdb::{ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader};
 use crate::resp::Span;
 use crate::runtime::persistence::append_only::{Folder, Loaded};
 

@@ -37,12 +37,13 @@ use hashbrown::HashSet;
 
 use super::Requests;
 use crate::base::core_id::CoreId;
-use crate::command::core::ShutdownOptions;
-use crate::command::shutdown;
+use crate::commands::server::shutdown;
+use crate::persistence::saving::ShutdownOptions;
 use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::folder::remove;
 use crate::runtime::persistence::append_only::{AppendFile, FileReport, Folder, FolderJob, Order, SwitchKind};
 use crate::runtime::supervisor;
+
 pub(super) use rewrite::Rewrite;
 
 /// After a failure the folder is worked on again so much later.

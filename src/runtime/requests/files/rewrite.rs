@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use super::{Files, RETRY_AFTER_MS, Stage};
 use crate::base::core_id::CoreId;
-use crate::command::persistence::saving::SaveFor;
+use crate::persistence::saving::SaveFor;
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::append_only::folder::remove;
 use crate::runtime::requests::Requests;
@@ -95,7 +95,7 @@ impl Requests {
         is_due
     }
 
-    /// Begins a rewrite, which `command::persistence` has in its books already.
+    /// Begins a rewrite, which `commands::persistence` has in its books already.
     pub(in crate::runtime::requests) fn begin_rewrite(&mut self) {
         let now_s = self.core.clock.unix().seconds();
         if !self.may_rewrite() {

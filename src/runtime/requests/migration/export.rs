@@ -9,8 +9,8 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::migration::{End, Event, State};
-use crate::command::core::Core;
-use crate::persist::aof::ValueWriter;
+use crate::engine::core::Core;
+use crate::persistence::aof::ValueWriter;
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::persistence::pace::Pace;
 

@@ -1,14 +1,15 @@
 //! The target's side: a source that comes, slots that become this node's, and keys that go again when they do not.
 
 use super::{MigrationMessage, Requests, drop_here};
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::ClaimRefusal;
 use crate::cluster::migration::{End, Event, State, Word};
-use crate::command::client::{ClientRef, MigrationEnd, ReplyMode};
-use crate::command::cluster::migration as words;
+use crate::commands::cluster::migration as words;
 use crate::config::AppendFsync;
+use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::resp::Args;
 use crate::runtime::requests::durable::MIGRATIONS;
 

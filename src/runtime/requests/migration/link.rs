@@ -13,10 +13,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::cluster::migration::Event;
-use crate::command::client::{Client, ClientRef, Endpoint, MigrationEnd, ReplyMode};
-use crate::command::core::MemoryFigures;
+use crate::engine::client::{Client, Endpoint, MigrationEnd, ReplyMode};
+use crate::engine::core::MemoryFigures;
 use crate::resp::write_request;
 use crate::runtime::allocator;
 use crate::runtime::bells::BellPull;

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! source, core 0   `link` connects and has the job accepted; the socket becomes a connection of this core
-//! each core        `export` walks through its slots, and writes commands to the job's tap (`command::journal`), where what changes in
+//! each core        `export` walks through its slots, and writes commands to the job's tap (`engine::journal`), where what changes in
 //!                  slots that are through follows; at the end of a turn that goes to core 0, which puts it into the connection
 //! each core        when writes are held: tells every other core so (`Mark`), behind all that it has sent it; who has heard it of all
 //!                  sends the rest, closes its tap, and says so (`Quiet`)
-//! target           the connection is one like a client's, on any core; `command::cluster::migration::judge` stands in for the gate.
+//! target           the connection is one like a client's, on any core; `commands::cluster::migration::judge` stands in for the gate.
 //!                  Words come to core 0 when all cores have done what came before them (`Run::OnEveryCore`)
 //! target, the end  of a job that fails: the core of the connection tells the others to drop the keys, behind what it has sent them
 //! ```
@@ -21,7 +21,11 @@ mod walk;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
+use export::{Books, Exporter};
+use link::Link;
+
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -29,16 +33,14 @@ use crate::cluster::machine::Grant;
 use crate::cluster::migration::{Act, End, Event, Job, Moment, Owner, State, TargetFacts, Word};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
-use crate::command::client::{ClientRef, CloseReason};
-use crate::command::cluster::migration::{MigrationView, Order};
-use crate::command::core::{Effect, Publication};
-use crate::command::gate::Verdict;
-use crate::command::transactions::Queued;
+use crate::engine::client::CloseReason;
+use crate::engine::core::{Effect, Publication};
+use crate::engine::gate::Verdict;
+use crate::engine::migration::{MigrationView, Order};
+use crate::engine::transactions::Queued;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::mesh::Message;
-use export::{Books, Exporter};
-use link::Link;
 
 /// Jobs are looked after so often.
 const TICK_MS: u64 = 100;
@@ -221,14 +223,14 @@ impl Requests {
     /// The gate of a connection to the other end. What it refuses ends the job.
     #[cold]
     pub(super) fn judge_migration(&mut self, index: u32, args: &Args<'_>) -> Verdict {
-        let verdict = crate::command::cluster::migration::judge(&mut self.core, index, args);
+        let verdict = crate::commands::cluster::migration::judge(&mut self.core, index, args);
         if let Verdict::Refused { error, .. } = &verdict {
             let client = self.core.clients[index as usize].caller(self.core.id).client;
             let name = args.get(0).unwrap_or_default();
             let name = String::from_utf8_lossy(name.get(..64).unwrap_or(name)).into_owned();
             tracing::warn!("Slot migration: '{name}' from the other node is refused: {}", error.text());
             let why = match error {
-                crate::command::error::CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
+                crate::engine::error::CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
                 _ => "Failed to process command during slot migration. Check logs for more information",
             };
             self.close(index, CloseReason::Killed);
@@ -265,7 +267,7 @@ impl Requests {
             }
             (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => return self.establish(client, &args),
             (None, None) if said.eq_ignore_ascii_case(b"FINISH") => {
-                let refusal = crate::command::cluster::migration::finish_refusal(&mut self.core, &args);
+                let refusal = crate::commands::cluster::migration::finish_refusal(&mut self.core, &args);
                 String::from_utf8_lossy(&refusal.line()).into_owned()
             }
             // Nothing that it might name is there yet.
@@ -514,6 +516,6 @@ fn owner(state: &ClusterState, job: &Job) -> Owner {
 
 /// Used by `import` to run a flush of slots.
 fn drop_here(requests: &mut Requests, slots: &SlotSet) {
-    crate::command::flush::drop_slots(&mut requests.core, slots);
+    crate::engine::flush::drop_slots(&mut requests.core, slots);
     requests.carry_out_effects();
 }

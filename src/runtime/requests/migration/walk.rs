@@ -3,7 +3,7 @@
 //! A slot is walked through while writes go on; the keys that change meanwhile are sent again, in rounds that get shorter, the
 //! last of them between two requests. From then on the slot is *through*: what is recorded of it follows.
 //!
-//! A large value goes in pieces. What changes of it from its first piece on is sent besides (`command::followed`), until the slot is
+//! A large value goes in pieces. What changes of it from its first piece on is sent besides (`engine::followed`), until the slot is
 //! through. A stream that changes before its last piece begins anew in the next round, and so does another value when something is done to
 //! it that is not about single elements; after [`ROUNDS_MAX`] rounds it goes at once, which is a pause that its size decides.
 
@@ -12,9 +12,9 @@ use std::collections::VecDeque;
 use hashbrown::HashMap;
 
 use crate::base::slot::Slot;
-use crate::command::followed::{Followed, ListEnd};
+use crate::engine::followed::{Followed, ListEnd};
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
-use crate::persist::aof::{Piece, ValueWriter};
+use crate::persistence::aof::{Piece, ValueWriter};
 
 /// Entries that are visited between two looks at the clock.
 const STEP_ENTRIES: usize = 16;

@@ -8,13 +8,13 @@
 //!                    any other
 //! ```
 //!
-//! A slot's count goes with it to its next core (`command::relocation`), so that differences are right whoever counted.
+//! A slot's count goes with it to its next core (`engine::relocation`), so that differences are right whoever counted.
 
 use super::{RelocationMessage, Requests};
 use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
-use crate::command::core_balance::{Balancer, Move, SlotLoad};
+use crate::engine::relocation::balance::{Balancer, Move, SlotLoad};
 
 /// Between two looks.
 const PERIOD_MS: u64 = 1000;

@@ -46,18 +46,19 @@ use std::collections::VecDeque;
 
 use hashbrown::HashMap;
 
+use balance::{Balance, CoreLoad};
+use outstanding::Outstanding;
+
 use super::Requests;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::command::client::ClientRef;
-use crate::command::journal::JournalReader;
-use crate::command::relocation::{self, Moved, Relocation};
-use crate::command::tracking;
+use crate::engine::journal::JournalReader;
+use crate::engine::relocation::{self, Moved, Relocation};
+use crate::engine::tracking;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::{Order, SwitchKind};
-use balance::{Balance, CoreLoad};
-use outstanding::Outstanding;
 
 /// An order that could not be carried out for so long is given up.
 const PATIENCE_MS: u64 = 10_000;

@@ -2,15 +2,14 @@
 //!
 //! The client's core asks all cores to send core 0 what they have recorded, and behind it a mark. When core 0 has all marks, the
 //! end of the log covers whatever the client has written; replicas that say they have that much are counted, and each
-//! change of the count goes to the client's core, where the request waits (`command::blocking`).
+//! change of the count goes to the client's core, where the request waits (`engine::blocking`).
 
 use hashbrown::HashMap;
 
 use super::LogMark;
 use crate::base::core_id::CoreId;
-use crate::command::blocking;
-use crate::command::replication::peers::ReplicaQuestion;
-use crate::command::replication::replicas::ReplicaWait;
+use crate::engine::blocking;
+use crate::replication::replicas::{ReplicaQuestion, ReplicaWait};
 use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
 

@@ -1,6 +1,6 @@
 //! The primary's stream on its way to the data.
 //!
-//! Core 0 receives it, has `command::replication::stream` find the units in it, runs what is for its own keys at once, and sends each
+//! Core 0 receives it, has `engine::primary_stream` find the units in it, runs what is for its own keys at once, and sends each
 //! other core what is for that core's: one batch for what came in one piece. Cores apply their batches in order, a transaction without
 //! anything between, and report how far they are. What the primary is told that this node has is what all cores have applied.
 //!
@@ -8,16 +8,17 @@
 
 use bytes::Bytes;
 
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::command::client::{Caller, ClientRef, CloseReason, NO_DESCRIPTOR};
-use crate::command::execute::{self, Call};
-use crate::command::flush;
-use crate::command::monitor;
-use crate::command::persistence::replay::{Destination, Routes};
-use crate::command::replication::stream::{Action, Data, Group, Item, Stream};
-use crate::command::spec::{Flags, Run};
-use crate::command::table::table;
 use crate::config::PropagationErrorBehavior;
+use crate::engine::client::{Caller, CloseReason, NO_DESCRIPTOR};
+use crate::engine::execute::{self, Call};
+use crate::engine::flush;
+use crate::engine::monitor;
+use crate::engine::primary_stream::{Action, Data, Group, Item, Stream};
+use crate::engine::replay::{Destination, Routes};
+use crate::engine::spec::{Flags, Run};
+use crate::engine::table::table;
 use crate::resp::{Args, ReplyBuffer, RespVersion, write_request};
 use crate::runtime::batch::RequestBatch;
 use crate::runtime::mesh::Message;

@@ -5,9 +5,10 @@
 //! whatever input had come behind the request.
 
 use super::Asking;
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::command::client::{Client, ClientRef};
-use crate::command::replication::peers::SyncRequest;
+use crate::engine::client::Client;
+use crate::replication::replicas::SyncRequest;
 use crate::runtime::connection::{Connection, ConnectionParts};
 use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;

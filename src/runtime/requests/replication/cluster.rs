@@ -6,10 +6,10 @@
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
 use crate::cluster::membership::Membership;
 use crate::cluster::standing::{HistoryMark, Place};
-use crate::command::cluster::{set_slot_of, set_slot_words};
-use crate::command::replication::Hold;
-use crate::command::replication::upstream;
+use crate::commands::cluster::{set_slot_of, set_slot_words};
+use crate::commands::replication::upstream;
 use crate::config::Primary;
+use crate::replication::state::Hold;
 use crate::resp::Args;
 use crate::runtime::requests::Requests;
 

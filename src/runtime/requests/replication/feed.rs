@@ -1,12 +1,12 @@
 //! From the journals of the cores to the log, and from the log to the connections of replicas.
 
 use crate::base::core_id::CoreId;
-use crate::command::client::CloseReason;
-use crate::command::core::Core;
-use crate::command::journal::JournalReader;
-use crate::command::replication::Hold;
-use crate::command::replication::replicas::ReplicaState;
 use crate::config::OutputLimit;
+use crate::engine::client::CloseReason;
+use crate::engine::core::Core;
+use crate::engine::journal::JournalReader;
+use crate::replication::replicas::ReplicaState;
+use crate::replication::state::Hold;
 use crate::resp::write_request;
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::mesh::Message;
@@ -152,7 +152,7 @@ impl Requests {
             }
             let ahead_bytes = if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
             let waiting = log.end() - replica.place + connection.output_bytes() as u64 + ahead_bytes;
-            if super::super::output::is_over(&limit, waiting, now, &mut client.output_soft_since) {
+            if crate::runtime::requests::output::is_over(&limit, waiting, now, &mut client.output_soft_since) {
                 overrun.push(index);
             }
         }

@@ -1,9 +1,9 @@
 //! FAILOVER at work (core 0): writes stop on all cores, a replica gets everything, and this node becomes its replica.
 
-use crate::command::replication::Hold;
-use crate::command::replication::failover::{Failover, Stage};
-use crate::command::replication::upstream;
+use crate::commands::replication::upstream;
 use crate::config::Primary;
+use crate::replication::failover::{Failover, Stage};
+use crate::replication::state::Hold;
 use crate::runtime::requests::Requests;
 
 impl Requests {

@@ -1,9 +1,9 @@
 //! The end of a node: for `shutdown-timeout` at most it waits until keys that MIGRATE moves have arrived, then until its replicas have
 //! everything. Writes wait only for the replicas.
 
-use crate::command::core::ShutdownOptions;
-use crate::command::replication::Hold;
-use crate::command::shutdown;
+use crate::commands::server::shutdown;
+use crate::persistence::saving::ShutdownOptions;
+use crate::replication::state::Hold;
 use crate::runtime::requests::Requests;
 use crate::runtime::requests::snapshots::Waiting;
 

@@ -25,11 +25,12 @@ mod standstill;
 mod sync;
 pub mod upstream;
 
-use crate::command::client::ClientRef;
-use crate::command::replication::peers::{ReplicaQuestion, SyncRequest};
 use acks::{Count, Marks};
 
-/// One core's part in it, and core 0's books that are not `command::replication`'s.
+use crate::base::client_ref::ClientRef;
+use crate::replication::replicas::{ReplicaQuestion, SyncRequest};
+
+/// One core's part in it, and core 0's books that are not `commands::replication`'s.
 #[derive(Default)]
 pub struct Replicating {
     /// Clients of this core that ask to be replicas, with the places of their answers.

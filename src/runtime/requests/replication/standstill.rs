@@ -18,7 +18,7 @@ use hashbrown::HashMap;
 
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::Machine;
-use crate::command::replication::{Hold, HoldStage};
+use crate::replication::state::{Hold, HoldStage};
 use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
 

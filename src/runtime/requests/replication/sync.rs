@@ -14,15 +14,15 @@ use std::time::Duration;
 use hashbrown::HashSet;
 
 use super::Asking;
+use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
-use crate::command::client::{ClientRef, CloseReason};
-use crate::command::core::{Core, Publication};
-use crate::command::error::CommandError;
-use crate::command::persistence::saving::SaveFor;
-use crate::command::replication::Role;
-use crate::command::replication::peers::SyncRequest;
-use crate::command::replication::replicas::{Replica, ReplicaState};
-use crate::command::replication::upstream;
+use crate::commands::replication::upstream;
+use crate::engine::client::CloseReason;
+use crate::engine::core::{Core, Publication};
+use crate::engine::error::CommandError;
+use crate::persistence::saving::SaveFor;
+use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::state::Role;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::persistence::file_stream::{FileStream, Sent};
@@ -53,7 +53,8 @@ impl Requests {
         let target = ReplyTarget { client: at, sequence };
         let now = self.core.clock.unix();
         let Some(client) = self.core.own_client(at) else { return };
-        let mut replica = Replica::waiting(client, at, now);
+        let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
+        let mut replica = Replica::waiting(facts, client.host(), at, now);
         if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = &request
             && let Err(error) = self.take_over(*id, id_text)
         {

@@ -1,0 +1,18 @@
+//! The commands that read and change the values of keys, by type.
+
+pub mod bitmaps;
+mod collection_scan;
+mod elements;
+pub mod expire;
+pub mod geo;
+pub mod hashes;
+pub mod hyperloglog;
+pub mod keys;
+pub mod lists;
+pub mod object;
+mod sample;
+pub mod sets;
+pub mod sort;
+pub mod sorted_sets;
+pub mod streams;
+pub mod strings;

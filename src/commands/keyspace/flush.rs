@@ -1,0 +1,140 @@
+//! FLUSHDB and FLUSHALL: every core drops what it has.
+
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::cluster::migration::Event;
+use crate::commands::cluster::migration;
+use crate::engine::arguments::is_word;
+use crate::engine::context::Context;
+use crate::engine::core::{Core, Effect};
+use crate::engine::error::CommandError;
+use crate::engine::flush::{have_several_cores_keys, tell_removals};
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
+use crate::engine::tracking;
+use crate::keyspace::Disposal;
+use crate::resp::Args;
+
+/// FLUSHDB [ASYNC | SYNC].
+fn flushdb_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    let db = cx.db();
+    flush(cx, args, Some(db))
+}
+
+/// FLUSHALL [ASYNC | SYNC].
+fn flushall_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    flush(cx, args, None)
+}
+
+/// Whether the option says that the memory is freed later; none without one.
+///
+/// # Errors
+/// Redis's text for another option.
+fn in_background(args: &Args<'_>) -> Result<Option<bool>, CommandError> {
+    match (args.get(1), args.len()) {
+        (None, _) => Ok(None),
+        (Some(option), 2) if is_word(option, "ASYNC") => Ok(Some(true)),
+        (Some(option), 2) if is_word(option, "SYNC") => Ok(Some(false)),
+        _ => Err(CommandError::Syntax),
+    }
+}
+
+fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Part, CommandError> {
+    let in_background = in_background(args)?.unwrap_or(cx.core.config.lazyfree_lazy_user_flush);
+    let disposal = if in_background { Disposal::Background } else { Disposal::Now };
+    if cx.caller.is_on_core_port && cx.core.facts.cores_count > 1 {
+        flush_own_slots(cx.core, disposal);
+        return Ok(Part::done());
+    }
+    record_flush(cx, args);
+    end_migrations(cx.core);
+    tracking::flushed(cx.core);
+    let removed = cx.core.keyspace.flush(db, disposal);
+    if let Some(node) = cx.core.node.as_mut().filter(|_| db.is_none()) {
+        node.persistence.saving.note_flush(&node.config);
+    }
+    if removed > 0 && !in_background {
+        cx.core.effects.push(Effect::PurgeMemory);
+    }
+    Ok(Part::done())
+}
+
+/// Drops the keys of this core alone. No word of Redis says that of some slots, so replicas, files, a node that slots are on their
+/// way to and whoever has copies are told of each key. What has come from another node and is shown to nobody yet stays: it is not
+/// of this node's slots.
+fn flush_own_slots(core: &mut Core, disposal: Disposal) {
+    let hidden = core.migration.hidden.clone();
+    let is_shown = |slot: &Slot| hidden.as_ref().is_none_or(|hidden| !hidden.contains(*slot));
+    let is_recorded = core.journal.is_on();
+    let is_told = is_recorded || core.keyspace.notes_wanted().changed;
+    for slot in Slot::all().filter(is_shown) {
+        if core.keyspace.slot_len(0, slot) == 0 {
+            continue;
+        }
+        let keys = if is_told { core.keyspace.slot_keys(0, slot) } else { Vec::new() };
+        core.keyspace.flush_slot(0, slot, disposal);
+        core.settle();
+        tell_removals(core, &keys, is_recorded, disposal);
+    }
+    if disposal == Disposal::Now {
+        core.effects.push(Effect::PurgeMemory);
+    }
+}
+
+/// What was sent to another node is no more, and what came from one neither (core 0).
+fn end_migrations(core: &mut Core) {
+    let jobs = core.node.iter().flat_map(|node| node.migrations.under_way());
+    let jobs: Vec<_> = jobs.map(|job| job.name).collect();
+    jobs.iter().for_each(|job| migration::event(core, job, Event::Flushed));
+}
+
+/// A flush is recorded even where nothing was left to go, as in Redis, and once for all cores: by the share of the first one,
+/// which has all keys outside of cluster mode, so that the record stands among those of its commands where the flush took
+/// place. Where several cores have keys it must not stand in the file of one, where it would remove what a reader has read from the
+/// others': there each core goes on to a new file, and core 0 tells the log when all have flushed.
+fn record_flush(cx: &mut Context<'_>, args: &Args<'_>) {
+    if have_several_cores_keys(cx.core) {
+        // What is loaded is recorded already.
+        if !cx.core.journal.is_suspended() {
+            cx.core.effects.push(Effect::Flushed);
+        }
+    } else if cx.core.id == CoreId::FIRST {
+        cx.journal_with(args, &[]);
+    }
+}
+
+fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
+    cx.reply.ok();
+    Ok(())
+}
+
+/// A flush begins when its client's earlier requests have run. Otherwise one core's share could wait behind them, and
+/// remove what other clients have written there after they saw the flush on another core.
+const FLAGS: Flags =
+    Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE).and(Flags::ABOUT_OWN_WRITES);
+
+pub const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "flushdb",
+        arity: Arity::AtLeast(1),
+        flags: FLAGS,
+        keys: Keys::None,
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Removes all keys of the database.",
+        complexity: "O(N) in the number of keys of the database",
+        syntax: "[ASYNC | SYNC]",
+        run: Run::OnEveryCore { part: flushdb_part, merge: flush_merge },
+    },
+    CommandSpec {
+        name: "flushall",
+        arity: Arity::AtLeast(1),
+        flags: FLAGS,
+        keys: Keys::None,
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Removes all keys of all databases.",
+        complexity: "O(N) in the number of keys",
+        syntax: "[ASYNC | SYNC]",
+        run: Run::OnEveryCore { part: flushall_part, merge: flush_merge },
+    },
+];

@@ -1,0 +1,36 @@
+//! SWAPDB.
+
+use crate::commands::data::keys::database;
+use crate::engine::arguments::int;
+use crate::engine::context::Context;
+use crate::engine::error::CommandError;
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::resp::Args;
+
+/// SWAPDB index1 index2. Only core 0 has keys where there are several databases.
+fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    if cx.core.cluster.enabled {
+        return Err(CommandError::text_static("ERR SWAPDB is not allowed in cluster mode"));
+    }
+    let number = |at: usize, error: &'static str| int(&args[at]).map_err(|_| CommandError::text_static(error));
+    let first = number(1, "ERR invalid first DB index")?;
+    let second = number(2, "ERR invalid second DB index")?;
+    let (first, second) = (database(cx, first)?, database(cx, second)?);
+    cx.core.keyspace.swap_databases(first, second);
+    cx.core.migrations.databases_swapped(first, second);
+    cx.reply.ok();
+    Ok(())
+}
+
+pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
+    name: "swapdb",
+    arity: Arity::Exactly(3),
+    flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE),
+    keys: Keys::None,
+    group: Group::Server,
+    since: "4.0.0",
+    summary: "Exchanges the contents of two databases.",
+    complexity: "O(1)",
+    syntax: "index1 index2",
+    run: Run::OnFirstCore(swapdb),
+}];

@@ -1,0 +1,91 @@
+//! The handlers of all commands, by family, each with its rows of the command table.
+//!
+//! A new command needs one row next to its handler. A new family needs one line in [`FAMILIES`]. The `engine` checks and
+//! runs requests by these rows, and knows no handler by name.
+
+pub mod clients;
+pub mod cluster;
+mod connection;
+pub mod data;
+pub mod debug;
+mod keyspace;
+mod monitor;
+mod persistence;
+mod pubsub;
+pub mod replication;
+pub mod scripting;
+pub mod server;
+mod transactions;
+
+use crate::engine::spec::CommandSpec;
+
+/// The command table, by family.
+pub const FAMILIES: &[&[CommandSpec]] = &[
+    connection::COMMANDS,
+    clients::COMMANDS,
+    clients::unblocking::COMMANDS,
+    clients::tracking::COMMANDS,
+    server::introspection::COMMANDS,
+    monitor::COMMANDS,
+    transactions::COMMANDS,
+    pubsub::COMMANDS,
+    data::strings::COMMANDS,
+    data::strings::ranges::COMMANDS,
+    data::strings::counters::COMMANDS,
+    data::strings::lcs::COMMANDS,
+    data::bitmaps::COMMANDS,
+    data::bitmaps::bitfield::COMMANDS,
+    data::hyperloglog::COMMANDS,
+    data::hashes::COMMANDS,
+    data::hashes::numbers::COMMANDS,
+    data::sets::COMMANDS,
+    data::sets::operations::COMMANDS,
+    data::sorted_sets::add::COMMANDS,
+    data::sorted_sets::scores::COMMANDS,
+    data::sorted_sets::ranges::COMMANDS,
+    data::sorted_sets::removal::COMMANDS,
+    data::sorted_sets::combine::COMMANDS,
+    data::sorted_sets::pop::COMMANDS,
+    data::sorted_sets::sample::COMMANDS,
+    data::geo::COMMANDS,
+    data::keys::COMMANDS,
+    keyspace::swap::COMMANDS,
+    keyspace::dump::COMMANDS,
+    keyspace::migrate::COMMANDS,
+    data::expire::COMMANDS,
+    data::lists::COMMANDS,
+    data::lists::pops::COMMANDS,
+    data::lists::moves::COMMANDS,
+    data::lists::positions::COMMANDS,
+    data::sort::COMMANDS,
+    keyspace::scan::COMMANDS,
+    keyspace::flush::COMMANDS,
+    data::object::COMMANDS,
+    cluster::COMMANDS,
+    cluster::members::COMMANDS,
+    cluster::migration::COMMANDS,
+    cluster::clients::COMMANDS,
+    server::config::COMMANDS,
+    server::info::COMMANDS,
+    server::COMMANDS,
+    server::memory::COMMANDS,
+    server::slowlog::COMMANDS,
+    server::latency::COMMANDS,
+    server::shutdown::COMMANDS,
+    persistence::saving::COMMANDS,
+    debug::COMMANDS,
+    persistence::append_only::COMMANDS,
+    replication::peers::COMMANDS,
+    replication::failover::COMMANDS,
+    replication::upstream::COMMANDS,
+    scripting::eval::COMMANDS,
+    scripting::script::COMMANDS,
+    scripting::functions::COMMANDS,
+    data::streams::append::COMMANDS,
+    data::streams::ranges::COMMANDS,
+    data::streams::read::COMMANDS,
+    data::streams::groups::COMMANDS,
+    data::streams::pending::COMMANDS,
+    data::streams::claim::COMMANDS,
+    data::streams::info::COMMANDS,
+];

@@ -1,0 +1,114 @@
+//! SAVE, BGSAVE and LASTSAVE. The handlers run on core 0, and leave the work to the runtime (`Effect::Save`).
+
+use super::INCOMPLETE;
+use crate::engine::arguments::is_word;
+use crate::engine::context::Context;
+use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::persistence::saving::SaveFor;
+use crate::resp::Args;
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "save",
+        arity: Arity::Exactly(1),
+        flags: Flags::ADMIN
+            .and(Flags::NOSCRIPT)
+            .and(Flags::NO_ASYNC_LOADING)
+            .and(Flags::NO_MULTI)
+            .and(Flags::LATE)
+            .and(Flags::ABOUT_OWN_WRITES),
+        keys: Keys::None,
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Saves all data to disk and replies when they are there.",
+        complexity: "O(N) where N is the total number of keys in all databases",
+        syntax: "",
+        run: Run::OnFirstCore(save),
+    },
+    CommandSpec {
+        name: "bgsave",
+        arity: Arity::AtLeast(1),
+        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::ABOUT_OWN_WRITES),
+        keys: Keys::None,
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Saves all data to disk in the background.",
+        complexity: "O(1)",
+        syntax: "[SCHEDULE]",
+        run: Run::OnFirstCore(bgsave),
+    },
+    CommandSpec {
+        name: "lastsave",
+        arity: Arity::Exactly(1),
+        flags: Flags::LOADING.and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY).and(Flags::DANGEROUS),
+        keys: Keys::None,
+        group: Group::Server,
+        since: "1.0.0",
+        summary: "Tells when the data were last saved to disk, in seconds since the unix epoch.",
+        complexity: "O(1)",
+        syntax: "",
+        run: Run::OnFirstCore(lastsave),
+    },
+];
+
+const IN_PROGRESS: CommandError = CommandError::text_static("ERR Background save already in progress");
+
+/// SAVE.
+fn save(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+    if !cx.core.has_whole_data() {
+        return Err(INCOMPLETE);
+    }
+    let now_s = cx.core.clock.unix().seconds();
+    let saving = &mut cx.core.node().persistence.saving;
+    if saving.is_under_way() {
+        return Err(IN_PROGRESS);
+    }
+    saving.begin(SaveFor::Foreground, now_s);
+    cx.core.effects.push(Effect::Save(SaveFor::Foreground));
+    cx.reply.ok();
+    Ok(())
+}
+
+/// BGSAVE [SCHEDULE].
+fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    let schedules = match args.get(1) {
+        None => false,
+        Some(word) if args.len() == 2 && is_word(word, "SCHEDULE") => true,
+        Some(_) => return Err(CommandError::Syntax),
+    };
+    if !cx.core.has_whole_data() {
+        return Err(INCOMPLETE);
+    }
+    let (now_s, in_transaction) = (cx.core.clock.unix().seconds(), cx.caller.must_not_wait);
+    let persistence = &mut cx.core.node().persistence;
+    let is_busy = persistence.is_rewriting();
+    let saving = &mut persistence.saving;
+    if saving.is_under_way() {
+        return Err(IN_PROGRESS);
+    }
+    if is_busy || in_transaction {
+        if !schedules && !in_transaction {
+            return Err(CommandError::text_static(
+                "ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to \
+                 schedule a BGSAVE whenever possible.",
+            ));
+        }
+        saving.schedule();
+        cx.reply.simple("Background saving scheduled");
+        return Ok(());
+    }
+    saving.begin(SaveFor::Background, now_s);
+    cx.core.effects.push(Effect::Save(SaveFor::Background));
+    cx.reply.simple("Background saving started");
+    Ok(())
+}
+
+/// LASTSAVE.
+fn lastsave(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+    let last_save_s = cx.core.node().persistence.saving.figures().last_save_s;
+    cx.reply.integer(last_save_s);
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! The commands for replication.
+
+pub mod failover;
+pub mod peers;
+pub mod upstream;

@@ -1,0 +1,167 @@
+//! REPLICAOF and ROLE. REPLICAOF changes the role, and leaves the link to the runtime (`Effect::Follow`).
+
+use crate::base::number::parse_i64;
+use crate::config::Primary;
+use crate::engine::arguments::is_word;
+use crate::engine::context::Context;
+use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::error::CommandError;
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::replication::history::History;
+use crate::replication::upstream::{FollowOrder, Upstream};
+use crate::resp::Args;
+
+/// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
+pub fn follow(core: &mut Core, primary: &Primary) {
+    let now = core.clock.unix();
+    let node = core.node();
+    if node.replication.upstream.is_none() {
+        tracing::info!(
+            "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be able to \
+             synchronize with the new master with just a partial transfer."
+        );
+    }
+    let old = node.replication.upstream.as_ref();
+    // Where only some cores have dropped their keys, this node does not have what its log says.
+    let is_diverged = old.is_some_and(|old| old.is_diverged) || node.replication.intake.has_flushes();
+    let resumes = old.is_none_or(|old| old.resumes) && !is_diverged;
+    node.replication.intake.forget_flushes();
+    node.replication.term += 1;
+    let mut upstream = Upstream { resumes, is_diverged, ..Upstream::new(primary, now) };
+    upstream.applied = node.replication.log.end();
+    node.replication.upstream = Some(upstream);
+    core.effects.push(Effect::Follow(FollowOrder::Begin));
+    role_changed(core, Some(primary.clone()));
+}
+
+/// Makes this node a primary, with the data that it has. What follows is a history of its own, and the old one is remembered, so
+/// that those who had the same primary can go on with this node.
+pub fn lead(core: &mut Core) {
+    let Core { node, random, .. } = core;
+    let Some(node) = node.as_mut() else { return };
+    let is_diverged = node.replication.upstream.take().is_some_and(|upstream| upstream.is_diverged);
+    node.replication.term += 1;
+    // Those who had the same primary have their time to come.
+    node.replication.replicas.none_since = Some(core.clock.unix());
+    let place = node.replication.log.end();
+    match is_diverged {
+        false => node.replication.history.shift(place, random),
+        true => node.replication.history = History::new(random),
+    }
+    let (id, old) = (node.replication.history.id, node.replication.history.second());
+    tracing::warn!(
+        "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {id}",
+        old.0,
+        old.1
+    );
+    core.effects.push(Effect::Follow(FollowOrder::End));
+    role_changed(core, None);
+}
+
+/// The settings and all cores follow what the books say now.
+fn role_changed(core: &mut Core, primary: Option<Primary>) {
+    let node = core.node();
+    node.config.replicaof = primary;
+    let config = Box::new(node.config.clone());
+    let view = node.replication.view(0);
+    core.effects.push(Effect::Publish(Publication::Config(config)));
+    core.effects.push(Effect::Publish(Publication::Replication(view)));
+}
+
+/// REPLICAOF host port | NO ONE.
+fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    if cx.core.config.cluster_enabled {
+        return Err(CommandError::text_static("ERR REPLICAOF not allowed in cluster mode."));
+    }
+    let asked_by = asked_by(cx);
+    if is_word(&args[1], "NO") && is_word(&args[2], "ONE") {
+        if cx.core.node().replication.upstream.is_some() {
+            lead(cx.core);
+            tracing::warn!("MASTER MODE enabled (user request from '{asked_by}')");
+        }
+        cx.reply.ok();
+        return Ok(());
+    }
+    let invalid = CommandError::text_static("ERR Invalid master port");
+    let port = parse_i64(&args[2]).and_then(|port| u16::try_from(port).ok()).ok_or(invalid)?;
+    let host = String::from_utf8_lossy(&args[1]).into_owned();
+    if cx.core.node().replication.upstream.as_ref().is_some_and(|upstream| upstream.is(&host, port)) {
+        tracing::info!(
+            "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed."
+        );
+        cx.reply.simple("OK Already connected to specified master");
+        return Ok(());
+    }
+    follow(cx.core, &Primary { host: host.clone(), port });
+    tracing::warn!("REPLICAOF {host}:{port} enabled (user request from '{asked_by}')");
+    cx.reply.ok();
+    Ok(())
+}
+
+/// Who asks, as far as this core knows.
+fn asked_by(cx: &mut Context<'_>) -> String {
+    let client = cx.caller.client;
+    match cx.core.own_client(client) {
+        Some(found) => format!("id={} addr={} name={}", found.id, found.peer, String::from_utf8_lossy(&found.name)),
+        None => format!("id={}", client.id),
+    }
+}
+
+/// ROLE.
+fn role(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+    let replication = &cx.core.node.as_ref().expect("the row says core 0").replication;
+    match &replication.upstream {
+        Some(upstream) => {
+            let place = if upstream.is_linked() { upstream.applied.cast_signed() } else { -1 };
+            cx.reply.array(5);
+            cx.reply.bulk(b"slave");
+            cx.reply.bulk(upstream.host.as_bytes());
+            cx.reply.integer(i64::from(upstream.port));
+            cx.reply.bulk(upstream.link.word().as_bytes());
+            cx.reply.integer(place);
+        }
+        None => {
+            cx.reply.array(3);
+            cx.reply.bulk(b"master");
+            cx.reply.integer(replication.log.end().cast_signed());
+            replication.replicas.write_role(&mut cx.reply);
+        }
+    }
+    Ok(())
+}
+
+const REPLICAOF: CommandSpec = CommandSpec {
+    name: "replicaof",
+    arity: Arity::Exactly(3),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING),
+    keys: Keys::None,
+    group: Group::Server,
+    since: "5.0.0",
+    summary: "Makes the node a replica of another one, or a primary.",
+    complexity: "O(1)",
+    syntax: "<host port | NO ONE>",
+    run: Run::OnFirstCore(replicaof),
+};
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    REPLICAOF,
+    CommandSpec {
+        name: "slaveof",
+        since: "1.0.0",
+        summary: "Makes the node a replica of another one, or a primary.",
+        ..REPLICAOF
+    },
+    CommandSpec {
+        name: "role",
+        arity: Arity::Exactly(1),
+        flags: Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::ADMIN_CATEGORY),
+        keys: Keys::None,
+        group: Group::Server,
+        since: "2.8.12",
+        summary: "Tells whether the node is a primary or a replica, and of whom.",
+        complexity: "O(1)",
+        syntax: "",
+        run: Run::OnFirstCore(role),
+    },
+];

@@ -1,0 +1,508 @@
+//! Everything that one core owns: its keyspace, its clients, its part of the statistics, and its copies of the node's
+//! settings.
+//!
+//! A `Core` is plain data. It uses no sockets and does not know the other cores. The runtime sets its clock, runs
+//! requests through the gate and `execute`, and carries out the [`Effect`]s that handlers leave.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use slab::Slab;
+
+use super::blocking::{Blocked, Wait};
+use super::client::{Client, CloseReason};
+use super::journal::{Journal, JournalReader};
+use super::latency::LatencyEvents;
+use super::memory_limit::Ledger;
+use super::migrate::Migrations;
+use super::migration::{MigrationView, Order};
+use super::node::Node;
+use super::own_expiries::OwnExpiries;
+use super::pause::Pause;
+use super::pubsub::{Delivery, Subscriptions};
+use super::relocation::Relocation;
+use super::scripting::{Libraries, Scripting};
+use super::slot_usage::SlotUsage;
+use super::slowlog::{SlowEntry, SlowLog};
+use super::stats::CoreStats;
+use super::tracking::TrackingTable;
+use super::watch::Watches;
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::{Clock, NanoClock, UnixMillis};
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+use crate::base::random::Random;
+use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::core_ports::CorePorts;
+use crate::cluster::machine::Action;
+use crate::cluster::membership::Step;
+use crate::cluster::view::{ClusterView, SlotOwners};
+use crate::config::Config;
+use crate::keyspace::{Key, Keyspace};
+use crate::persistence::append_only::{AppendFigures, DiskFault};
+use crate::persistence::loading::Reload;
+use crate::persistence::saving::{SaveFor, ShutdownOptions};
+use crate::persistence::state::DiskView;
+use crate::replication::replicas::{ReplicaQuestion, SyncRequest};
+use crate::replication::state::ReplicationView;
+use crate::replication::upstream::FollowOrder;
+use crate::resp::{Args, LOOKAHEAD_MAX, ReplyBuffer};
+use crate::script::Counter;
+
+/// Facts about the process that never change and are the same on every core.
+#[derive(Clone, Debug)]
+pub struct NodeFacts {
+    pub run_id: HexId,
+    pub cores_count: usize,
+    pub started_unix_s: i64,
+    pub process_id: u32,
+    /// Who supervises the process, as in INFO's `process_supervised`.
+    pub supervisor: &'static str,
+    pub executable: String,
+    /// Absolute path of the configuration file. Empty if there is none.
+    pub config_file: String,
+    /// Kernel name, release and machine, as in INFO's `os`.
+    pub operating_system: String,
+    /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
+    pub has_gone: fn(i32) -> bool,
+}
+
+/// The allocator's counters for one thread or for the whole process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryFigures {
+    /// Bytes that this core has allocated, minus those that it has freed. May be negative, because a core can free what
+    /// another core has allocated.
+    pub allocated_bytes: i64,
+}
+
+/// Everything that one core owns.
+pub struct Core {
+    pub id: CoreId,
+    pub facts: Rc<NodeFacts>,
+    pub keyspace: Keyspace,
+    pub clients: Slab<Client>,
+    /// This core's copy of the settings. Core 0 replaces it as a whole.
+    pub config: Box<Config>,
+    pub owners: SlotOwners,
+    pub cluster: ClusterView,
+    /// What this core must know about migrations.
+    pub migration: MigrationView,
+    /// The slots that are moving to another core of this node.
+    pub relocation: Option<Box<Relocation>>,
+    /// What this core must know about replication, such as the node's role.
+    pub replication: ReplicationView,
+    /// On a replica: keys whose expiry its own clients have set.
+    pub own_expiries: OwnExpiries,
+    /// What this core must know about the node's data files.
+    pub disk: DiskView,
+    /// The state of this core's append-only file, as reported by the runtime.
+    pub append_figures: AppendFigures,
+    /// Memory of the output that the targets of migrations have not read yet, as reported by the runtime (core 0 only).
+    pub unread_bytes: u64,
+    /// What this core has changed, for the append-only file and for replicas.
+    pub journal: Journal,
+    pub clock: Clock,
+    /// Measures how long calls take. The end of one call is the beginning of the next, so each needs only one reading.
+    pub nanos: NanoClock,
+    pub random: Random,
+    pub stats: CoreStats,
+    /// What requests to this core's slots have cost, while this is measured.
+    pub slot_usage: SlotUsage,
+    pub slowlog: SlowLog,
+    pub latency: LatencyEvents,
+    /// A client of another core, while its transaction runs here.
+    pub guest: Option<Box<Client>>,
+    /// What the last handler waits for (see `blocking`).
+    pub wait: Option<Wait>,
+    pub blocked: Blocked,
+    /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
+    pub migrations: Migrations,
+    pub watches: Watches,
+    pub scripting: Scripting,
+    /// Whether a script has called the running command.
+    pub in_script: bool,
+    /// DEBUG SET-DISABLE-DENY-SCRIPTS: scripts may call commands that they normally may not. For tests only.
+    pub allows_all_in_scripts: bool,
+    /// Which clients cache which keys (client-side caching).
+    pub tracking: TrackingTable,
+    /// The id of the client whose command runs. 0 in background work.
+    pub running_client: u64,
+    /// The channels to which the clients of all cores have subscribed.
+    pub subscriptions: Subscriptions,
+    /// Clients of any core in MONITOR mode.
+    pub monitors: Vec<ClientRef>,
+    pub pause: Pause,
+    /// DEBUG SET-ACTIVE-EXPIRE. Only tests switch this off.
+    pub active_expire: bool,
+    /// Calls that take this long are reported: the lower threshold of the slow log and the latency monitor.
+    pub slow_threshold_ns: u64,
+    /// What handlers want the runtime to do. Emptied after every request.
+    pub effects: Vec<Effect>,
+    /// What exists once per node. `None` on all cores but core 0.
+    pub node: Option<Box<Node>>,
+    /// Bytes that this core had allocated before the first client came.
+    pub startup_bytes: i64,
+    /// DEBUG PAUSE-CRON: the tick does nothing. For tests only.
+    pub paused_tick: bool,
+    /// DEBUG SET-SKIP-CHECKSUM-VALIDATION: payloads and files are read even if their checksums are wrong. For tests
+    /// only.
+    pub skips_checksums: bool,
+    /// Reads the allocator's counters of this thread.
+    pub memory: fn() -> MemoryFigures,
+    /// Adds to these counters. Lua uses it for the memory that scripts take.
+    pub memory_counter: Counter,
+    /// Memory of clients that are being closed to free memory. It counts as free already.
+    pub departing_bytes: i64,
+    /// What all cores know about the node's memory.
+    pub ledger: Box<dyn Ledger>,
+}
+
+/// What a handler wants the runtime to do outside of its core's data.
+pub enum Effect {
+    /// Send a push message to a client of any core.
+    Push {
+        to: ClientRef,
+        bytes: Bytes,
+    },
+    /// Send a line to a client of any core in MONITOR mode. The line is dropped if the client has left that mode.
+    MonitorLine {
+        to: ClientRef,
+        line: Bytes,
+    },
+    /// A client of this core has left MONITOR mode. No core must send it lines any more.
+    MonitorLeft(ClientRef),
+    /// Close a client of this core.
+    Close {
+        index: u32,
+        reason: CloseReason,
+    },
+    /// Close this client of any core. A single reply to it was larger than its output limit, and was cut off.
+    Overran(ClientRef),
+    /// Send a message to clients of any core.
+    Deliver {
+        to: Vec<ClientRef>,
+        delivery: Delivery,
+    },
+    /// A client has gone while its request waited here. Its core may not know that yet.
+    Gone(ClientRef),
+    /// Send the reply to a request that had to wait. `recorded` says whether the request has written to the journal.
+    Answer {
+        to: ClientRef,
+        sequence: u32,
+        reply: Box<ReplyBuffer>,
+        recorded: bool,
+    },
+    /// A client of this core no longer watches any keys. These cores must forget its watches.
+    Unwatch {
+        client: ClientRef,
+        cores: Vec<CoreId>,
+    },
+    /// A client of this core does not track these key prefixes after all, because CLIENT TRACKING has failed.
+    Untrack {
+        client: ClientRef,
+        prefixes: Vec<Vec<u8>>,
+    },
+    /// This client of this core has been reset. The other cores must forget what they know about it.
+    Left(ClientRef),
+    /// Give every core a new copy of a value before the reply leaves (core 0 only).
+    Publish(Publication),
+    /// Add an entry to the slow log of the core that holds the client. That core completes the entry.
+    Slow {
+        client: ClientRef,
+        entry: Box<SlowEntry>,
+    },
+    /// A pause has changed, so the waiting clients must be checked again.
+    PauseChanged,
+    /// End the process, after a snapshot if one is required (core 0 only).
+    Shutdown(ShutdownOptions),
+    /// DEBUG RELOAD or DEBUG LOADAOF: load the data again. The reply waits until that is done.
+    Reload(Reload),
+    /// Cancel the shutdown (core 0 only).
+    CallShutdownOff,
+    /// Begin a snapshot that `saving` has registered (core 0 only).
+    Save(SaveFor),
+    /// Wake another core that has been asked to free memory.
+    FreeMemory(CoreId),
+    /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.
+    /// Instead, this core's append-only file is replaced by an empty one. Core 0 records the flush in the log when all
+    /// cores are done.
+    Flushed,
+    /// Begin a rewrite of the append-only files that `append_only` has registered (core 0 only).
+    Rewrite,
+    /// A client of this core wants to become a replica.
+    Sync {
+        client: ClientRef,
+        request: SyncRequest,
+    },
+    /// A replica has acknowledged an offset (core 0 only). With `has_snapshot`, it has received its snapshot and can
+    /// read the log from now on.
+    ReplicaAcked {
+        client: ClientRef,
+        has_snapshot: bool,
+    },
+    /// A client of this core waits until replicas have what it has written (WAIT, WAITAOF).
+    AskReplicas(ReplicaQuestion),
+    /// FAILOVER: hand over to the replica that `failover` has registered. `CallFailoverOff` cancels this (core 0 only).
+    HandOver,
+    CallFailoverOff,
+    /// Send bytes to the replicas that are not in the append-only files, such as PUBLISH.
+    ForReplicas(Vec<u8>),
+    /// Follow another primary, or none any more (core 0 only).
+    Follow(FollowOrder),
+    /// Carry out what the cluster's state machine has decided (core 0 only).
+    Cluster(Vec<Action>),
+    /// Carry out an order for a migration.
+    Migration(Order),
+    /// Move these slots to the core `to`.
+    Relocate {
+        slots: Box<SlotSet>,
+        to: CoreId,
+    },
+    /// A client has published this message. Send it to the subscribers on other nodes.
+    Broadcast {
+        channel: Bytes,
+        message: Bytes,
+        is_sharded: bool,
+    },
+    /// A client of this core waits until everything that the cores have recorded so far is on the disk (WAITAOF).
+    AwaitDurable(ClientRef),
+    /// This core has cached a new script. The other cores must cache it, too.
+    Script {
+        digest: String,
+        code: Bytes,
+    },
+    /// Simulate this fault of the disk from now on. For tests only.
+    DiskFault(DiskFault),
+    /// Return free memory of this core's thread to the system.
+    PurgeMemory,
+}
+
+/// A value that core 0 gives to every core: a decree (see `runtime::mesh`).
+#[derive(Clone)]
+pub enum Publication {
+    Config(Box<Config>),
+    Cluster(Box<ClusterView>),
+    Disk(DiskView),
+    Replication(ReplicationView),
+    Migration(MigrationView),
+    Libraries(Libraries),
+}
+
+impl Core {
+    /// Sets the time for everything that runs from now on.
+    #[inline]
+    pub fn set_clock(&mut self, clock: Clock) {
+        self.clock = clock;
+        self.set_time_of_keys(clock.unix());
+        self.keyspace.expires_nothing = self.disk.loading;
+    }
+
+    /// Sets the time by which keys expire.
+    #[inline]
+    pub fn set_time_of_keys(&mut self, now: UnixMillis) {
+        // On a replica, an expired key stays until the primary removes it.
+        let keeps_expired = self.replication.role.is_replica() || self.pause.until(self.clock.unix()).is_some();
+        self.keyspace.set_clock(now, keeps_expired);
+    }
+
+    /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
+    pub fn take_step(&mut self, step: Step) {
+        if let Some(view) = step.view {
+            self.effects.push(Effect::Publish(Publication::Cluster(Box::new(view))));
+        }
+        if !step.actions.is_empty() {
+            self.effects.push(Effect::Cluster(step.actions));
+        }
+    }
+
+    /// Tells the cluster which ports the cores have and which slots each core owns now (core 0 only).
+    pub fn tell_cluster_of_core_ports(&mut self) {
+        let ports = CorePorts::of(&self.config, self.facts.cores_count, &self.owners);
+        if let Some(cluster) = self.node().cluster.as_deref_mut() {
+            cluster.note_core_ports(ports);
+        }
+    }
+
+    /// Whether a request that has already passed the gate must not write now: writes are paused, they are held because
+    /// slots are being handed over, or a slow script runs.
+    pub fn holds_late_writes(&self) -> bool {
+        self.pause.holds_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
+    }
+
+    /// Takes over a value that core 0 has published.
+    pub fn apply(&mut self, publication: Publication) {
+        match publication {
+            Publication::Config(config) => {
+                self.config = config;
+                self.settings_changed();
+            }
+            Publication::Cluster(view) => super::routing::follow(self, *view),
+            Publication::Disk(view) => {
+                let has_loaded = self.disk.loading && !view.loading;
+                self.disk = view;
+                if has_loaded {
+                    super::blocking::look_again(self);
+                }
+            }
+            Publication::Replication(view) => self.follow_role(view),
+            Publication::Migration(view) => super::migration::follow(self, view),
+            Publication::Libraries(libraries) => self.scripting.set_libraries(libraries),
+        }
+    }
+
+    /// Takes over the node's role and the rest of the view of replication.
+    fn follow_role(&mut self, view: ReplicationView) {
+        let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
+        self.replication = view;
+        if self.pause.hold_writes(view.holds_writes) {
+            self.effects.push(Effect::PauseChanged);
+        }
+        if becomes_replica {
+            super::blocking::role_changed(self);
+        }
+        if view.feeds != self.journal.is_fed() {
+            self.set_journal(JournalReader::Log, view.feeds);
+        }
+    }
+
+    /// Whether append-only files must contain what changes.
+    pub fn records_in_files(&self) -> bool {
+        self.config.appendonly && !self.disk.replaces_files
+    }
+
+    /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is
+    /// safe (core 0 only).
+    pub fn awaits_base(&self) -> bool {
+        let has_base = self.node.as_ref().is_some_and(|node| node.persistence.append_only.has_base());
+        self.records_in_files() && !self.disk.loading && !has_base
+    }
+
+    /// Whether what is in memory is a whole data set, and not half of what is being loaded, or what is left where that has failed (core 0). Only
+    /// then may a file be written from it.
+    pub fn has_whole_data(&self) -> bool {
+        let is_partial = self.node.as_ref().is_some_and(|node| node.persistence.saving.has_partial_data());
+        !self.disk.loading && !self.disk.replaces_files && !is_partial
+    }
+
+    /// Whether a key is removed at once if its new expiry has already passed. Not if another node decides what has
+    /// expired.
+    #[inline]
+    pub fn removes_expired(&self) -> bool {
+        !self.disk.loading && !self.replication.role.is_replica() && !self.obeys()
+    }
+
+    /// Whether the running command has run before, on this or another node: it comes from a file, from the primary or
+    /// from a migration. Such commands are not checked again.
+    #[inline]
+    pub fn obeys(&self) -> bool {
+        self.keyspace.expires_nothing
+    }
+
+    /// Loads the keys of the next requests into the CPU's cache. Assumes that the first argument is the key. This is
+    /// right for nearly all pipelined commands, and harmless otherwise.
+    pub fn prefetch<'k>(&self, db: usize, requests: impl Iterator<Item = Args<'k>>) {
+        let mut keys = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
+        let mut count = 0;
+        for bytes in requests.filter_map(|args| args.get(1)).take(LOOKAHEAD_MAX) {
+            keys[count] = Key::new(bytes);
+            count += 1;
+        }
+        self.keyspace.prefetch(db, &keys[..count]);
+    }
+
+    /// Returns a client if it is on this core and still exists. `ClientRef`s may also refer to clients of other cores.
+    pub fn own_client(&mut self, client: ClientRef) -> Option<&mut Client> {
+        if let Some(guest) = &mut self.guest
+            && guest.id == client.id
+        {
+            return Some(guest);
+        }
+        if client.core != self.id {
+            return None;
+        }
+        self.clients.get_mut(client.index as usize).filter(|c| c.id == client.id)
+    }
+
+    /// Reports an event to the latency monitor if it took at least `latency-monitor-threshold`.
+    pub fn note_latency(&mut self, event: &str, duration_ns: u64) {
+        let (threshold_ms, duration_ms) = (self.config.latency_monitor_threshold, duration_ns / 1_000_000);
+        if threshold_ms > 0 && duration_ms >= threshold_ms {
+            self.latency.add(event, self.clock.unix().seconds(), duration_ms);
+        }
+    }
+
+    /// Publishes a keyspace event if its class is switched on.
+    #[inline]
+    pub fn notify(&mut self, class: u16, event: &str, db: u16, key: &[u8]) {
+        if self.keyspace.has_notes() {
+            super::attention::settle(self);
+        }
+        self.publish_event(class, event, db, key);
+    }
+
+    /// Like `notify`, if all earlier events have been published.
+    #[inline]
+    pub(super) fn publish_event(&mut self, class: u16, event: &str, db: u16, key: &[u8]) {
+        if self.config.notify_keyspace_events.has(class) {
+            super::events::publish(self, event, db, key);
+        }
+    }
+
+    /// Bytes that this core has allocated, as the memory limits count them.
+    #[inline]
+    pub fn allocated_bytes(&self) -> i64 {
+        (self.memory)().allocated_bytes - self.departing_bytes
+    }
+
+    /// Handles what background work has done to keys.
+    pub fn settle(&mut self) {
+        self.running_client = 0;
+        if self.keyspace.has_notes() {
+            super::attention::settle_apart(self);
+        }
+    }
+
+    /// Starts or stops recording changes for a reader of the journal. Only allowed between requests.
+    pub fn set_journal(&mut self, reader: JournalReader, on: bool) {
+        self.journal.set(reader, on);
+        super::attention::settings_changed(self);
+    }
+
+    /// Starts or stops recording changes for a migration. Only allowed between requests.
+    pub fn set_tap(&mut self, job: HexId, on: bool) {
+        self.journal.tap(job, on);
+        super::attention::settings_changed(self);
+    }
+
+    /// Suspends or resumes the journal. Nothing is recorded while data are loaded.
+    pub fn suspend_journal(&mut self, suspended: bool) {
+        self.journal.suspend(suspended);
+        super::attention::settings_changed(self);
+    }
+
+    /// Forgets everything about a client of any core that has gone.
+    pub fn client_left(&mut self, client: ClientRef) {
+        if let Some(node) = &mut self.node {
+            node.replication.replicas.stop_waiting(client.id);
+        }
+        super::blocking::forget(self, client.id);
+        self.watches.end(&mut self.keyspace, client.id);
+        self.subscriptions.remove_client(client.id);
+        self.tracking.remove_client(client.id);
+        super::tracking::prefixes_changed(self);
+    }
+
+    /// Forgets that a client of any core tracks these key prefixes.
+    pub fn untrack(&mut self, client: ClientRef, prefixes: &[Vec<u8>]) {
+        prefixes.iter().for_each(|prefix| self.tracking.remove_prefix(prefix, client.id));
+        super::tracking::prefixes_changed(self);
+    }
+
+    /// Returns what exists once per node.
+    ///
+    /// # Panics
+    /// On any core except core 0. The command's row must say `OnFirstCore`.
+    pub fn node(&mut self) -> &mut Node {
+        self.node.as_mut().expect("only core 0 owns the node's state")
+    }
+}

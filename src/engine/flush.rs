@@ -1,0 +1,99 @@
+//! Removes many keys at once: the keys of slots that have left this node, and what FLUSHALL shares with that.
+
+use super::core::{Core, Effect};
+use super::spec::CommandSpec;
+use super::tracking;
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::config::NotifyFlags;
+use crate::keyspace::Disposal;
+
+/// Whether this is FLUSHALL or FLUSHDB.
+pub fn drops_all_keys(spec: &CommandSpec) -> bool {
+    matches!(spec.name, "flushall" | "flushdb")
+}
+
+/// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.
+#[inline]
+pub fn needs_barrier(core: &Core) -> bool {
+    have_several_cores_keys(core) && !core.pause.is_at_barrier
+}
+
+pub fn have_several_cores_keys(core: &Core) -> bool {
+    core.config.cluster_enabled && core.facts.cores_count > 1
+}
+
+/// Drops this core's keys of slots that are another node's now, in one go as in Redis, so that nothing written since can be meant.
+/// What follows from each removal, for the log, for trackers and for listeners, follows in parts ([`tell_dropped`]), and the memory is freed
+/// behind it. The keys of all slots go as with FLUSHALL.
+pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
+    if slots.count() == SLOTS_COUNT {
+        return drop_all(core);
+    }
+    end_dropping(core, |slot| slots.contains(slot));
+    let notes_events = core.config.notify_keyspace_events.has(NotifyFlags::GENERIC);
+    // Whoever these slots are on their way to has them by now, or drops them itself.
+    let is_told = core.journal.is_kept() || notes_events || core.keyspace.notes_wanted().changed;
+    let is_walked = core.keyspace.is_in_snapshot();
+    for slot in slots.iter().filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect::<Vec<_>>() {
+        match is_told {
+            true if !is_walked => _ = core.keyspace.set_slot_aside(slot),
+            true => {
+                // The walk of a snapshot takes the keys over: it has still to see them.
+                let keys = core.keyspace.slot_keys(0, slot);
+                core.keyspace.flush_slot(0, slot, Disposal::Background);
+                tell_of_dropped(core, &keys);
+            }
+            false => _ = core.keyspace.flush_slot(0, slot, Disposal::Background),
+        }
+        core.settle();
+    }
+}
+
+/// Goes on with what follows from dropped keys: of so many of them at most. Whether there was any.
+pub fn tell_dropped(core: &mut Core, keys_max: usize) -> bool {
+    let keys = core.keyspace.take_leavers(None, keys_max);
+    tell_of_dropped(core, &keys);
+    !keys.is_empty()
+}
+
+/// What follows from the keys that were dropped of these slots follows now: keys are to come to them again.
+pub fn end_dropping(core: &mut Core, ends: impl Fn(Slot) -> bool) {
+    let slots: Vec<Slot> = core.keyspace.leaving_slots().filter(|slot| ends(*slot)).collect();
+    for slot in slots {
+        let keys = core.keyspace.take_leavers(Some(slot), usize::MAX);
+        tell_of_dropped(core, &keys);
+    }
+}
+
+fn tell_of_dropped(core: &mut Core, keys: &[Box<[u8]>]) {
+    tell_removals(core, keys, core.journal.is_kept(), Disposal::Now);
+    keys.iter().for_each(|key| core.notify(NotifyFlags::GENERIC, "del", 0, key));
+}
+
+/// Tells whoever reads the journal, if they are to hear of it, and whoever has copies of them, that these keys are no more.
+pub fn tell_removals(core: &mut Core, keys: &[Box<[u8]>], is_recorded: bool, disposal: Disposal) {
+    for key in keys {
+        if is_recorded {
+            core.journal.record_removal(0, key, disposal == Disposal::Background);
+            core.journal.close_unit();
+        }
+        if core.keyspace.notes_wanted().changed {
+            tracking::key_changed(core, 0, key);
+        }
+    }
+}
+
+fn drop_all(core: &mut Core) {
+    if have_several_cores_keys(core) {
+        core.effects.push(Effect::Flushed);
+    } else if core.journal.is_on() {
+        core.journal.record(0, [&b"FLUSHALL"[..]].into_iter());
+        core.journal.close_unit();
+    }
+    tracking::flushed(core);
+    core.keyspace.flush(None, Disposal::Background);
+    core.settle();
+    if let Some(node) = core.node.as_mut() {
+        node.persistence.saving.note_flush(&node.config);
+    }
+}

@@ -1,0 +1,80 @@
+//! The gate once more, on the core that runs a request.
+//!
+//! The request has passed the gate on its client's core. Since then it has crossed to this core, or had to wait here.
+//! Meanwhile a script may take too long, data may be loading, the node may have become a replica, or the slot may have
+//! left. So the same `routing` and the same `rules` judge it again. The result says whether the slot is open (see
+//! `routing`), or is the error that the gate would return now.
+
+use super::rules::{self, Asked};
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::execute::Call;
+use crate::engine::routing::{self, Standing};
+use crate::engine::spec::{CommandSpec, Flags, Keys};
+use crate::engine::transactions::{self, Exec};
+
+/// Whether this core may refuse what another core accepts although both have applied the same decrees.
+#[inline]
+pub fn has_own_objections(core: &Core) -> bool {
+    core.is_busy() || core.cluster.enabled && !core.cluster.ok
+}
+
+/// Judges a single request.
+///
+/// # Errors
+/// The error that the gate would return now.
+#[cold]
+pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
+    let (spec, asked) = (call.command.spec(), asked_by(call));
+    if call.caller.is_import {
+        // It has run on another node already. No client and no script sees its slot yet.
+        return rules::data_refusal(core, asked).map_or(Ok(false), Err);
+    }
+    let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
+    refusal(core, asked).map_or(Ok(is_slot_open), Err)
+}
+
+/// Judges this core's share of a command of every core. Only shares that read or change keys can be refused. Others
+/// must be done by all cores or by none, and so must those of a request that was accepted at the barrier.
+///
+/// # Errors
+/// The error that the gate would return now.
+#[cold]
+pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
+    let has_keys = core.cluster.enabled || core.id == CoreId::FIRST;
+    let uses_keys = call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY));
+    match has_keys && uses_keys && !core.pause.is_at_barrier {
+        true => rules::data_refusal(core, asked_by(call)).map_or(Ok(()), Err),
+        false => Ok(()),
+    }
+}
+
+/// Judges a transaction, or what is left of one.
+///
+/// # Errors
+/// The error that the gate would return for EXEC now.
+pub fn judge_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError> {
+    let slot = exec.queue.iter().find_map(|queued| slot_of_keys(queued.command.spec(), queued.slot));
+    let is_slot_open = route(core, slot, Standing::of_transaction(&exec.caller, &exec.queue))?;
+    let asked = Asked { spec: exec.command.spec(), queue: &exec.queue, is_on_core_port: exec.caller.is_on_core_port };
+    refusal(core, asked).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
+}
+
+fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    rules::data_refusal(core, asked).or_else(|| rules::busy_refusal(core, asked))
+}
+
+fn asked_by(call: &Call<'_>) -> Asked<'static> {
+    Asked { spec: call.command.spec(), queue: &[], is_on_core_port: call.caller.is_on_core_port }
+}
+
+/// A command that names a slot by its number may ask about any slot.
+fn slot_of_keys(spec: &CommandSpec, slot: Option<Slot>) -> Option<Slot> {
+    slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_)))
+}
+
+fn route(core: &Core, slot: Option<Slot>, standing: Standing<'_>) -> Result<bool, CommandError> {
+    slot.filter(|_| core.cluster.enabled).map_or(Ok(false), |slot| routing::serve(core, slot, standing))
+}

@@ -1,0 +1,504 @@
+//! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
+//!
+//! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
+//! that runs later or on another core passes `late` if the node may have changed since.
+
+pub mod late;
+pub mod rules;
+
+use rules::Asked;
+
+use super::arguments::{is_word, text};
+use super::client::{Client, CloseReason};
+use super::core::{Core, Effect};
+use super::error::CommandError;
+use super::flush;
+use super::memory_limit;
+use super::relocation;
+use super::routing::{self, Standing};
+use super::spec::{CommandSpec, Flags, Group, Keys, Run};
+use super::table::{CommandId, table};
+use super::transactions::{self, Queued};
+use crate::base::core_id::CoreId;
+use crate::base::number::{parse_i64, parse_u64_lenient};
+use crate::base::slot::{Slot, key_slot};
+use crate::cluster::view::Serving;
+use crate::engine::migration;
+use crate::resp::{Args, ArgsBuf, RespVersion};
+
+/// What happens to a request.
+pub enum Verdict {
+    Run {
+        command: CommandId,
+        place: Place,
+        slot: Option<Slot>,
+        /// The slot is moving between nodes, and only its owner knows which keys are here. That core decides whether
+        /// the request may run (see `routing`).
+        is_slot_open: bool,
+    },
+    Refused {
+        error: CommandError,
+        command: Option<CommandId>,
+    },
+    /// The request waits in its client's transaction.
+    Queued,
+    /// The request must wait. Then it must be checked again.
+    Wait(Awaited),
+    /// There is no reply. The connection is closed.
+    Dropped,
+}
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// The end of CLIENT PAUSE, of a migration or of a relocation.
+    EndOfPause,
+    /// The moment at which all cores stand between two requests.
+    Barrier,
+}
+
+/// Where an accepted request runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// On the connection's core, with access to the client.
+    Connection,
+    Core(CoreId),
+    Every,
+    /// EXEC of a transaction that may run. `transactions::plan` decides where.
+    Transaction,
+}
+
+/// Shortest time between two log messages about HTTP requests.
+const HTTP_SILENCE_S: i64 = 60;
+/// Most bytes that an error message quotes of an unknown command's name, and of its arguments.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// Checks a request of the client at `index`.
+pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    let verdict = judge(core, index, args);
+    if let Verdict::Refused { error, command: Some(command) } = &verdict
+        && is_exec(command.spec())
+    {
+        return Verdict::Refused { error: transactions::refuse_exec(core, index, error), command: Some(*command) };
+    }
+    let client = &mut core.clients[index as usize];
+    match &verdict {
+        Verdict::Refused { .. } => {
+            match &mut client.transaction {
+                Some(transaction) => transaction.failed = true,
+                // ASKING counts for one command only, even if that command is refused.
+                None => client.asking = false,
+            }
+            verdict
+        }
+        Verdict::Run { command, place, slot, is_slot_open } if client.transaction.is_some() => {
+            match queues(command.spec()) {
+                true => {
+                    let transaction = client.transaction.as_mut().expect("looked at above");
+                    // A transaction that has failed will not run, so it needs no more commands. The slots of later keys
+                    // do not matter either.
+                    if !transaction.failed {
+                        let flags = core.scripting.flags_of(command.spec(), args);
+                        let queued = Queued { command: *command, flags, slot: *slot, args: ArgsBuf::from(args) };
+                        transaction.queue.push(queued);
+                    }
+                    Verdict::Queued
+                }
+                false if is_exec(command.spec()) && !client.transaction.as_ref().is_some_and(|t| t.failed) => {
+                    let (command, place) = (*command, Place::Transaction);
+                    or_barrier(core, index, Verdict::Run { command, place, slot: *slot, is_slot_open: false })
+                }
+                false if is_watch(command.spec()) => Verdict::Refused {
+                    error: CommandError::text_static("ERR WATCH inside MULTI is not allowed"),
+                    command: Some(*command),
+                },
+                false => Verdict::Run { command: *command, place: *place, slot: *slot, is_slot_open: *is_slot_open },
+            }
+        }
+        Verdict::Run { command, place: Place::Core(core), .. } if is_watch(command.spec()) => {
+            client.watched_count += args.len() - 1;
+            if !client.watch_cores.contains(core) {
+                client.watch_cores.push(*core);
+                client.has_footprint = true;
+            }
+            verdict
+        }
+        Verdict::Run { place: Place::Every, .. } => or_barrier(core, index, verdict),
+        _ => verdict,
+    }
+}
+
+/// Lets an accepted request wait for the barrier if it removes the keys of several cores.
+fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
+    let Verdict::Run { command, .. } = &verdict else { return verdict };
+    let client = &core.clients[index as usize];
+    let queued = queue_of_exec(client, command.spec()).iter().map(|queued| &queued.command);
+    let flushes = || queued.chain([command]).any(|command| flush::drops_all_keys(command.spec()));
+    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() {
+        true => Verdict::Wait(Awaited::Barrier),
+        false => verdict,
+    }
+}
+
+/// Whether a transaction queues this command. The others run or are refused at once.
+fn queues(spec: &CommandSpec) -> bool {
+    !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
+}
+
+#[cold]
+fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    const WRITES: u32 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
+    let writes = |spec: &CommandSpec, args: &Args<'_>| {
+        spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
+    };
+    let mut queue = queue_of_exec(client, spec).iter();
+    let executes_writes = queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
+    core.pause.holds(writes(spec, args) || executes_writes, core.clock.unix()) && !client.monitor
+}
+
+/// The commands that this request is to run, if it is EXEC.
+#[inline]
+fn queue_of_exec<'c>(client: &'c Client, spec: &CommandSpec) -> &'c [Queued] {
+    client.transaction.as_ref().filter(|_| is_exec(spec)).map_or(&[], |transaction| &transaction.queue)
+}
+
+fn is_exec(spec: &CommandSpec) -> bool {
+    spec.group == Group::Transactions && spec.name == "exec"
+}
+
+#[inline]
+fn is_watch(spec: &CommandSpec) -> bool {
+    spec.group == Group::Transactions && spec.name == "watch"
+}
+
+fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    let command = match find(args) {
+        Ok(command) => command,
+        Err(_) if is_http(args) => return end_http(core, index),
+        Err(refusal) => return refusal,
+    };
+    let spec = command.spec();
+    let client = &core.clients[index as usize];
+    if let Some(error) = refusal(core, client, spec) {
+        return Verdict::Refused { error, command: Some(command) };
+    }
+    let Placed { place, slot, is_slot_open } = match place(core, spec, args, Standing::of_request(client, spec)) {
+        Ok(found) => found,
+        Err(error) => return Verdict::Refused { error, command: Some(command) },
+    };
+    // A queued command takes memory, whatever it does.
+    let queues_up = client.transaction.is_some() && !matches!(spec.name, "exec" | "discard" | "quit" | "reset");
+    if queues_up && memory_limit::lacks_memory(core) {
+        return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
+    }
+    let client = &core.clients[index as usize];
+    let asked = Asked { spec, queue: queue_of_exec(client, spec), is_on_core_port: client.is_on_core_port };
+    if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec, args)) {
+        return Verdict::Refused { error, command: Some(command) };
+    }
+    if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
+        return Verdict::Wait(Awaited::EndOfPause);
+    }
+    if core.migration.held.is_some() && migration::is_held(core, client, spec, slot) {
+        return Verdict::Wait(Awaited::EndOfPause);
+    }
+    if core.relocation.is_some() && relocation::is_held(core, client, spec, slot) {
+        return Verdict::Wait(Awaited::EndOfPause);
+    }
+    Verdict::Run { command, place, slot, is_slot_open }
+}
+
+/// Whether this is a line of an HTTP request. A web page can make a browser send one to this node, with commands in its
+/// body.
+#[cold]
+fn is_http(args: &Args<'_>) -> bool {
+    args.get(0).is_some_and(|name| is_word(name, "POST") || is_word(name, "HOST:"))
+}
+
+/// Closes the connection before any later request on it runs. Logs this at most once per minute.
+#[cold]
+fn end_http(core: &mut Core, index: u32) -> Verdict {
+    let now_s = core.clock.unix().seconds();
+    if now_s.saturating_sub(core.stats.http_told_s) >= HTTP_SILENCE_S {
+        core.stats.http_told_s = now_s;
+        tracing::warn!(
+            "Possible SECURITY ATTACK detected: POST or Host: came in place of a command. Somebody may be using a browser to reach \
+             this node. Connection from {} aborted.",
+            core.clients[index as usize].peer
+        );
+    }
+    core.effects.push(Effect::Close { index, reason: CloseReason::Killed });
+    Verdict::Dropped
+}
+
+/// Finds the row of a client's request and checks the number of arguments.
+#[inline]
+pub(super) fn find(args: &Args<'_>) -> Result<CommandId, Verdict> {
+    let command = |name| table().find(name).or_else(|| table().find_for_nodes(name, args.get(1)));
+    find_sub(args, args.get(0).and_then(command))
+}
+
+/// Like [`find`], for commands that another node sends.
+pub fn find_recorded(args: &Args<'_>) -> Result<CommandId, Verdict> {
+    find_sub(args, args.get(0).and_then(|name| table().find_recorded(name, None)))
+}
+
+#[inline]
+fn find_sub(args: &Args<'_>, command: Option<CommandId>) -> Result<CommandId, Verdict> {
+    let Some(mut command) = command else {
+        return Err(Verdict::Refused { error: unknown_command(args), command: None });
+    };
+    if command.spec().run.is_container() {
+        let container = command;
+        // Without a subcommand, the arity of the container's own row is checked below.
+        if let Some(sub) = args.get(1) {
+            command = table().find_sub(container, sub).ok_or_else(|| Verdict::Refused {
+                error: unknown_subcommand(sub, args.get(0).unwrap_or_default()),
+                command: None,
+            })?;
+        }
+    }
+    let spec = command.spec();
+    if !spec.arity.accepts(args.len()) || matches!(spec.run, Run::Container) {
+        return Err(Verdict::Refused { error: CommandError::WrongArity(spec.name.into()), command: Some(command) });
+    }
+    Ok(command)
+}
+
+fn unknown_command(args: &Args<'_>) -> CommandError {
+    let mut line = b"ERR unknown command '".to_vec();
+    line.extend_from_slice(clip(args.get(0).unwrap_or_default(), QUOTED_BYTES_MAX));
+    line.extend_from_slice(b"', with args beginning with: ");
+    let begun = line.len();
+    for argument in args.iter().skip(1) {
+        let quoted = line.len() - begun;
+        if quoted >= QUOTED_BYTES_MAX {
+            break;
+        }
+        line.push(b'\'');
+        line.extend_from_slice(clip(argument, QUOTED_BYTES_MAX - quoted));
+        line.extend_from_slice(b"' ");
+    }
+    CommandError::Text(line.into())
+}
+
+fn unknown_subcommand(given: &[u8], container: &[u8]) -> CommandError {
+    let after = format!("'. Try {} HELP.", String::from_utf8_lossy(text(container)).to_uppercase());
+    CommandError::quoting("ERR unknown subcommand '", clip(given, QUOTED_BYTES_MAX), &after)
+}
+
+/// Shortens a quoted text to `length` bytes, and to the first NUL, because Redis quotes C strings.
+fn clip(bytes: &[u8], length: usize) -> &[u8] {
+    text(&bytes[..bytes.len().min(length)])
+}
+
+/// The checks that do not depend on the keys.
+#[inline]
+fn refusal(core: &Core, client: &Client, spec: &CommandSpec) -> Option<CommandError> {
+    if spec.flags.has(Flags::PROTECTED) && !debug_allowed(core, client) {
+        return Some(CommandError::text_static(
+            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it \
+             from a local connection, otherwise you need to set this option in the configuration file, and then \
+             restart the server.",
+        ));
+    }
+    if client.transaction.is_some() && (spec.flags.has(Flags::NO_MULTI) || spec.flags.has(Flags::LATE)) {
+        return Some(CommandError::text_static("ERR Command not allowed inside a transaction"));
+    }
+    if !client.authenticated && core.config.asks_password() && !spec.flags.has(Flags::NO_AUTH) {
+        return Some(CommandError::NoAuth);
+    }
+    None
+}
+
+/// Refuses most commands of a subscribed client in RESP2, because it could not tell replies from messages.
+#[inline]
+fn listening_refusal(client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Option<CommandError> {
+    let listens = client.is_listening() && client.resp == RespVersion::V2;
+    let allowed = spec.is_subscription() || matches!(spec.name, "ping" | "quit" | "reset");
+    if !listens || allowed {
+        return None;
+    }
+    Some(CommandError::quoting(
+        "ERR Can't execute '",
+        &args.get(0).unwrap_or_default().to_ascii_lowercase(),
+        "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+    ))
+}
+
+fn debug_allowed(core: &Core, client: &Client) -> bool {
+    core.config.enable_debug_command.allows(client.is_local())
+}
+
+/// Where a command runs if its keys do not decide it.
+#[inline]
+pub fn place_without_keys(run: Run) -> Place {
+    match run {
+        Run::OnConnection(_) | Run::Container | Run::ContainerOr(_) => Place::Connection,
+        Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. } | Run::OnOwner(_) => Place::Core(CoreId::FIRST),
+        Run::OnEveryCore { .. } => Place::Every,
+    }
+}
+
+/// Where a command runs.
+pub(super) struct Placed {
+    pub place: Place,
+    /// The slot of the keys, if the gate had to compute it.
+    pub slot: Option<Slot>,
+    pub is_slot_open: bool,
+}
+
+/// Decides where a command runs. Fails if this node does not serve its keys.
+#[inline]
+pub(super) fn place(
+    core: &Core,
+    spec: &CommandSpec,
+    args: &Args<'_>,
+    standing: Standing<'_>,
+) -> Result<Placed, CommandError> {
+    let settled = |place, slot| Ok(Placed { place, slot, is_slot_open: false });
+    let place = place_without_keys(spec.run);
+    if let Keys::SlotNumber(at) = spec.keys {
+        // If the argument is not a slot, the command still goes to its handler, which returns the error.
+        let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
+        return settled(slot.map_or(place, |slot| Place::Core(core.owners.owner(slot))), slot);
+    }
+    if !core.cluster.enabled {
+        return settled(place, None);
+    }
+    let Some(slot) = common_slot(core, spec, args)? else {
+        return settled(place, None);
+    };
+    let is_slot_open = routing::serve(core, slot, standing)?;
+    let place = if let Run::OnOwner(_) = spec.run { Place::Core(core.owners.owner(slot)) } else { place };
+    Ok(Placed { place, slot: Some(slot), is_slot_open })
+}
+
+/// Returns the slot that all keys share, or `None` for a command without keys. If nobody serves the first key's slot,
+/// the command is refused before the other keys are checked.
+#[inline]
+fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, CommandError> {
+    let bound = |slot| match core.cluster.serving(slot) {
+        Serving::Nobody => Err(CommandError::ClusterDownUnbound),
+        _ => Ok(slot),
+    };
+    if let Keys::At(at, _) = spec.keys {
+        return Ok(args.get(at).map(key_slot));
+    }
+    let mut common = None;
+    for_each_key(spec, args, &mut |key| {
+        let slot = key_slot(key);
+        match common {
+            None => common = Some(bound(slot)?),
+            Some(common) if common != slot => return Err(CommandError::CrossSlot),
+            Some(_) => {}
+        }
+        Ok(())
+    })?;
+    Ok(common)
+}
+
+/// Calls `visit` for each key of the command, in order.
+///
+/// # Errors
+/// The error of `visit`, or that of the row's key finder if the arguments are invalid.
+pub fn for_each_key(
+    spec: &CommandSpec,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(&[u8]) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    for index in key_indexes(spec, args)? {
+        if let Some(key) = args.get(index) {
+            visit(key)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the number of keys from the argument at `count_at`. Digits count up to the first other character, as in C's
+/// `atoi`. Returns `None` if there is no number, or if it is larger than the number of arguments behind it. The handler
+/// returns the error for these cases.
+pub fn keys_count(args: &Args<'_>, count_at: usize) -> Option<usize> {
+    let text = args.get(count_at)?.trim_ascii_start();
+    let text = text.strip_prefix(b"+").unwrap_or(text);
+    let digits = text.iter().position(|byte| !byte.is_ascii_digit()).map_or(text, |end| &text[..end]);
+    let count = parse_u64_lenient(digits).and_then(|count| usize::try_from(count).ok())?;
+    (0..args.len().saturating_sub(count_at)).contains(&count).then_some(count)
+}
+
+/// Returns the argument indexes of the command's keys. No index is past the end.
+pub fn key_indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<Vec<usize>, CommandError> {
+    let count = args.len();
+    let mut indexes = match spec.keys {
+        Keys::None | Keys::SlotNumber(_) => Vec::new(),
+        Keys::At(at, _) => vec![at],
+        Keys::Pair(at, _, _) => vec![at, at + 1],
+        Keys::Range { first, last, step, .. } => {
+            let last = if last < 0 { count as isize + last } else { last };
+            (first..=last.max(0) as usize).step_by(step).collect()
+        }
+        Keys::Into(at, _) => (at..count).collect(),
+        Keys::Counted { count_at, .. } => {
+            let first = count_at + 1;
+            (first..first + keys_count(args, count_at).unwrap_or(0)).collect()
+        }
+        Keys::IntoCounted { into, count_at } => {
+            let (first, keys_count) = (count_at + 1, keys_count(args, count_at).unwrap_or(0));
+            let into = (keys_count > 0).then_some(into);
+            into.into_iter().chain(first..first + keys_count).collect()
+        }
+        // Redis searches from the same index for all of these commands, whatever their key specification says.
+        Keys::AndStore { .. } => std::iter::once(1).chain(stored_key(args, STORE_FROM)).collect(),
+        Keys::AtAndFound { finder, .. }
+        | Keys::Behind { finder, .. }
+        | Keys::AtOrBehind { finder, .. }
+        | Keys::Found { finder, .. } => {
+            let mut found = Vec::new();
+            finder(args, &mut found)?;
+            found
+        }
+    };
+    indexes.retain(|index| *index < count);
+    Ok(indexes)
+}
+
+/// Where the options begin in the shortest command with STORE.
+const STORE_FROM: usize = 5;
+
+/// Returns the index of the key after the last STORE or STOREDIST.
+fn stored_key(args: &Args<'_>, from: usize) -> Option<usize> {
+    let (mut index, mut found) = (from, None);
+    while let Some(option) = args.get(index) {
+        if index + 1 < args.len() && (is_word(option, "STORE") || is_word(option, "STOREDIST")) {
+            index += 1;
+            found = Some(index);
+        }
+        index += 1;
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::ArgsBuf;
+
+    #[test]
+    fn a_count_names_keys_as_far_as_it_is_a_number_and_they_are_there() {
+        for (line, count) in [
+            ("lmpop 2 a b left", Some(2)),
+            ("lmpop 02x a b left", Some(2)),
+            ("lmpop +1.5 a b left", Some(1)),
+            ("lmpop 0 a b left", Some(0)),
+            ("lmpop 3 a b left", Some(3)),
+            ("lmpop 4 a b left", None),
+            ("lmpop -1 a b left", None),
+            ("lmpop x a b left", None),
+            ("lmpop 99999999999999999999 a b left", None),
+            ("lmpop", None),
+        ] {
+            let args: ArgsBuf = line.split(' ').collect();
+            assert_eq!(keys_count(&args.as_args(), 1), count, "{line}");
+        }
+    }
+}

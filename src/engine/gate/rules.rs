@@ -1,0 +1,141 @@
+//! What the state of the node refuses: a failed disk, too few replicas, the role, loading, a slow script.
+//!
+//! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
+//! protect the data, if the state may have changed since. `routing` has the rules for slots.
+
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::spec::{CommandSpec, Flags, Run};
+use crate::engine::transactions::Queued;
+use crate::persistence::state::WriteRefusal;
+use crate::replication::state::Role;
+
+/// What a replica answers that must not serve its old data.
+pub const STALE: CommandError =
+    CommandError::text_static("MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.");
+
+/// A request, as far as the rules concern it.
+#[derive(Clone, Copy)]
+pub(super) struct Asked<'a> {
+    pub spec: &'a CommandSpec,
+    /// The commands that EXEC is to run. Empty for other requests.
+    pub queue: &'a [Queued],
+    pub is_on_core_port: bool,
+}
+
+impl Asked<'_> {
+    /// Whether `holds` is true for the command or for one of the queued commands.
+    #[cold]
+    fn any(&self, holds: fn(Flags) -> bool) -> bool {
+        holds(self.spec.flags) || self.queue.iter().any(|queued| holds(queued.flags))
+    }
+
+    fn writes(&self) -> bool {
+        self.any(|flags| flags.has(Flags::WRITE))
+    }
+
+    fn concerns_all_cores(&self) -> bool {
+        match self.spec.run {
+            Run::OnEveryCore { .. } => !(self.is_on_core_port && self.spec.flags.has(Flags::BY_CORE)),
+            Run::OnFirstCoreAfterAll { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+/// Returns the first reason to refuse a request that has just arrived, in Redis's order. `of_client` gives the reason
+/// that lies with the client, which has its place in that order.
+#[inline]
+pub(super) fn refusal(
+    core: &Core,
+    asked: Asked<'_>,
+    of_client: impl FnOnce() -> Option<CommandError>,
+) -> Option<CommandError> {
+    disk_refusal(core, asked)
+        .or_else(|| (lacks_replicas(core) && asked.writes()).then_some(CommandError::NoReplicas))
+        .or_else(|| role_refusal(core, asked))
+        .or_else(of_client)
+        .or_else(|| (is_stale(core) && asked.any(|flags| !flags.has(Flags::STALE))).then_some(STALE))
+        .or_else(|| loading_refusal(core, asked))
+        .or_else(|| busy_refusal(core, asked))
+}
+
+/// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
+/// whether the node takes new work: Redis would have run the request before their state changed.
+pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    role_refusal(core, asked).or_else(|| loading_refusal(core, asked))
+}
+
+#[inline]
+fn role_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    (is_read_only(core) && asked.writes()).then_some(CommandError::ReadOnly)
+}
+
+/// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.
+#[inline]
+fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    let refusal = core.disk.refusal.as_ref()?;
+    (asked.writes() || asked.spec.name == "ping").then(|| disk_error(refusal))
+}
+
+/// Refuses most commands while data are loaded.
+#[inline]
+fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    (core.disk.loading && asked.any(|flags| !flags.has(Flags::LOADING))).then_some(CommandError::Loading)
+}
+
+/// Refuses nearly everything while a script of this core takes too long. A command that all cores take part in is
+/// refused while a script of any core does, before any of them has done its share.
+#[inline]
+pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
+    match asked.spec.flags.has(Flags::ALLOW_BUSY) {
+        true => None,
+        // A redis-server would take BUSY to mean that PSYNC is unknown here. It would use SYNC, and never acknowledge.
+        false if core.is_busy() => (asked.spec.name != "psync").then(|| core.busy_error()),
+        false if asked.concerns_all_cores() => core.busy_error_of_any(),
+        false => None,
+    }
+}
+
+/// Why a script must not begin to write. Redis checks the role first here.
+pub fn script_write_refusal(core: &Core) -> Option<CommandError> {
+    let of_role = is_read_only(core).then_some(CommandError::ReadOnly);
+    of_role.or_else(|| core.disk.refusal.as_ref().map(disk_error))
+}
+
+/// Whether fewer replicas are up to date than `min-replicas-to-write` requires.
+#[inline]
+pub fn lacks_replicas(core: &Core) -> bool {
+    let config = &core.config;
+    let is_asked = config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0;
+    is_asked
+        && !core.replication.role.is_replica()
+        && core.replication.good_replicas < config.min_replicas_to_write as usize
+}
+
+/// Whether this is a replica to which only its primary writes.
+#[inline]
+fn is_read_only(core: &Core) -> bool {
+    core.replication.role.is_replica() && core.config.replica_read_only
+}
+
+/// Whether this replica has no link to its primary, and `replica-serve-stale-data` is off.
+#[inline]
+pub fn is_stale(core: &Core) -> bool {
+    core.replication.role == Role::Replica { is_linked: false } && !core.config.replica_serve_stale_data
+}
+
+/// Redis's error for a write that could not be saved.
+fn disk_error(refusal: &WriteRefusal) -> CommandError {
+    match refusal {
+        WriteRefusal::Snapshot => CommandError::text_static(
+            "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk. \
+                 Commands that may modify the data set are disabled, because this instance is configured to report \
+                 errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error option). Please check the \
+                 Redis logs for details about the RDB error.",
+        ),
+        WriteRefusal::AppendOnly(reason) => {
+            CommandError::formatted(format!("MISCONF Errors writing to the AOF file: {reason}"))
+        }
+    }
+}

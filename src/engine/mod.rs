@@ -1,0 +1,44 @@
+//! What runs commands on one core: the gate, execution, the journal, transactions, blocking, tracking and scripts.
+//!
+//! The runtime passes each request of a client as `Args`. `gate::check` checks the request and chooses the core that
+//! runs it. On that core, `execute::run` calls the handler that the command's row names (`spec`). The handlers and their
+//! rows are in `commands`.
+
+pub mod arguments;
+mod attention;
+pub mod blocking;
+pub mod client;
+pub mod context;
+pub mod core;
+pub mod error;
+mod events;
+pub mod execute;
+pub mod flush;
+pub mod followed;
+pub mod gate;
+pub mod journal;
+pub mod latency;
+pub mod machine;
+pub mod memory_limit;
+pub mod migrate;
+pub mod migration;
+pub mod monitor;
+pub mod node;
+pub mod own_expiries;
+pub mod pause;
+pub mod primary_stream;
+pub mod pubsub;
+mod redact;
+pub mod relocation;
+pub mod replay;
+mod routing;
+pub mod scripting;
+pub mod settings;
+pub mod slot_usage;
+pub mod slowlog;
+pub mod spec;
+pub mod stats;
+pub mod table;
+pub mod tracking;
+pub mod transactions;
+pub mod watch;

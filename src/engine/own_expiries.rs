@@ -1,0 +1,86 @@
+//! Keys with a time to live that clients of a replica have set, which they may where `replica-read-only` is no.
+//!
+//! What the primary has written expires when the primary says so. Of these it knows nothing: without a look of this node's own
+//! they would be hidden when their time is over, and stay.
+
+use std::collections::VecDeque;
+
+use hashbrown::HashSet;
+
+use super::attention;
+use super::core::Core;
+use super::execute::Call;
+use super::gate;
+use crate::keyspace::Key;
+
+/// Keys that are looked at between two looks at the clock.
+const LOOKS_AT_ONCE: usize = 100;
+/// It goes on before the next tick while one in so many has expired.
+const ONE_DEAD_IN: usize = 10;
+
+/// A database and a key.
+type Name = (u16, Box<[u8]>);
+
+/// The keys of one core that clients of a replica have given a time to live.
+#[derive(Default)]
+pub struct OwnExpiries {
+    keys: HashSet<Name>,
+    /// The same, in the order in which they are looked at.
+    queue: VecDeque<Name>,
+}
+
+impl OwnExpiries {
+    /// How many keys there are.
+    pub fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    fn add(&mut self, name: Name) {
+        if self.keys.insert(name.clone()) {
+            self.queue.push_back(name);
+        }
+    }
+}
+
+/// A client of a replica has written.
+#[cold]
+pub fn written(core: &mut Core, call: &Call<'_>) {
+    let db = call.caller.db;
+    let Core { keyspace, own_expiries, .. } = core;
+    // What could not be found is in no key either.
+    let _ = gate::for_each_key(call.command.spec(), &call.args, &mut |key| {
+        if keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
+            own_expiries.add((db, key.into()));
+        }
+        Ok(())
+    });
+}
+
+/// Removes those whose time is over, for about so long at most. True when there is more to do before the next tick.
+pub fn expire(core: &mut Core, time_ns: u64) -> bool {
+    if core.own_expiries.is_empty() {
+        return false;
+    }
+    core.keyspace.set_clock(core.clock.unix(), false);
+    let (begun_ns, count) = (core.nanos.now_ns(), core.own_expiries.queue.len());
+    let (mut looked, mut gone, mut has_time) = (0, 0, true);
+    while looked < count && has_time {
+        let Some(name) = core.own_expiries.queue.pop_front() else { break };
+        let found = core.keyspace.peek_info(usize::from(name.0), Key::new(&name.1));
+        if found.is_some_and(|info| info.expiry.is_some()) {
+            core.own_expiries.queue.push_back(name);
+        } else {
+            core.own_expiries.keys.remove(&name);
+            gone += 1;
+        }
+        looked += 1;
+        has_time = looked % LOOKS_AT_ONCE != 0 || core.nanos.now_ns().saturating_sub(begun_ns) < time_ns;
+    }
+    core.keyspace.set_clock(core.clock.unix(), true);
+    attention::settle_apart(core);
+    !has_time && looked < count && gone * ONE_DEAD_IN >= looked
+}

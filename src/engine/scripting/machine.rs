@@ -1,0 +1,127 @@
+//! The Lua machine of a core, and what it has been given.
+//!
+//! A machine is away while a script runs in it, and for as long as that script is parked. What has to be compiled meanwhile (a replica is
+//! sent a library) is given to a new machine. From then on the old one is of no use but to its script: it does not come back, and so
+//! nobody finds old functions in it.
+
+use hashbrown::HashSet;
+
+use super::Scripting;
+use crate::engine::error::CommandError;
+use crate::script::{Engine, Job, Supply};
+
+/// A machine with the books on what it knows.
+pub(super) struct Machine {
+    pub engine: Engine,
+    /// Among the machines that its core has made.
+    number: u64,
+    /// The digests of the scripts that it has compiled.
+    compiled: HashSet<String>,
+    /// The generations of the libraries that it has loaded.
+    loaded: HashSet<u64>,
+}
+
+impl Scripting {
+    /// The machine, or `new` one when it is away or was never made. It is given back with [`Scripting::put_back`].
+    ///
+    /// # Errors
+    /// There is no memory for a machine.
+    pub(super) fn take_machine(
+        &mut self,
+        new: impl FnOnce() -> std::io::Result<Engine>,
+    ) -> Result<Machine, CommandError> {
+        if let Some(machine) = self.machine.take() {
+            return Ok(machine);
+        }
+        let engine = new()
+            .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
+        self.newest_machine += 1;
+        Ok(Machine { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
+    }
+
+    /// Takes a machine back, unless there is a newer one.
+    pub(super) fn put_back(&mut self, machine: Machine) {
+        if machine.number == self.newest_machine {
+            self.machine = Some(machine);
+        }
+    }
+
+    /// Forgets the machine, also one that is away.
+    pub(super) fn discard_machine(&mut self) {
+        self.machine = None;
+        self.newest_machine += 1;
+    }
+
+    /// Whether the machine that is here has compiled a script.
+    pub(super) fn has_compiled(&self, digest: &str) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.compiled.contains(digest))
+    }
+
+    /// The machine that is here has compiled a script.
+    pub(super) fn note_compiled(&mut self, digest: &str) {
+        if let Some(machine) = &mut self.machine {
+            machine.compiled.insert(digest.to_owned());
+        }
+    }
+
+    /// Whether the machine that is here has loaded a library.
+    pub fn has_loaded(&self, generation: u64) -> bool {
+        self.machine.as_ref().is_some_and(|machine| machine.loaded.contains(&generation))
+    }
+
+    /// The machine that is here has loaded a library.
+    pub(super) fn note_loaded(&mut self, generation: u64) {
+        if let Some(machine) = &mut self.machine {
+            machine.loaded.insert(generation);
+        }
+    }
+
+    /// Has the machine forget a library.
+    pub(super) fn unload(&mut self, generation: u64) {
+        if let Some(machine) = &mut self.machine {
+            machine.loaded.remove(&generation);
+            machine.engine.resume(Supply::Start(Box::new(Job::Unload { generation })));
+        }
+    }
+
+    /// Has the machine forget the libraries that there are no more.
+    pub(super) fn unload_gone(&mut self) {
+        let Some(machine) = &self.machine else { return };
+        let is_there = |generation: u64| self.libraries.values().any(|library| library.generation == generation);
+        let gone: Vec<u64> = machine.loaded.iter().copied().filter(|generation| !is_there(*generation)).collect();
+        gone.into_iter().for_each(|generation| self.unload(generation));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn take(scripting: &mut Scripting) -> Machine {
+        scripting.take_machine(|| Engine::new(1, |_| 0)).ok().unwrap()
+    }
+
+    #[test]
+    fn a_machine_that_comes_back_does_not_take_the_place_of_a_newer_one() {
+        let mut scripting = Scripting::default();
+        let machine = take(&mut scripting);
+        scripting.put_back(machine);
+        scripting.note_loaded(1);
+        let old = take(&mut scripting);
+        assert!(!scripting.has_loaded(1));
+        let new = take(&mut scripting);
+        scripting.put_back(new);
+        scripting.note_loaded(2);
+        scripting.put_back(old);
+        assert!(scripting.has_loaded(2) && !scripting.has_loaded(1));
+    }
+
+    #[test]
+    fn a_machine_that_was_forgotten_while_it_was_away_does_not_come_back() {
+        let mut scripting = Scripting::default();
+        let old = take(&mut scripting);
+        scripting.discard_machine();
+        scripting.put_back(old);
+        assert!(scripting.machine.is_none());
+    }
+}

@@ -1,0 +1,210 @@
+//! Scripts that take too long.
+//!
+//! Redis answers its clients from within the script then. Here the script stands still between two slices, in which its core serves
+//! whoever comes: with BUSY, but for the few commands that are allowed then. Only scripts that have not written are parked: others
+//! could not be killed anyway, and what they have changed would show half done.
+//!
+//! Until the script ends, no key of its core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
+
+use super::run::{Came, Failure, Script, now_us, reply_of};
+use super::{Running, Scripting};
+use crate::base::clock::UnixMillis;
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::engine::client::Caller;
+use crate::engine::core::{Core, Effect};
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call};
+use crate::engine::table::table;
+use crate::resp::{ArgsBuf, Reply, ReplyBuffer, RespVersion};
+use crate::script::{Outcome, Supply};
+
+/// How long the script goes on before the core looks after its clients.
+const SLICE_US: u64 = 2_000;
+
+const KILLED: &[u8] = b"Script killed by user with SCRIPT KILL...";
+const GIVEN_UP: &[u8] = b"This core gets other data";
+
+/// A script that stands still.
+pub(super) struct Parked {
+    script: Script,
+    caller: Caller,
+    /// By which the keys expire that it sees.
+    time_of_keys: UnixMillis,
+    /// Under which number its client awaits the reply; the runtime says it.
+    sequence: u32,
+    /// What it is to end with.
+    killed: Option<&'static [u8]>,
+}
+
+/// Leaves a script standing.
+pub(super) fn park(core: &mut Core, caller: Caller, script: Script) {
+    let Running { name, is_function, begun_us, .. } = &script.running;
+    tracing::warn!(
+        "Slow script detected: still in execution after {} milliseconds. You can try killing the script using the {} \
+         command. Script name is: {}.",
+        now_us().saturating_sub(*begun_us) / 1000,
+        if *is_function { "FUNCTION KILL" } else { "SCRIPT KILL" },
+        String::from_utf8_lossy(name)
+    );
+    let time_of_keys = core.keyspace.now();
+    core.scripting.parked = Some(Box::new(Parked { script, caller, time_of_keys, sequence: 0, killed: None }));
+}
+
+impl Scripting {
+    /// The script that stands still, if any.
+    pub fn slow_script(&self) -> Option<&Running> {
+        self.parked.as_ref().map(|parked| &parked.script.running)
+    }
+
+    /// Makes the script that stands still end with an error in its next slice.
+    pub fn kill_slow_script(&mut self) {
+        if let Some(parked) = &mut self.parked {
+            parked.killed = Some(KILLED);
+            tracing::info!("Lua script killed by user with SCRIPT KILL.");
+        }
+    }
+}
+
+impl Core {
+    /// Whether a script has been running for too long: nearly everything is refused. Expiry, eviction and the ends of MIGRATE and
+    /// RESTORE and what a primary sends wait, so that the script finds the same keys as when it began.
+    #[inline]
+    pub fn is_busy(&self) -> bool {
+        self.scripting.parked.is_some()
+    }
+
+    /// Whether writes wait until this node, or some of its slots, are handed over.
+    pub fn is_handing_over(&self) -> bool {
+        self.pause.holds_all_writes() || self.migration.held.is_some()
+    }
+
+    /// Whether there is such a script, and it may go on: it might write, and is not to while the node or some of its slots are being handed
+    /// over. That may take seconds, a pause that a client asks for any time: that one does not hold it.
+    pub fn has_script_to_go_on_with(&self) -> bool {
+        // In a transaction, what stands behind it may write.
+        let only_reads = |parked: &Parked| parked.script.run.only_reads() && !parked.caller.must_not_wait;
+        let may_go_on = |parked: &Parked| parked.killed.is_some() || only_reads(parked);
+        self.scripting.parked.as_ref().is_some_and(|parked| may_go_on(parked) || !self.is_handing_over())
+    }
+
+    /// The script that has just been parked is to be answered under this number.
+    pub fn answer_parked_as(&mut self, sequence: u32) {
+        if let Some(parked) = &mut self.scripting.parked {
+            parked.sequence = sequence;
+        }
+    }
+
+    /// Whether a script stands still that may write, or whose transaction may.
+    pub fn may_write_after_script(&self) -> bool {
+        let may_write = |parked: &Parked| !parked.script.run.only_reads() || parked.caller.must_not_wait;
+        self.scripting.parked.as_deref().is_some_and(may_write)
+    }
+
+    /// What a core refuses requests with because of a script that takes too long.
+    pub fn busy_error_on(&self, core: CoreId) -> Option<CommandError> {
+        match core == self.id {
+            true => self.is_busy().then(|| self.busy_error()),
+            false => {
+                let busy = self.scripting.busy_elsewhere.iter().find(|(other, _)| *other == core);
+                busy.map(|(_, error)| error.clone())
+            }
+        }
+    }
+
+    /// Whether a script of this client has been running for too long.
+    pub fn is_busy_with(&self, client_id: u64) -> bool {
+        self.scripting.parked.as_ref().is_some_and(|parked| parked.caller.client.id == client_id)
+    }
+
+    /// The script that stands still must not write any more.
+    pub fn forbid_parked_writes(&mut self) {
+        if let Some(parked) = &mut self.scripting.parked {
+            parked.script.run.forbid_writes();
+        }
+    }
+
+    /// What the script has read will not hold any more: it is to end.
+    pub fn give_parked_script_up(&mut self) {
+        if let Some(parked) = &mut self.scripting.parked {
+            parked.killed.get_or_insert(GIVEN_UP);
+        }
+    }
+
+    /// What is refused while a script runs.
+    #[cold]
+    pub fn busy_error(&self) -> CommandError {
+        match &self.scripting.parked {
+            Some(parked) if parked.script.running.is_function => BUSY_WITH_FUNCTION,
+            _ => BUSY_WITH_SCRIPT,
+        }
+    }
+
+    /// Another core has a script that takes too long, and refuses requests with this; or it has none any more.
+    pub fn note_busy(&mut self, core: CoreId, error: Option<CommandError>) {
+        self.scripting.busy_elsewhere.retain(|(busy, _)| *busy != core);
+        self.scripting.busy_elsewhere.extend(error.map(|error| (core, error)));
+    }
+
+    /// What a command that all cores take part in is refused with while one of them is busy. It is refused as a whole.
+    pub fn busy_error_of_any(&self) -> Option<CommandError> {
+        match self.is_busy() {
+            true => Some(self.busy_error()),
+            false => self.scripting.busy_elsewhere.first().map(|(_, error)| error.clone()),
+        }
+    }
+
+    /// Goes on with the script that is parked, for a while. Its reply, if it is done, is an effect.
+    pub fn go_on_with_script(&mut self) {
+        let Some(mut parked) = self.scripting.parked.take() else { return };
+        let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
+        let limit_us = parked.killed.is_none().then_some(SLICE_US);
+        let position = self.journal.position();
+        self.set_time_of_keys(parked.time_of_keys);
+        let came = parked.script.go_on(self, supply, limit_us);
+        self.set_time_of_keys(self.clock.unix());
+        match came {
+            Came::ThisFar => self.scripting.parked = Some(parked),
+            Came::ToAnEnd(outcome) => {
+                let Parked { script, caller, sequence, killed, .. } = *parked;
+                let Script { machine, run, running } = script;
+                self.scripting.put_back(machine);
+                self.scripting.unload_gone();
+                let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
+                count(self, caller, run.slot(), &running, failed);
+                let outcome = match killed == Some(GIVEN_UP) {
+                    true => Err(Failure { error: CommandError::STATE_CHANGED, is_counted: false }),
+                    false => reply_of(outcome),
+                };
+                let reply = outcome.unwrap_or_else(|Failure { error, is_counted }| {
+                    let line = error.line();
+                    if !is_counted {
+                        self.stats.error(&line);
+                    }
+                    let mut reply = ReplyBuffer::new();
+                    Reply::new(&mut reply, RespVersion::V2).error(&line);
+                    reply
+                });
+                let recorded = self.journal.position() != position;
+                self.effects.push(Effect::Answer { to: caller.client, sequence, reply: Box::new(reply), recorded });
+            }
+        }
+    }
+}
+
+/// Counts a script that has stood still, for INFO, SLOWLOG and LATENCY.
+fn count(core: &mut Core, caller: Caller, slot: Option<Slot>, running: &Running, failed: bool) {
+    let Running { words, begun_us, .. } = running;
+    let args: ArgsBuf = words.iter().collect();
+    let args = args.as_args();
+    if let Some(command) = args.get(0).and_then(|name| table().find(name)) {
+        let duration_us = now_us().saturating_sub(*begun_us);
+        execute::count_late(core, &Call { command, caller, slot, args }, duration_us * 1000, failed);
+    }
+}
+
+pub const BUSY_WITH_SCRIPT: CommandError =
+    CommandError::text_static("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.");
+const BUSY_WITH_FUNCTION: CommandError = CommandError::text_static(
+    "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",
+);

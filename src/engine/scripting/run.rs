@@ -1,0 +1,202 @@
+//! Driving the engine: a job is begun, what it demands is done, until it is done itself.
+
+use super::Running;
+use super::call::Run;
+use super::machine::Machine;
+use crate::engine::context::Context;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::resp::{Args, ReplyBuffer, RespVersion};
+use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, Supply};
+
+/// What the machine may be doing for so long before a library's code is given up (FUNCTION LOAD).
+const LOAD_LIMIT_MS: u64 = 500;
+
+/// How a script is to be run.
+pub struct Order<'a> {
+    pub job: Job,
+    /// The digest, or the function's name.
+    pub name: &'a [u8],
+    pub is_function: bool,
+    /// Of a script or function that says something of itself.
+    pub flags: Option<FunctionFlags>,
+    /// EVAL_RO and its like.
+    pub reads_only: bool,
+}
+
+/// Has the machine do something that calls no commands: compile a script, or run the code of a library.
+pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
+    let mut machine = match take_machine(core) {
+        Ok(machine) => machine,
+        Err(error) => return Outcome::Failed(error.line().into_owned()),
+    };
+    let begun_us = now_us();
+    let obeys = core.obeys();
+    let mut supply = Supply::Start(Box::new(job));
+    let outcome = loop {
+        supply = match machine.engine.resume(supply) {
+            Demand::Done { outcome, .. } => break outcome,
+            Demand::Log { level, line } => log(level, &line),
+            Demand::Tick if !obeys && now_us().saturating_sub(begun_us) > LOAD_LIMIT_MS * 1000 => {
+                Supply::Kill(b"FUNCTION LOAD timeout".to_vec())
+            }
+            Demand::Tick => Supply::GoOn,
+            Demand::Call { .. } | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
+        };
+    };
+    core.scripting.put_back(machine);
+    outcome
+}
+
+fn take_machine(core: &mut Core) -> Result<Machine, CommandError> {
+    core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory_counter))
+}
+
+/// The time, which does not stand still while a script runs.
+pub(super) fn now_us() -> u64 {
+    crate::base::clock::Clock::read().monotonic_us()
+}
+
+fn log(level: u8, line: &[u8]) -> Supply {
+    let line = String::from_utf8_lossy(line);
+    match level {
+        0 => tracing::trace!("{line}"),
+        1 => tracing::debug!("{line}"),
+        2 => tracing::info!("{line}"),
+        _ => tracing::warn!("{line}"),
+    }
+    Supply::GoOn
+}
+
+/// How far a script has come.
+pub(super) enum Came {
+    ToAnEnd(Outcome),
+    /// It has taken as long as it was given.
+    ThisFar,
+}
+
+/// A script under way.
+pub(super) struct Script {
+    pub machine: Machine,
+    pub run: Run,
+    pub running: Running,
+}
+
+impl Script {
+    /// Goes on, with `supply`, until the script is done or `limit_us` is over; a script that has written goes on to its end.
+    pub fn go_on(&mut self, core: &mut Core, mut supply: Supply, limit_us: Option<u64>) -> Came {
+        let begun_us = now_us();
+        self.run.enter(core);
+        let was_held = core.journal.hold();
+        let came = loop {
+            supply = match self.machine.engine.resume(supply) {
+                Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
+                Demand::Log { level, line } => log(level, &line),
+                Demand::Tick => match limit_us {
+                    Some(limit_us) if !self.run.has_written() && now_us().saturating_sub(begun_us) >= limit_us => {
+                        break Came::ThisFar;
+                    }
+                    _ => Supply::GoOn,
+                },
+                Demand::Check(args) => self.run.check(&args),
+                Demand::Call { args, version, replication } => self.run.call(core, &args, version, replication),
+            };
+        };
+        if !was_held {
+            core.journal.end_transaction();
+        }
+        self.run.leave(core);
+        came
+    }
+}
+
+/// Runs a script for a client, and writes its reply unless it is parked.
+///
+/// # Errors
+/// Why it may not run.
+pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
+    let run = Run::begin(cx, &order)?;
+    // The commands of the script say what is recorded of it.
+    cx.journal_nothing();
+    let Order { job, name, is_function, .. } = order;
+    let core = &mut *cx.core;
+    let words = || args.iter().map(<[u8]>::to_vec).collect();
+    let may_park = core.scripting.may_park && core.config.busy_reply_threshold > 0;
+    let running = Running {
+        name: name.to_vec(),
+        is_function,
+        words: if may_park { words() } else { Vec::new() },
+        begun_us: now_us(),
+    };
+    let machine = take_machine(core)?;
+    let mut script = Script { machine, run, running };
+    let limit_us = may_park.then(|| core.config.busy_reply_threshold.saturating_mul(1000));
+    let came = script.go_on(core, Supply::Start(Box::new(job)), limit_us);
+    match came {
+        Came::ToAnEnd(outcome) => {
+            core.scripting.put_back(script.machine);
+            let mut reply = reply_of(outcome).map_err(|failure| {
+                cx.is_error_counted = failure.is_counted;
+                failure.error
+            })?;
+            cx.reply.append(&mut reply);
+        }
+        Came::ThisFar => super::parked::park(core, cx.caller, script),
+    }
+    Ok(())
+}
+
+/// The error reply of a script.
+pub(super) struct Failure {
+    pub error: CommandError,
+    /// A command of the script has failed with it, and has it in its books.
+    pub is_counted: bool,
+}
+
+/// What a script's client is answered.
+///
+/// # Errors
+/// The error reply, whether the script has failed with it or returned it.
+pub(super) fn reply_of(outcome: Outcome) -> Result<ReplyBuffer, Failure> {
+    match outcome {
+        Outcome::Reply { reply, failed: true, is_counted } => {
+            let bytes = reply.to_vec();
+            let line = bytes.trim_ascii_end();
+            let error = CommandError::Text(line.strip_prefix(b"-").unwrap_or(line).to_vec().into());
+            Err(Failure { error, is_counted })
+        }
+        Outcome::Reply { reply, .. } => Ok(reply),
+        Outcome::Failed(text) => {
+            Err(Failure { error: CommandError::Text([b"ERR ", &*text].concat().into()), is_counted: false })
+        }
+        Outcome::Done | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
+    }
+}
+
+/// KEYS and ARGV of a request: the number of keys stands at `count_at`.
+pub fn split(args: &Args<'_>, count_at: usize, keys_count: usize) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
+    let mut words = args.iter().skip(count_at + 1).map(<[u8]>::to_vec);
+    let keys = words.by_ref().take(keys_count).collect();
+    (keys, words.collect())
+}
+
+/// How many keys there are; `not_a_number` is the error for what is none.
+///
+/// # Errors
+/// Redis's texts.
+pub fn keys_count(args: &Args<'_>, count_at: usize, not_a_number: CommandError) -> Result<usize, CommandError> {
+    let count = crate::base::number::parse_i64(&args[count_at]).ok_or(not_a_number)?;
+    let most = args.len() - count_at - 1;
+    match usize::try_from(count) {
+        Err(_) => Err(CommandError::text_static("ERR Number of keys can't be negative")),
+        Ok(count) if count > most => {
+            Err(CommandError::text_static("ERR Number of keys can't be greater than number of args"))
+        }
+        Ok(count) => Ok(count),
+    }
+}
+
+/// The version that the reply is written in.
+pub fn version(cx: &Context<'_>) -> RespVersion {
+    cx.reply.version()
+}

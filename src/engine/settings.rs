@@ -1,0 +1,95 @@
+//! What follows from the settings: all that is made of them and kept is made anew here, before the reply to CONFIG SET leaves.
+//!
+//! Each core keeps some things for itself ([`Core::settings_changed`]), and core 0 some for all ([`Core::publish_settings`]). All of it is made
+//! anew whatever has changed. Whoever keeps something new that depends on a setting adds it to one of the two; the rest of the code reads
+//! the settings when it needs them.
+
+use super::core::{Core, Effect, Publication};
+use super::memory_limit;
+use super::slot_usage;
+use crate::config::{Config, MaxmemoryPolicy};
+use crate::keyspace::{AccessPolicy, Disposal, LazyFree};
+
+impl Core {
+    /// Gives every core the settings that core 0 has now, and what it makes of them for all (core 0). `changed`: the directives that have
+    /// another value.
+    pub fn publish_settings(&mut self, changed: &[&'static str]) {
+        let config = Publication::Config(Box::new(self.node().config.clone()));
+        // At once here, so that the slow log judges this very call by the new threshold.
+        self.apply(config.clone());
+        self.effects.push(Effect::Publish(config));
+        if changed.contains(&"maxmemory") {
+            memory_limit::warn_if_exceeded(self);
+        }
+        if changed.contains(&"appendonly") {
+            self.append_only_changed();
+        }
+        self.tell_cluster_of_core_ports();
+
+        let (clock, old) = (self.clock, self.disk.clone());
+        let node = self.node();
+        node.trim_migrations();
+        let disk = node.persistence.view(&node.config, &old);
+        let replication = node.replication_view(clock.unix());
+        let step = node.follow_settings(&clock);
+        if disk != old {
+            self.effects.push(Effect::Publish(Publication::Disk(disk)));
+        }
+        if replication != self.replication {
+            self.effects.push(Effect::Publish(Publication::Replication(replication)));
+        }
+        if let Some(step) = step {
+            self.take_step(step);
+        }
+    }
+
+    /// Makes anew what this core has made of its settings. Core 0 does it twice for each change.
+    pub fn settings_changed(&mut self) {
+        self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
+        self.keyspace.lazy_free = lazy_free(&self.config);
+        self.slow_threshold_ns = slow_threshold_ns(&self.config);
+        self.slowlog.set_length_max(self.config.slowlog_max_len as usize);
+        self.slot_usage.measure(slot_usage::is_wanted(&self.config));
+        memory_limit::settings_changed(self);
+        super::attention::settings_changed(self);
+        super::tracking::limit(self);
+        if !self.config.latency_tracking {
+            self.stats.forget_latencies();
+        }
+    }
+
+    /// `appendonly` was set; the runtime sees to the files. While data are loaded nothing is recorded in any case.
+    fn append_only_changed(&mut self) {
+        let begins = self.awaits_base();
+        let persistence = &mut self.node().persistence;
+        match begins {
+            true => persistence.append_only.turned_on(persistence.saving.is_under_way()),
+            false => persistence.append_only.does_not_begin(),
+        }
+    }
+}
+
+/// How what expires and what is replaced is freed.
+fn lazy_free(config: &Config) -> LazyFree {
+    let disposal = |lazy| if lazy { Disposal::Background } else { Disposal::Now };
+    LazyFree { expired: disposal(config.lazyfree_lazy_expire), replaced: disposal(config.lazyfree_lazy_server_del) }
+}
+
+/// u64::MAX when neither the slow log nor the latency monitor wants anything.
+fn slow_threshold_ns(config: &Config) -> u64 {
+    let slow = u64::try_from(config.slowlog_log_slower_than).map_or(u64::MAX, |us| us.saturating_mul(1000));
+    match config.latency_monitor_threshold {
+        0 => slow,
+        ms => slow.min(ms.saturating_mul(1_000_000)),
+    }
+}
+
+/// The access clock that the eviction policy wants kept.
+pub fn access_policy(config: &Config) -> AccessPolicy {
+    match config.maxmemory_policy {
+        MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu => {
+            AccessPolicy::Lfu { log_factor: config.lfu_log_factor, decay_minutes: config.lfu_decay_time }
+        }
+        _ => AccessPolicy::Lru,
+    }
+}

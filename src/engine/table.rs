@@ -1,0 +1,386 @@
+//! The table of commands: every family's rows in one list, found by name.
+//!
+//! `rename-command` gives commands other names, or none, for whoever sends requests. What files and the streams of other nodes have is
+//! found under the old names too: nodes write those for what they record in other words than their clients'.
+
+use std::sync::OnceLock;
+
+use super::spec::CommandSpec;
+use crate::config::{Config, ConfigError};
+
+/// A command's place in the table; stable for the life of the process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CommandId(u16);
+
+impl CommandId {
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+
+    pub const fn from_index(index: usize) -> CommandId {
+        CommandId(index as u16)
+    }
+
+    pub fn spec(self) -> &'static CommandSpec {
+        table().rows[self.index()]
+    }
+}
+
+/// The rows of all commands, by family.
+pub type Families = &'static [&'static [CommandSpec]];
+
+/// All rows and their names.
+pub struct CommandTable {
+    rows: Vec<&'static CommandSpec>,
+    names: Names,
+    /// The names that the rows have, where some commands were given others.
+    own_names: Option<Names>,
+    /// Every command with another name, in lower case; an empty one is none.
+    renamed: Vec<(CommandId, Vec<u8>)>,
+}
+
+/// Top-level commands by name, in any case of letters.
+struct Names {
+    /// Open addressing over `NameKey`; a power of two, at most half full.
+    index: Vec<Option<(NameKey, CommandId)>>,
+    /// Names that are too long for a key, in lower case.
+    long: Vec<(Vec<u8>, CommandId)>,
+}
+
+/// A lower-case name and its length in three words: compared without a loop.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct NameKey([u64; 3]);
+
+/// Commands of Redis 7.2 that are not here. `rename-command` takes them as well: files that harden a node turn them off.
+const ABSENT: [&str; 2] = ["acl", "module"];
+
+/// No row has a longer name; `rename-command` may give some. One byte of the key is the length, so that a NUL is not padding.
+const NAME_BYTES_MAX: usize = 23;
+
+impl NameKey {
+    #[inline]
+    fn new(name: &[u8]) -> Option<NameKey> {
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return None;
+        }
+        let length = (name.len() as u64) << 56;
+        if let Some(word) = short_word(name) {
+            return Some(NameKey([lower(word), 0, length]));
+        }
+        let mut bytes = [0u8; NAME_BYTES_MAX + 1];
+        bytes[..name.len()].copy_from_slice(name);
+        let word = |at: usize| {
+            let eight: [u8; 8] = bytes[at..at + 8].try_into().expect("eight bytes");
+            lower(u64::from_le_bytes(eight))
+        };
+        let words = [word(0), word(8), word(16) | length];
+        Some(NameKey(words))
+    }
+
+    #[inline]
+    fn hash(self) -> usize {
+        let mixed = self.0[0] ^ self.0[1].rotate_left(21) ^ self.0[2].rotate_left(42);
+        (mixed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as usize
+    }
+}
+
+/// A name of one to eight bytes in one word, without a loop: two reads that overlap.
+#[inline]
+fn short_word(name: &[u8]) -> Option<u64> {
+    let half = |at: usize| -> Option<u64> {
+        let four: [u8; 4] = name.get(at..at + 4)?.try_into().ok()?;
+        Some(u64::from(u32::from_le_bytes(four)))
+    };
+    match name.len() {
+        4..=8 => Some(half(0)? | half(name.len() - 4)? << ((name.len() - 4) * 8)),
+        3 => Some(u64::from(name[0]) | u64::from(name[1]) << 8 | u64::from(name[2]) << 16),
+        2 => Some(u64::from(name[0]) | u64::from(name[1]) << 8),
+        1 => Some(u64::from(name[0])),
+        _ => None,
+    }
+}
+
+/// Lower-cases eight ASCII bytes at once; bytes outside A-Z stay.
+#[inline]
+const fn lower(word: u64) -> u64 {
+    const ONES: u64 = 0x0101_0101_0101_0101;
+    let seven = word & (ONES * 0x7f);
+    let above_at = seven + ONES * (0x7f - b'@' as u64);
+    let above_z = seven + ONES * (0x7f - b'Z' as u64);
+    let upper = above_at & !above_z & !word & (ONES * 0x80);
+    word | upper >> 2
+}
+
+impl Names {
+    fn new(names: &[(Vec<u8>, CommandId)]) -> Names {
+        let mut index = vec![None; (names.len() * 2).next_power_of_two()];
+        let mut long = Vec::new();
+        for (name, id) in names {
+            let Some(key) = NameKey::new(name) else {
+                long.push((name.clone(), *id));
+                continue;
+            };
+            let mask = index.len() - 1;
+            let mut at = key.hash() & mask;
+            while index[at].is_some() {
+                at = (at + 1) & mask;
+            }
+            index[at] = Some((key, *id));
+        }
+        Names { index, long }
+    }
+
+    #[inline]
+    fn find(&self, name: &[u8]) -> Option<CommandId> {
+        let Some(key) = NameKey::new(name) else { return self.find_long(name) };
+        let mask = self.index.len() - 1;
+        let mut at = key.hash() & mask;
+        while let Some((other, id)) = self.index[at] {
+            if other == key {
+                return Some(id);
+            }
+            at = (at + 1) & mask;
+        }
+        None
+    }
+
+    #[cold]
+    fn find_long(&self, name: &[u8]) -> Option<CommandId> {
+        self.long.iter().find(|(long, _)| long.eq_ignore_ascii_case(name)).map(|(_, id)| *id)
+    }
+}
+
+impl CommandTable {
+    fn new(families: Families) -> CommandTable {
+        let rows: Vec<&'static CommandSpec> = families.iter().flat_map(|family| family.iter()).collect();
+        let names = Names::new(&names_of(&rows));
+        CommandTable { rows, names, own_names: None, renamed: Vec::new() }
+    }
+
+    /// Gives commands other names: pairs of an old one and a new one, which may be empty, each after the one before.
+    ///
+    /// # Errors
+    /// Which pair is wrong, and why.
+    fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<(), (usize, &'static str)> {
+        let present = names_of(&self.rows).into_iter().map(|(name, id)| (name, Some(id)));
+        let mut names: Vec<_> = present.chain(ABSENT.map(|name| (name.into(), None))).collect();
+        let place_of = |names: &[(Vec<u8>, Option<CommandId>)], name: &[u8]| {
+            names.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
+        };
+        for (index, (old, new)) in pairs.iter().enumerate() {
+            let place = place_of(&names, old).ok_or((index, "No such command in rename-command"))?;
+            let (_, id) = names.swap_remove(place);
+            if place_of(&names, new).is_some() {
+                return Err((index, "Target command name already exists"));
+            }
+            if !new.is_empty() {
+                names.push((new.to_ascii_lowercase(), id));
+            }
+            if let Some(id) = id {
+                self.renamed.retain(|(renamed, _)| *renamed != id);
+                self.renamed.push((id, new.to_ascii_lowercase()));
+            }
+        }
+        let names: Vec<_> = names.into_iter().filter_map(|(name, id)| Some((name, id?))).collect();
+        self.own_names = Some(std::mem::replace(&mut self.names, Names::new(&names)));
+        Ok(())
+    }
+
+    /// The row of a top-level command, in any case of letters.
+    #[inline]
+    pub fn find(&self, name: &[u8]) -> Option<CommandId> {
+        self.names.find(name)
+    }
+
+    /// CLUSTER under its own name, where clients know it by another: for SYNCSLOTS alone, which only nodes say. A node does not know what
+    /// names another one has given.
+    #[cold]
+    pub fn find_for_nodes(&self, name: &[u8], sub: Option<&[u8]>) -> Option<CommandId> {
+        let command = self.own_names.as_ref()?.find(name)?;
+        let sub = self.find_sub(command, sub?)?;
+        (self.rows[sub.index()].name == "cluster|syncslots").then_some(command)
+    }
+
+    /// The row of a command, or sub-command, that a file or another node's stream has, its name first.
+    pub fn find_recorded(&self, name: &[u8], sub: Option<&[u8]>) -> Option<CommandId> {
+        let command = self.find(name).or_else(|| self.own_names.as_ref()?.find(name))?;
+        match sub {
+            Some(sub) if command.spec().run.is_container() => self.find_sub(command, sub),
+            _ => Some(command),
+        }
+    }
+
+    /// The name by which clients know a command: its own, or the one it was given, which may be empty.
+    pub fn name_of(&self, command: CommandId) -> &[u8] {
+        let renamed = self.renamed.iter().find(|(renamed, _)| *renamed == command);
+        renamed.map_or(self.rows[command.index()].name.as_bytes(), |(_, name)| name)
+    }
+
+    /// The row of `container|sub`; rows of one container stand together behind it.
+    pub fn find_sub(&self, container: CommandId, sub: &[u8]) -> Option<CommandId> {
+        let name = container.spec().name;
+        self.rows[container.index() + 1..]
+            .iter()
+            .map_while(|row| row.sub_name().filter(|(parent, _)| *parent == name))
+            .position(|(_, own)| own.as_bytes().eq_ignore_ascii_case(sub))
+            .map(|offset| CommandId((container.index() + 1 + offset) as u16))
+    }
+
+    /// `container|sub` or a plain name, as COMMAND INFO and LATENCY HISTOGRAM take them.
+    pub fn find_full(&self, name: &[u8]) -> Option<CommandId> {
+        match name.iter().position(|b| *b == b'|') {
+            None => self.find(name),
+            Some(at) => self.find_sub(self.find(&name[..at])?, &name[at + 1..]),
+        }
+    }
+
+    /// Every row, containers before their sub-commands.
+    pub fn rows(&self) -> impl Iterator<Item = (CommandId, &'static CommandSpec)> + '_ {
+        self.rows.iter().enumerate().map(|(index, row)| (CommandId(index as u16), *row))
+    }
+
+    /// The commands that clients can call, without sub-commands.
+    pub fn top_level(&self) -> impl Iterator<Item = CommandId> + '_ {
+        let all = self.rows().filter(|(_, row)| row.sub_name().is_none()).map(|(id, _)| id);
+        all.filter(|id| !self.name_of(*id).is_empty())
+    }
+
+    /// The sub-commands of a container.
+    pub fn subcommands(&self, container: CommandId) -> impl Iterator<Item = (CommandId, &'static CommandSpec)> + '_ {
+        let name = container.spec().name;
+        let is_container = container.spec().run.is_container();
+        let first = container.index() + 1;
+        self.rows[first..]
+            .iter()
+            .take_while(move |row| is_container && row.sub_name().is_some_and(|(parent, _)| parent == name))
+            .enumerate()
+            .map(move |(offset, row)| (CommandId((first + offset) as u16), *row))
+    }
+
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+/// The names that the rows have.
+fn names_of(rows: &[&'static CommandSpec]) -> Vec<(Vec<u8>, CommandId)> {
+    let named = |(position, row): (usize, &&CommandSpec)| (row.name.as_bytes().to_vec(), CommandId(position as u16));
+    rows.iter().enumerate().filter(|(_, row)| row.sub_name().is_none()).map(named).collect()
+}
+
+static TABLE: OnceLock<CommandTable> = OnceLock::new();
+
+/// The one table. It never changes.
+///
+/// # Panics
+/// [`build`] has not been called.
+#[inline]
+pub fn table() -> &'static CommandTable {
+    #[cfg(test)]
+    TABLE.get_or_init(|| CommandTable::new(crate::commands::FAMILIES));
+    TABLE.get().expect("the node builds the table when it starts")
+}
+
+/// Builds the table, with the names that `rename-command` gives.
+///
+/// # Errors
+/// The first `rename-command` line that is wrong.
+///
+/// # Panics
+/// The table has been built before.
+pub fn build(families: Families, config: &Config) -> Result<(), ConfigError> {
+    let mut table = CommandTable::new(families);
+    let rows: Vec<_> = config.file_rows.iter().filter(|row| row.kind() == "rename-command").collect();
+    if !rows.is_empty() {
+        let pairs: Vec<(&[u8], &[u8])> = rows.iter().map(|row| (&row.words[1][..], &row.words[2][..])).collect();
+        table.rename(&pairs).map_err(|(index, reason)| rows[index].error(reason))?;
+    }
+    assert!(TABLE.set(table).is_ok(), "a process has one table");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_found_in_any_case() {
+        assert_eq!(table().find(b"GeT").unwrap().spec().name, "get");
+        assert_eq!(table().find(b"no-such-command"), None);
+        assert_eq!(table().find(b"get\x00"), None);
+        assert_eq!(table().find(&[0xC7, 0xC5, 0xD4]), None, "high bytes are not letters");
+    }
+
+    #[test]
+    fn every_row_is_found_under_its_own_name() {
+        for (id, row) in table().rows() {
+            assert_eq!(table().find_full(row.name.as_bytes()), Some(id), "{}", row.name);
+        }
+    }
+
+    #[test]
+    fn a_renamed_command_has_its_new_name_for_clients_and_both_in_files() {
+        let mut table = CommandTable::new(crate::commands::FAMILIES);
+        let long = b"b840fc02d524045429941cc15f59e41cb7be6c52";
+        table
+            .rename(&[(b"FlushAll", b""), (b"config", long), (b"set", b"Put"), (b"put", b"set2"), (b"get", b"GET")])
+            .unwrap();
+        let name = |found: Option<CommandId>| found.map(|id| id.spec().name);
+        assert_eq!(
+            (table.find(b"flushall"), table.find(b""), table.find(b"set"), table.find(b"put")),
+            Default::default()
+        );
+        assert_eq!((name(table.find(b"SET2")), name(table.find(b"get"))), (Some("set"), Some("get")));
+        assert_eq!(name(table.find_full(&[&long.to_ascii_uppercase()[..], b"|get"].concat())), Some("config|get"));
+        assert_eq!(name(table.find_recorded(b"flushall", None)), Some("flushall"));
+        assert_eq!(name(table.find_recorded(b"Set2", Some(b"x"))), Some("set"));
+        assert_eq!(table.top_level().count() + 1, CommandTable::new(crate::commands::FAMILIES).top_level().count());
+    }
+
+    #[test]
+    fn commands_of_redis_that_are_not_here_may_be_renamed() {
+        let mut table = CommandTable::new(crate::commands::FAMILIES);
+        table.rename(&[(b"MODULE", b""), (b"ACL", b"users"), (b"Users", b"")]).unwrap();
+        assert_eq!((table.find(b"module"), table.find(b"users")), (None, None));
+        assert_eq!(table.top_level().count(), CommandTable::new(crate::commands::FAMILIES).top_level().count());
+        assert_eq!(table.rename(&[(b"get", b"acl")]), Err((0, "Target command name already exists")));
+    }
+
+    #[test]
+    fn nodes_say_syncslots_whatever_clients_call_cluster() {
+        let mut table = CommandTable::new(crate::commands::FAMILIES);
+        table.rename(&[(b"cluster", b"")]).unwrap();
+        let found = |sub: &[u8]| table.find_for_nodes(b"CLUSTER", Some(sub)).is_some();
+        assert_eq!((found(b"SyncSlots"), found(b"reset")), (true, false));
+        assert_eq!((table.find(b"cluster"), table.find_for_nodes(b"CLUSTER", None)), (None, None));
+    }
+
+    #[test]
+    fn a_wrong_new_name_is_refused() {
+        let rename = |old: &[u8], new: &[u8]| {
+            CommandTable::new(crate::commands::FAMILIES).rename(&[(b"ping", b"pong"), (old, new)])
+        };
+        assert_eq!(rename(b"ping", b"x"), Err((1, "No such command in rename-command")));
+        assert_eq!(rename(b"config|get", b"x"), Err((1, "No such command in rename-command")));
+        assert_eq!(rename(b"get", b"Pong"), Err((1, "Target command name already exists")));
+    }
+
+    #[test]
+    fn subcommand_rows_follow_their_container() {
+        for (_, row) in table().rows() {
+            if let Some((parent, _)) = row.sub_name() {
+                let container = table().find(parent.as_bytes()).unwrap();
+                assert!(container.spec().run.is_container(), "{parent}");
+            }
+        }
+    }
+
+    #[test]
+    fn lower_touches_letters_only() {
+        assert_eq!(lower(u64::from_le_bytes(*b"AZ@[az\xC1{")).to_le_bytes(), *b"az@[az\xC1{");
+    }
+}

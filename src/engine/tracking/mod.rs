@@ -1,0 +1,185 @@
+//! Client-side caching: clients that keep copies of what they read are told when it changes.
+//!
+//! A read of a client in default mode is remembered on the core that owns the key (`remember`, called after the handler); a
+//! change comes back from the keyspace through `attention::settle` ([`key_changed`]) and leaves as `Effect::Deliver` of a
+//! [`Delivery::Invalidate`](super::pubsub::Delivery) to the core of the client, where [`receive`] decides by the client's options
+//! whether and in which form it is told. Keys for clients in broadcasting mode are gathered until the end of the turn ([`broadcast`]).
+
+mod table;
+
+use bytes::Bytes;
+
+use super::client::Client;
+use super::core::{Core, Effect};
+use super::execute::Call;
+use super::gate;
+use super::pubsub::Delivery;
+use super::spec::{Flags, Group};
+use crate::base::client_ref::ClientRef;
+use crate::keyspace::NotesWanted;
+use crate::resp::RespVersion;
+
+pub use table::{MovedReaders, TrackingTable};
+
+/// What CLIENT TRACKING ON has set.
+#[derive(Clone, Debug, Default)]
+pub struct Tracking {
+    pub bcast: bool,
+    pub optin: bool,
+    pub optout: bool,
+    pub noloop: bool,
+    /// Who is told in the client's place.
+    pub redirect: Option<ClientRef>,
+    pub broken_redirect: bool,
+    /// CLIENT CACHING was given for the next command.
+    pub caching: bool,
+    /// It may have read something since it was told that all keys have gone.
+    pub has_read: bool,
+    /// Its last request drops all keys, and no other is under way.
+    pub flushes_alone: bool,
+    pub prefixes: Vec<Vec<u8>>,
+}
+
+impl Tracking {
+    /// Whether what the client reads now is to be remembered.
+    pub fn remembers(&self) -> bool {
+        let in_default_mode = !self.bcast;
+        in_default_mode && if self.optin { self.caching } else { !(self.optout && self.caching) }
+    }
+}
+
+/// Remembers who has read the keys of a command on this core.
+#[cold]
+pub fn remember(core: &mut Core, call: &Call<'_>) {
+    let spec = call.command.spec();
+    // What a script reads is what its commands read.
+    if !spec.flags.has(Flags::READONLY) || spec.group == Group::PubSub || spec.runs_script() {
+        return;
+    }
+    let (db, client) = (usize::from(call.caller.db), call.caller.client);
+    let _ = gate::for_each_key(spec, &call.args, &mut |key| {
+        core.tracking.remember(&mut core.keyspace, db, key, client);
+        Ok(())
+    });
+    limit(core);
+}
+
+/// A marked key, or any key while somebody listens to prefixes, has changed.
+pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
+    let by = core.running_client;
+    let to = core.tracking.key_changed(&mut core.keyspace, db, key, by);
+    invalidate(core, to, vec![(Bytes::copy_from_slice(key), by)]);
+}
+
+fn invalidate(core: &mut Core, to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>) {
+    if !to.is_empty() {
+        core.effects.push(Effect::Deliver { to, delivery: Delivery::Invalidate { keys, bcast: false } });
+    }
+}
+
+/// Tells those who listen to prefixes what has changed in this turn.
+pub fn broadcast(core: &mut Core) {
+    for changes in core.tracking.take_news() {
+        let delivery = Delivery::Invalidate { keys: changes.keys, bcast: true };
+        core.effects.push(Effect::Deliver { to: changes.to, delivery });
+    }
+}
+
+/// Databases of this core are about to be flushed: its clients forget all they have. So do those of other cores that have read keys here:
+/// their cores may have flushed before, and told them before they read. Nobody knows what those have read who listen to prefixes.
+pub fn flushed(core: &mut Core) {
+    let mut readers = core.tracking.clear(&mut core.keyspace);
+    let id = core.id;
+    readers.retain(|reader| reader.core != id);
+    let tracking = core.clients.iter().filter(|(_, client)| client.tracking.is_some());
+    let own: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(id).client).collect();
+    for (to, is_again) in [(own, false), (readers, true)] {
+        if !to.is_empty() {
+            core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again } });
+        }
+    }
+}
+
+/// Keeps the table within tracking-table-max-keys, of which each core has its share: clients forget what does not fit.
+pub fn limit(core: &mut Core) {
+    let keys_max = match core.config.tracking_table_max_keys {
+        0 => return,
+        keys_max => (keys_max / core.facts.cores_count as u64).max(1) as usize,
+    };
+    while let Some((key, to)) = core.tracking.forget_excess(&mut core.keyspace, keys_max) {
+        invalidate(core, to, vec![(key, 0)]);
+    }
+}
+
+/// What becomes of an invalidation on the core of its client.
+pub enum Told {
+    Nothing,
+    /// These bytes for the client itself.
+    Here(Bytes),
+    /// For the client that is told in its place.
+    Redirected(ClientRef, Delivery),
+}
+
+/// An invalidation has reached the core of the client that it is for. `awaits_replies`: requests of the client are under way, and may still bring
+/// what was there before.
+pub fn receive(client: &mut Client, me: ClientRef, delivery: &Delivery, awaits_replies: bool) -> Told {
+    let Some(tracking) = &mut client.tracking else { return Told::Nothing };
+    let keys = match delivery {
+        Delivery::Invalidate { keys, bcast } => {
+            if *bcast != tracking.bcast {
+                return Told::Nothing; // from before its mode changed
+            }
+            let own = |by: &u64| tracking.noloop && *by == client.id;
+            let keys: Vec<Bytes> = keys.iter().filter(|(_, by)| !own(by)).map(|(key, _)| key.clone()).collect();
+            if keys.is_empty() {
+                return Told::Nothing;
+            }
+            Some(keys)
+        }
+        Delivery::InvalidateAll { is_again } => {
+            if !std::mem::replace(&mut tracking.has_read, awaits_replies) && *is_again {
+                return Told::Nothing;
+            }
+            None
+        }
+        _ => None,
+    };
+    match tracking.redirect {
+        Some(to) => Told::Redirected(to, Delivery::Redirected { keys, version: client.resp, from: me }),
+        None if client.resp == RespVersion::V3 => {
+            Told::Here(super::pubsub::encoded_invalidation(keys.as_deref(), client.resp))
+        }
+        None => Told::Nothing,
+    }
+}
+
+/// What another client would have been told has reached the client to which it is redirected.
+pub fn redirected(client: &Client, delivery: &Delivery) -> Told {
+    // In version 2 only a client that listens can be told anything.
+    if client.resp == RespVersion::V3 || client.is_listening() {
+        Told::Here(delivery.encoded(client.resp))
+    } else {
+        Told::Nothing
+    }
+}
+
+/// The client that was told in this one's place has gone.
+pub fn redirect_broken(client: &mut Client, delivery: &Delivery) -> Told {
+    let Some(tracking) = &mut client.tracking else { return Told::Nothing };
+    tracking.broken_redirect = true;
+    if client.resp == RespVersion::V3 { Told::Here(delivery.encoded(client.resp)) } else { Told::Nothing }
+}
+
+/// While somebody listens to prefixes every change is noted.
+pub fn prefixes_changed(core: &mut Core) {
+    let wanted = NotesWanted { changed: core.tracking.has_prefixes(), ..core.keyspace.notes_wanted() };
+    core.keyspace.set_notes(wanted);
+}
+
+/// The client that is told in this one's place: 0 for none, -1 without tracking.
+pub fn redirection(client: &Client) -> i64 {
+    match &client.tracking {
+        None => -1,
+        Some(tracking) => tracking.redirect.map_or(0, |to| to.id as i64),
+    }
+}

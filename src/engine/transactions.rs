@@ -1,0 +1,316 @@
+//! MULTI, EXEC, DISCARD, WATCH, UNWATCH: commands that are queued and then run one after the other with nothing in between.
+//!
+//! The gate queues requests in the client's [`Transaction`] on its connection's core. EXEC asks [`plan`] where they run:
+//! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
+//!   of the client there (`Core::guest`), whose settings go back with the reply;
+//! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
+//!   outside of a transaction: in order, but not undisturbed.
+//!
+//! What the client watches decides first: every core on which it watches something is asked.
+
+use super::client::{Caller, Client};
+use super::core::{Core, Effect};
+use super::error::CommandError;
+use super::execute::{self, Call};
+use super::gate::{self, Place, Placed};
+use super::monitor;
+use super::routing::{self, Standing};
+use super::spec::{CommandSpec, Flags, Group, Keys, Run};
+use super::table::CommandId;
+use super::watch::ExecState;
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
+
+/// A request that was queued.
+#[derive(Clone)]
+pub struct Queued {
+    pub command: CommandId,
+    /// The command's, but for a script that says something of itself (`Scripting::flags_of`).
+    pub flags: Flags,
+    pub slot: Option<Slot>,
+    pub args: ArgsBuf,
+}
+
+/// What a client has queued since MULTI.
+#[derive(Clone, Default)]
+pub struct Transaction {
+    pub queue: Vec<Queued>,
+    /// A request was refused: EXEC will be, too.
+    pub failed: bool,
+    /// Whether it may run depends on which keys are here (set by `plan`).
+    pub is_slot_open: bool,
+}
+
+impl Transaction {
+    /// Bytes that the queue takes.
+    pub fn memory_bytes(&self) -> usize {
+        let requests = self.queue.iter().map(|queued| queued.args.as_args().total_bytes());
+        requests.sum::<usize>() + self.queue.capacity() * size_of::<Queued>()
+    }
+
+    /// Whether EXEC is refused while the node lacks memory: when any of its commands would be.
+    pub fn needs_memory(&self) -> bool {
+        self.queue.iter().any(|queued| queued.flags.has(Flags::DENYOOM))
+    }
+}
+
+/// Where a transaction runs.
+pub enum Plan {
+    Core(CoreId),
+    /// One request after the other, each where it belongs.
+    Pieces,
+}
+
+/// Where the queued requests run now: the cluster may have changed since they were queued.
+///
+/// # Errors
+/// What the gate says of one of them, or that their keys are of different slots.
+pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Result<Plan, CommandError> {
+    let standing = Standing::of_transaction(caller, &transaction.queue);
+    // A node without cluster mode has all keys on its first core.
+    let first_has_all = !core.cluster.enabled;
+    let (mut owner, mut has_several_owners) = (None, false);
+    let (mut concerns_all, mut concerns_keys_of_all) = (false, false);
+    let mut common = None;
+    for queued in &mut transaction.queue {
+        let spec = queued.command.spec();
+        let Placed { place, slot, is_slot_open } = gate::place(core, spec, &queued.args.as_args(), standing)?;
+        queued.slot = slot;
+        transaction.is_slot_open |= is_slot_open;
+        if let Some(slot) = slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_))) {
+            if common.is_some_and(|common| common != slot) {
+                return Err(CommandError::CrossSlot);
+            }
+            common = Some(slot);
+        }
+        match (spec.run, place) {
+            // A slot's number may be of another core than the keys. One without a slot has an error for its client, anywhere.
+            (Run::OnOwner(_), Place::Core(core)) if slot.is_some() || first_has_all => {
+                has_several_owners |= owner.is_some_and(|owner| owner != core);
+                owner = Some(core);
+            }
+            (Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. }, _) => {
+                let is_about_keys = spec.group == Group::Generic || spec.flags.has(Flags::KEYSPACE);
+                concerns_keys_of_all |= is_about_keys;
+                concerns_all |= !is_about_keys;
+            }
+            (Run::OnFirstCore(_), _) => concerns_keys_of_all = true,
+            _ => {}
+        }
+    }
+    if core.facts.cores_count == 1 {
+        Ok(Plan::Core(core.id))
+    } else if concerns_all || has_several_owners || concerns_keys_of_all && !first_has_all {
+        Ok(Plan::Pieces)
+    } else if first_has_all && (owner.is_some() || concerns_keys_of_all) {
+        Ok(Plan::Core(CoreId::FIRST))
+    } else {
+        Ok(Plan::Core(owner.unwrap_or(core.id)))
+    }
+}
+
+/// EXEC of a transaction that needs memory while there is none left.
+pub fn out_of_memory() -> CommandError {
+    let reason = CommandError::OutOfMemory.text();
+    CommandError::formatted(format!("EXECABORT Transaction discarded because of: {reason}"))
+}
+
+/// A transaction on its way to the core that runs it.
+pub struct Exec {
+    pub caller: Caller,
+    /// EXEC itself.
+    pub command: CommandId,
+    /// What is still to be run.
+    pub queue: Vec<Queued>,
+    /// A copy of the client, if commands about the connection are queued, or monitors want to know where they come from. The
+    /// transaction runs on another core then, or has waited, so that its client may have gone.
+    pub guest: Option<Box<Client>>,
+    /// The client watches keys of the core that runs it.
+    pub watches: bool,
+    /// The other cores on which the client has watched keys, and the transaction's number there.
+    pub watch_cores: Vec<CoreId>,
+    pub number: u64,
+    /// What it shares with these cores.
+    pub state: Option<Box<dyn ExecState>>,
+    /// The core's count of changes when the transaction began to run.
+    pub dirty_before: u64,
+}
+
+impl Exec {
+    /// Whether a queued command is about the connection.
+    pub fn needs_client(queue: &[Queued]) -> bool {
+        queue.iter().any(|queued| is_about_connection(queued.command.spec()))
+    }
+
+    /// Whether a command that is left writes, or may.
+    pub fn may_write(&self) -> bool {
+        self.queue.iter().any(|queued| queued.command.spec().may_write())
+    }
+
+    /// The client has gone: commands about its connection do not run any more. SELECT still does, for the commands behind it.
+    pub fn client_has_left(&mut self) {
+        self.queue.retain(|queued| {
+            let spec = queued.command.spec();
+            let is_about_client = spec.group == Group::Connection || spec.is_subscription() || spec.name == "monitor";
+            spec.name == "select" || !is_about_client && !is_about_connection(spec)
+        });
+    }
+}
+
+fn is_about_connection(spec: &CommandSpec) -> bool {
+    matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
+}
+
+/// Whether what a client watches on this core is untouched; it watches nothing here after.
+pub fn end_watches(core: &mut Core, client_id: u64) -> bool {
+    core.watches.refresh(&core.keyspace, client_id);
+    core.watches.end(&mut core.keyspace, client_id)
+}
+
+/// As [`end_watches`], for a transaction that is about to run on another core (`Watches::leave_to`).
+pub fn leave_watches(core: &mut Core, client_id: u64, number: u64, state: Box<dyn ExecState>) -> bool {
+    core.watches.refresh(&core.keyspace, client_id);
+    if core.may_write_after_script() {
+        // What stands still here has begun before.
+        end_watches(core, client_id);
+        return false;
+    }
+    core.watches.leave_to(&mut core.keyspace, client_id, number, state)
+}
+
+/// Begins a transaction whose client watches keys on other cores, too. False if one of them has changed.
+///
+/// Before, it aborts those that watch what it is about to write, if they run on cores where its client has watched keys. They do the same. So of
+/// two that watch each other's keys, one at most begins.
+fn begin(core: &Core, exec: &Exec) -> bool {
+    let Some(state) = &exec.state else { return true };
+    if core.watches.has_transactions() {
+        for queued in exec.queue.iter().filter(|queued| queued.command.spec().may_write()) {
+            let args = queued.args.as_args();
+            let places = gate::key_indexes(queued.command.spec(), &args).unwrap_or_default();
+            let is_written = |key: &[u8]| places.iter().any(|place| args.get(*place) == Some(key));
+            core.watches.abort_transactions(&exec.watch_cores, is_written);
+        }
+    }
+    state.begin()
+}
+
+/// The reply to EXEC when a watched key was touched.
+pub fn write_aborted(caller: &Caller, output: &mut ReplyBuffer) {
+    Reply::new(output, caller.resp).null_array();
+}
+
+/// Refuses a transaction that has waited on the core that runs it.
+pub fn refuse_late(core: &mut Core, exec: &Exec, error: &CommandError, output: &mut ReplyBuffer) {
+    if exec.watches {
+        end_watches(core, exec.caller.client.id);
+    }
+    execute::refuse(core, Some(exec.command), error, output);
+}
+
+/// Whether a transaction has come to its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ran {
+    ToItsEnd,
+    /// A script of it takes too long and stands still, and the transaction with it. [`go_on`] runs the rest of the queue.
+    UpToScript,
+}
+
+/// Runs all requests of a transaction, unless a key that its client watches was touched.
+pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
+    if exec.caller.is_slot_open
+        && let Err(error) = routing::judge_transaction(core, &exec.caller, &exec.queue)
+    {
+        if exec.watches {
+            end_watches(core, exec.caller.client.id);
+        }
+        execute::refuse(core, Some(exec.command), &error, output);
+        return Ran::ToItsEnd;
+    }
+    let is_intact = !exec.watches || end_watches(core, exec.caller.client.id);
+    if !is_intact || !begin(core, exec) {
+        write_aborted(&exec.caller, output);
+        return Ran::ToItsEnd;
+    }
+    exec.caller.is_slot_open = false;
+    exec.dirty_before = core.keyspace.stats.dirty;
+    Reply::new(output, exec.caller.resp).array(exec.queue.len());
+    go_on(core, exec, output)
+}
+
+/// Runs what is left of a transaction. Its changes are one unit of the journal.
+pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
+    core.guest = exec.guest.take();
+    core.journal.begin_transaction();
+    let stands_at = exec.queue.iter().position(|queued| {
+        run_queued(core, exec, queued, output);
+        core.is_busy()
+    });
+    if stands_at.is_none() && !core.monitors.is_empty() {
+        let args: ArgsBuf = [exec.command.spec().name].into_iter().collect();
+        let call = Call { command: exec.command, caller: exec.caller, slot: None, args: args.as_args() };
+        monitor::feed(core, &call);
+    }
+    core.journal.end_transaction();
+    exec.guest = core.guest.take();
+    let Some(place) = stands_at else { return Ran::ToItsEnd };
+    exec.queue.drain(..=place);
+    Ran::UpToScript
+}
+
+fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyBuffer) {
+    let mut caller = exec.caller;
+    if let Some(client) = core.own_client(exec.caller.client) {
+        let tracks = caller.tracks || client.tracks();
+        caller = Caller { db: client.db, resp: client.resp, no_touch: client.no_touch, tracks, ..caller };
+    }
+    caller.must_not_wait = true;
+    let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
+    if !core.monitors.is_empty() {
+        monitor::feed_script(core, &call);
+    }
+    match call.command.spec().run {
+        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+            let share = execute::run_part(core, &call);
+            execute::merge(core, &call, vec![share], output);
+        }
+        _ => {
+            // Half of a transaction must not show. So a script stands still only if nothing was changed before it.
+            core.scripting.may_park = core.keyspace.stats.dirty == exec.dirty_before;
+            execute::run(core, &call, output);
+            core.scripting.may_park = false;
+        }
+    }
+    if !core.monitors.is_empty() {
+        monitor::feed(core, &call);
+    }
+}
+
+/// Answers what is left of a transaction with this error.
+pub fn refuse_rest(core: &mut Core, exec: &mut Exec, error: &CommandError, output: &mut ReplyBuffer) {
+    exec.queue.drain(..).for_each(|queued| execute::refuse(core, Some(queued.command), error, output));
+}
+
+/// The gate refuses EXEC itself: its transaction is over, if there is one, and so are the watches. Returns what EXEC answers.
+pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> CommandError {
+    let client = &mut core.clients[index as usize];
+    let transaction = client.transaction.take();
+    let cores = std::mem::take(&mut client.watch_cores);
+    let caller = client.caller(core.id);
+    (client.asking, client.watched_count) = (false, 0);
+    if !cores.is_empty() {
+        core.effects.push(Effect::Unwatch { client: caller.client, cores });
+    }
+    // What the cluster has against it is said first, if this is an EXEC at all.
+    let transaction = transaction.filter(|_| core.cluster.enabled && !matches!(error, CommandError::WrongArity(_)));
+    let elsewhere = transaction.and_then(|mut transaction| plan(core, &caller, &mut transaction).err());
+    elsewhere.unwrap_or_else(|| discarded(error))
+}
+
+/// What EXEC answers when it is refused with this.
+pub fn discarded(error: &CommandError) -> CommandError {
+    let line = error.line();
+    let why = line.strip_prefix(b"ERR ").unwrap_or(&line);
+    CommandError::Text([b"EXECABORT Transaction discarded because of: ", why].concat().into())
+}

@@ -1,0 +1,310 @@
+//! Snapshots: whether one is under way, how the last one ended, and when the next one is due.
+//!
+//! SAVE and BGSAVE do the same work, and the node serves its clients meanwhile. Only the client of SAVE waits for the file.
+
+use crate::config::{Config, SavePoint};
+
+/// The options of SHUTDOWN.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ShutdownOptions {
+    pub now: bool,
+    pub force: bool,
+    /// `Some(true)` for SAVE, `Some(false)` for NOSAVE.
+    pub save: Option<bool>,
+}
+
+/// How long after a failure no save point makes the next attempt due.
+const RETRY_DELAY_S: i64 = 5;
+
+/// Who wants a snapshot in `dbfilename`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SaveFor {
+    /// BGSAVE and save points: nobody waits.
+    Background,
+    /// SAVE: the reply that was just written waits.
+    Foreground,
+    /// SHUTDOWN, or a signal: from the cut on no reply leaves, so that nothing is acknowledged that the file does not have.
+    Shutdown(ShutdownOptions),
+    /// BGREWRITEAOF and its like: the base of the append-only files, which goes to their folder.
+    Rewrite,
+    /// Replicas, whose sockets it goes to.
+    Replicas,
+    /// Replicas that are sent the file.
+    ReplicasFile,
+    /// DEBUG RELOAD: the reply waits, and the file is loaded again.
+    Reload,
+}
+
+/// What is known of snapshots; core 0's.
+#[derive(Debug, Default)]
+pub struct Saving {
+    current: Option<CurrentSave>,
+    /// BGSAVE was asked for at a time when it could not begin, or was given up.
+    scheduled: bool,
+    /// All keys were removed: the file is to follow at once.
+    flushed: bool,
+    last_save_s: i64,
+    last_try_s: i64,
+    /// The last one in the background.
+    failed: bool,
+    last_duration_s: Option<i64>,
+    saves: u64,
+    /// The sum of the cores' changes that the last file has.
+    saved_changes: u64,
+    /// SHUTDOWN has begun and waits for its snapshot.
+    shutting_down: bool,
+    /// A signal has asked for that.
+    signalled: bool,
+    /// What was loaded last broke off: the file has more.
+    is_partial: bool,
+}
+
+/// A snapshot under way.
+#[derive(Debug)]
+struct CurrentSave {
+    purpose: SaveFor,
+    begun_s: i64,
+    changes: u64,
+    keys_total: u64,
+    keys_processed: u64,
+}
+
+/// What INFO shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SavingFigures {
+    pub in_progress: bool,
+    pub last_save_s: i64,
+    pub failed: bool,
+    pub last_duration_s: Option<i64>,
+    pub begun_s: Option<i64>,
+    pub saves: u64,
+    pub saved_changes: u64,
+    pub keys_processed: u64,
+    pub keys_total: u64,
+}
+
+impl Saving {
+    /// Of a node that has been started now, whose data are as new as that.
+    pub fn new(now_s: i64) -> Saving {
+        Saving { last_save_s: now_s, ..Saving::default() }
+    }
+
+    /// Whether a snapshot is under way.
+    pub fn is_under_way(&self) -> bool {
+        self.current.is_some()
+    }
+
+    /// Whether SHUTDOWN waits for its snapshot.
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutting_down
+    }
+
+    pub fn set_shutting_down(&mut self, shutting_down: bool) {
+        self.shutting_down = shutting_down;
+        self.signalled &= shutting_down;
+    }
+
+    /// Whether the node ends because of a signal.
+    pub fn is_ending_by_signal(&self) -> bool {
+        self.signalled
+    }
+
+    /// A signal has come. If the node ends, it ends because of that.
+    pub fn signalled(&mut self) {
+        self.signalled = self.shutting_down;
+    }
+
+    /// The changes of all cores, `changes` since their start, that the file does not have.
+    pub fn unsaved(&self, changes: u64) -> u64 {
+        changes.saturating_sub(self.saved_changes)
+    }
+
+    /// The data are those of the file: they were just loaded. `changes`: of all cores since their start.
+    pub fn forget_changes(&mut self, changes: u64) {
+        self.saved_changes = changes;
+    }
+
+    /// Data were loaded again, all or (`is_partial`) some of them.
+    pub fn note_loaded(&mut self, is_partial: bool) {
+        self.is_partial = is_partial;
+    }
+
+    /// Whether loading has broken off, and nobody has removed what there is.
+    pub fn has_partial_data(&self) -> bool {
+        self.is_partial
+    }
+
+    /// All keys were removed. With save points the file must not bring them back.
+    pub fn note_flush(&mut self, config: &Config) {
+        self.is_partial = false;
+        self.flushed = !config.save.is_empty();
+    }
+
+    /// BGSAVE SCHEDULE: a snapshot begins as soon as it can.
+    pub fn schedule(&mut self) {
+        self.scheduled = true;
+    }
+
+    /// One begins. Handlers say it before the runtime does, so that there are never two.
+    pub fn begin(&mut self, purpose: SaveFor, now_s: i64) {
+        assert!(self.current.is_none(), "one snapshot at a time");
+        self.saves += u64::from(!matches!(purpose, SaveFor::Shutdown(_)));
+        self.last_try_s = now_s;
+        self.current = Some(CurrentSave { purpose, begun_s: now_s, changes: 0, keys_total: 0, keys_processed: 0 });
+    }
+
+    /// All cores have begun: what there is to save, and the changes that the file will have.
+    pub fn cut(&mut self, purpose: SaveFor, keys_total: u64, changes: u64) {
+        if let Some(current) = self.current_for(purpose) {
+            (current.keys_total, current.changes) = (keys_total, changes);
+        }
+    }
+
+    /// So many more keys are on their way to the file.
+    pub fn progressed(&mut self, purpose: SaveFor, keys: u64) {
+        if let Some(current) = self.current_for(purpose) {
+            current.keys_processed += keys;
+        }
+    }
+
+    /// The snapshot under way if it is for this: a rewrite has its own books, and SAVE may wait for its end.
+    fn current_for(&mut self, purpose: SaveFor) -> Option<&mut CurrentSave> {
+        self.current.as_mut().filter(|current| current.purpose == purpose)
+    }
+
+    /// The file is in its place, or the attempt has failed or was given up (`outcome` is `None`).
+    pub fn end(&mut self, purpose: SaveFor, outcome: Option<bool>, now_s: i64) {
+        let Some(current) = self.current.take_if(|current| current.purpose == purpose) else { return };
+        let is_background = matches!(current.purpose, SaveFor::Background | SaveFor::ReplicasFile);
+        if current.purpose == SaveFor::Replicas {
+            return; // there is no file
+        }
+        match outcome {
+            Some(true) => {
+                self.saved_changes = current.changes;
+                (self.last_save_s, self.failed) = (now_s, false);
+            }
+            // As in Redis: whoever waits for the reply knows.
+            Some(false) => self.failed |= is_background,
+            // It is made as soon as what came in between is over, be it SHUTDOWN that was called off.
+            None => self.scheduled |= current.purpose == SaveFor::Background,
+        }
+        if is_background && outcome.is_some() {
+            self.last_duration_s = Some(now_s - current.begun_s);
+        }
+    }
+
+    /// Whether commands that write are refused because the last snapshot failed.
+    pub fn refuses_writes(&self, config: &Config) -> bool {
+        self.failed && config.stop_writes_on_bgsave_error && !config.save.is_empty()
+    }
+
+    /// Whether a snapshot is to begin now; `is_busy` while another kind of work on files excludes it.
+    pub fn is_due(&mut self, config: &Config, now_s: i64, changes: u64, is_busy: bool) -> bool {
+        if self.current.is_some() || is_busy || self.shutting_down {
+            return false;
+        }
+        if std::mem::take(&mut self.flushed) {
+            return true;
+        }
+        let may_try = !self.failed || now_s - self.last_try_s > RETRY_DELAY_S;
+        if !may_try {
+            return false;
+        }
+        if std::mem::take(&mut self.scheduled) {
+            return true;
+        }
+        let (unsaved, age_s) = (self.unsaved(changes), now_s - self.last_save_s);
+        let is_reached = |point: &&SavePoint| {
+            unsaved >= u64::from(point.changes) && age_s > i64::try_from(point.seconds).unwrap_or(i64::MAX)
+        };
+        let reached = config.save.iter().find(is_reached);
+        if let Some(point) = reached {
+            tracing::info!("{} changes in {} seconds. Saving...", point.changes, point.seconds);
+        }
+        reached.is_some()
+    }
+
+    pub fn figures(&self) -> SavingFigures {
+        let current = self.current.as_ref();
+        SavingFigures {
+            in_progress: current.is_some(),
+            last_save_s: self.last_save_s,
+            failed: self.failed,
+            last_duration_s: self.last_duration_s,
+            begun_s: current.map(|current| current.begun_s),
+            saves: self.saves,
+            saved_changes: self.saved_changes,
+            keys_processed: current.map_or(0, |current| current.keys_processed),
+            keys_total: current.map_or(0, |current| current.keys_total),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(points: &[(u64, u32)]) -> Config {
+        let save = points.iter().map(|(seconds, changes)| SavePoint { seconds: *seconds, changes: *changes }).collect();
+        Config { save, ..Config::default() }
+    }
+
+    #[test]
+    fn a_save_point_needs_its_changes_and_more_than_its_seconds() {
+        let config = config(&[(60, 100), (10, 1000)]);
+        let mut saving = Saving::new(1000);
+        for (now_s, changes, due) in
+            [(1061, 99, false), (1060, 100, false), (1061, 100, true), (1010, 1000, false), (1011, 1000, true)]
+        {
+            assert_eq!(saving.is_due(&config, now_s, changes, false), due, "{now_s} {changes}");
+            assert!(!saving.is_due(&config, now_s, changes, true));
+        }
+    }
+
+    #[test]
+    fn what_was_saved_counts_as_changed_no_more() {
+        let mut saving = Saving::new(0);
+        saving.begin(SaveFor::Background, 10);
+        saving.cut(SaveFor::Background, 3, 70);
+        saving.end(SaveFor::Background, Some(true), 12);
+        assert_eq!(saving.unsaved(100), 30);
+        saving.begin(SaveFor::Background, 20);
+        saving.cut(SaveFor::Background, 3, 100);
+        saving.end(SaveFor::Background, Some(false), 21);
+        assert_eq!(saving.unsaved(100), 30);
+        let figures = saving.figures();
+        assert_eq!((figures.last_save_s, figures.last_duration_s, figures.failed), (12, Some(1), true));
+    }
+
+    #[test]
+    fn after_a_failure_the_next_attempt_waits_and_writes_are_refused() {
+        let mut config = config(&[(1, 1)]);
+        let mut saving = Saving::new(0);
+        saving.begin(SaveFor::Background, 10);
+        saving.end(SaveFor::Background, Some(false), 10);
+        assert!(saving.refuses_writes(&config));
+        assert!(!saving.is_due(&config, 15, 1, false));
+        assert!(saving.is_due(&config, 16, 1, false));
+        config.stop_writes_on_bgsave_error = false;
+        assert!(!saving.refuses_writes(&config));
+    }
+
+    #[test]
+    fn a_failed_save_in_the_foreground_refuses_no_writes() {
+        let mut saving = Saving::new(0);
+        saving.begin(SaveFor::Foreground, 10);
+        saving.end(SaveFor::Foreground, Some(false), 10);
+        assert!(!saving.refuses_writes(&config(&[(1, 1)])));
+    }
+
+    #[test]
+    fn a_flush_makes_one_due_where_there_are_save_points() {
+        let mut saving = Saving::new(0);
+        saving.note_flush(&config(&[]));
+        assert!(!saving.is_due(&config(&[]), 1, 5, false));
+        saving.note_flush(&config(&[(3600, 1)]));
+        assert!(saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
+        assert!(!saving.is_due(&config(&[(3600, 1)]), 1, 5, false));
+    }
+}

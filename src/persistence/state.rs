@@ -1,0 +1,65 @@
+//! The state of persistence that core 0 keeps, and the view of it that every core has.
+
+use super::append_only::AppendOnly;
+use super::loading::Loading;
+use super::saving::Saving;
+use crate::config::Config;
+
+/// The node's state of persistence, owned by core 0.
+#[derive(Default)]
+pub struct Persistence {
+    pub saving: Saving,
+    pub append_only: AppendOnly,
+    pub loading: Loading,
+}
+
+/// What every core must know of the node's files before it lets a request pass: a snapshot that core 0 publishes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskView {
+    /// Data are being loaded: only commands with `Flags::LOADING` pass.
+    pub loading: bool,
+    /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
+    pub replaces_files: bool,
+    /// Why commands that write are refused, if they are.
+    pub refusal: Option<WriteRefusal>,
+}
+
+/// Why nothing may be changed: it could not be kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WriteRefusal {
+    /// The last snapshot failed, and `stop-writes-on-bgsave-error` says so.
+    Snapshot,
+    /// The append-only file cannot be written, for this reason of the system.
+    AppendOnly(String),
+}
+
+impl Persistence {
+    /// What every core must know now. `old` is what they know.
+    pub fn view(&self, config: &Config, old: &DiskView) -> DiskView {
+        let snapshot = self.saving.refuses_writes(config).then_some(WriteRefusal::Snapshot);
+        let failure = self.append_only.failure().filter(|_| config.appendonly);
+        let append_only = failure.map(|reason| WriteRefusal::AppendOnly(reason.to_owned()));
+        DiskView { loading: old.loading, replaces_files: old.replaces_files, refusal: snapshot.or(append_only) }
+    }
+
+    /// Whether the append-only file is being rewritten, which takes the place of a snapshot.
+    pub fn is_rewriting(&self) -> bool {
+        self.append_only.is_rewriting()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_cannot_be_written_refuse_writes_while_there_are_to_be_files() {
+        let mut persistence = Persistence::default();
+        let mut refusal = |appendonly, failure: Option<&str>| {
+            persistence.append_only.folder_reports(failure.map(str::to_owned));
+            persistence.view(&Config { appendonly, ..Config::default() }, &DiskView::default()).refusal
+        };
+        assert_eq!(refusal(true, Some("full")), Some(WriteRefusal::AppendOnly("full".to_owned())));
+        assert_eq!((refusal(false, Some("full")), refusal(true, None)), (None, None));
+    }
+}

@@ -1,0 +1,197 @@
+//! The state of replication that core 0 keeps, and the view of it that every core has.
+
+use super::failover::Failover;
+use super::history::History;
+use super::intake::Intake;
+use super::log::Log;
+use super::replicas::Replicas;
+use super::upstream::Upstream;
+use crate::base::clock::UnixMillis;
+use crate::base::random::Random;
+
+/// The node's part in replication; core 0's.
+pub struct Replication {
+    /// How what this node has is called.
+    pub history: History,
+    /// What replicas read. Its end is the place in the history up to which this node has everything.
+    pub log: Log,
+    /// What has come from the cores and is not in the log.
+    pub intake: Intake,
+    pub replicas: Replicas,
+    /// FAILOVER, while it is under way.
+    pub failover: Option<Failover>,
+    /// Where PINGs and questions of ours begin at the end of the log, and where they end: replicas need not have them.
+    own_begin: u64,
+    own_end: u64,
+    /// Counts the changes of the role.
+    pub term: u64,
+    /// What holds commands that write, and how far it is.
+    holds: [Option<HoldStage>; Hold::COUNT],
+    /// The node ends: until when it waits for replicas to have everything.
+    pub leaves_by: Option<UnixMillis>,
+    /// The primary that this node copies; none while it is one itself.
+    pub upstream: Option<Upstream>,
+    /// The database that a reader of the log has selected at its end, while the log is a primary's stream.
+    pub stream_db: u16,
+}
+
+/// For what commands that write may have to wait; for several at a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// FAILOVER.
+    HandOver,
+    /// A replica takes over in the cluster.
+    Cluster,
+    /// The node ends.
+    Leaving,
+}
+
+impl Hold {
+    pub const ALL: [Hold; Hold::COUNT] = [Hold::HandOver, Hold::Cluster, Hold::Leaving];
+    const COUNT: usize = 3;
+}
+
+/// The stages of a [`Hold`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldStage {
+    /// Keys that MIGRATE moves arrive, and no others leave. Commands that write run.
+    EndsMoves,
+    /// Commands that write wait.
+    HoldsWrites,
+}
+
+/// What every core must know: a snapshot that core 0 publishes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplicationView {
+    pub role: Role,
+    /// What this core records goes to core 0 for the log.
+    pub feeds: bool,
+    /// Commands that write wait: the node hands over to a replica, or ends.
+    pub holds_writes: bool,
+    /// MIGRATE begins to move no more keys: commands that write are to wait soon.
+    pub ends_moves: bool,
+    /// Counts the changes of the role.
+    pub term: u64,
+    /// Replicas that keep up, as `min-replicas-max-lag` has it.
+    pub good_replicas: usize,
+}
+
+/// What the node is in replication.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Role {
+    #[default]
+    Primary,
+    Replica {
+        /// The link to the primary stands, and what came over it is being applied.
+        is_linked: bool,
+    },
+}
+
+impl Role {
+    #[inline]
+    pub fn is_replica(self) -> bool {
+        matches!(self, Role::Replica { .. })
+    }
+}
+
+impl Replication {
+    /// Of a node that copies nobody and that nobody copies.
+    pub fn new(random: &mut Random, cores_count: usize) -> Replication {
+        Replication {
+            history: History::new(random),
+            log: Log::default(),
+            intake: Intake::new(cores_count),
+            replicas: Replicas::default(),
+            upstream: None,
+            failover: None,
+            own_begin: 0,
+            own_end: 0,
+            term: 0,
+            holds: [None; Hold::COUNT],
+            leaves_by: None,
+            stream_db: 0,
+        }
+    }
+
+    /// Whether what this node's cores record goes into the log.
+    pub fn feeds_log(&self) -> bool {
+        self.upstream.is_none() && self.log.is_kept()
+    }
+
+    /// Appends a command of ours, which changes nothing (core 0). A replica has nothing to say: its log is a copy of its primary's.
+    pub fn say(&mut self, core: usize, bytes: &[u8]) {
+        if !self.feeds_log() {
+            return;
+        }
+        let before = self.log.end();
+        self.intake.put(&mut self.log, core, bytes);
+        if self.log.end() > before {
+            if self.own_end != before {
+                self.own_begin = before;
+            }
+            self.own_end = self.log.end();
+        }
+    }
+
+    /// The place behind all that has come from the cores so far, in the log or not. What replicas have up to there is all there is.
+    pub fn place_of_data(&self) -> u64 {
+        let held = self.intake.held_bytes();
+        if held == 0 && self.log.end() == self.own_end { self.own_begin } else { self.log.end() + held }
+    }
+
+    /// What every core must know.
+    pub fn view(&self, good_replicas: usize) -> ReplicationView {
+        ReplicationView {
+            role: self.role(),
+            feeds: self.feeds_log(),
+            holds_writes: self.are_writes_held(),
+            ends_moves: self.holds.iter().any(Option::is_some),
+            term: self.term,
+            good_replicas,
+        }
+    }
+
+    /// Whether commands that write wait, for whatever.
+    pub fn are_writes_held(&self) -> bool {
+        self.holds.contains(&Some(HoldStage::HoldsWrites))
+    }
+
+    /// Whether commands that write wait for this.
+    pub fn are_writes_held_for(&self, hold: Hold) -> bool {
+        self.hold(hold) == Some(HoldStage::HoldsWrites)
+    }
+
+    /// How far this hold is, if there is one.
+    pub fn hold(&self, hold: Hold) -> Option<HoldStage> {
+        self.holds[hold as usize]
+    }
+
+    pub fn set_hold(&mut self, hold: Hold, stage: Option<HoldStage>) {
+        self.holds[hold as usize] = stage;
+    }
+
+    /// What this node is.
+    pub fn role(&self) -> Role {
+        match &self.upstream {
+            None => Role::Primary,
+            Some(upstream) => Role::Replica { is_linked: upstream.is_linked() },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_adds_nothing_to_its_copy_of_the_stream() {
+        let mut replication = Replication::new(&mut Random::new(1), 1);
+        replication.log.keep();
+        replication.say(0, b"ping");
+        assert_eq!(replication.log.end(), 4);
+        let primary = crate::config::Primary { host: "other".to_owned(), port: 1 };
+        replication.upstream = Some(Upstream::new(&primary, UnixMillis(0)));
+        replication.say(0, b"ping");
+        assert_eq!(replication.log.end(), 4);
+    }
+}

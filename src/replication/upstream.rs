@@ -1,0 +1,170 @@
+//! The primary that this node copies, and the state of the link to it. Core 0 keeps this.
+
+use crate::base::clock::UnixMillis;
+use crate::config::Primary;
+
+/// The primary, and how far the link to it is.
+#[derive(Clone, Debug)]
+pub struct Upstream {
+    pub host: String,
+    pub port: u16,
+    pub link: Link,
+    /// The history that this node has is worth going on with: the primary is asked for what follows it.
+    pub resumes: bool,
+    /// The data are not what the history says: nobody may go on with it.
+    pub is_diverged: bool,
+    /// This node has had this primary's data.
+    pub has_synced: bool,
+    /// It is to take over from this node (FAILOVER).
+    pub takes_over: bool,
+    /// Since when there is no link, once there was one.
+    pub down_since: Option<UnixMillis>,
+    /// When something came over the link.
+    pub last_io: UnixMillis,
+    /// The full synchronisation under way.
+    pub transfer: Transfer,
+    /// The place up to which all cores have applied what came.
+    pub applied: u64,
+}
+
+/// How far the link to the primary is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    /// To be made.
+    Down,
+    /// Being made, up to the answer to PSYNC.
+    Connecting,
+    /// The primary's data are coming, or being loaded.
+    Syncing,
+    /// The primary's stream is being applied.
+    Up,
+}
+
+/// How far the data of a full synchronisation have come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Transfer {
+    /// 0 while that is not known: the primary sends without saying how much it will be.
+    pub total_bytes: u64,
+    pub read_bytes: u64,
+    /// All has come and is being loaded.
+    pub is_loading: bool,
+}
+
+/// What the runtime is to do about the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowOrder {
+    /// There is another one: make a link to it.
+    Begin,
+    /// There is none any more.
+    End,
+}
+
+/// What INFO and ROLE tell of the primary.
+#[derive(Clone, Debug)]
+pub struct UpstreamFigures {
+    pub host: String,
+    pub port: u16,
+    pub link: Link,
+    pub down_since: Option<UnixMillis>,
+    pub last_io: UnixMillis,
+    pub transfer: Transfer,
+    /// Up to where the stream was received and applied; nothing is known while all data are to come.
+    pub received: u64,
+    pub applied: u64,
+    /// The moment that all this is of.
+    pub now: UnixMillis,
+}
+
+impl UpstreamFigures {
+    /// `master_link_status`.
+    pub fn link_status(&self) -> &'static str {
+        if self.link == Link::Up { "up" } else { "down" }
+    }
+
+    /// Whether data are coming, or being loaded.
+    pub fn is_syncing(&self) -> bool {
+        self.link == Link::Syncing
+    }
+
+    /// Seconds since something came over the link that stands; -1 without one.
+    pub fn silence_s(&self) -> i64 {
+        if self.link == Link::Up { self.transfer_silence_s() } else { -1 }
+    }
+
+    /// Seconds since something came, over whatever link there is.
+    pub fn transfer_silence_s(&self) -> i64 {
+        (self.now.seconds() - self.last_io.seconds()).max(0)
+    }
+
+    /// Seconds without a link; -1 when there never was one.
+    pub fn down_s(&self) -> i64 {
+        self.down_since.map_or(-1, |since| (self.now.seconds() - since.seconds()).max(0))
+    }
+}
+
+impl Transfer {
+    /// Bytes to come; 0 when that is not known.
+    pub fn left_bytes(&self) -> i64 {
+        self.total_bytes.cast_signed() - self.read_bytes.cast_signed()
+    }
+
+    /// What has come, in percent.
+    pub fn percent(&self) -> f64 {
+        if self.total_bytes == 0 { 0.0 } else { self.read_bytes as f64 * 100.0 / self.total_bytes as f64 }
+    }
+}
+
+impl Upstream {
+    pub fn new(primary: &Primary, now: UnixMillis) -> Upstream {
+        Upstream {
+            host: primary.host.clone(),
+            port: primary.port,
+            link: Link::Down,
+            resumes: true,
+            is_diverged: false,
+            has_synced: false,
+            takes_over: false,
+            down_since: None,
+            last_io: now,
+            transfer: Transfer::default(),
+            applied: 0,
+        }
+    }
+
+    /// Whether the primary's stream is being applied.
+    pub fn is_linked(&self) -> bool {
+        self.link == Link::Up
+    }
+
+    /// Whether it is this one.
+    pub fn is(&self, host: &str, port: u16) -> bool {
+        self.host.eq_ignore_ascii_case(host) && self.port == port
+    }
+
+    pub fn figures(&self, place: u64, now: UnixMillis) -> UpstreamFigures {
+        let known = |place: u64| if self.resumes { place } else { 1 };
+        UpstreamFigures {
+            host: self.host.clone(),
+            port: self.port,
+            link: self.link,
+            down_since: self.down_since,
+            last_io: self.last_io,
+            transfer: self.transfer,
+            received: known(place),
+            applied: known(self.applied),
+            now,
+        }
+    }
+}
+
+impl Link {
+    /// The word of ROLE.
+    pub fn word(self) -> &'static str {
+        match self {
+            Link::Down => "connect",
+            Link::Connecting => "connecting",
+            Link::Syncing => "sync",
+            Link::Up => "connected",
+        }
+    }
+}

@@ -5,8 +5,11 @@
 
 use std::io;
 
+use bytes::Bytes;
+
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
+use super::machine::LinkId;
 use super::machine::{Action, DataFacts, Machine, Now};
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
@@ -175,6 +178,12 @@ impl Membership {
             self.is_noted = true;
         }
         (outcome, self.end_step())
+    }
+
+    /// As [`Machine::signs_of_life`]. What these packets tell is in the file by then.
+    pub fn signs_of_life(&mut self, clock: &Clock) -> Vec<(LinkId, Bytes)> {
+        self.write_noted(clock);
+        self.machine.signs_of_life()
     }
 
     /// Lets the machine carry out an order of the operator.

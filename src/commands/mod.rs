@@ -3,7 +3,7 @@
 //! A new command needs one row next to its handler. A new family needs one line in [`FAMILIES`]. The `engine` checks and
 //! runs requests by these rows, and knows no handler by name.
 
-pub mod clients;
+mod clients;
 pub mod cluster;
 mod connection;
 pub mod data;

@@ -192,6 +192,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "unsubscribe",
         arity: Arity::AtLeast(1),
+        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         summary: "Stops listening to channels.",
         syntax: "[channel [channel ...]]",
         run: Run::OnEveryCore {
@@ -213,6 +214,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "punsubscribe",
         arity: Arity::AtLeast(1),
+        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         summary: "Stops listening to patterns.",
         syntax: "[pattern [pattern ...]]",
         run: Run::OnEveryCore {
@@ -236,6 +238,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sunsubscribe",
         arity: Arity::AtLeast(1),
+        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         keys: SHARD_CHANNELS,
         since: "7.0.0",
         summary: "Stops listening to shard channels.",

@@ -300,8 +300,9 @@ impl Core {
     /// Sets the time by which keys expire.
     #[inline]
     pub fn set_time_of_keys(&mut self, now: UnixMillis) {
-        // On a replica, an expired key stays until the primary removes it.
-        let keeps_expired = self.replication.role.is_replica() || self.pause.until(self.clock.unix()).is_some();
+        // On a replica, an expired key stays until the primary removes it. A script that stands still may need it yet.
+        let keeps_expired =
+            self.replication.role.is_replica() || self.is_busy() || self.pause.until(self.clock.unix()).is_some();
         self.keyspace.set_clock(now, keeps_expired);
     }
 

@@ -32,7 +32,7 @@ impl Call<'_> {
     /// Whether the reply may come later. Until then, no later request of the client runs.
     #[inline]
     pub fn may_wait(&self) -> bool {
-        const ANY: u32 = Flags::BLOCKING.0 | Flags::LATE.0 | Flags::SLICED.0;
+        const ANY: u64 = Flags::BLOCKING.0 | Flags::LATE.0 | Flags::SLICED.0;
         let flags = self.command.spec().flags;
         flags.0 & ANY != 0 && (!flags.has(Flags::SLICED) || migrate::is_sliced(self))
     }

@@ -48,7 +48,7 @@ pub fn follow(core: &mut Core, view: MigrationView) {
 /// Whether a request has to wait: it writes to a slot that is being handed over, or to all slots.
 #[cold]
 pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Slot>) -> bool {
-    const WRITES: u32 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
+    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
     let Some(held) = &core.migration.held else { return false };
     let is_one = |spec: &CommandSpec, slot: Option<Slot>| {
         let is_about_data = spec.group != Group::PubSub && spec.flags.0 & WRITES != 0;

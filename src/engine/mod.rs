@@ -31,7 +31,7 @@ pub mod pubsub;
 mod redact;
 pub mod relocation;
 pub mod replay;
-mod routing;
+pub mod routing;
 pub mod scripting;
 pub mod settings;
 pub mod slot_usage;

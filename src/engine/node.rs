@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use hashbrown::HashMap;
 
 use super::error::CommandError;
@@ -29,6 +30,24 @@ pub struct Node {
     pub persistence: Persistence,
     /// What the connections of the cluster bus keep; the runtime says it.
     pub links: HashMap<LinkId, LinkBuffers>,
+    /// The way to the other nodes while a script runs. `None` without cluster mode.
+    pub lifeline: Option<Lifeline>,
+}
+
+/// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.
+pub struct Lifeline {
+    send: Box<SendPackets>,
+    /// When packets were last sent, in monotonic milliseconds.
+    sent_ms: u64,
+}
+
+/// Writes packets to links of the cluster bus at once.
+type SendPackets = dyn Fn(Vec<(LinkId, Bytes)>);
+
+impl Lifeline {
+    pub fn new(send: Box<SendPackets>) -> Lifeline {
+        Lifeline { send, sent_ms: 0 }
+    }
 }
 
 /// The buffers of a connection of the cluster bus, in bytes.
@@ -50,6 +69,18 @@ impl Node {
         let cluster = self.cluster.as_deref_mut().ok_or(CommandError::ClusterDisabled)?;
         cluster.follow(&self.config);
         Ok(cluster)
+    }
+
+    /// Tells the other nodes that this one is alive, five times per node timeout. A script calls this while it runs. `turn`
+    /// is the time at which the core's turn began.
+    pub fn show_life(&mut self, turn: &Clock) {
+        let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };
+        let now = Clock::read();
+        let (now_ms, last_ms) = (now.monotonic_us() / 1000, lifeline.sent_ms.max(turn.monotonic_us() / 1000));
+        if now_ms.saturating_sub(last_ms) > self.config.cluster_node_timeout / 5 {
+            lifeline.sent_ms = now_ms;
+            (lifeline.send)(cluster.signs_of_life(&now));
+        }
     }
 
     /// What the cluster has to do ten times a second.

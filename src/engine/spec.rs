@@ -69,6 +69,11 @@ impl Run {
         matches!(self, Run::Container | Run::ContainerOr(_))
     }
 
+    /// Whether the command runs on the core that owns its keys.
+    pub const fn is_for_owner(self) -> bool {
+        matches!(self, Run::OnOwner(_))
+    }
+
     /// Whether core 0 makes the reply, which may have to wait for other cores.
     pub const fn is_for_first_core(self) -> bool {
         matches!(self, Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. })
@@ -214,7 +219,7 @@ impl Access {
 
 /// The flags of a command. COMMAND shows those that `names` lists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Flags(pub u32);
+pub struct Flags(pub u64);
 
 impl Flags {
     pub const NONE: Flags = Flags(0);
@@ -264,6 +269,10 @@ impl Flags {
 
     /// All earlier requests of the client must have run on every core before the command begins (WAIT, SAVE).
     pub const ABOUT_OWN_WRITES: Flags = Flags(1 << 31);
+
+    /// The command changes on every core what later requests depend on (CLIENT TRACKING, CLIENT KILL). The client's next
+    /// request, also within a transaction, begins when all cores are done.
+    pub const COMPLETES_FIRST: Flags = Flags(1 << 32);
 
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);

@@ -1,10 +1,10 @@
-//! MULTI, EXEC, DISCARD, WATCH, UNWATCH: commands that are queued and then run one after the other with nothing in between.
+//! Transactions: commands that are queued and then run one after the other with nothing in between.
 //!
 //! The gate queues requests in the client's [`Transaction`] on its connection's core. EXEC asks [`plan`] where they run:
 //! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
 //!   of the client there (`Core::guest`), whose settings go back with the reply;
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
-//!   outside of a transaction: in order, but not undisturbed.
+//!   outside of a transaction. If it has keys or watches, all cores stand at the barrier meanwhile.
 //!
 //! What the client watches decides first: every core on which it watches something is asked.
 
@@ -71,7 +71,7 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
     // A node without cluster mode has all keys on its first core.
     let first_has_all = !core.cluster.enabled;
     let (mut owner, mut has_several_owners) = (None, false);
-    let (mut concerns_all, mut concerns_keys_of_all) = (false, false);
+    let (mut concerns_others, mut concerns_first) = (false, false);
     let mut common = None;
     for queued in &mut transaction.queue {
         let spec = queued.command.spec();
@@ -90,24 +90,40 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
                 has_several_owners |= owner.is_some_and(|owner| owner != core);
                 owner = Some(core);
             }
-            (Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. }, _) => {
-                let is_about_keys = spec.group == Group::Generic || spec.flags.has(Flags::KEYSPACE);
-                concerns_keys_of_all |= is_about_keys;
-                concerns_all |= !is_about_keys;
-            }
-            (Run::OnFirstCore(_), _) => concerns_keys_of_all = true,
-            _ => {}
+            (_, Place::Connection) | (Run::OnOwner(_), _) => {}
+            _ if concerns_other_cores(core, spec) => concerns_others = true,
+            _ => concerns_first = true,
         }
     }
     if core.facts.cores_count == 1 {
         Ok(Plan::Core(core.id))
-    } else if concerns_all || has_several_owners || concerns_keys_of_all && !first_has_all {
+    } else if concerns_others || has_several_owners {
         Ok(Plan::Pieces)
-    } else if first_has_all && (owner.is_some() || concerns_keys_of_all) {
+    } else if first_has_all && (owner.is_some() || concerns_first) {
         Ok(Plan::Core(CoreId::FIRST))
     } else {
         Ok(Plan::Core(owner.unwrap_or(core.id)))
     }
+}
+
+/// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, that is core 0.
+fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
+    match spec.run {
+        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+            core.cluster.enabled || spec.group != Group::Generic && !spec.flags.has(Flags::KEYSPACE)
+        }
+        Run::OnFirstCore(_) => core.cluster.enabled,
+        _ => matches!(spec.keys, Keys::SlotNumber(_)),
+    }
+}
+
+/// Whether the client's transaction must wait for the barrier: it has keys or watches, and commands for other cores.
+pub fn needs_barrier(core: &Core, client: &Client, queue: &[Queued]) -> bool {
+    let any = |holds: &dyn Fn(&CommandSpec) -> bool| queue.iter().any(|queued| holds(queued.command.spec()));
+    core.facts.cores_count > 1
+        && !core.pause.is_at_barrier
+        && any(&|spec| concerns_other_cores(core, spec))
+        && (client.watched_count > 0 || any(&|spec| spec.run.is_for_owner()))
 }
 
 /// EXEC of a transaction that needs memory while there is none left.
@@ -141,6 +157,13 @@ impl Exec {
     /// Whether a queued command is about the connection.
     pub fn needs_client(queue: &[Queued]) -> bool {
         queue.iter().any(|queued| is_about_connection(queued.command.spec()))
+    }
+
+    /// The slot of the keys. A command that names a slot by its number may ask about any slot.
+    pub fn slot(&self) -> Option<Slot> {
+        self.queue
+            .iter()
+            .find_map(|queued| queued.slot.filter(|_| !matches!(queued.command.spec().keys, Keys::SlotNumber(_))))
     }
 
     /// Whether a command that is left writes, or may.

@@ -42,6 +42,13 @@ enum Pending {
     Arrived(Box<ReplyBuffer>),
 }
 
+/// Where messages go that arrive while a request runs on several cores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LateOrder {
+    BeforeReply,
+    BehindReply,
+}
+
 /// What a connection has in addition to its `Client`.
 pub struct Connection {
     descriptor: OwnedFd,
@@ -55,9 +62,9 @@ pub struct Connection {
     awaited: Option<u32>,
     /// The wait has ended, but the input that came meanwhile has not run yet. New input must queue up behind it.
     pub is_released: bool,
-    /// Messages that arrived while EXEC was running. They must not come between the parts of its reply.
+    /// Messages that arrived while the awaited request was running, and where they will go.
     late: ReplyBuffer,
-    defers_pushes: bool,
+    late_order: Option<LateOrder>,
     /// Parsed requests that must wait, for example for the end of CLIENT PAUSE: the first one, and those that were read
     /// ahead behind it. Nothing behind them is parsed.
     pub postponed: Vec<ArgsBuf>,
@@ -116,7 +123,7 @@ impl Connection {
             awaited: None,
             is_released: false,
             late: ReplyBuffer::new(),
-            defers_pushes: false,
+            late_order: None,
             postponed: Vec::new(),
             output: ReplyBuffer::new(),
             held: ReplyBuffer::new(),
@@ -213,7 +220,7 @@ impl Connection {
 
     /// Appends a message that replies to no request, behind the replies to all earlier requests.
     pub fn push(&mut self, bytes: &[u8]) {
-        if self.defers_pushes {
+        if self.late_order.is_some() {
             return self.late.extend(bytes);
         }
         self.reply_here(|out| out.extend(bytes));
@@ -221,7 +228,7 @@ impl Connection {
 
     /// Like `push`, but does not copy a large message.
     pub fn push_shared(&mut self, bytes: &bytes::Bytes) {
-        if bytes.len() < SHARED_MIN_BYTES || self.defers_pushes {
+        if bytes.len() < SHARED_MIN_BYTES || self.late_order.is_some() {
             return self.push(bytes);
         }
         self.reply_here(|out| out.push_shared(bytes.clone()));
@@ -243,7 +250,29 @@ impl Connection {
     /// Like `hold_until`, for EXEC. Messages wait too, because the reply may come in parts.
     pub fn begin_exec(&mut self, sequence: u32) {
         self.hold_until(sequence);
-        self.defers_pushes = true;
+        self.late_order = Some(LateOrder::BehindReply);
+    }
+
+    /// Like `hold_until`, for UNSUBSCRIBE. Other cores may still send messages, which must come before the reply.
+    pub fn begin_unsubscribing(&mut self, sequence: u32) {
+        self.hold_until(sequence);
+        self.late_order = Some(LateOrder::BeforeReply);
+    }
+
+    /// Whether the client waits for the reply to UNSUBSCRIBE.
+    pub fn is_unsubscribing(&self) -> bool {
+        self.late_order == Some(LateOrder::BeforeReply)
+    }
+
+    /// Returns the messages that must come before the reply to the request with this sequence number.
+    pub fn take_messages_before(&mut self, sequence: u32) -> ReplyBuffer {
+        match self.is_unsubscribing() && self.awaited == Some(sequence) {
+            true => {
+                self.late_order = None;
+                std::mem::take(&mut self.late)
+            }
+            false => ReplyBuffer::new(),
+        }
     }
 
     /// Ends the wait if it was for this request. Returns true if it was, so that the later requests can run.
@@ -252,7 +281,7 @@ impl Connection {
             return false;
         }
         (self.awaited, self.is_released) = (None, true);
-        if std::mem::take(&mut self.defers_pushes) && !self.late.is_empty() {
+        if self.late_order.take().is_some() && !self.late.is_empty() {
             let mut late = std::mem::take(&mut self.late);
             let length = late.len_bytes();
             self.reply_here(|out| late.drain_into(out, length));
@@ -397,7 +426,7 @@ impl Connection {
 
     /// Bytes of output that have not been sent completely.
     pub fn output_bytes(&self) -> usize {
-        self.output.len_bytes() + self.sending.len_bytes() + self.held.len_bytes()
+        self.output.len_bytes() + self.sending.len_bytes() + self.held.len_bytes() + self.late.len_bytes()
     }
 
     /// The memory that this output takes.

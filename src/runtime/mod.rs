@@ -30,7 +30,6 @@ mod crew;
 mod doors;
 mod forbidden;
 mod heartbeat;
-mod inbox;
 mod ledger;
 mod listen;
 pub mod log;
@@ -69,7 +68,6 @@ use ledger::CoreLedger;
 use mesh::Mesh;
 use persistence::append_only::{AppendFile, Folder, Loaded};
 use persistence::loading::{Ends, Inbox, KeyRules, Part, Plan, Prepared, Underway};
-use requests::OnBus;
 use ring::ClientRing;
 use worker::Worker;
 
@@ -309,7 +307,9 @@ fn run_core(
     worker.requests.folder = folder;
     worker.requests.begin_append_only(files);
     worker.requests.underway = underway;
-    worker.requests.on_bus = bus.map(|bus| Box::new(OnBus::new(bus)));
+    if let Some(bus) = bus {
+        worker.requests.join_bus(bus);
+    }
     if part.as_ref().is_some_and(|(_, rules)| rules.drops_expired) {
         worker.requests.keep_log_from_start();
     }
@@ -358,6 +358,7 @@ fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors:
             replication: new_replication(&config, &mut random, seed.facts.cores_count),
             machine: Box::new(machine::Process::new(seed.census.clone(), doors.clone())),
             links: HashMap::new(),
+            lifeline: None,
         })
     });
     let databases = if config.cluster_enabled { 1 } else { config.databases as usize };

@@ -140,6 +140,8 @@ impl Worker {
         }
         self.set_clock();
         self.requests.look_for_standstill();
+        // What other cores had sent when these bytes arrived comes first (see `mesh`).
+        worked |= self.requests.take_messages();
         worked |= self.take_completions();
         worked |= self.requests.take_messages();
         worked |= self.requests.load_slice();

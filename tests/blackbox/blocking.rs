@@ -359,3 +359,21 @@ fn many_producers_and_consumers_lose_and_double_nothing() {
     expected.sort_unstable();
     assert_eq!(all, expected);
 }
+
+#[test]
+fn nothing_is_taken_for_a_client_that_was_killed_a_moment_before() {
+    on_both(|server| {
+        // With each core as the killer's and as the waiter's.
+        let mut killers = [(); 3].map(|()| server.connect());
+        for round in 0..12 {
+            let (killer, mut waiter) = (&mut killers[round % 3], server.connect());
+            let kill = format!("CLIENT KILL ID {}", waiter.must("CLIENT ID").integer());
+            waiter.send(b"BLPOP jobs 0\r\n");
+            assert!(holds_within(LONG, || killer.info_number("blocked_clients") == 1));
+            let lines = ["MULTI", &kill, "RPUSH jobs job", "EXEC"];
+            killer.pipeline(if round < 6 { &lines[..] } else { &lines[1..3] });
+            assert_eq!(killer.line("LPOP jobs").to_string(), "'job'", "round {round}");
+            assert!(holds_within(LONG, || killer.info_number("blocked_clients") == 0));
+        }
+    });
+}

@@ -311,6 +311,8 @@ fn what_is_read_right_behind_the_order_is_remembered() {
             &["CLIENT TRACKING ON OPTOUT", "CLIENT CACHING NO", "MULTI", "GET a", "EXEC", "GET a"],
             &["CLIENT TRACKING ON OPTIN", "MULTI", "CLIENT CACHING YES", "GET a", "EXEC"],
             &["MULTI", "CLIENT TRACKING ON", "GET a", "EXEC"],
+            &["CLIENT TRACKING ON BCAST", "CLIENT TRACKING OFF", "CLIENT TRACKING ON", "GET a"],
+            &["CLIENT TRACKING ON OPTIN", "MULTI", "CLIENT TRACKING OFF", "CLIENT TRACKING ON OPTOUT", "GET a", "EXEC"],
         ] {
             // They are on several cores.
             for _ in 0..4 {
@@ -321,6 +323,22 @@ fn what_is_read_right_behind_the_order_is_remembered() {
                 other.must("SET a 1");
                 assert_eq!(invalidated(client), Some(vec!["a".into()]), "{lines:?}");
             }
+        }
+    });
+}
+
+#[test]
+fn a_redirection_that_is_set_in_a_transaction_counts_for_its_reads() {
+    on_both(|server| {
+        let (listener, writer) = (&mut server.connect(), &mut server.connect());
+        listener.must("HELLO 3");
+        let order = format!("CLIENT TRACKING ON REDIRECT {}", listener.must("CLIENT ID").integer());
+        // They are on several cores.
+        for mut client in [(); 4].map(|()| server.connect()) {
+            client.must("HELLO 3");
+            client.pipeline(&["MULTI", &order, "GET a", "EXEC"]);
+            writer.must("SET a 1");
+            assert_eq!(invalidated(listener), Some(vec!["a".into()]));
         }
     });
 }

@@ -1,5 +1,7 @@
 //! The other nodes: connections to them, pings, and what becomes of those that do not answer.
 
+use bytes::Bytes;
+
 use super::super::message::{Body, Header, Message};
 use super::super::node::{NodeFlags, NodeIndex};
 use super::super::state::Health;
@@ -56,6 +58,15 @@ impl Machine {
             self.ticked_ms = now.ms;
             self.wake_up(now, slept_ms);
         }
+    }
+
+    /// Returns a PONG for every node, with its link. A node that cannot read the bus for a while sends these, so that the
+    /// others do not take it for failed.
+    pub fn signs_of_life(&mut self) -> Vec<(LinkId, Bytes)> {
+        let earlier = self.actions.len();
+        self.broadcast_pong(|_, _| true);
+        let packet = |action| if let Action::Send { link, packet } = action { Some((link, packet)) } else { None };
+        self.actions.drain(earlier..).filter_map(packet).collect()
     }
 
     fn wake_up(&mut self, now: Now, slept_ms: u64) {

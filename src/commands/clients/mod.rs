@@ -66,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|kill",
         arity: Arity::AtLeast(3),
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::COMPLETES_FIRST),
         summary: "Closes connections.",
         complexity: "O(N) where N is the number of client connections",
         syntax: "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] \

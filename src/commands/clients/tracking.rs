@@ -6,7 +6,6 @@ use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::execute::Call;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking::{Tracking, prefixes_changed, redirection};
 use crate::resp::Args;
@@ -68,14 +67,6 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
         core.tracking.remove_client(client.id);
     }
     prefixes_changed(core);
-    if client.core == core.id && options.on && !options.tracking.bcast && options.redirect.is_none_or(|id| id == 0) {
-        // No other core has a say in it, and what is read next is to be remembered.
-        let own = cx.client();
-        if check(own.tracking.as_deref(), &options, None).is_ok() {
-            switch_on(own, options.tracking.clone(), None);
-        }
-    }
-    let core = &mut *cx.core;
     let wanted = options.redirect.and_then(|id| u64::try_from(id).ok());
     let found = core.clients.iter().find(|(_, client)| Some(client.id) == wanted);
     Ok(Part::new(found.map(|(_, client)| client.caller(core.id).client)))
@@ -112,11 +103,6 @@ fn switch_on(client: &mut Client, tracking: Tracking, redirect: Option<ClientRef
     }
     client.tracking = Some(Box::new(tracking));
     client.has_footprint = true;
-}
-
-/// Whether a call has the client told in another's place: where that one is has to be found before what the client reads next counts.
-pub fn seeks_redirection(call: &Call<'_>) -> bool {
-    call.command.spec().name == "client|tracking" && options(&call.args).is_ok_and(|options| options.redirect.is_some())
 }
 
 /// Whether the options fit together, and what the client has set before.
@@ -271,6 +257,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|tracking",
         arity: Arity::AtLeast(3),
+        flags: SUB.flags.and(Flags::COMPLETES_FIRST),
         summary: "Tells the client when keys that it has read change.",
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",

@@ -30,10 +30,13 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
     let (spec, asked) = (call.command.spec(), asked_by(call));
     if call.caller.is_import {
         // It has run on another node already. No client and no script sees its slot yet.
-        return rules::data_refusal(core, asked).map_or(Ok(false), Err);
+        let of_role = core.replication.role.is_replica().then_some(CommandError::ReadOnly);
+        return of_role.or_else(|| rules::data_refusal(core, asked)).map_or(Ok(false), Err);
     }
     let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
-    refusal(core, asked).map_or(Ok(is_slot_open), Err)
+    // The keys of a transaction in pieces have been judged together.
+    let is_piece = call.caller.must_not_wait && core.pause.is_at_barrier;
+    refusal(core, asked).map_or(Ok(is_slot_open && !is_piece), Err)
 }
 
 /// Judges this core's share of a command of every core. Only shares that read or change keys can be refused. Others
@@ -56,8 +59,7 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
 /// # Errors
 /// The error that the gate would return for EXEC now.
 pub fn judge_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError> {
-    let slot = exec.queue.iter().find_map(|queued| slot_of_keys(queued.command.spec(), queued.slot));
-    let is_slot_open = route(core, slot, Standing::of_transaction(&exec.caller, &exec.queue))?;
+    let is_slot_open = route(core, exec.slot(), Standing::of_transaction(&exec.caller, &exec.queue))?;
     let asked = Asked { spec: exec.command.spec(), queue: &exec.queue, is_on_core_port: exec.caller.is_on_core_port };
     refusal(core, asked).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }

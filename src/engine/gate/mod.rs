@@ -128,13 +128,16 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
 }
 
-/// Lets an accepted request wait for the barrier if it removes the keys of several cores.
+/// Lets an accepted request wait for the barrier if it must run at one moment for all cores.
 fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let Verdict::Run { command, .. } = &verdict else { return verdict };
     let client = &core.clients[index as usize];
-    let queued = queue_of_exec(client, command.spec()).iter().map(|queued| &queued.command);
-    let flushes = || queued.chain([command]).any(|command| flush::drops_all_keys(command.spec()));
-    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() {
+    let queue = queue_of_exec(client, command.spec());
+    let flushes =
+        || queue.iter().map(|queued| queued.command).chain([*command]).any(|id| flush::drops_all_keys(id.spec()));
+    match flush::needs_barrier(core) && !client.is_on_core_port && flushes()
+        || transactions::needs_barrier(core, client, queue)
+    {
         true => Verdict::Wait(Awaited::Barrier),
         false => verdict,
     }
@@ -147,7 +150,7 @@ fn queues(spec: &CommandSpec) -> bool {
 
 #[cold]
 fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
-    const WRITES: u32 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
+    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
     let writes = |spec: &CommandSpec, args: &Args<'_>| {
         spec.flags.0 & WRITES != 0 && !(spec.runs_script() && core.scripting.only_reads(spec, args))
     };

@@ -96,16 +96,15 @@ impl Subscriptions {
         self.names[kind as usize].get(name).map_or(0, HashMap::len)
     }
 
-    /// Removes the clients that have ended the subscription by which they were to get this message.
-    pub fn retain_subscribers(&self, clients: &mut Vec<ClientRef>, delivery: &Delivery) {
-        let (kind, name) = match delivery {
-            Delivery::Message { pattern: Some(pattern), .. } => (Kind::Pattern, pattern),
-            Delivery::Message { channel, .. } => (Kind::Channel, channel),
-            Delivery::ShardMessage { channel, .. } => (Kind::Shard, channel),
-            _ => return,
+    /// Returns a test of whether a client, by its id, has the subscription that this message is for.
+    pub fn test_for<'a>(&'a self, delivery: &Delivery) -> impl Fn(u64) -> bool + use<'a> {
+        let subscribers = match delivery {
+            Delivery::Message { pattern: Some(pattern), .. } => self.names[Kind::Pattern as usize].get(pattern),
+            Delivery::Message { channel, .. } => self.names[Kind::Channel as usize].get(channel),
+            Delivery::ShardMessage { channel, .. } => self.names[Kind::Shard as usize].get(channel),
+            _ => None,
         };
-        let subscribers = self.names[kind as usize].get(name);
-        clients.retain(|client| subscribers.is_some_and(|subscribers| subscribers.contains_key(&client.id)));
+        move |client_id| subscribers.is_some_and(|subscribers| subscribers.contains_key(&client_id))
     }
 
     /// Whether anyone at all listens to channels or patterns.

@@ -49,6 +49,7 @@ pub(super) fn park(core: &mut Core, caller: Caller, script: Script) {
     );
     let time_of_keys = core.keyspace.now();
     core.scripting.parked = Some(Box::new(Parked { script, caller, time_of_keys, sequence: 0, killed: None }));
+    core.set_time_of_keys(time_of_keys);
 }
 
 impl Scripting {
@@ -154,7 +155,8 @@ impl Core {
         }
     }
 
-    /// Goes on with the script that is parked, for a while. Its reply, if it is done, is an effect.
+    /// Goes on with the script that is parked, for a while. Its reply, if it is done, is an effect. The time of keys
+    /// stays the script's, for the rest of its transaction: the caller sets it back.
     pub fn go_on_with_script(&mut self) {
         let Some(mut parked) = self.scripting.parked.take() else { return };
         let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
@@ -162,7 +164,6 @@ impl Core {
         let position = self.journal.position();
         self.set_time_of_keys(parked.time_of_keys);
         let came = parked.script.go_on(self, supply, limit_us);
-        self.set_time_of_keys(self.clock.unix());
         match came {
             Came::ThisFar => self.scripting.parked = Some(parked),
             Came::ToAnEnd(outcome) => {

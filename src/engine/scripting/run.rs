@@ -96,7 +96,12 @@ impl Script {
                     Some(limit_us) if !self.run.has_written() && now_us().saturating_sub(begun_us) >= limit_us => {
                         break Came::ThisFar;
                     }
-                    _ => Supply::GoOn,
+                    _ => {
+                        if let Some(node) = &mut core.node {
+                            node.show_life(&core.clock);
+                        }
+                        Supply::GoOn
+                    }
                 },
                 Demand::Check(args) => self.run.check(&args),
                 Demand::Call { args, version, replication } => self.run.call(core, &args, version, replication),

@@ -1,4 +1,5 @@
-//! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary.
+//! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary, and
+//! transactions that have keys and also commands for other cores (`pieces`).
 //!
 //! ```text
 //! one core    has such a request: it calls the barrier, and invites the others (`Message::Barrier`)
@@ -89,6 +90,7 @@ impl Requests {
                     self.run_alone(has_locked_keys);
                 }
             }
+            self.settle_execs();
             self.take_messages();
             self.feed_log();
             let news = News {

@@ -13,6 +13,8 @@
 //! a step of their own, at the end of the turn. The bus opens when the node has its data: one that loads them is not believed alive
 //! before it can serve, and until then the kernel keeps those who connect.
 
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +28,7 @@ use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
 use crate::engine::core::Publication;
 use crate::engine::flush;
+use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::runtime::bus::{Bus, Flow, RingOrder};
 use crate::runtime::mesh::Message as ToCore;
@@ -40,7 +43,8 @@ const STRANGERS_MAX: usize = 128;
 
 /// Core 0's part of the bus.
 pub struct OnBus {
-    bus: Bus,
+    /// Shared with the node's `Lifeline`, which uses it only while a script runs.
+    bus: Rc<RefCell<Bus>>,
     /// Other nodes are let in, and the clock ticks.
     is_open: bool,
     /// What clients have published in this turn: channel, message, whether it is sharded.
@@ -53,21 +57,35 @@ pub struct OnBus {
 }
 
 impl OnBus {
-    pub fn new(bus: Bus) -> OnBus {
-        let (published, lost, lost_at_once, messages) = Default::default();
-        OnBus { bus, is_open: false, published, lost, lost_at_once, messages }
+    fn sockets(&self) -> RefMut<'_, Bus> {
+        self.bus.borrow_mut()
     }
 }
 
 impl Requests {
+    /// Makes this core, core 0, serve the cluster bus.
+    pub fn join_bus(&mut self, bus: Bus) {
+        let bus = Rc::new(RefCell::new(bus));
+        let shared = Rc::downgrade(&bus);
+        self.core.node().lifeline = Some(Lifeline::new(Box::new(move |packets| {
+            let Some(bus) = shared.upgrade() else { return };
+            let mut bus = bus.borrow_mut();
+            packets.into_iter().for_each(|(link, packet)| bus.send(link, packet));
+            // The next read finds the links that are broken.
+            bus.flush(|_, _| ());
+        })));
+        let (published, lost, lost_at_once, messages) = Default::default();
+        self.on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
+    }
+
     /// What the ring is to do for the bus.
     pub fn bus_orders(&mut self) -> Vec<RingOrder> {
-        self.on_bus.as_mut().map_or(Vec::new(), |on_bus| std::mem::take(&mut on_bus.bus.orders))
+        self.on_bus.as_mut().map_or(Vec::new(), |on_bus| std::mem::take(&mut on_bus.sockets().orders))
     }
 
     /// How many connections the bus has.
     pub fn bus_links_count(&self) -> u32 {
-        self.on_bus.as_ref().map_or(0, |on_bus| on_bus.bus.links_count())
+        self.on_bus.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
     }
 
     /// Lets the state machine take note of an event, and does what it decides.
@@ -164,7 +182,7 @@ impl Requests {
         }
         let Some(on_bus) = &mut self.on_bus else { return false };
         on_bus.is_open = true;
-        on_bus.bus.accept_from_now_on();
+        on_bus.sockets().accept_from_now_on();
         self.bus_tick();
         true
     }
@@ -189,11 +207,11 @@ impl Requests {
     pub fn bus_tick(&mut self) {
         self.beat();
         let Some(on_bus) = &mut self.on_bus else { return };
-        on_bus.bus.orders.push(RingOrder::Tick(Duration::from_millis(TICK_MS)));
+        on_bus.sockets().orders.push(RingOrder::Tick(Duration::from_millis(TICK_MS)));
         if self.core.paused_tick {
             return;
         }
-        on_bus.bus.retry_accepts();
+        on_bus.sockets().retry_accepts();
         on_bus.lost.append(&mut on_bus.lost_at_once);
         self.close_overrun_links();
         self.release_writes_if_late();
@@ -213,7 +231,7 @@ impl Requests {
         if limit_bytes == 0 {
             return;
         }
-        let links = on_bus.bus.longer_than(limit_bytes);
+        let links = on_bus.sockets().longer_than(limit_bytes);
         if links.is_empty() {
             return;
         }
@@ -236,14 +254,14 @@ impl Requests {
     /// Other nodes want to be let in.
     pub fn bus_accepts(&mut self) {
         let Some(on_bus) = &mut self.on_bus else { return };
-        let accepted = on_bus.bus.accept(&self.core.config);
+        let accepted = on_bus.sockets().accept(&self.core.config);
         for stream in accepted {
             // One that has no addresses any more is gone.
             let Ok(ends) = Bus::ends(&stream) else { continue };
             self.make_room_for_link();
             let Some(id) = self.cluster_step(|machine, now| machine.accepted(now, ends)) else { return };
             if let Some(on_bus) = &mut self.on_bus {
-                on_bus.bus.adopt(id, stream);
+                on_bus.sockets().adopt(id, stream);
             }
             self.note_link(id);
         }
@@ -269,7 +287,7 @@ impl Requests {
         let Some((id, is_known)) = self.find_link(number) else { return };
         let Some(on_bus) = &mut self.on_bus else { return };
         let mut messages = std::mem::take(&mut on_bus.messages);
-        let flow = on_bus.bus.receive(id, is_known, &mut messages);
+        let flow = on_bus.sockets().receive(id, is_known, &mut messages);
         if !messages.is_empty() {
             self.cluster_step(|machine, now| messages.drain(..).for_each(|message| hear(machine, now, id, message)));
         }
@@ -287,7 +305,8 @@ impl Requests {
     pub fn bus_writable(&mut self, number: u32) {
         let Some((id, _)) = self.find_link(number) else { return };
         let Some(on_bus) = &mut self.on_bus else { return };
-        match on_bus.bus.writable(id) {
+        let outcome = on_bus.sockets().writable(id);
+        match outcome {
             None => {}
             Some(Ok(ends)) => _ = self.cluster_step(|machine, now| machine.link_up(now, id, ends)),
             Some(Err(error)) => {
@@ -299,7 +318,7 @@ impl Requests {
 
     /// The link that has this number in the ring, and whether somebody known is at its other end.
     fn find_link(&self, number: u32) -> Option<(LinkId, bool)> {
-        let id = self.on_bus.as_ref()?.bus.find(number)?;
+        let id = self.on_bus.as_ref()?.sockets().find(number)?;
         let machine = self.core.node.as_ref()?.cluster.as_deref()?.machine();
         machine.link(id).map(|link| (id, machine.knows(link)))
     }
@@ -311,20 +330,20 @@ impl Requests {
         let Some(link) = cluster.machine().link(id) else { return };
         let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
         let Some(on_bus) = &mut self.on_bus else { return };
-        on_bus.bus.mark_broken(id);
+        on_bus.sockets().mark_broken(id);
         if is_young { on_bus.lost_at_once.push(id) } else { on_bus.lost.push(id) }
     }
 
     fn close_link(&mut self, id: LinkId) {
         if let Some(on_bus) = &mut self.on_bus {
-            on_bus.bus.close(id);
+            on_bus.sockets().close(id);
         }
         self.core.node().links.remove(&id);
     }
 
     /// Brings what INFO tells up to date.
     fn note_link(&mut self, id: LinkId) {
-        let Some(buffers) = self.on_bus.as_ref().and_then(|on_bus| on_bus.bus.buffers(id)) else { return };
+        let Some(buffers) = self.on_bus.as_ref().and_then(|on_bus| on_bus.sockets().buffers(id)) else { return };
         self.core.node().links.insert(id, buffers);
     }
 
@@ -336,9 +355,9 @@ impl Requests {
         if let Some(cluster) = self.core.node.as_mut().and_then(|node| node.cluster.as_deref_mut()) {
             cluster.write_noted(&self.core.clock);
         }
-        if on_bus.bus.has_output() {
+        if on_bus.sockets().has_output() {
             let Some(node) = &mut self.core.node else { return };
-            let broken = on_bus.bus.flush(|id, buffers| _ = node.links.insert(id, buffers));
+            let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
             broken.into_iter().for_each(|id| self.link_is_lost(id));
         }
     }
@@ -354,7 +373,7 @@ impl Requests {
                 Action::Close(link) => self.close_link(link),
                 Action::Send { link, packet } => {
                     if let Some(on_bus) = &mut self.on_bus {
-                        on_bus.bus.send(link, packet);
+                        on_bus.sockets().send(link, packet);
                     }
                 }
                 Action::Follow { ip, port, is_heir } => self.follow_in_cluster(ip, port, is_heir),
@@ -381,7 +400,8 @@ impl Requests {
 
     fn connect_link(&mut self, id: LinkId, ip: &str, port: u16) {
         let Some(on_bus) = &mut self.on_bus else { return };
-        if let Err(error) = on_bus.bus.connect(id, ip, port, &self.core.config) {
+        let outcome = on_bus.sockets().connect(id, ip, port, &self.core.config);
+        if let Err(error) = outcome {
             tracing::debug!("Unable to connect to Cluster Node [{ip}]:{port} -> {error}");
             on_bus.lost.push(id);
         }

@@ -3,12 +3,12 @@
 use super::door::{WatchingExec, Work};
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
-use crate::commands::clients::tracking;
 use crate::commands::debug;
 use crate::engine::blocking;
 use crate::engine::core::Effect;
 use crate::engine::execute::{self, Call, Share};
-use crate::engine::spec::Group;
+use crate::engine::routing;
+use crate::engine::spec::{Flags, Group};
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::connection::Connection;
@@ -30,8 +30,12 @@ impl Requests {
             execute::merge(&mut self.core, call, vec![own], &mut reply);
             return self.finish(before, target, reply, Some(connection));
         }
-        if tracking::seeks_redirection(call) {
-            connection.hold_until(target.sequence);
+        let spec = call.command.spec();
+        match spec.flags.has(Flags::COMPLETES_FIRST) {
+            false => {}
+            true if call.caller.must_not_wait => connection.begin_exec(target.sequence),
+            true if spec.is_subscription() => connection.begin_unsubscribing(target.sequence),
+            true => connection.hold_until(target.sequence),
         }
         self.gather_shares(call, target, own, before);
     }
@@ -83,16 +87,21 @@ impl Requests {
             return self.finish_for_node(before, target, reply, None);
         }
         // The client may have gone; its books are kept all the same.
-        if self.core.own_client(call.caller.client).is_some() {
+        if self.core.own_client(target.client).is_some() {
+            if let Some(connection) = self.connection(target.client.index) {
+                *reply = connection.take_messages_before(target.sequence);
+            }
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
         }
+        self.go_on_with_pieces(target);
         self.finish(before, target, reply, None);
         self.carry_out_effects();
     }
 
-    /// Takes in what other cores have sent. True when there was anything.
+    /// Handles what other cores have sent until now. Returns true if there was anything.
     pub fn take_messages(&mut self) -> bool {
         let mut worked = false;
+        self.mesh.collect();
         while let Some((from, envelope)) = self.mesh.receive() {
             worked = true;
             self.open(from, envelope);
@@ -131,8 +140,7 @@ impl Requests {
                 Message::Overran(client) => self.overran(client),
                 Message::Script { digest, code } => self.core.scripting.learn(digest, code),
                 Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
-                Message::Inbox => self.empty_inbox(),
-                Message::Deliver { to, delivery } => self.deliver_here(&to, &delivery),
+                Message::Deliver { to, delivery } => self.deliver_late(to, &delivery),
                 Message::Exec { target, exec } => {
                     self.core.stats.requests_for_others += 1;
                     self.enter(Work::Exec { target, exec }, None);
@@ -143,6 +151,11 @@ impl Requests {
                     self.enter(Work::EndWatches { client_id, exec }, None);
                 }
                 Message::WatchesEnded { ticket, intact } => self.watches_ended(ticket, intact),
+                Message::JudgeKeys { ticket, keys } => {
+                    let verdict = routing::judge_transaction(&self.core, &keys.0, &keys.1);
+                    self.mesh.send(from, Message::KeysJudged { ticket, verdict });
+                }
+                Message::KeysJudged { ticket, verdict } => self.keys_judged(ticket, verdict),
                 Message::LetGo { number } => self.core.watches.let_go(&mut self.core.keyspace, number),
                 Message::Unwatch { client_id } => self.enter(Work::EndWatches { client_id, exec: None }, None),
                 Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),

@@ -74,6 +74,7 @@ impl Requests {
         if !self.core.effects.is_empty() || self.core.blocked.has_ready() {
             self.serve_own_effects(index, connection);
             self.carry_out_effects();
+            self.give_late_pushes(index, connection);
         }
     }
 
@@ -98,8 +99,6 @@ impl Requests {
             match effect {
                 Effect::Push { to, bytes } if to == own => connection.push(&bytes),
                 Effect::Deliver { mut to, delivery } if to.contains(&own) && !delivery.is_about_copies() => {
-                    self.empty_inbox();
-                    self.give_late_pushes(index, connection);
                     connection.push(&delivery.encoded(version));
                     to.retain(|client| *client != own);
                     self.core.effects.push(Effect::Deliver { to, delivery });

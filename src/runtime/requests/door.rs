@@ -11,7 +11,7 @@ use crate::engine::client::Caller;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::gate::late;
-use crate::engine::spec::{Flags, Group, Run};
+use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
@@ -83,13 +83,18 @@ impl Work {
         }
     }
 
+    /// Whether the work must not overtake held work of its own client. Commands of core 0 may, because they can end the wait.
+    fn keeps_order(&self) -> bool {
+        !matches!(self, Work::Call { call, .. } if !call.command.spec().run.is_for_owner())
+    }
+
     /// Whether the work must not overtake a slow script of its own client. In Redis, a client's next request runs when
     /// its script has ended. Here, what ends the script or only reports on the node may go ahead.
     fn follows_own_script(&self) -> bool {
         match self {
             Work::Call { call, .. } => {
                 let spec = call.command.spec();
-                matches!(spec.run, Run::OnOwner(_)) || !spec.flags.has(Flags::ALLOW_BUSY)
+                spec.run.is_for_owner() || !spec.flags.has(Flags::ALLOW_BUSY)
             }
             Work::Share { call, .. } => call.command.spec().flags.has(Flags::READONLY),
             Work::Exec { .. } => true,
@@ -132,18 +137,22 @@ impl Requests {
 
     fn admit(&self, work: &Work) -> Admission {
         let (migrations, client_id) = (&self.core.migrations, work.client_id());
-        let awaits_keys = migrations.is_active()
-            && match work {
-                Work::Call { call, .. } => migrations.holds(&call.as_call()),
-                Work::Exec { exec, .. } => migrations.holds_transaction(exec),
-                Work::Share { .. } | Work::EndWatches { .. } => migrations.holds_client(client_id),
-            };
-        if awaits_keys || self.core.is_busy_with(client_id) && work.follows_own_script() {
-            Admission::Held
-        } else if self.core.is_busy() && work.disturbs_script() {
-            Admission::PutOff
-        } else {
-            self.judge(work)
+        let is_behind_held = migrations.is_active() && migrations.holds_client(client_id) && work.keeps_order();
+        if is_behind_held || self.core.is_busy_with(client_id) && work.follows_own_script() {
+            return Admission::Held;
+        }
+        if self.core.is_busy() && work.disturbs_script() {
+            return Admission::PutOff;
+        }
+        let admission = self.judge(work);
+        let awaits_keys = match work {
+            Work::Call { call, .. } => self.awaits_keys(&call.as_call()),
+            Work::Exec { exec, .. } => migrations.is_active() && migrations.holds_transaction(exec),
+            Work::Share { .. } | Work::EndWatches { .. } => false,
+        };
+        match admission {
+            Admission::Admitted { .. } if awaits_keys => Admission::Held,
+            admission => admission,
         }
     }
 
@@ -198,8 +207,9 @@ impl Requests {
     fn refuse_work(&mut self, work: Work, error: CommandError, connection: Option<&mut Connection>) {
         match work {
             Work::Call { call, sequence } => {
-                // The error may redirect the client to keys that have just left, so it waits as for an open slot.
-                let before = self.before_call(&Caller { is_slot_open: true, ..call.caller });
+                // A redirection may lead to keys that have just left, so it waits like any reply about an open slot.
+                let is_slot_open = call.caller.is_slot_open || matches!(error, CommandError::Moved { .. });
+                let before = self.before_call(&Caller { is_slot_open, ..call.caller });
                 let mut reply = Box::new(ReplyBuffer::new());
                 execute::refuse_late(&mut self.core, &call.as_call(), &error, &mut reply);
                 self.finish(before, ReplyTarget { client: call.caller.client, sequence }, reply, connection);

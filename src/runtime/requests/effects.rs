@@ -6,12 +6,14 @@ use super::Requests;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
+use crate::engine::client::CloseReason;
 use crate::engine::core::Effect;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::batch::ReplyTarget;
+use crate::runtime::connection::Connection;
 use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::Order;
 
@@ -20,6 +22,13 @@ impl Requests {
     pub(super) fn carry_out_effects(&mut self) {
         while !self.core.effects.is_empty() || self.core.blocked.has_ready() {
             if self.core.blocked.has_ready() {
+                // A client that was killed earlier in the same transaction must not be served.
+                let closes: Vec<Effect> = self
+                    .core
+                    .effects
+                    .extract_if(.., |effect| matches!(effect, Effect::Close { reason: CloseReason::Killed, .. }))
+                    .collect();
+                closes.into_iter().for_each(|effect| self.carry_out(effect));
                 blocking::serve(&mut self.core);
             }
             for effect in std::mem::take(&mut self.core.effects) {
@@ -112,29 +121,28 @@ impl Requests {
     fn deliver_to_all(&mut self, to: &[ClientRef], delivery: &Delivery) {
         for core in self.mesh.others() {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
-            match theirs.is_empty() {
-                true => {}
-                false if delivery.is_about_copies() => {
-                    self.mesh.send(core, Message::Deliver { to: theirs, delivery: delivery.clone() });
-                }
-                false => self.mesh.post(core, (theirs, delivery.clone())),
+            if !theirs.is_empty() {
+                self.mesh.send(core, Message::Deliver { to: theirs, delivery: delivery.clone() });
             }
         }
-        self.empty_inbox();
         self.deliver_here(to, delivery);
     }
 
-    /// Delivers what other cores have published so far.
-    pub(super) fn empty_inbox(&mut self) {
-        while let Some((mut to, delivery)) = self.mesh.take_letter() {
-            // A client would take a message behind the reply to its UNSUBSCRIBE for the reply to its next request.
-            self.core.subscriptions.retain_subscribers(&mut to, &delivery);
-            self.deliver_here(&to, &delivery);
+    /// Delivers a message from another core, unless the end of the subscription has been confirmed meanwhile. A client
+    /// would take the message for the reply to its next request.
+    pub(super) fn deliver_late(&mut self, mut to: Vec<ClientRef>, delivery: &Delivery) {
+        if !delivery.is_about_copies() {
+            let is_subscribed = self.core.subscriptions.test_for(delivery);
+            let connection = |client: &ClientRef| self.connections.get(client.index as usize)?.as_deref();
+            to.retain(|client| {
+                is_subscribed(client.id) || connection(client).is_some_and(Connection::is_unsubscribing)
+            });
         }
+        self.deliver_here(&to, delivery);
     }
 
     /// A message for those of the clients that are on this core. It is written once for each version of the protocol.
-    pub(super) fn deliver_here(&mut self, to: &[ClientRef], delivery: &Delivery) {
+    fn deliver_here(&mut self, to: &[ClientRef], delivery: &Delivery) {
         let (mut old, mut new) = (None, None);
         let me = self.core.id;
         for client in to.iter().filter(|client| client.core == me) {

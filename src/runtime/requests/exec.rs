@@ -18,24 +18,27 @@ use crate::base::core_id::CoreId;
 use crate::engine::client::{Caller, Client};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
-use crate::engine::gate::{self, Place, late};
+use crate::engine::gate::late;
 use crate::engine::memory_limit;
 use crate::engine::relocation::Relocation;
-use crate::engine::spec::{Flags, Run};
+use crate::engine::routing;
+use crate::engine::spec::Flags;
 use crate::engine::transactions::{self, Exec, Plan, Queued, Ran};
 use crate::engine::watch::ExecState;
-use crate::resp::{Reply, ReplyBuffer};
+use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 use crate::runtime::mesh::Message;
 
-/// A transaction that waits to hear whether keys on other cores were touched.
+/// A transaction that waits to hear about keys on other cores: whether they have changed, or have left.
 pub(super) struct WatchedExec {
     exec: Box<Exec>,
     plan: Plan,
     target: ReplyTarget,
     missing: usize,
     intact: bool,
+    /// What the owner of an open slot has said about the keys.
+    verdict: Result<(), CommandError>,
 }
 
 impl WatchedExec {
@@ -97,10 +100,17 @@ impl Requests {
             dirty_before: 0,
         });
         self.core.stats.called(call.command, 0, false, false);
-        let Some(state) = state else { return self.launch(connection, exec, &plan, target) };
+        let judge = self.judge_of_keys(&exec, &plan);
+        if state.is_none() && judge.is_none() {
+            return self.launch(connection, exec, &plan, target);
+        }
         connection.begin_exec(sequence);
         let (client_id, number) = (target.client.id, exec.number);
-        let ticket = self.execs.insert(WatchedExec { exec, plan, target, missing: others.len(), intact: true }) as u32;
+        let ticket = self.execs.vacant_key() as u32;
+        let verdict = judge.map_or(Ok(()), |judge| self.ask_about_keys(judge, ticket, &exec));
+        let missing = others.len() + usize::from(judge.is_some());
+        self.execs.insert(WatchedExec { exec, plan, target, missing, intact: true, verdict });
+        let Some(state) = state else { return };
         for core in others {
             let state = Box::new(state.clone());
             if core == self.core.id {
@@ -110,6 +120,35 @@ impl Requests {
             } else {
                 self.mesh.send(core, Message::EndWatches { ticket, client_id, number, state });
             }
+        }
+    }
+
+    /// The core that must judge a transaction as a whole before it runs in pieces, because its slot is open.
+    fn judge_of_keys(&self, exec: &Exec, plan: &Plan) -> Option<CoreId> {
+        let is_needed = exec.caller.is_slot_open && matches!(plan, Plan::Pieces);
+        is_needed.then(|| exec.slot()).flatten().map(|slot| self.core.owners.owner(slot))
+    }
+
+    /// Asks the owner of an open slot. Only this core's own verdict is known at once.
+    fn ask_about_keys(&mut self, owner: CoreId, ticket: u32, exec: &Exec) -> Result<(), CommandError> {
+        if owner == self.core.id {
+            self.own_watches_ended.push((ticket, true));
+            return routing::judge_transaction(&self.core, &exec.caller, &exec.queue);
+        }
+        self.mesh.send(owner, Message::JudgeKeys { ticket, keys: Box::new((exec.caller, exec.queue.clone())) });
+        Ok(())
+    }
+
+    /// The owner of an open slot says whether the transaction may run.
+    pub(super) fn keys_judged(&mut self, ticket: u32, verdict: Result<(), CommandError>) {
+        self.execs[ticket as usize].verdict = verdict;
+        self.watches_ended(ticket, true);
+    }
+
+    /// Goes on with transactions that have waited for this core's own answers.
+    pub(super) fn settle_execs(&mut self) {
+        for (ticket, intact) in std::mem::take(&mut self.own_watches_ended) {
+            self.watches_ended(ticket, intact);
         }
     }
 
@@ -126,7 +165,7 @@ impl Requests {
         if waiting.missing > 0 {
             return;
         }
-        let WatchedExec { mut exec, plan, target, intact, .. } = self.execs.remove(ticket as usize);
+        let WatchedExec { mut exec, plan, target, intact, verdict, .. } = self.execs.remove(ticket as usize);
         let index = target.client.index as usize;
         let is_here = self.core.own_client(target.client).is_some();
         let connection = self.connections.get_mut(index).filter(|_| is_here).and_then(Option::take);
@@ -135,12 +174,14 @@ impl Requests {
             return self.let_watched_go(&exec);
         };
         let mut reply = ReplyBuffer::new();
-        let verdict =
-            late::judge_transaction(&self.core, &exec).and_then(|is_open| self.judge_pieces(&plan).map(|()| is_open));
+        let is_redirected = verdict.is_err();
+        let verdict = verdict
+            .and_then(|()| late::judge_transaction(&self.core, &exec))
+            .and_then(|is_open| self.judge_pieces(&plan).map(|()| is_open));
         let busy = || exec.watch_cores.iter().find_map(|core| self.core.busy_error_on(*core));
         if let Some(error) = (!intact).then(busy).flatten() {
             execute::refuse(&mut self.core, Some(exec.command), &transactions::discarded(&error), &mut reply);
-        } else if !intact || self.is_exec_held(&exec.queue) {
+        } else if !is_redirected && (!intact || self.is_exec_held(&exec.queue)) {
             // What is to be written to slots that have been held since is taken for touched.
             transactions::write_aborted(&exec.caller, &mut reply);
         } else {
@@ -163,7 +204,7 @@ impl Requests {
     }
 
     /// Runs the transaction here, sends it to its core, or takes it to pieces.
-    fn launch(&mut self, connection: &mut Connection, exec: Box<Exec>, plan: &Plan, target: ReplyTarget) {
+    fn launch(&mut self, connection: &mut Connection, mut exec: Box<Exec>, plan: &Plan, target: ReplyTarget) {
         match *plan {
             Plan::Core(core) if core == self.core.id => self.enter(Work::Exec { target, exec }, Some(connection)),
             Plan::Core(core) => {
@@ -175,36 +216,11 @@ impl Requests {
                 self.mesh.send(core, Message::Exec { target, exec });
             }
             Plan::Pieces => {
-                self.run_in_pieces(connection, &exec, target);
+                self.run_in_pieces(connection, &mut exec, target);
                 self.let_watched_go(&exec);
             }
         }
         self.core.clients[target.client.index as usize].end_caching();
-    }
-
-    fn run_in_pieces(&mut self, connection: &mut Connection, exec: &Exec, target: ReplyTarget) {
-        let mut header = ReplyBuffer::new();
-        let intact = !exec.watches || transactions::end_watches(&mut self.core, exec.caller.client.id);
-        let intact = intact && exec.state.as_ref().is_none_or(|state| state.begin());
-        if !intact {
-            transactions::write_aborted(&exec.caller, &mut header);
-            return connection.arrived(target.sequence, header.len_bytes(), &mut header);
-        }
-        Reply::new(&mut header, exec.caller.resp).array(exec.queue.len());
-        connection.arrived(target.sequence, header.len_bytes(), &mut header);
-        for queued in &exec.queue {
-            let client = &self.core.clients[target.client.index as usize];
-            let Caller { asking, is_slot_open, lacks_memory, .. } = exec.caller;
-            let caller =
-                Caller { must_not_wait: true, asking, is_slot_open, lacks_memory, ..client.caller(self.core.id) };
-            let args = queued.args.as_args();
-            let call = Call { command: queued.command, caller, slot: queued.slot, args };
-            let place = match (call.command.spec().run, queued.slot) {
-                (Run::OnOwner(_), Some(slot)) => Place::Core(self.core.owners.owner(slot)),
-                (run, _) => gate::place_without_keys(run),
-            };
-            self.dispatch(connection, &call, place, exec.caller.wants_reply);
-        }
     }
 
     /// The transaction waits on this core. Later requests of its client wait, too, and the client may go.

@@ -12,6 +12,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, SlotSet};
 use crate::engine::execute::Call;
 use crate::engine::spec::{CommandSpec, Flags};
+use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 
 /// The work that waits on one core.
@@ -52,6 +53,21 @@ impl Requests {
             }
         }
         self.carry_out_effects();
+    }
+
+    /// Drops the held writes of an import that has failed. They would run after its keys have been removed.
+    pub(super) fn drop_held_imports(&mut self, slots: &SlotSet) {
+        for work in std::mem::take(&mut self.held_requests.0) {
+            match work {
+                Work::Call { call, sequence }
+                    if call.caller.is_import && call.slot.is_some_and(|slot| slots.contains(slot)) =>
+                {
+                    self.core.migrations.note_released(call.caller.client.id);
+                    self.answer(ReplyTarget { client: call.caller.client, sequence }, Box::default());
+                }
+                work => self.held_requests.0.push_back(work),
+            }
+        }
     }
 
     /// Whether work waits here that concerns all slots of this core.

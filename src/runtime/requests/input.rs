@@ -15,11 +15,8 @@ use crate::runtime::mesh::Message;
 impl Requests {
     /// Takes received bytes and runs the complete requests in them.
     pub fn input(&mut self, index: u32, chunk: &[u8]) {
-        match self.core.clients.get(index as usize) {
-            Some(client) if client.is_upstream => return self.stream_input(index, chunk),
-            // What was published before these requests comes before their replies.
-            Some(client) if client.is_listening() => self.empty_inbox(),
-            _ => {}
+        if self.core.clients.get(index as usize).is_some_and(|client| client.is_upstream) {
+            return self.stream_input(index, chunk);
         }
         let Some(mut connection) = self.connections.get_mut(index as usize).and_then(Option::take) else { return };
         self.core.stats.received_bytes += chunk.len() as u64;
@@ -115,7 +112,11 @@ impl Requests {
     pub fn connection_broke(&mut self, index: u32) {
         let Some(client) = self.core.clients.get(index as usize) else { return };
         let goes_on = client.closing.is_none() && !client.blocked && !client.postponed;
-        let has_requests = |connection: &Connection| !connection.postponed.is_empty() || connection.is_released;
+        let has_requests = |connection: &Connection| {
+            !connection.postponed.is_empty()
+                || connection.is_released
+                || connection.awaits_answer() && !connection.input.is_empty()
+        };
         match self.connection(index).filter(|connection| goes_on && has_requests(connection)) {
             Some(connection) => {
                 connection.is_broken = true;

@@ -9,6 +9,7 @@
 //! - `input`: parsing
 //! - `dispatch`: the gate, and commands that run on this core
 //! - `crossing`: commands that run on another core, on every core, or on core 0
+//! - `exec`, `pieces`: transactions
 //! - `door`: the second look at work that has crossed or waited
 //! - `held`, `put_off`: work that waits at the door
 //! - `decrees`: what core 0 publishes
@@ -43,6 +44,7 @@ mod migrate;
 mod migration;
 mod output;
 mod pausing;
+mod pieces;
 mod put_off;
 mod relocation;
 mod replication;
@@ -51,7 +53,6 @@ mod snapshot_header;
 mod snapshots;
 mod standing;
 
-pub use bus::OnBus;
 pub use exec_state::SharedState;
 pub use migration::MigrationMessage;
 pub use relocation::RelocationMessage;
@@ -64,9 +65,12 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hashbrown::HashMap;
+use nix::sys::socket::{Shutdown, shutdown};
 use slab::Slab;
 
 use at_barrier::AtBarrier;
+use bus::OnBus;
 use decrees::Publishing;
 use durable::Durability;
 use ending::Ending;
@@ -76,6 +80,7 @@ use held::HeldRequests;
 use loading::NextReload;
 use migrate::Migrating;
 use pausing::Pauses;
+use pieces::Pieces;
 use put_off::PutOff;
 use replication::Replicating;
 use replication::upstream::Following;
@@ -131,6 +136,8 @@ pub struct Requests {
     execs: Slab<WatchedExec>,
     /// This core's own results for these transactions: the ticket, and whether the watched keys are unchanged.
     own_watches_ended: Vec<(u32, bool)>,
+    /// Pieces of transactions that wait for an earlier piece, by that piece's client and sequence number.
+    waiting_pieces: HashMap<(u64, u32), Pieces>,
     /// The number of the last transaction of this core's clients.
     last_exec: u64,
     /// A transaction that stands still with a script.
@@ -242,6 +249,7 @@ impl Requests {
             publishing: Slab::new(),
             execs: Slab::new(),
             own_watches_ended: Vec::new(),
+            waiting_pieces: HashMap::new(),
             last_exec,
             standing: None,
             has_held_behind_script: false,
@@ -348,6 +356,10 @@ impl Requests {
             }
             self.closing_news = true;
         }
+        if client.blocked && reason != CloseReason::AfterReply {
+            // From now on no core takes an element for it (`NodeFacts::has_gone`).
+            _ = shutdown(client.descriptor, Shutdown::Read);
+        }
     }
 
     /// Returns the clients whose sockets must be shut down now. Clients that wait for their last reply stay in the
@@ -417,9 +429,7 @@ impl Requests {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();
         }
-        for (ticket, intact) in std::mem::take(&mut self.own_watches_ended) {
-            self.watches_ended(ticket, intact);
-        }
+        self.settle_execs();
         if self.has_held_behind_script && !self.core.is_busy() {
             self.has_held_behind_script = self.core.holds_late_writes();
             self.run_held(self.has_held_behind_script);

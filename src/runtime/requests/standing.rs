@@ -88,6 +88,7 @@ impl Requests {
             Some(standing) => self.go_on_with_transaction(*standing),
             None => self.core.go_on_with_script(),
         }
+        self.core.set_time_of_keys(self.core.clock.unix());
         self.carry_out_effects();
         if !self.core.is_busy() {
             self.script_has_ended();

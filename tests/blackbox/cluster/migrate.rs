@@ -4,7 +4,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use super::nodes::{LIMIT, id_of, is_primary, join, meet, node, replicate};
+use super::migrate_slots::{begin_move, last_job, moves};
+use super::moving::tags;
+use super::nodes::{LIMIT, id_of, is_primary, join, meet, node, patient_node, replicate};
+use crate::migrate::target::Target;
 use crate::support::client::{encode, split_line};
 use crate::support::{Kind, Server, holds_within};
 
@@ -169,4 +172,26 @@ fn a_write_that_has_waited_is_sent_after_its_key() {
     }
     assert_eq!(transaction.read().to_string(), ask);
     assert!(holds_within(LIMIT, || client.must("CLUSTER COUNTKEYSINSLOT 0").integer() == 1));
+}
+
+#[test]
+fn writes_of_a_failed_import_do_not_run_when_the_key_has_arrived() {
+    let nodes = [(); 2].map(|()| patient_node(&[]));
+    let [home, away] = &nodes;
+    join(&[home, away]);
+    let (key, slow) = (&tags(0, 0, 1)[0], Target::start());
+    let (mut client, mut mover) = (home.connect(), home.connect());
+    client.must(&format!("SET {key} old"));
+    mover.send(&encode(&["MIGRATE", "127.0.0.1", &slow.port.to_string(), key, "0", "60000"]));
+    let mut link = slow.accept();
+    link.must_get(&["SELECT"]);
+    link.must_get(&["RESTORE-ASKING"]);
+    // The slot leaves. On its way back the key waits for MIGRATE, until the move is given up.
+    assert_eq!(moves(home, away, 0, 0), "success");
+    client.must("CONFIG SET repl-timeout 1");
+    begin_move(away, home, 0, 0);
+    assert!(holds_within(LIMIT, || last_job(away, "state") == "failed" && last_job(home, "state") == "failed"));
+    link.send("+OK\r\n+OK\r\n");
+    assert_eq!(mover.read().to_string(), "+OK");
+    assert_eq!(client.must("CLUSTER COUNTKEYSINSLOT 0").integer(), 0);
 }

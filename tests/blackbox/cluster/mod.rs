@@ -23,6 +23,7 @@ mod migrate_slots_replicas;
 pub mod moving;
 pub mod nodes;
 mod partitions;
+mod pieces;
 mod publishing;
 mod replacement;
 mod resharding;

@@ -8,7 +8,7 @@ use crate::support::{Client, Kind, Server, holds_within};
 const SLOT: u16 = 15_891; // of {t}
 
 /// Two nodes of this kind; `{t}here` is at the source still, `{t}gone` at the target.
-fn half_moved(kind: Kind) -> [Server; 2] {
+pub(super) fn half_moved(kind: Kind) -> [Server; 2] {
     let nodes = [(); 2].map(|()| node(kind, &[]));
     join(&nodes.each_ref());
     let [target, source] = &nodes;

@@ -239,3 +239,18 @@ fn a_flush_is_not_repeated_by_a_replica_that_takes_over() {
     assert_eq!(busy.read().to_string(), "'done'");
     assert!(holds_within(LIMIT, || have_keys(&[&primary, &replica, &last], KEYS)), "{}", replica.log());
 }
+
+#[test]
+fn a_node_is_not_replaced_while_core_0_runs_a_script_that_has_written() {
+    const WRITES_AND_WAITS: &str = "redis.call('SET', KEYS[1], 'v') \
+        local till = redis.call('TIME')[1] + 6 repeat until tonumber(redis.call('TIME')[1]) >= till";
+    let servers = [(); 4].map(|()| node(Kind::Slotcore, &["--cluster-node-timeout", "3000"]));
+    let [primary, second, third, replica] = &servers;
+    join(&[primary, second, third]);
+    meet(primary, &[replica]);
+    replicate(&servers.each_ref(), replica, primary);
+    let mut client = primary.connect();
+    assert!(!client.cmd(&["EVAL", WRITES_AND_WAITS, "1", &key_of(0)]).is_error());
+    assert_eq!(client.must("WAIT 1 0").integer(), 1);
+    assert_eq!(replica.connect().info("role").as_deref(), Some("slave"));
+}

@@ -2,6 +2,6 @@
 //! `cluster::migrate`.
 
 mod grammar;
-mod target;
+pub mod target;
 mod values;
 mod waiting;

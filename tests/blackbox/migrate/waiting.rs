@@ -437,3 +437,34 @@ fn a_transaction_with_a_flush_waits_as_a_whole() {
     flushers.iter_mut().for_each(|flusher| assert_eq!(flusher.read().to_string(), "[+OK, +OK]"));
     assert_eq!(mover.must("DBSIZE").integer(), 0);
 }
+
+#[test]
+fn a_write_beside_a_slow_script_is_refused_and_does_not_wait_for_its_key() {
+    let mut moving = Moving::begin(&["--busy-reply-threshold", "10"]);
+    let mut runner = moving.server.connect();
+    runner.send(&encode(&["EVAL", "while true do end", "1", "other"]));
+    let mut writers = [(); 4].map(|()| moving.server.connect());
+    assert!(holds_within(LIMIT, || writers[0].line("GET other").is_error()));
+    for writer in &mut writers {
+        assert!(writer.line("SET k new").to_string().starts_with("-BUSY"));
+    }
+    writers[0].must("SCRIPT KILL");
+    assert_eq!(moving.end("+OK\r\n"), "+OK");
+}
+
+#[test]
+fn requests_behind_a_write_that_waits_run_although_the_connection_is_reset() {
+    let mut moving = Moving::begin(&["--cores", "1"]);
+    let (mut client, mut other) = (moving.server.connect(), moving.server.connect());
+    let line = format!("CLIENT LIST ID {}", client.must("CLIENT ID").integer());
+    let mut shows = |field: &str| holds_within(LIMIT, || other.must(&line).text().contains(field));
+    send(&mut client, &["PING", "SET k new"]);
+    assert!(shows("cmd=set"));
+    client.send(b"SET behind 1\r\n");
+    assert!(shows("qbuf=14"));
+    // A socket that is closed with an unread reply resets its connection.
+    drop(client);
+    other.must("PING");
+    assert_eq!(moving.end("+OK\r\n"), "+OK");
+    assert!(holds_within(LIMIT, || other.line("MGET k behind").to_string() == "['new', '1']"));
+}

@@ -184,6 +184,16 @@ fn a_key_that_expires_during_a_slow_script_is_there_to_its_end() {
     });
 }
 
+#[test]
+fn time_stands_still_for_a_transaction_with_a_slow_script() {
+    let server = Server::slotcore(&["--busy-reply-threshold", "10"]);
+    let client = &mut server.connect();
+    client.must("SET key value PX 200");
+    let script = format!("EVAL \"{LOOKS_TWICE}\" 1 key 300");
+    let replies = client.pipeline(&["MULTI", "EXISTS key", &script, "EXISTS key", "EXEC"]);
+    assert_eq!(replies[4].items()[0], replies[4].items()[2]);
+}
+
 /// With the script on each core of the replica, the first of which receives the stream.
 #[test]
 fn a_replica_applies_each_write_once_while_it_is_busy() {

@@ -165,6 +165,7 @@ impl Requests {
 
     /// Slots are about to come: what an earlier time may have left of them is in nobody's way.
     pub(super) fn prepare_import(&mut self, job: HexId, slots: &SlotSet) {
+        self.drop_held_imports(slots);
         drop_here(self, slots);
         self.tell_first(MigrationMessage::Prepared(job));
     }
@@ -182,6 +183,7 @@ impl Requests {
     }
 
     pub(super) fn drop_import(&mut self, job: HexId, slots: &SlotSet) {
+        self.drop_held_imports(slots);
         drop_here(self, slots);
         self.migrating.dropped.push(job);
         self.report_dropped();

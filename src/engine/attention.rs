@@ -1,12 +1,13 @@
 //! Takes up what the keyspace has noted: tells transactions, waiting clients and subscribers.
 
 use super::core::Core;
+use super::journal::Journal;
 use super::tracking;
-use crate::config::NotifyFlags;
-use crate::keyspace::{Happening, Note, NotesWanted};
+use crate::config::{Config, NotifyFlags};
+use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
 
-/// Takes the notes of the command, or the piece of background work, that has just run. Within a command it is called before an
-/// event is published, so that events come in the order of what happened.
+/// Takes the notes of the command, or the piece of background work, that has just run. Events are published in the order
+/// of what has happened.
 #[cold]
 pub fn settle(core: &mut Core) {
     take_up(core, |_| {});
@@ -36,7 +37,18 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             }
             Happening::Missed => publish(core, NotifyFlags::KEY_MISS, "keymiss", db, &key),
             Happening::Created => publish(core, NotifyFlags::NEW, "new", db, &key),
+            Happening::Event { class, event } => publish(core, class, event, db, &key),
+            Happening::Stirred => core.blocked.key_changed(db, &key),
         }
+    }
+}
+
+/// Records the removal of the keys that the running command has found expired, before the command itself is recorded.
+#[cold]
+pub fn record_expired(keyspace: &mut Keyspace, journal: &mut Journal, config: &Config) {
+    for note in keyspace.notes_mut().iter_mut().filter(|note| note.what == Happening::Expired) {
+        journal.record_removal(note.db as u16, &note.key, config.lazyfree_lazy_expire);
+        note.what = Happening::Event { class: NotifyFlags::EXPIRED, event: "expired" };
     }
 }
 

@@ -1,8 +1,8 @@
 //! Blocking commands: a handler that finds nothing leaves its client waiting until a key gets what it wants.
 //!
 //! A handler is written as if it did not block: it takes what it finds and replies. Only where it finds nothing it ends
-//! with [`wait`], writing nothing. When one of the keys gets a value of the right kind, the same handler is run again with
-//! the same arguments, for the clients that wait longest first; it either replies now or ends with [`wait`] again.
+//! with `DataContext::wait`, writing nothing. When one of the keys gets a value of the right kind, the same handler is run again with
+//! the same arguments, for the clients that wait longest first; it either replies now or ends with that again.
 //!
 //! The way of a request that waits: the runtime calls [`run`] instead of `execute::run` for rows with `Flags::BLOCKING`; a
 //! [`Wait`] that the handler left becomes a waiter in [`Blocked`] on the core that owns the keys, which marks them in the
@@ -15,12 +15,10 @@ use hashbrown::HashMap;
 use slab::Slab;
 
 use super::client::{Caller, Client, CloseReason};
-use super::context::Context;
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::routing;
-use super::spec::CommandResult;
 use super::table::CommandId;
 use crate::base::clock::Clock;
 use crate::base::long_double::LongDouble;
@@ -104,16 +102,6 @@ impl Timeout {
             Ok(millis) => Ok(Timeout(Some(millis))),
         }
     }
-}
-
-/// Ends a handler that found nothing: its client waits, or is told so at once where it must not wait (in MULTI).
-pub fn wait(cx: &mut Context<'_>, wait: Wait) -> CommandResult {
-    if cx.caller.must_not_wait {
-        wait.nothing.write(&mut cx.reply);
-    } else {
-        cx.core.wait = Some(wait);
-    }
-    Ok(())
 }
 
 impl Nothing {

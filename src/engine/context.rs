@@ -1,83 +1,189 @@
-//! What a handler gets: its core, who asks, and where the reply goes.
+//! What a handler gets.
+//!
+//! The handler of a data command gets a [`DataContext`]: keys, settings, time, random numbers and the reply. It cannot
+//! reach clients, the cluster or replication. Other handlers get a [`Context`], with the whole core. The command's row
+//! says which one it is (`spec::Run`).
 
+use super::attention;
+use super::blocking::Wait;
 use super::client::{Caller, Client};
 use super::core::Core;
-use super::journal::removal;
+use super::journal::{Journal, removal};
+use super::spec::CommandResult;
 use super::table::table;
+use crate::base::random::Random;
 use crate::base::slot::Slot;
-use crate::keyspace::Key;
+use crate::config::Config;
+use crate::keyspace::{Happening, Key, Keyspace};
 use crate::resp::{Args, Reply};
 
-/// One call of one command. The fields are borrowed apart, so that `cx.core.keyspace` and `cx.reply` are used side by side.
+/// One call of a command that may use the whole core.
 pub struct Context<'a> {
     pub core: &'a mut Core,
     pub caller: Caller,
     pub reply: Reply<'a>,
-    /// The slot that the gate computed; in cluster mode all keys of a command share it.
+    /// The slot that the gate has computed. In cluster mode, all keys of a command have the same one.
     pub slot: Option<Slot>,
-    /// What the journal is to have of this call is said already, and be it nothing: the request is not recorded.
+    /// The handler has told the journal what to record, so the request itself is not recorded.
     pub(super) is_recorded: bool,
-    /// The error that the handler returns is in the books already: a command of its script has failed with it.
+    /// The error that the handler returns has been counted already, because a command of its script has failed with it.
     pub(super) is_error_counted: bool,
 }
 
+/// One call of a data command. The keyspace has the time (`Keyspace::now`).
+pub struct DataContext<'a> {
+    pub keyspace: &'a mut Keyspace,
+    pub config: &'a Config,
+    pub random: &'a mut Random,
+    pub reply: Reply<'a>,
+    caller: &'a Caller,
+    slot: Option<Slot>,
+    journal: &'a mut Journal,
+    is_recorded: &'a mut bool,
+    wait: &'a mut Option<Wait>,
+    is_in_script: &'a bool,
+    /// This node decides which keys have expired: it is a primary, and does not load.
+    decides_expiry: bool,
+}
+
 impl<'a> Context<'a> {
-    /// Of a call that is about to run.
     #[inline]
     pub(super) fn new(core: &'a mut Core, caller: Caller, slot: Option<Slot>, reply: Reply<'a>) -> Context<'a> {
         Context { core, caller, reply, slot, is_recorded: false, is_error_counted: false }
     }
-}
 
-impl Context<'_> {
-    /// A key with its slot, computed only where the gate had no need to.
+    /// The part of this context that a data command may use.
     #[inline]
-    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
-        match self.slot {
-            Some(slot) => Key { bytes, slot },
-            None => Key::new(bytes),
+    pub fn data(&mut self) -> DataContext<'_> {
+        let core = &mut *self.core;
+        DataContext {
+            keyspace: &mut core.keyspace,
+            config: &core.config,
+            random: &mut core.random,
+            reply: self.reply.reborrow(),
+            caller: &self.caller,
+            slot: self.slot,
+            journal: &mut core.journal,
+            is_recorded: &mut self.is_recorded,
+            wait: &mut core.wait,
+            is_in_script: &core.in_script,
+            decides_expiry: !core.replication.role.is_replica() && !core.disk.loading,
         }
     }
 
-    /// Answers HELP of a container, which may have been renamed.
+    /// As [`DataContext::key`].
+    #[inline]
+    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        key_in(self.slot, bytes)
+    }
+
+    /// As [`DataContext::db`].
+    #[inline]
+    pub fn db(&self) -> usize {
+        usize::from(self.caller.db)
+    }
+
+    /// As [`DataContext::help`].
+    pub fn help(&mut self, container: &str, lines: &[&str]) {
+        self.data().help(container, lines);
+    }
+
+    /// The client itself. Only for commands that run on its connection's core.
+    ///
+    /// # Panics
+    /// The row says that the command runs elsewhere, which is a bug.
+    pub fn client(&mut self) -> &mut Client {
+        self.core.own_client(self.caller.client).expect("a connection command runs where its client is")
+    }
+}
+
+impl DataContext<'_> {
+    /// Returns a key with its slot, which is computed only if the gate has not done that.
+    #[inline]
+    pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {
+        key_in(self.slot, bytes)
+    }
+
+    /// The database that the client has selected.
+    #[inline]
+    pub fn db(&self) -> usize {
+        usize::from(self.caller.db)
+    }
+
+    /// Replies to HELP of a container, which may have been renamed.
     pub fn help(&mut self, container: &str, lines: &[&str]) {
         let name = table().find_recorded(container.as_bytes(), None).map(|command| table().name_of(command));
         let name = String::from_utf8_lossy(name.unwrap_or_default()).to_uppercase();
         self.reply.help(&name, lines);
     }
 
-    /// The database that the client has selected.
-    #[inline]
-    pub fn db(&self) -> usize {
-        self.caller.db as usize
+    /// Whether a script has called the command.
+    pub fn is_in_script(&self) -> bool {
+        *self.is_in_script
     }
 
-    /// Publishes an event of a key of the selected database, if its class (a constant of `NotifyFlags`) is switched on.
+    /// Whether the command has run before, on this or another node (see `Core::obeys`).
     #[inline]
-    pub fn notify(&mut self, class: u16, event: &str, key: &[u8]) {
-        self.core.notify(class, event, self.caller.db, key);
+    pub fn obeys(&self) -> bool {
+        self.keyspace.expires_nothing
     }
 
-    /// Whether what this call changes is recorded: only then is it worth finding words for [`Context::journal_as`].
+    /// Whether a key is removed at once if its new expiry has already passed. Not if another node decides what has
+    /// expired.
     #[inline]
-    pub fn journals(&self) -> bool {
-        self.core.journal.is_on()
+    pub fn removes_expired(&self) -> bool {
+        self.decides_expiry && !self.obeys()
     }
 
-    /// Records a command in place of the request; called several times, several. For a handler that has changed something
-    /// which running the request again might not bring about.
-    pub fn journal_as(&mut self, words: &[&[u8]]) {
-        if self.journals() {
-            // Keys that expired on the way went before.
-            if self.core.keyspace.has_notes() {
-                super::attention::settle(self.core);
-            }
-            self.is_recorded = true;
-            self.core.journal.record_of_call(&self.caller, words.iter().copied());
+    /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing
+    /// has come.
+    pub fn wait(&mut self, wait: Wait) -> CommandResult {
+        match self.caller.must_not_wait {
+            true => wait.nothing.write(&mut self.reply),
+            false => *self.wait = Some(wait),
+        }
+        Ok(())
+    }
+
+    /// Makes clients that wait for this key run their commands again, although its value has not changed.
+    pub fn wake_waiters(&mut self, key: &[u8]) {
+        self.keyspace.note(self.db(), key, Happening::Stirred);
+    }
+
+    /// Publishes an event of a key of the selected database, if its class is switched on. `class` is a constant of
+    /// `NotifyFlags`.
+    #[inline]
+    pub fn notify(&mut self, class: u16, event: &'static str, key: &[u8]) {
+        self.notify_in(self.db(), class, event, key);
+    }
+
+    /// Like [`DataContext::notify`], for a key of any database.
+    #[inline]
+    pub fn notify_in(&mut self, db: usize, class: u16, event: &'static str, key: &[u8]) {
+        if self.config.notify_keyspace_events.has(class) {
+            self.keyspace.note(db, key, Happening::Event { class, event });
         }
     }
 
-    /// As [`Context::journal_as`], where the last word is a number.
+    /// Whether changes are recorded. Only then is it worth making the words for [`DataContext::journal_as`].
+    #[inline]
+    pub fn journals(&self) -> bool {
+        self.journal.is_on()
+    }
+
+    /// Records a command in place of the request. Several calls record several commands. A handler needs this if running
+    /// the request again might have another result.
+    pub fn journal_as(&mut self, words: &[&[u8]]) {
+        if self.journals() {
+            if self.keyspace.has_notes() {
+                attention::record_expired(self.keyspace, self.journal, self.config);
+            }
+            *self.is_recorded = true;
+            self.journal.record_of_call(self.caller, words.iter().copied());
+        }
+    }
+
+    /// Like [`DataContext::journal_as`], with a number as the last word.
     pub fn journal_as_number(&mut self, words: &[&[u8]], number: i64) {
         if self.journals() {
             let mut digits = itoa::Buffer::new();
@@ -86,12 +192,12 @@ impl Context<'_> {
         }
     }
 
-    /// As [`Context::journal_as`], for a key that is gone.
+    /// Like [`DataContext::journal_as`], for a key that is gone.
     pub fn journal_as_removal(&mut self, key: &[u8], in_background: bool) {
         self.journal_as(&[removal(in_background), key]);
     }
 
-    /// Records the request with other words at some of its places.
+    /// Records the request with other words at some of its indexes.
     pub fn journal_with(&mut self, args: &Args<'_>, replaced: &[(usize, &[u8])]) {
         if self.journals() {
             let mut words: Vec<&[u8]> = args.iter().collect();
@@ -100,17 +206,25 @@ impl Context<'_> {
         }
     }
 
-    /// Keeps the request out of the journal: what it came to was recorded, or nobody needs to know.
+    /// Keeps the request out of the journal.
     #[inline]
     pub fn journal_nothing(&mut self) {
-        self.is_recorded = true;
+        *self.is_recorded = true;
     }
 
-    /// The client itself. Only for commands that run on its connection's core.
-    ///
-    /// # Panics
-    /// When the row says that the command runs elsewhere: our own mistake.
-    pub fn client(&mut self) -> &mut Client {
-        self.core.own_client(self.caller.client).expect("a connection command runs where its client is")
+    /// Whether [`DataContext::journal_elements`] has any use.
+    #[inline]
+    pub fn journals_elements(&self) -> bool {
+        self.journal.follows_values()
     }
+
+    /// Tells the journal which elements of a value have changed, if the request does not name them.
+    pub fn journal_elements(&mut self, key: &[u8], elements: Vec<Box<[u8]>>) {
+        self.journal.tell_elements(key, elements);
+    }
+}
+
+#[inline]
+fn key_in(slot: Option<Slot>, bytes: &[u8]) -> Key<'_> {
+    slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot })
 }

@@ -385,13 +385,6 @@ impl Core {
         !self.disk.loading && !self.disk.replaces_files && !is_partial
     }
 
-    /// Whether a key is removed at once if its new expiry has already passed. Not if another node decides what has
-    /// expired.
-    #[inline]
-    pub fn removes_expired(&self) -> bool {
-        !self.disk.loading && !self.replication.role.is_replica() && !self.obeys()
-    }
-
     /// Whether the running command has run before, on this or another node: it comes from a file, from the primary or
     /// from a migration. Such commands are not checked again.
     #[inline]

@@ -14,7 +14,7 @@ use super::redact::redacted;
 use super::routing;
 use super::slot_usage::SlotCost;
 use super::slowlog::SlowEntry;
-use super::spec::{Flags, Handler, Part, Run};
+use super::spec::{CommandResult, Flags, Part, Run};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::slot::Slot;
@@ -58,14 +58,6 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return refuse(core, Some(call.command), &error, output);
     }
-    let handler = match call.command.spec().run {
-        Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) | Run::OnFirstCore(handler) => {
-            handler
-        }
-        Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            unreachable!("the gate sends these elsewhere")
-        }
-    };
     if core.config.maxmemory != 0
         && !call.caller.must_not_wait
         && memory_limit::refuses(core, call.command.spec().flags)
@@ -73,19 +65,33 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
     if call.caller.is_import {
-        return run_import(core, call, output, handler);
+        return run_import(core, call, output);
     }
-    timed(core, call, 0, output, |cx| handler(cx, &call.args));
+    timed(core, call, 0, output, |cx| handle(cx, call));
+}
+
+/// Calls the handler of a command that runs on one core, with the context that its row names.
+#[inline]
+fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
+    match call.command.spec().run {
+        Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
+        Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) | Run::OnFirstCore(handler) => {
+            handler(cx, &call.args)
+        }
+        Run::Container | Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+            unreachable!("the gate sends these elsewhere")
+        }
+    }
 }
 
 /// Runs a command that has already run on another node, for a slot that is moving here. The command still finds expired
 /// keys. If it fails, the migration ends.
 #[cold]
-fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer, handler: Handler) {
+fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     let mark = output.mark();
     let failed_before = core.stats.commands[call.command.index()].failed;
     core.keyspace.expires_nothing = true;
-    timed(core, call, 0, output, |cx| handler(cx, &call.args));
+    timed(core, call, 0, output, |cx| handle(cx, call));
     core.keyspace.expires_nothing = core.disk.loading;
     if core.stats.commands[call.command.index()].failed != failed_before {
         end_import(core, call);
@@ -145,9 +151,8 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) {
     let reply = Reply::new(scratch, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
     let outcome = match call.command.spec().run {
-        Run::OnOwner(handler) | Run::OnFirstCore(handler) => handler(&mut cx, &call.args),
         Run::OnEveryCore { part, .. } | Run::OnFirstCoreAfterAll { part, .. } => part(&mut cx, &call.args).map(|_| ()),
-        _ => unreachable!("only what has a destination is replayed"),
+        _ => handle(&mut cx, call),
     };
     scratch.truncate_to(mark);
     if let Err(error) = outcome {

@@ -55,12 +55,12 @@ impl Routes {
             return Ok(Destination::EveryCore(command));
         }
         // PFCOUNT reads, and writes down in the key what it has counted.
-        let is_kept = spec.flags.has(Flags::MAY_REPLICATE) && matches!(spec.run, Run::OnOwner(_));
+        let is_kept = spec.flags.has(Flags::MAY_REPLICATE) && spec.run.is_for_owner();
         if !spec.flags.has(Flags::WRITE) && !is_kept {
             return Ok(Destination::Nowhere);
         }
         match spec.run {
-            Run::OnOwner(_) => self.owner(command, spec, args),
+            Run::OnKeys(_) | Run::OnOwner(_) => self.owner(command, spec, args),
             Run::OnFirstCore(_) => Ok(Destination::Core { command, core: CoreId::FIRST, slot: None }),
             Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => Ok(Destination::EveryCore(command)),
             _ => Err(format!("the command '{}' cannot be run without a client", spec.name)),

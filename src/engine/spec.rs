@@ -6,7 +6,7 @@
 use std::any::Any;
 use std::ops::BitOr;
 
-use super::context::Context;
+use super::context::{Context, DataContext};
 use super::core::Core;
 use super::error::CommandError;
 use crate::resp::Args;
@@ -15,6 +15,8 @@ use crate::resp::Args;
 pub type CommandResult = Result<(), CommandError>;
 /// Runs to the end without waiting. Time and random numbers come from the context.
 pub type Handler = fn(&mut Context<'_>, &Args<'_>) -> CommandResult;
+/// A handler that needs nothing but keys, settings, time and random numbers.
+pub type DataHandler = fn(&mut DataContext<'_>, &Args<'_>) -> CommandResult;
 /// Prepares a command on core 0 before the other cores do their shares. They get what it publishes before they begin.
 /// Not called if core 0 is the only core.
 pub type PrepareHandler = fn(&mut Core, &Args<'_>);
@@ -43,7 +45,7 @@ pub struct CommandSpec {
     pub run: Run,
 }
 
-/// Where a command runs.
+/// Where a command runs, and what its handler may use.
 #[derive(Clone, Copy)]
 pub enum Run {
     /// The command needs a subcommand.
@@ -52,7 +54,11 @@ pub enum Run {
     ContainerOr(Handler),
     /// On the connection's core. The command uses the client, or what every core has.
     OnConnection(Handler),
-    /// On the core that owns the slot of the keys.
+    /// A data command, on the core that owns the slot of its keys.
+    OnKeys(DataHandler),
+    /// A data command without keys, on the connection's core (OBJECT HELP).
+    Anywhere(DataHandler),
+    /// On the core that owns the slot of the keys. The command needs more than a data command (EVAL, WATCH, MIGRATE).
     OnOwner(Handler),
     /// On core 0, which owns what exists once per node: the configuration, the state of the cluster, the shutdown.
     OnFirstCore(Handler),
@@ -71,7 +77,7 @@ impl Run {
 
     /// Whether the command runs on the core that owns its keys.
     pub const fn is_for_owner(self) -> bool {
-        matches!(self, Run::OnOwner(_))
+        matches!(self, Run::OnKeys(_) | Run::OnOwner(_))
     }
 
     /// Whether core 0 makes the reply, which may have to wait for other cores.

@@ -86,11 +86,11 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
         }
         match (spec.run, place) {
             // A slot's number may be of another core than the keys. One without a slot has an error for its client, anywhere.
-            (Run::OnOwner(_), Place::Core(core)) if slot.is_some() || first_has_all => {
+            (Run::OnKeys(_) | Run::OnOwner(_), Place::Core(core)) if slot.is_some() || first_has_all => {
                 has_several_owners |= owner.is_some_and(|owner| owner != core);
                 owner = Some(core);
             }
-            (_, Place::Connection) | (Run::OnOwner(_), _) => {}
+            (_, Place::Connection) | (Run::OnKeys(_) | Run::OnOwner(_), _) => {}
             _ if concerns_other_cores(core, spec) => concerns_others = true,
             _ => concerns_first = true,
         }

@@ -27,6 +27,10 @@ pub enum Happening {
     Missed,
     /// The key is new.
     Created,
+    /// A command has done this to the key. `class` is a constant of `NotifyFlags`.
+    Event { class: u16, event: &'static str },
+    /// The value is the same, but clients that wait for the key may get another answer now.
+    Stirred,
 }
 
 /// Which happenings are noted whatever the key.
@@ -125,6 +129,10 @@ impl Attention {
     #[inline]
     pub fn has_notes(&self) -> bool {
         !self.notes.is_empty()
+    }
+
+    pub fn notes_mut(&mut self) -> &mut [Note] {
+        &mut self.notes
     }
 
     pub fn take(&mut self) -> Vec<Note> {

@@ -410,6 +410,16 @@ impl Keyspace {
         self.attention.has_notes()
     }
 
+    /// Adds a note behind those of the keyspace itself.
+    pub fn note(&mut self, db: usize, key: &[u8], what: Happening) {
+        self.attention.note(db, key, what);
+    }
+
+    /// Returns the notes in order, and leaves them here.
+    pub fn notes_mut(&mut self) -> &mut [Note] {
+        self.attention.notes_mut()
+    }
+
     /// Returns the notes in order and removes them.
     pub fn take_notes(&mut self) -> Vec<Note> {
         self.attention.take()

@@ -38,6 +38,12 @@ impl<'a> Reply<'a> {
         Reply { buffer, version }
     }
 
+    /// Returns a writer to the same buffer, for a shorter time.
+    #[inline]
+    pub fn reborrow(&mut self) -> Reply<'_> {
+        Reply::new(self.buffer, self.version)
+    }
+
     pub fn version(&self) -> RespVersion {
         self.version
     }

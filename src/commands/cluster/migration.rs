@@ -273,7 +273,7 @@ pub fn event(core: &mut Core, job: &HexId, event: Event) {
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     if cx.core.id == CoreId::FIRST && cx.core.obeys() && cx.core.cluster.enabled {
-        cx.journal_with(args, &[]);
+        cx.data().journal_with(args, &[]);
         note_known(cx.core, args)?;
     }
     Ok(Part::done())
@@ -436,7 +436,9 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.
         return Verdict::Dropped;
     }
-    let Run::OnOwner(_) = spec.run else { return refusal(refused("ERR not a command about a key")) };
+    if !spec.run.is_for_owner() {
+        return refusal(refused("ERR not a command about a key"));
+    }
     let mut common = None;
     let outcome = gate::for_each_key(spec, args, &mut |key| {
         let slot = crate::base::slot::key_slot(key);

@@ -3,7 +3,7 @@
 use crate::base::clock::UnixMillis;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Digits;
@@ -14,24 +14,24 @@ const SECONDS: i64 = 1000;
 const MILLISECONDS: i64 = 1;
 
 /// EXPIRE key seconds [NX | XX | GT | LT].
-fn expire(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.keyspace.now();
+fn expire(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let now = cx.keyspace.now();
     set_expiry(cx, args, now, SECONDS, "expire")
 }
 
 /// PEXPIRE key milliseconds [NX | XX | GT | LT].
-fn pexpire(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.keyspace.now();
+fn pexpire(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let now = cx.keyspace.now();
     set_expiry(cx, args, now, MILLISECONDS, "pexpire")
 }
 
 /// EXPIREAT key unix-seconds [NX | XX | GT | LT].
-fn expireat(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn expireat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set_expiry(cx, args, UnixMillis(0), SECONDS, "expireat")
 }
 
 /// PEXPIREAT key unix-milliseconds [NX | XX | GT | LT].
-fn pexpireat(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn pexpireat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set_expiry(cx, args, UnixMillis(0), MILLISECONDS, "pexpireat")
 }
 
@@ -79,7 +79,7 @@ impl Conditions {
 
 /// Sets the expiry to `base` plus the second argument; one that has passed removes the key. Answers 1 when it did.
 fn set_expiry(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
     base: UnixMillis,
     unit_ms: i64,
@@ -91,9 +91,9 @@ fn set_expiry(
         .and_then(|millis| millis.checked_add(base.get()))
         .map(UnixMillis)
         .ok_or(CommandError::InvalidExpire(command))?;
-    let (now, removes_expired) = (cx.core.keyspace.now(), cx.core.removes_expired());
+    let (now, removes_expired) = (cx.keyspace.now(), cx.removes_expired());
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let allowed = entry.exists() && conditions.allow(entry.expiry(), deadline);
     if allowed {
         // What is loaded keeps its keys until the journal, or active expiry later, takes them.
@@ -114,9 +114,15 @@ fn set_expiry(
 
 /// All forms are recorded as PEXPIREAT, with the conditions that were met.
 #[cold]
-fn journal_expiry(cx: &mut Context<'_>, args: &Args<'_>, deadline: UnixMillis, is_past: bool, command: &'static str) {
+fn journal_expiry(
+    cx: &mut DataContext<'_>,
+    args: &Args<'_>,
+    deadline: UnixMillis,
+    is_past: bool,
+    command: &'static str,
+) {
     if is_past {
-        let in_background = cx.core.config.lazyfree_lazy_expire;
+        let in_background = cx.config.lazyfree_lazy_expire;
         cx.journal_as_removal(&args[1], in_background);
     } else if command == "pexpireat" {
         cx.journal_with(args, &[]);
@@ -126,9 +132,9 @@ fn journal_expiry(cx: &mut Context<'_>, args: &Args<'_>, deadline: UnixMillis, i
 }
 
 /// PERSIST key: whether an expiry was there to be removed.
-fn persist(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn persist(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let persisted = cx.core.keyspace.write(cx.caller.db as usize, key).set_expiry(None);
+    let persisted = cx.keyspace.write(cx.db(), key).set_expiry(None);
     cx.reply.integer(i64::from(persisted));
     if persisted {
         cx.notify(NotifyFlags::GENERIC, "persist", &args[1]);
@@ -137,24 +143,24 @@ fn persist(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// TTL key.
-fn ttl(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.keyspace.now();
+fn ttl(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let now = cx.keyspace.now();
     reply_expiry(cx, args, |expiry| rounded_seconds(expiry.since(now).max(0)))
 }
 
 /// PTTL key.
-fn pttl(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.keyspace.now();
+fn pttl(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let now = cx.keyspace.now();
     reply_expiry(cx, args, |expiry| expiry.since(now).max(0))
 }
 
 /// EXPIRETIME key.
-fn expiretime(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn expiretime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_expiry(cx, args, |expiry| rounded_seconds(expiry.get().max(0)))
 }
 
 /// PEXPIRETIME key.
-fn pexpiretime(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn pexpiretime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_expiry(cx, args, |expiry| expiry.get().max(0))
 }
 
@@ -164,9 +170,9 @@ fn rounded_seconds(millis: i64) -> i64 {
 }
 
 /// -2 without the key, -1 without an expiry.
-fn reply_expiry(cx: &mut Context<'_>, args: &Args<'_>, answer: impl FnOnce(UnixMillis) -> i64) -> CommandResult {
+fn reply_expiry(cx: &mut DataContext<'_>, args: &Args<'_>, answer: impl FnOnce(UnixMillis) -> i64) -> CommandResult {
     let key = cx.key(&args[1]);
-    let number = match cx.core.keyspace.inspect(cx.caller.db as usize, key) {
+    let number = match cx.keyspace.inspect(cx.db(), key) {
         None => -2,
         Some(info) => info.expiry.map_or(-1, answer),
     };
@@ -185,7 +191,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets how many seconds a key has to live.",
         complexity: "O(1)",
         syntax: "key seconds [NX | XX | GT | LT]",
-        run: Run::OnOwner(expire),
+        run: Run::OnKeys(expire),
     },
     CommandSpec {
         name: "pexpire",
@@ -197,7 +203,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets how many milliseconds a key has to live.",
         complexity: "O(1)",
         syntax: "key milliseconds [NX | XX | GT | LT]",
-        run: Run::OnOwner(pexpire),
+        run: Run::OnKeys(pexpire),
     },
     CommandSpec {
         name: "expireat",
@@ -209,7 +215,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the Unix time in seconds at which a key expires.",
         complexity: "O(1)",
         syntax: "key unix-time-seconds [NX | XX | GT | LT]",
-        run: Run::OnOwner(expireat),
+        run: Run::OnKeys(expireat),
     },
     CommandSpec {
         name: "pexpireat",
@@ -221,7 +227,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the Unix time in milliseconds at which a key expires.",
         complexity: "O(1)",
         syntax: "key unix-time-milliseconds [NX | XX | GT | LT]",
-        run: Run::OnOwner(pexpireat),
+        run: Run::OnKeys(pexpireat),
     },
     CommandSpec {
         name: "ttl",
@@ -233,7 +239,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many seconds a key has to live.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(ttl),
+        run: Run::OnKeys(ttl),
     },
     CommandSpec {
         name: "pttl",
@@ -245,7 +251,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many milliseconds a key has to live.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(pttl),
+        run: Run::OnKeys(pttl),
     },
     CommandSpec {
         name: "expiretime",
@@ -257,7 +263,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the Unix time in seconds at which a key expires.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(expiretime),
+        run: Run::OnKeys(expiretime),
     },
     CommandSpec {
         name: "pexpiretime",
@@ -269,7 +275,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the Unix time in milliseconds at which a key expires.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(pexpiretime),
+        run: Run::OnKeys(pexpiretime),
     },
     CommandSpec {
         name: "persist",
@@ -281,7 +287,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the expiry of a key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(persist),
+        run: Run::OnKeys(persist),
     },
 ];
 

@@ -6,7 +6,7 @@ use crate::base::hyperloglog as hll;
 use crate::base::hyperloglog::{Damaged, Encoding, REGISTERS};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{Digits, Entry, Value};
@@ -29,10 +29,10 @@ fn encoding(value: Value<'_>) -> Result<Encoding, CommandError> {
 }
 
 /// PFADD key [element ...]: 1 when a register changed or the key was made.
-fn pfadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let sparse_max_bytes = cx.core.config.hll_sparse_max_bytes;
+fn pfadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let sparse_max_bytes = cx.config.hll_sparse_max_bytes;
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     entry.value().map(encoding).transpose()?;
     let is_new = !entry.exists();
     let changed = entry.update_bytes_if(|bytes| {
@@ -74,13 +74,13 @@ fn add_all(bytes: &mut Vec<u8>, args: &Args<'_>, sparse_max_bytes: u64) -> Resul
 }
 
 /// PFCOUNT key [key ...]: about how many different elements were added to all of them together.
-fn pfcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn pfcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let count = if args.len() == 2 {
         let key = cx.key(&args[1]);
-        let entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+        let entry = cx.keyspace.write(cx.db(), key);
         let found = entry.exists();
         let count = count_one(entry);
-        count_lookup(&mut cx.core.keyspace.stats, found);
+        count_lookup(&mut cx.keyspace.stats, found);
         count?
     } else {
         hll::count_merged(&merge(cx, args)?.0)
@@ -109,12 +109,12 @@ fn count_one(mut entry: Entry<'_>) -> Result<i64, CommandError> {
 }
 
 /// The registers of all keys of the call together, and whether one of them was dense.
-fn merge(cx: &mut Context<'_>, args: &Args<'_>) -> Result<(hll::Registers, bool), CommandError> {
+fn merge(cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<(hll::Registers, bool), CommandError> {
     let mut registers = [0; REGISTERS];
     let mut any_dense = false;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
-        if let Some(value) = cx.core.keyspace.read(cx.caller.db as usize, key) {
+        if let Some(value) = cx.keyspace.read(cx.db(), key) {
             any_dense |= encoding(value)? == Encoding::Dense;
             hll::merge_into(&mut registers, string(value)?.as_bytes(&mut Digits::new()))?;
         }
@@ -123,11 +123,11 @@ fn merge(cx: &mut Context<'_>, args: &Args<'_>) -> Result<(hll::Registers, bool)
 }
 
 /// PFMERGE destkey [sourcekey ...]: adds the sources to the destination, which is made if it is not there.
-fn pfmerge(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let sparse_max_bytes = cx.core.config.hll_sparse_max_bytes;
+fn pfmerge(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let sparse_max_bytes = cx.config.hll_sparse_max_bytes;
     let (registers, any_dense) = merge(cx, args)?;
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let is_new = !entry.exists();
     entry.update_bytes(|bytes| {
         if is_new {
@@ -146,9 +146,9 @@ fn pfmerge(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// PFDEBUG GETREG | DECODE | ENCODING | TODENSE key. GETREG makes it dense too.
-fn pfdebug(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn pfdebug(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[2]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let form = match entry.value() {
         None => return Err(CommandError::text_static("ERR The specified key does not exist")),
         Some(value) => encoding(value)?,
@@ -192,8 +192,8 @@ fn pfdebug(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// PFSELFTEST: takes seconds, during which the core does nothing else.
-fn pfselftest(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    hll::self_test(&mut cx.core.random, cx.core.config.hll_sparse_max_bytes)
+fn pfselftest(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
+    hll::self_test(cx.random, cx.config.hll_sparse_max_bytes)
         .map_err(|what| CommandError::formatted(format!("ERR TESTFAILED {what}")))?;
     cx.reply.ok();
     Ok(())
@@ -209,7 +209,7 @@ const PFADD: CommandSpec = CommandSpec {
     summary: "Adds elements to a HyperLogLog, which is made if it is not there.",
     complexity: "O(1) for each element",
     syntax: "key [element ...]",
-    run: Run::OnOwner(pfadd),
+    run: Run::OnKeys(pfadd),
 };
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -221,7 +221,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Estimates how many different elements were added to HyperLogLogs.",
         complexity: "O(1) for one key, which keeps its count; O(N) in the number of keys otherwise",
         syntax: "key [key ...]",
-        run: Run::OnOwner(pfcount),
+        run: Run::OnKeys(pfcount),
         ..PFADD
     },
     CommandSpec {
@@ -231,7 +231,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds HyperLogLogs to another one.",
         complexity: "O(N) in the number of HyperLogLogs",
         syntax: "destkey [sourcekey ...]",
-        run: Run::OnOwner(pfmerge),
+        run: Run::OnKeys(pfmerge),
         ..PFADD
     },
     CommandSpec {
@@ -242,7 +242,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Looks inside a HyperLogLog.",
         complexity: "N/A",
         syntax: "subcommand key",
-        run: Run::OnOwner(pfdebug),
+        run: Run::OnKeys(pfdebug),
         ..PFADD
     },
     CommandSpec {
@@ -253,7 +253,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Tests the HyperLogLogs themselves.",
         complexity: "N/A",
         syntax: "",
-        run: Run::OnConnection(pfselftest),
+        run: Run::Anywhere(pfselftest),
         ..PFADD
     },
 ];

@@ -3,28 +3,28 @@
 
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{int, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Disposal;
 use crate::resp::Args;
 
 /// DEL key [key ...]: how many were there.
-fn del(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let disposal = if cx.core.config.lazyfree_lazy_user_del { Disposal::Background } else { Disposal::Now };
+fn del(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let disposal = if cx.config.lazyfree_lazy_user_del { Disposal::Background } else { Disposal::Now };
     remove(cx, args, disposal)
 }
 
 /// UNLINK key [key ...]: DEL that frees large values later.
-fn unlink(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn unlink(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     remove(cx, args, Disposal::Background)
 }
 
-fn remove(cx: &mut Context<'_>, args: &Args<'_>, disposal: Disposal) -> CommandResult {
+fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> CommandResult {
     let mut removed = 0;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
-        if cx.core.keyspace.remove(cx.caller.db as usize, key, disposal) {
+        if cx.keyspace.remove(cx.db(), key, disposal) {
             removed += 1;
             cx.notify(NotifyFlags::GENERIC, "del", name);
         }
@@ -34,56 +34,56 @@ fn remove(cx: &mut Context<'_>, args: &Args<'_>, disposal: Disposal) -> CommandR
 }
 
 /// EXISTS key [key ...]: a key named twice counts twice.
-fn exists(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn exists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
-        found += i64::from(cx.core.keyspace.inspect(cx.caller.db as usize, key).is_some());
+        found += i64::from(cx.keyspace.inspect(cx.db(), key).is_some());
     }
     cx.reply.integer(found);
     Ok(())
 }
 
 /// TOUCH key [key ...]: dates the last access; how many are there.
-fn touch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn touch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     // The command is there to date accesses, whatever CLIENT NO-TOUCH says.
-    cx.core.keyspace.no_touch = false;
+    cx.keyspace.no_touch = false;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
-        found += i64::from(cx.core.keyspace.read(cx.caller.db as usize, key).is_some());
+        found += i64::from(cx.keyspace.read(cx.db(), key).is_some());
     }
     cx.reply.integer(found);
     Ok(())
 }
 
 /// TYPE key.
-fn type_of(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn type_of(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let info = cx.core.keyspace.inspect(cx.caller.db as usize, key);
+    let info = cx.keyspace.inspect(cx.db(), key);
     cx.reply.simple(info.map_or("none", |info| info.value.type_name()));
     Ok(())
 }
 
 /// RENAME key newkey.
-fn rename(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn rename(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     rename_unless(cx, args, false)?;
     cx.reply.ok();
     Ok(())
 }
 
 /// RENAMENX key newkey: 0 when the new name is taken, also by the key itself.
-fn renamenx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn renamenx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let renamed = rename_unless(cx, args, true)?;
     cx.reply.integer(i64::from(renamed));
     Ok(())
 }
 
 /// Whether the key got its new name. Value, expiry and access word go with it.
-fn rename_unless(cx: &mut Context<'_>, args: &Args<'_>, taken: bool) -> Result<bool, CommandError> {
+fn rename_unless(cx: &mut DataContext<'_>, args: &Args<'_>, taken: bool) -> Result<bool, CommandError> {
     let db = cx.db();
     let (from, to) = (cx.key(&args[1]), cx.key(&args[2]));
-    let keyspace = &mut cx.core.keyspace;
+    let keyspace = &mut cx.keyspace;
     if keyspace.peek(db, from).is_none() {
         return Err(CommandError::NoSuchKey);
     }
@@ -98,7 +98,7 @@ fn rename_unless(cx: &mut Context<'_>, args: &Args<'_>, taken: bool) -> Result<b
 }
 
 /// COPY source destination [DB db] [REPLACE].
-fn copy(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (mut target_db, mut replace) = (cx.db(), false);
     let mut index = 3;
     while let Some(option) = args.get(index) {
@@ -112,7 +112,7 @@ fn copy(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             return Err(CommandError::Syntax);
         }
     }
-    if cx.core.cluster.enabled && (cx.db(), target_db) != (0, 0) {
+    if cx.config.cluster_enabled && (cx.db(), target_db) != (0, 0) {
         return Err(CommandError::text_static("ERR Copying to another database is not allowed in cluster mode"));
     }
     let db = cx.db();
@@ -120,20 +120,20 @@ fn copy(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if db == target_db && from.bytes == to.bytes {
         return Err(CommandError::SameObject);
     }
-    let keyspace = &mut cx.core.keyspace;
+    let keyspace = &mut cx.keyspace;
     let free = keyspace.read(db, from).is_some() && (replace || keyspace.peek(target_db, to).is_none());
     let copied = if free { keyspace.copy(db, from) } else { None };
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(entry) = copied {
-        cx.core.keyspace.put(target_db, to, entry);
-        cx.core.notify(NotifyFlags::GENERIC, "copy_to", target_db as u16, to.bytes);
+        cx.keyspace.put(target_db, to, entry);
+        cx.notify_in(target_db, NotifyFlags::GENERIC, "copy_to", to.bytes);
     }
     Ok(())
 }
 
 /// MOVE key db: 0 when the key is not there, or there already.
-fn move_to(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.cluster.enabled {
+fn move_to(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    if cx.config.cluster_enabled {
         return Err(CommandError::text_static("ERR MOVE is not allowed in cluster mode"));
     }
     let db = cx.db();
@@ -142,14 +142,14 @@ fn move_to(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::SameObject);
     }
     let key = cx.key(&args[1]);
-    let keyspace = &mut cx.core.keyspace;
+    let keyspace = &mut cx.keyspace;
     let free = keyspace.peek(target_db, key).is_none();
     let taken = if free { keyspace.take(db, key) } else { None };
     cx.reply.integer(i64::from(taken.is_some()));
     if let Some(entry) = taken {
-        cx.core.keyspace.put(target_db, key, entry);
+        cx.keyspace.put(target_db, key, entry);
         cx.notify(NotifyFlags::GENERIC, "move_from", key.bytes);
-        cx.core.notify(NotifyFlags::GENERIC, "move_to", target_db as u16, key.bytes);
+        cx.notify_in(target_db, NotifyFlags::GENERIC, "move_to", key.bytes);
     }
     Ok(())
 }
@@ -158,8 +158,8 @@ fn move_to(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 ///
 /// # Errors
 /// `InvalidDbIndex`.
-pub fn database(cx: &Context<'_>, number: i32) -> Result<usize, CommandError> {
-    usize::try_from(number).ok().filter(|db| *db < cx.core.keyspace.databases()).ok_or(CommandError::InvalidDbIndex)
+pub fn database(cx: &DataContext<'_>, number: i32) -> Result<usize, CommandError> {
+    usize::try_from(number).ok().filter(|db| *db < cx.keyspace.databases()).ok_or(CommandError::InvalidDbIndex)
 }
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -173,7 +173,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes keys.",
         complexity: "O(N) in the number of keys, and of the elements of their values",
         syntax: "key [key ...]",
-        run: Run::OnOwner(del),
+        run: Run::OnKeys(del),
     },
     CommandSpec {
         name: "unlink",
@@ -185,7 +185,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes keys and frees their values later.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...]",
-        run: Run::OnOwner(unlink),
+        run: Run::OnKeys(unlink),
     },
     CommandSpec {
         name: "exists",
@@ -197,7 +197,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts how many of the keys are there.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...]",
-        run: Run::OnOwner(exists),
+        run: Run::OnKeys(exists),
     },
     CommandSpec {
         name: "type",
@@ -209,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the type of the value at a key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(type_of),
+        run: Run::OnKeys(type_of),
     },
     CommandSpec {
         name: "touch",
@@ -221,7 +221,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Dates the last access of keys and counts those that are there.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...]",
-        run: Run::OnOwner(touch),
+        run: Run::OnKeys(touch),
     },
     CommandSpec {
         name: "rename",
@@ -233,7 +233,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Gives a key another name, whatever had it before.",
         complexity: "O(1)",
         syntax: "key newkey",
-        run: Run::OnOwner(rename),
+        run: Run::OnKeys(rename),
     },
     CommandSpec {
         name: "renamenx",
@@ -245,7 +245,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Gives a key another name that is free.",
         complexity: "O(1)",
         syntax: "key newkey",
-        run: Run::OnOwner(renamenx),
+        run: Run::OnKeys(renamenx),
     },
     CommandSpec {
         name: "copy",
@@ -257,7 +257,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Copies the value and the expiry of a key to another.",
         complexity: "O(N) in the number of elements; O(1) for strings",
         syntax: "source destination [DB destination-db] [REPLACE]",
-        run: Run::OnOwner(copy),
+        run: Run::OnKeys(copy),
     },
     CommandSpec {
         name: "move",
@@ -269,6 +269,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves a key to another database.",
         complexity: "O(1)",
         syntax: "key db",
-        run: Run::OnOwner(move_to),
+        run: Run::OnKeys(move_to),
     },
 ];

@@ -1,4 +1,6 @@
 //! The commands that read and change the values of keys, by type.
+//!
+//! Their handlers get a `DataContext`, so they cannot reach clients, the cluster or replication.
 
 pub mod bitmaps;
 mod collection_scan;

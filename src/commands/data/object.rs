@@ -1,7 +1,7 @@
 //! OBJECT: how values are kept. Looks count as reads, but date no access.
 
 use crate::config::MaxmemoryPolicy;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{AccessPolicy, KeyInfo, StringValue, Value};
@@ -13,7 +13,7 @@ const SHARED_INTEGERS_END: i64 = 10_000;
 const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
 /// OBJECT ENCODING key.
-fn encoding(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn encoding(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     match look(cx, args) {
         None => cx.reply.null(),
         Some(info) => {
@@ -25,8 +25,8 @@ fn encoding(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// OBJECT FREQ key.
-fn freq(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let tracked = matches!(cx.core.keyspace.access_policy(), AccessPolicy::Lfu { .. });
+fn freq(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let tracked = matches!(cx.keyspace.access_policy(), AccessPolicy::Lfu { .. });
     match look(cx, args).map(|info| info.frequency) {
         None => cx.reply.null(),
         Some(_) if !tracked => {
@@ -41,8 +41,8 @@ fn freq(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// OBJECT IDLETIME key, in seconds.
-fn idletime(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let tracked = matches!(cx.core.keyspace.access_policy(), AccessPolicy::Lru);
+fn idletime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let tracked = matches!(cx.keyspace.access_policy(), AccessPolicy::Lru);
     match look(cx, args).map(|info| info.idle_seconds) {
         None => cx.reply.null(),
         Some(_) if !tracked => {
@@ -57,7 +57,7 @@ fn idletime(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// OBJECT REFCOUNT key. Values have one owner here; small integers answer as Redis's shared ones do.
-fn refcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn refcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let shares = shares_integers(cx);
     match look(cx, args).map(|info| info.value) {
         None => cx.reply.null(),
@@ -70,14 +70,14 @@ fn refcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Redis shares no integers when eviction needs an access clock for each key.
-fn shares_integers(cx: &Context<'_>) -> bool {
+fn shares_integers(cx: &DataContext<'_>) -> bool {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
-    let clocks = matches!(cx.core.config.maxmemory_policy, VolatileLru | AllkeysLru | VolatileLfu | AllkeysLfu);
-    cx.core.config.maxmemory == 0 || !clocks
+    let clocks = matches!(cx.config.maxmemory_policy, VolatileLru | AllkeysLru | VolatileLfu | AllkeysLfu);
+    cx.config.maxmemory == 0 || !clocks
 }
 
 /// OBJECT HELP.
-fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     cx.help(
         "OBJECT",
         &[
@@ -94,9 +94,9 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-fn look<'a>(cx: &'a mut Context<'_>, args: &Args<'_>) -> Option<KeyInfo<'a>> {
+fn look<'a>(cx: &'a mut DataContext<'_>, args: &Args<'_>) -> Option<KeyInfo<'a>> {
     let key = cx.key(&args[2]);
-    cx.core.keyspace.inspect(cx.caller.db as usize, key)
+    cx.keyspace.inspect(cx.db(), key)
 }
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -122,7 +122,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how the value at a key is encoded.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(encoding),
+        run: Run::OnKeys(encoding),
     },
     CommandSpec {
         name: "object|freq",
@@ -134,7 +134,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how often a key is used, on a logarithmic scale.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(freq),
+        run: Run::OnKeys(freq),
     },
     CommandSpec {
         name: "object|help",
@@ -146,7 +146,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Lists the sub-commands.",
         complexity: "O(1)",
         syntax: "",
-        run: Run::OnConnection(help),
+        run: Run::Anywhere(help),
     },
     CommandSpec {
         name: "object|idletime",
@@ -158,7 +158,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many seconds ago a key was last used.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(idletime),
+        run: Run::OnKeys(idletime),
     },
     CommandSpec {
         name: "object|refcount",
@@ -170,6 +170,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many references the value at a key has.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(refcount),
+        run: Run::OnKeys(refcount),
     },
 ];

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::base::clock::UnixMillis;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
 use crate::engine::migrate;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -18,10 +18,10 @@ use crate::persistence::rdb::{Encoder, LoadLimits};
 use crate::resp::Args;
 
 /// DUMP key: the payload, null when there is no such key.
-fn dump(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut encoder = Encoder::new(cx.core.config.rdbcompression);
-    match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    let mut encoder = Encoder::new(cx.config.rdbcompression);
+    match cx.keyspace.read(cx.db(), key) {
         None => cx.reply.null(),
         Some(value) => {
             let mut payload = Vec::new();
@@ -100,11 +100,11 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     // A time beyond the end of time wraps around, as in Redis: it has passed.
     let expiry =
         (ttl != 0).then(|| if options.absolute { UnixMillis(ttl) } else { UnixMillis(now.get().wrapping_add(ttl)) });
-    if expiry.is_some_and(|expiry| expiry <= now && cx.core.removes_expired()) {
+    if expiry.is_some_and(|expiry| expiry <= now && cx.data().removes_expired()) {
         let disposal = cx.core.keyspace.lazy_free.replaced;
         if cx.core.keyspace.remove(db, key, disposal) {
-            cx.notify(NotifyFlags::GENERIC, "del", key.bytes);
-            cx.journal_as_removal(key.bytes, disposal == Disposal::Background);
+            cx.data().notify(NotifyFlags::GENERIC, "del", key.bytes);
+            cx.data().journal_as_removal(key.bytes, disposal == Disposal::Background);
         }
     } else {
         let mut entry = cx.core.keyspace.write(db, key);
@@ -112,8 +112,8 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         entry.set_loaded(value);
         entry.set_expiry(expiry);
         entry.set_access(options.access);
-        cx.notify(NotifyFlags::GENERIC, "restore", key.bytes);
-        if let Some(expiry) = expiry.filter(|_| !options.absolute && cx.journals()) {
+        cx.data().notify(NotifyFlags::GENERIC, "restore", key.bytes);
+        if let Some(expiry) = expiry.filter(|_| !options.absolute && cx.data().journals()) {
             journal_restored(cx, args, expiry);
         }
     }
@@ -144,7 +144,7 @@ fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: UnixMillis) {
     let mut words: Vec<&[u8]> = args.iter().collect();
     words[2] = digits.format(expiry.get()).as_bytes();
     words.push(b"ABSTTL");
-    cx.journal_as(&words);
+    cx.data().journal_as(&words);
 }
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -158,7 +158,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the value of a key in the format that RESTORE takes.",
         complexity: "O(N) in the size of the value",
         syntax: "key",
-        run: Run::OnOwner(dump),
+        run: Run::OnKeys(dump),
     },
     CommandSpec {
         name: "restore",

@@ -98,7 +98,7 @@ fn record_flush(cx: &mut Context<'_>, args: &Args<'_>) {
             cx.core.effects.push(Effect::Flushed);
         }
     } else if cx.core.id == CoreId::FIRST {
-        cx.journal_with(args, &[]);
+        cx.data().journal_with(args, &[]);
     }
 }
 

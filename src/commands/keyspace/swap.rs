@@ -15,7 +15,7 @@ fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let number = |at: usize, error: &'static str| int(&args[at]).map_err(|_| CommandError::text_static(error));
     let first = number(1, "ERR invalid first DB index")?;
     let second = number(2, "ERR invalid second DB index")?;
-    let (first, second) = (database(cx, first)?, database(cx, second)?);
+    let (first, second) = (database(&cx.data(), first)?, database(&cx.data(), second)?);
     cx.core.keyspace.swap_databases(first, second);
     cx.core.migrations.databases_swapped(first, second);
     cx.reply.ok();

@@ -3,7 +3,7 @@
 use super::INCOMPLETE;
 use crate::base::number::parse_i64;
 use crate::engine::arguments::integer;
-use crate::engine::blocking::{self, Nothing, Timeout, no_files, waits};
+use crate::engine::blocking::{Nothing, Timeout, no_files, waits};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -97,5 +97,5 @@ fn waitaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.config.appendonly {
         cx.core.effects.push(Effect::AwaitDurable(client));
     }
-    blocking::wait(cx, waits(timeout, nothing))
+    cx.data().wait(waits(timeout, nothing))
 }

@@ -3,7 +3,7 @@
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::blocking::{self, Nothing, Timeout, waits};
+use crate::engine::blocking::{Nothing, Timeout, waits};
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -173,7 +173,7 @@ fn wait(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let of_nothing = !cx.client().has_written;
     let client = cx.caller.client;
     cx.core.effects.push(Effect::AskReplicas(ReplicaQuestion { client, having: Having::Applied, wanted, of_nothing }));
-    blocking::wait(cx, waits(timeout, Nothing::Replicas { wanted, count: 0 }))
+    cx.data().wait(waits(timeout, Nothing::Replicas { wanted, count: 0 }))
 }
 
 /// How many replicas are known to have what the client has written before its transaction.

@@ -337,8 +337,10 @@ fn debug_allowed(core: &Core, client: &Client) -> bool {
 #[inline]
 pub fn place_without_keys(run: Run) -> Place {
     match run {
-        Run::OnConnection(_) | Run::Container | Run::ContainerOr(_) => Place::Connection,
-        Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. } | Run::OnOwner(_) => Place::Core(CoreId::FIRST),
+        Run::OnConnection(_) | Run::Anywhere(_) | Run::Container | Run::ContainerOr(_) => Place::Connection,
+        Run::OnFirstCore(_) | Run::OnFirstCoreAfterAll { .. } | Run::OnKeys(_) | Run::OnOwner(_) => {
+            Place::Core(CoreId::FIRST)
+        }
         Run::OnEveryCore { .. } => Place::Every,
     }
 }
@@ -373,7 +375,7 @@ pub(super) fn place(
         return settled(place, None);
     };
     let is_slot_open = routing::serve(core, slot, standing)?;
-    let place = if let Run::OnOwner(_) = spec.run { Place::Core(core.owners.owner(slot)) } else { place };
+    let place = if spec.run.is_for_owner() { Place::Core(core.owners.owner(slot)) } else { place };
     Ok(Placed { place, slot: Some(slot), is_slot_open })
 }
 

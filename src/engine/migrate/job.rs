@@ -16,7 +16,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate;
-use crate::engine::spec::{CommandSpec, Flags, Run};
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
 use crate::engine::transactions::Exec;
 use crate::keyspace::{Disposal, Key, LoadedValue};
@@ -190,8 +190,7 @@ impl Migrations {
     #[cold]
     pub fn holds(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
-        matches!(spec.run, Run::OnOwner(_))
-            && (self.holds_client(call.caller.client.id) || self.is_written(spec, &call.args))
+        spec.run.is_for_owner() && (self.holds_client(call.caller.client.id) || self.is_written(spec, &call.args))
     }
 
     /// As [`Migrations::holds`], for a transaction.

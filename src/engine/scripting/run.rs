@@ -122,7 +122,7 @@ impl Script {
 pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<(), CommandError> {
     let run = Run::begin(cx, &order)?;
     // The commands of the script say what is recorded of it.
-    cx.journal_nothing();
+    cx.data().journal_nothing();
     let Order { job, name, is_function, .. } = order;
     let core = &mut *cx.core;
     let words = || args.iter().map(<[u8]>::to_vec).collect();

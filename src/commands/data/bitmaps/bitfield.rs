@@ -9,7 +9,7 @@ use crate::base::number::parse_i64;
 use crate::commands::data::strings::string;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Digits;
@@ -17,8 +17,8 @@ use crate::resp::{Args, Reply};
 
 /// BITFIELD key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset
 /// increment> ...]: one number for each operation, null for one that failed on overflow.
-fn bitfield(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let steps = parse(args, cx.core.config.proto_max_bulk_len)?;
+fn bitfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let steps = parse(args, cx.config.proto_max_bulk_len)?;
     match steps.iter().filter_map(Step::last_written_bit).max() {
         None => read(cx, args, &steps),
         Some(last) => write(cx, args, &steps, last),
@@ -26,8 +26,8 @@ fn bitfield(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// BITFIELD_RO key [GET encoding offset ...].
-fn bitfield_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let steps = parse(args, cx.core.config.proto_max_bulk_len)?;
+fn bitfield_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let steps = parse(args, cx.config.proto_max_bulk_len)?;
     if steps.iter().any(|step| step.last_written_bit().is_some()) {
         return Err(CommandError::text_static("ERR BITFIELD_RO only supports the GET subcommand"));
     }
@@ -35,10 +35,10 @@ fn bitfield_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Steps that only read: a key that is not there is all zeros.
-fn read(cx: &mut Context<'_>, args: &Args<'_>, steps: &[Step]) -> CommandResult {
+fn read(cx: &mut DataContext<'_>, args: &Args<'_>, steps: &[Step]) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut digits = Digits::new();
-    let bytes = match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    let bytes = match cx.keyspace.read(cx.db(), key) {
         Some(value) => string(value)?.as_bytes(&mut digits),
         None => &[],
     };
@@ -50,9 +50,9 @@ fn read(cx: &mut Context<'_>, args: &Args<'_>, steps: &[Step]) -> CommandResult 
 }
 
 /// Steps some of which write, up to bit `last`: the string has it afterwards, even if all of them fail.
-fn write(cx: &mut Context<'_>, args: &Args<'_>, steps: &[Step], last: u64) -> CommandResult {
+fn write(cx: &mut DataContext<'_>, args: &Args<'_>, steps: &[Step], last: u64) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     if let Some(value) = entry.value() {
         string(value)?;
     }
@@ -339,7 +339,7 @@ const BITFIELD: CommandSpec = CommandSpec {
     summary: "Reads, sets and increments integers of any width within a string.",
     complexity: "O(1) for each operation",
     syntax: "key [<GET encoding offset | <[OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset increment>>> ...]",
-    run: Run::OnOwner(bitfield),
+    run: Run::OnKeys(bitfield),
 };
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -351,7 +351,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "6.0.0",
         summary: "Reads integers of any width within a string.",
         syntax: "key [GET encoding offset [GET encoding offset ...]]",
-        run: Run::OnOwner(bitfield_ro),
+        run: Run::OnKeys(bitfield_ro),
         ..BITFIELD
     },
 ];

@@ -10,7 +10,7 @@ use crate::base::bits::{self, Operation};
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{Digits, StringValue};
@@ -33,14 +33,14 @@ pub(super) const BAD_OFFSET: CommandError =
     CommandError::text_static("ERR bit offset is not an integer or out of range");
 
 /// SETBIT key offset value: the bit that was there. The string grows as needed.
-fn setbit(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let offset = bit_offset(&args[2], cx.core.config.proto_max_bulk_len)?;
+fn setbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let offset = bit_offset(&args[2], cx.config.proto_max_bulk_len)?;
     let bit = match parse_i64(&args[3]) {
         Some(bit @ (0 | 1)) => bit as u64,
         _ => return Err(CommandError::text_static("ERR bit is not an integer or out of range")),
     };
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     if let Some(value) = entry.value() {
         string(value)?;
     }
@@ -69,10 +69,10 @@ pub(super) fn grow(bytes: &mut Vec<u8>, last: u64) -> bool {
 }
 
 /// GETBIT key offset: 0 past the end.
-fn getbit(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let offset = bit_offset(&args[2], cx.core.config.proto_max_bulk_len)?;
+fn getbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let offset = bit_offset(&args[2], cx.config.proto_max_bulk_len)?;
     let key = cx.key(&args[1]);
-    let bit = match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    let bit = match cx.keyspace.read(cx.db(), key) {
         Some(value) => bits::field(string(value)?.as_bytes(&mut Digits::new()), offset, 1),
         None => 0,
     };
@@ -81,9 +81,9 @@ fn getbit(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// BITCOUNT key [start end [BYTE | BIT]]: how many bits are set. A key that is not there has none, whatever the arguments.
-fn bitcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let Some(value) = cx.core.keyspace.read(cx.caller.db as usize, key) else {
+    let Some(value) = cx.keyspace.read(cx.db(), key) else {
         cx.reply.integer(0);
         return Ok(());
     };
@@ -111,14 +111,14 @@ fn bitcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// BITPOS key bit [start [end [BYTE | BIT]]]: where the first such bit stands, or -1. Zeros follow a string whose range
 /// has no given end.
-fn bitpos(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bitpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let wanted = match integer(&args[2])? {
         0 => false,
         1 => true,
         _ => return Err(CommandError::text_static("ERR The bit argument must be 1 or 0.")),
     };
     let key = cx.key(&args[1]);
-    let Some(value) = cx.core.keyspace.read(cx.caller.db as usize, key) else {
+    let Some(value) = cx.keyspace.read(cx.db(), key) else {
         cx.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
@@ -179,7 +179,7 @@ impl Unit {
 
 /// BITOP <AND | OR | XOR | NOT> destkey key [key ...]: the length of what it stores. Of empty strings alone it stores
 /// nothing and removes the destination.
-fn bitop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let operation = [("AND", Operation::And), ("OR", Operation::Or), ("XOR", Operation::Xor), ("NOT", Operation::Not)]
         .into_iter()
         .find(|(name, _)| is_word(&args[1], name))
@@ -191,7 +191,7 @@ fn bitop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let mut sources = Vec::with_capacity(args.len() - 3);
     for name in args.iter().skip(3) {
         let key = cx.key(name);
-        sources.push(match cx.core.keyspace.read(cx.caller.db as usize, key) {
+        sources.push(match cx.keyspace.read(cx.db(), key) {
             None => Bytes::new(),
             Some(value) => match string(value)? {
                 StringValue::Shared(bytes) => bytes.clone(),
@@ -203,7 +203,7 @@ fn bitop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let result = bits::combine(operation, &slices);
     let length = result.len();
     let key = cx.key(&args[2]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let removed = if length == 0 {
         entry.remove()
     } else {
@@ -231,7 +231,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets or clears one bit of a string, which grows as needed.",
         complexity: "O(1)",
         syntax: "key offset value",
-        run: Run::OnOwner(setbit),
+        run: Run::OnKeys(setbit),
     },
     CommandSpec {
         name: "getbit",
@@ -243,7 +243,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns one bit of a string.",
         complexity: "O(1)",
         syntax: "key offset",
-        run: Run::OnOwner(getbit),
+        run: Run::OnKeys(getbit),
     },
     CommandSpec {
         name: "bitcount",
@@ -255,7 +255,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the bits that are set in a string or a part of it.",
         complexity: "O(N) in the length of the part",
         syntax: "key [start end [BYTE | BIT]]",
-        run: Run::OnOwner(bitcount),
+        run: Run::OnKeys(bitcount),
     },
     CommandSpec {
         name: "bitpos",
@@ -267,7 +267,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Finds the first bit that is set, or clear, in a string or a part of it.",
         complexity: "O(N) in the length of the part",
         syntax: "key bit [start [end [BYTE | BIT]]]",
-        run: Run::OnOwner(bitpos),
+        run: Run::OnKeys(bitpos),
     },
     CommandSpec {
         name: "bitop",
@@ -279,7 +279,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Combines strings bit by bit and stores the result.",
         complexity: "O(N) in the length of the strings together",
         syntax: "<AND | OR | XOR | NOT> destkey key [key ...]",
-        run: Run::OnOwner(bitop),
+        run: Run::OnKeys(bitop),
     },
 ];
 

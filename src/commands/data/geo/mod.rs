@@ -12,7 +12,7 @@ use super::sorted_sets::{self, add, limits};
 use crate::base::geo::{Position, Shape};
 use crate::base::number::format_i64;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::listpack::Element;
@@ -20,7 +20,7 @@ use crate::keyspace::sorted_set::{AddRules, ScoreRange, SortedSet};
 use crate::resp::{Args, Reply, RespVersion};
 
 /// GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...].
-fn geoadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geoadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (mut rules, mut changed, mut first) = (AddRules::default(), false, 2);
     while let Some(option) = args.get(first) {
         match () {
@@ -50,7 +50,7 @@ fn geoadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Positions are recorded as the scores that they were rounded to.
 #[cold]
-fn journal_added(cx: &mut Context<'_>, args: &Args<'_>, first: usize, scores: &[f64]) {
+fn journal_added(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, scores: &[f64]) {
     // Scores are whole numbers of 52 bits.
     let scores: Vec<Vec<u8>> = scores.iter().map(|score| Element::Integer(*score as i64).to_vec()).collect();
     let mut words: Vec<&[u8]> = args.iter().take(first).collect();
@@ -62,7 +62,7 @@ fn journal_added(cx: &mut Context<'_>, args: &Args<'_>, first: usize, scores: &[
 }
 
 /// GEOPOS key [member ...].
-fn geopos(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geopos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     for_each_position(cx, args, |reply, position| match position {
         Some(position) => reply_position(reply, position),
         None => reply.null_array(),
@@ -70,7 +70,7 @@ fn geopos(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// GEOHASH key [member ...].
-fn geohash(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geohash(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     for_each_position(cx, args, |reply, position| match position {
         Some(position) => reply.bulk(&position.geohash()),
         None => reply.null(),
@@ -79,12 +79,12 @@ fn geohash(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// Replies an array with something about each member's position.
 fn for_each_position(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
     write: impl Fn(&mut Reply<'_>, Option<Position>),
 ) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     cx.reply.array(args.len() - 2);
     for member in args.iter().skip(2) {
         write(&mut cx.reply, set.and_then(|set| position_of(set, member)));
@@ -97,14 +97,14 @@ fn position_of(set: &SortedSet, member: &[u8]) -> Option<Position> {
 }
 
 /// GEODIST key member1 member2 [M | KM | FT | MI].
-fn geodist(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geodist(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let unit_m = match args.get(4) {
         _ if args.len() > 5 => return Err(CommandError::Syntax),
         None => 1.0,
         Some(name) => unit(name)?,
     };
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     let positions = set.and_then(|set| Some((position_of(set, &args[2])?, position_of(set, &args[3])?)));
     match positions {
         Some((one, other)) => reply_distance(&mut cx.reply, one.distance_m(other) / unit_m),
@@ -140,9 +140,9 @@ fn find<'a>(set: &'a SortedSet, shape: &Shape, limit: usize) -> Vec<Found<'a>> {
     found
 }
 
-fn search(cx: &mut Context<'_>, args: &Args<'_>, variant: Variant) -> CommandResult {
+fn search(cx: &mut DataContext<'_>, args: &Args<'_>, variant: Variant) -> CommandResult {
     let (key, db, limits) = (cx.key(&args[variant.source_at()]), cx.db(), limits(cx));
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     let position_of = |member: &[u8]| set.and_then(|set| position_of(set, member));
     let search = Search::parse(args, variant, set.is_some().then_some(&position_of))?;
     let unit_m = search.shape.unit_m;
@@ -211,32 +211,32 @@ fn reply_position(reply: &mut Reply<'_>, position: Position) {
 
 /// GEOSEARCH key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius unit | BYBOX width height unit>
 /// ...
-fn geosearch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geosearch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Search)
 }
 
 /// GEOSEARCHSTORE destination source, and the arguments of GEOSEARCH, with STOREDIST.
-fn geosearchstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn geosearchstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::SearchStore)
 }
 
 /// GEORADIUS key longitude latitude radius unit ...
-fn georadius(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn georadius(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Radius { by_member: false, may_store: true })
 }
 
 /// GEORADIUS_RO: GEORADIUS without STORE and STOREDIST.
-fn georadius_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn georadius_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Radius { by_member: false, may_store: false })
 }
 
 /// GEORADIUSBYMEMBER key member radius unit ...
-fn georadiusbymember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn georadiusbymember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Radius { by_member: true, may_store: true })
 }
 
 /// GEORADIUSBYMEMBER_RO: GEORADIUSBYMEMBER without STORE and STOREDIST.
-fn georadiusbymember_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn georadiusbymember_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Radius { by_member: true, may_store: false })
 }
 
@@ -253,7 +253,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds members with their positions to a sorted set, or changes their positions.",
         complexity: "O(log(N)) for each member, N being the size of the sorted set",
         syntax: "key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]",
-        run: Run::OnOwner(geoadd),
+        run: Run::OnKeys(geoadd),
     },
     CommandSpec {
         name: "geopos",
@@ -265,7 +265,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the positions of members.",
         complexity: "O(1) for each member asked for",
         syntax: "key [member [member ...]]",
-        run: Run::OnOwner(geopos),
+        run: Run::OnKeys(geopos),
     },
     CommandSpec {
         name: "geodist",
@@ -277,7 +277,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the distance between two members.",
         complexity: "O(1)",
         syntax: "key member1 member2 [M | KM | FT | MI]",
-        run: Run::OnOwner(geodist),
+        run: Run::OnKeys(geodist),
     },
     CommandSpec {
         name: "geohash",
@@ -289,7 +289,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the positions of members as geohashes.",
         complexity: "O(1) for each member asked for",
         syntax: "key [member [member ...]]",
-        run: Run::OnOwner(geohash),
+        run: Run::OnKeys(geohash),
     },
     CommandSpec {
         name: "geosearch",
@@ -301,7 +301,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a circle or a box.",
         complexity: SEARCH,
         syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
-        run: Run::OnOwner(geosearch),
+        run: Run::OnKeys(geosearch),
     },
     CommandSpec {
         name: "geosearchstore",
@@ -313,7 +313,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the members within a circle or a box under another key.",
         complexity: SEARCH,
         syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
-        run: Run::OnOwner(geosearchstore),
+        run: Run::OnKeys(geosearchstore),
     },
     CommandSpec {
         name: "georadius",
@@ -325,7 +325,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns or stores the members within a circle around a position.",
         complexity: SEARCH,
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey | STOREDIST storedistkey]",
-        run: Run::OnOwner(georadius),
+        run: Run::OnKeys(georadius),
     },
     CommandSpec {
         name: "georadius_ro",
@@ -337,7 +337,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a circle around a position.",
         complexity: SEARCH,
         syntax: "key longitude latitude radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        run: Run::OnOwner(georadius_ro),
+        run: Run::OnKeys(georadius_ro),
     },
     CommandSpec {
         name: "georadiusbymember",
@@ -349,7 +349,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns or stores the members within a circle around one of them.",
         complexity: SEARCH,
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] [STORE storekey | STOREDIST storedistkey]",
-        run: Run::OnOwner(georadiusbymember),
+        run: Run::OnKeys(georadiusbymember),
     },
     CommandSpec {
         name: "georadiusbymember_ro",
@@ -361,6 +361,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a circle around one of them.",
         complexity: SEARCH,
         syntax: "key member radius <M | KM | FT | MI> [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-        run: Run::OnOwner(georadiusbymember_ro),
+        run: Run::OnKeys(georadiusbymember_ro),
     },
 ];

@@ -10,7 +10,7 @@ use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::hash::{Hash, HashLimits};
@@ -23,26 +23,26 @@ pub(super) fn limits(config: &Config) -> HashLimits {
 }
 
 /// HSET key field value [field value ...]: how many fields are new.
-fn hset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let added = set_all(cx, args, "hset")?;
     cx.reply.integer(added as i64);
     Ok(())
 }
 
 /// HMSET key field value [field value ...].
-fn hmset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hmset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set_all(cx, args, "hmset")?;
     cx.reply.ok();
     Ok(())
 }
 
-fn set_all(cx: &mut Context<'_>, args: &Args<'_>, command: &'static str) -> Result<u64, CommandError> {
+fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> Result<u64, CommandError> {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::WrongArity(command.into()));
     }
-    let limits = limits(&cx.core.config);
+    let limits = limits(cx.config);
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let hash = entry.collection_or_new::<Hash>()?;
     hash.make_room(args.iter().skip(2), limits);
     let mut added = 0;
@@ -55,10 +55,10 @@ fn set_all(cx: &mut Context<'_>, args: &Args<'_>, command: &'static str) -> Resu
 }
 
 /// HSETNX key field value: 1 when it was set, 0 when the field was there.
-fn hsetnx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let hash = entry.collection_or_new::<Hash>()?;
     let absent = !hash.contains(&args[2]);
     if absent {
@@ -74,17 +74,17 @@ fn hsetnx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HGET key field.
-fn hget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     reply_element_or_null(&mut cx.reply, hash.and_then(|hash| hash.get(&args[2])));
     Ok(())
 }
 
 /// HMGET key field [field ...]: null for a field that is not there.
-fn hmget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hmget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     cx.reply.array(args.len() - 2);
     for field in args.iter().skip(2) {
         reply_element_or_null(&mut cx.reply, hash.and_then(|hash| hash.get(field)));
@@ -93,9 +93,9 @@ fn hmget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HGETALL key: every field with its value.
-fn hgetall(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hgetall(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     cx.reply.map(hash.map_or(0, Hash::len));
     for (field, value) in hash.into_iter().flat_map(Hash::iter) {
         reply_element(&mut cx.reply, field);
@@ -105,56 +105,56 @@ fn hgetall(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HKEYS key: every field.
-fn hkeys(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hkeys(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_one_side(cx, args, |(field, _)| field)
 }
 
 /// HVALS key: the value of every field.
-fn hvals(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hvals(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_one_side(cx, args, |(_, value)| value)
 }
 
 fn reply_one_side(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
     side: for<'e> fn((Element<'e>, Element<'e>)) -> Element<'e>,
 ) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     cx.reply.array(hash.map_or(0, Hash::len));
     hash.into_iter().flat_map(Hash::iter).for_each(|pair| reply_element(&mut cx.reply, side(pair)));
     Ok(())
 }
 
 /// HLEN key: how many fields there are.
-fn hlen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     cx.reply.integer(hash.map_or(0, Hash::len) as i64);
     Ok(())
 }
 
 /// HSTRLEN key field: 0 for a field that is not there.
-fn hstrlen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hstrlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     let value = hash.and_then(|hash| hash.get(&args[2]));
     cx.reply.integer(value.map_or(0, |value| value.as_bytes(&mut Digits::new()).len()) as i64);
     Ok(())
 }
 
 /// HEXISTS key field.
-fn hexists(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hexists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
+    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
     cx.reply.integer(i64::from(hash.is_some_and(|hash| hash.contains(&args[2]))));
     Ok(())
 }
 
 /// HDEL key field [field ...]: how many were there.
-fn hdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let mut removed = 0;
     if let Some(hash) = entry.collection_mut::<Hash>()? {
         removed = args.iter().skip(2).map(|field| u64::from(hash.remove(field))).sum();
@@ -171,12 +171,12 @@ fn hdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HSCAN key cursor [MATCH pattern] [COUNT count].
-fn hscan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let key = cx.key(&args[1]);
     let mut found = Found::default();
     let mut next = 0;
-    if let Some(hash) = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)? {
+    if let Some(hash) = cx.keyspace.read_as::<Hash>(cx.db(), key)? {
         let options = ScanOptions::parse(args)?;
         next = hash.scan(cursor, options.count, &mut |field, value| {
             if options.wants(field) {
@@ -190,11 +190,11 @@ fn hscan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HRANDFIELD key [count [WITHVALUES]]: one field, or an array of them.
-fn hrandfield(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hrandfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let Some(count) = args.get(2) else {
         let key = cx.key(&args[1]);
-        let hash = cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)?;
-        let drawn = hash.and_then(|hash| hash.random(&mut cx.core.random));
+        let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
+        let drawn = hash.and_then(|hash| hash.random(cx.random));
         reply_element_or_null(&mut cx.reply, drawn.map(|(field, _)| field));
         return Ok(());
     };
@@ -208,9 +208,9 @@ fn hrandfield(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::OutOfRange);
     }
     let key = cx.key(&args[1]);
-    match cx.core.keyspace.read_as::<Hash>(cx.caller.db as usize, key)? {
+    match cx.keyspace.read_as::<Hash>(cx.db(), key)? {
         None => cx.reply.array(0),
-        Some(hash) => reply_drawn(&mut cx.reply, hash, count, with_values, &mut cx.core.random),
+        Some(hash) => reply_drawn(&mut cx.reply, hash, count, with_values, cx.random),
     }
     Ok(())
 }
@@ -268,7 +268,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets fields of a hash.",
         complexity: "O(N) in the number of fields named",
         syntax: "key field value [field value ...]",
-        run: Run::OnOwner(hset),
+        run: Run::OnKeys(hset),
     },
     CommandSpec {
         name: "hmset",
@@ -280,7 +280,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets several fields of a hash; the old name of HSET.",
         complexity: "O(N) in the number of fields named",
         syntax: "key field value [field value ...]",
-        run: Run::OnOwner(hmset),
+        run: Run::OnKeys(hmset),
     },
     CommandSpec {
         name: "hsetnx",
@@ -292,7 +292,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets a field of a hash that is not there yet.",
         complexity: "O(1)",
         syntax: "key field value",
-        run: Run::OnOwner(hsetnx),
+        run: Run::OnKeys(hsetnx),
     },
     CommandSpec {
         name: "hget",
@@ -304,7 +304,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the value of a field of a hash.",
         complexity: "O(1)",
         syntax: "key field",
-        run: Run::OnOwner(hget),
+        run: Run::OnKeys(hget),
     },
     CommandSpec {
         name: "hmget",
@@ -316,7 +316,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the values of several fields of a hash.",
         complexity: "O(N) in the number of fields named",
         syntax: "key field [field ...]",
-        run: Run::OnOwner(hmget),
+        run: Run::OnKeys(hmget),
     },
     CommandSpec {
         name: "hgetall",
@@ -328,7 +328,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns every field of a hash with its value.",
         complexity: "O(N) in the number of fields",
         syntax: "key",
-        run: Run::OnOwner(hgetall),
+        run: Run::OnKeys(hgetall),
     },
     CommandSpec {
         name: "hkeys",
@@ -340,7 +340,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns every field of a hash.",
         complexity: "O(N) in the number of fields",
         syntax: "key",
-        run: Run::OnOwner(hkeys),
+        run: Run::OnKeys(hkeys),
     },
     CommandSpec {
         name: "hvals",
@@ -352,7 +352,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the value of every field of a hash.",
         complexity: "O(N) in the number of fields",
         syntax: "key",
-        run: Run::OnOwner(hvals),
+        run: Run::OnKeys(hvals),
     },
     CommandSpec {
         name: "hlen",
@@ -364,7 +364,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the fields of a hash.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(hlen),
+        run: Run::OnKeys(hlen),
     },
     CommandSpec {
         name: "hstrlen",
@@ -376,7 +376,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the length of the value of a field in bytes.",
         complexity: "O(1)",
         syntax: "key field",
-        run: Run::OnOwner(hstrlen),
+        run: Run::OnKeys(hstrlen),
     },
     CommandSpec {
         name: "hexists",
@@ -388,7 +388,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Says whether a hash has a field.",
         complexity: "O(1)",
         syntax: "key field",
-        run: Run::OnOwner(hexists),
+        run: Run::OnKeys(hexists),
     },
     CommandSpec {
         name: "hdel",
@@ -400,7 +400,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes fields of a hash.",
         complexity: "O(N) in the number of fields named",
         syntax: "key field [field ...]",
-        run: Run::OnOwner(hdel),
+        run: Run::OnKeys(hdel),
     },
     CommandSpec {
         name: "hscan",
@@ -412,7 +412,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Walks over the fields of a hash, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of fields for the whole walk",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
-        run: Run::OnOwner(hscan),
+        run: Run::OnKeys(hscan),
     },
     CommandSpec {
         name: "hrandfield",
@@ -424,6 +424,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns fields of a hash drawn at random.",
         complexity: "O(N) in the number of fields returned",
         syntax: "key [count [WITHVALUES]]",
-        run: Run::OnOwner(hrandfield),
+        run: Run::OnKeys(hrandfield),
     },
 ];

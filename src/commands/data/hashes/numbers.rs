@@ -4,7 +4,7 @@ use super::limits;
 use crate::base::long_double::LongDouble;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Entry;
@@ -13,11 +13,11 @@ use crate::keyspace::listpack::{Digits, Element};
 use crate::resp::Args;
 
 /// HINCRBY key field increment: a missing field counts as 0.
-fn hincrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let delta = integer(&args[3])?;
-    let limits = limits(&cx.core.config);
+    let limits = limits(cx.config);
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match value(&entry, &args[2])? {
         None => 0,
         Some(value) => value.integer().ok_or(CommandError::text_static("ERR hash value is not an integer"))?,
@@ -30,14 +30,14 @@ fn hincrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// HINCRBYFLOAT key field increment: the sum as text, in the precision of an x87 `long double`; a missing field counts as 0.
-fn hincrbyfloat(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let delta = LongDouble::parse(&args[3]).ok_or(CommandError::NotAFloat)?;
     if delta.is_nan_or_infinite() {
         return Err(CommandError::text_static("ERR value is NaN or Infinity"));
     }
-    let limits = limits(&cx.core.config);
+    let limits = limits(cx.config);
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match value(&entry, &args[2])? {
         None => LongDouble::ZERO,
         Some(value) => LongDouble::parse(value.as_bytes(&mut Digits::new()))
@@ -77,7 +77,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds a number to the integer in a field of a hash.",
         complexity: "O(1)",
         syntax: "key field increment",
-        run: Run::OnOwner(hincrby),
+        run: Run::OnKeys(hincrby),
     },
     CommandSpec {
         name: "hincrbyfloat",
@@ -89,6 +89,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds a number to the floating-point number in a field of a hash.",
         complexity: "O(1)",
         syntax: "key field increment",
-        run: Run::OnOwner(hincrbyfloat),
+        run: Run::OnKeys(hincrbyfloat),
     },
 ];

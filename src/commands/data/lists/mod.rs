@@ -8,7 +8,7 @@ pub mod positions;
 use super::elements::reply_element;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::span;
@@ -41,36 +41,36 @@ fn push_event(end: End) -> &'static str {
 }
 
 /// Counts one change less: of a change that counts for two keys but is one, or for none though it touches a key.
-fn uncount_one(cx: &mut Context<'_>) {
-    let dirty = &mut cx.core.keyspace.stats.dirty;
+fn uncount_one(cx: &mut DataContext<'_>) {
+    let dirty = &mut cx.keyspace.stats.dirty;
     *dirty = dirty.saturating_sub(1);
 }
 
 // ---- adding -------------------------------------------------------------------------------------------------------------
 
 /// LPUSH key element [element ...]: the new length.
-fn lpush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lpush(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     push(cx, args, End::Front, true)
 }
 
 /// RPUSH key element [element ...].
-fn rpush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn rpush(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     push(cx, args, End::Back, true)
 }
 
 /// LPUSHX key element [element ...]: only to a list that is there.
-fn lpushx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lpushx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     push(cx, args, End::Front, false)
 }
 
 /// RPUSHX key element [element ...].
-fn rpushx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn rpushx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     push(cx, args, End::Back, false)
 }
 
-fn push(cx: &mut Context<'_>, args: &Args<'_>, end: End, create: bool) -> CommandResult {
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+fn push(cx: &mut DataContext<'_>, args: &Args<'_>, end: End, create: bool) -> CommandResult {
+    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     if !create && !entry.exists() {
         cx.reply.integer(0);
         return Ok(());
@@ -87,14 +87,14 @@ fn push(cx: &mut Context<'_>, args: &Args<'_>, end: End, create: bool) -> Comman
 }
 
 /// LINSERT key BEFORE|AFTER pivot element: the new length, -1 without the pivot, 0 without the list.
-fn linsert(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn linsert(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let side = match &args[2] {
         word if is_word(word, "AFTER") => Side::After,
         word if is_word(word, "BEFORE") => Side::Before,
         _ => return Err(CommandError::Syntax),
     };
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.integer(0);
         return Ok(());
@@ -114,17 +114,17 @@ fn linsert(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 // ---- reading ------------------------------------------------------------------------------------------------------------
 
 /// LLEN key.
-fn llen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn llen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let length = cx.core.keyspace.read_as::<List>(db, key)?.map_or(0, List::len);
+    let length = cx.keyspace.read_as::<List>(db, key)?.map_or(0, List::len);
     cx.reply.integer(length as i64);
     Ok(())
 }
 
 /// LINDEX key index: null when there is no such element. A missing key is answered before the index is looked at.
-fn lindex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lindex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let item = match cx.core.keyspace.read_as::<List>(db, key)? {
+    let item = match cx.keyspace.read_as::<List>(db, key)? {
         None => None,
         Some(list) => list.get(integer(&args[2])?),
     };
@@ -136,10 +136,10 @@ fn lindex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// LRANGE key start stop.
-fn lrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let Some(list) = cx.core.keyspace.read_as::<List>(db, key)? else {
+    let Some(list) = cx.keyspace.read_as::<List>(db, key)? else {
         cx.reply.array(0);
         return Ok(());
     };
@@ -152,9 +152,9 @@ fn lrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 // ---- changing -----------------------------------------------------------------------------------------------------------
 
 /// LSET key index element. Of the errors, a missing key comes first.
-fn lset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+fn lset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let list = entry.collection_mut::<List>()?.ok_or(CommandError::NoSuchKey)?;
     let index = integer(&args[2])?;
     list.grow_for(1, args[3].len(), setting);
@@ -169,15 +169,15 @@ fn lset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// LREM key count element: removes the first `count` of them, the last ones when negative, all when 0; how many it removed.
-fn lrem(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let count = integer(&args[2])?;
     let (nearest, max) = match usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) {
         0 => (End::Front, usize::MAX),
         max if count < 0 => (End::Back, max),
         max => (End::Front, max),
     };
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.integer(0);
         return Ok(());
@@ -196,10 +196,10 @@ fn lrem(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// LTRIM key start stop: keeps that part only.
-fn ltrim(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn ltrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
-    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+    let (db, key, setting) = (cx.db(), cx.key(&args[1]), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else {
         cx.reply.ok();
         return Ok(());
@@ -234,7 +234,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds elements at the front of a list, which is made if need be.",
         complexity: "O(N) in the number of elements added",
         syntax: "key element [element ...]",
-        run: Run::OnOwner(lpush),
+        run: Run::OnKeys(lpush),
     },
     CommandSpec {
         name: "rpush",
@@ -246,7 +246,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds elements at the end of a list, which is made if need be.",
         complexity: "O(N) in the number of elements added",
         syntax: "key element [element ...]",
-        run: Run::OnOwner(rpush),
+        run: Run::OnKeys(rpush),
     },
     CommandSpec {
         name: "lpushx",
@@ -258,7 +258,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds elements at the front of a list that is there.",
         complexity: "O(N) in the number of elements added",
         syntax: "key element [element ...]",
-        run: Run::OnOwner(lpushx),
+        run: Run::OnKeys(lpushx),
     },
     CommandSpec {
         name: "rpushx",
@@ -270,7 +270,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds elements at the end of a list that is there.",
         complexity: "O(N) in the number of elements added",
         syntax: "key element [element ...]",
-        run: Run::OnOwner(rpushx),
+        run: Run::OnKeys(rpushx),
     },
     CommandSpec {
         name: "linsert",
@@ -282,7 +282,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Inserts an element beside another one.",
         complexity: "O(N) in the number of elements in front of the other one",
         syntax: "key <BEFORE | AFTER> pivot element",
-        run: Run::OnOwner(linsert),
+        run: Run::OnKeys(linsert),
     },
     CommandSpec {
         name: "llen",
@@ -294,7 +294,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the length of a list.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(llen),
+        run: Run::OnKeys(llen),
     },
     CommandSpec {
         name: "lindex",
@@ -306,7 +306,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the element at an index.",
         complexity: "O(1) near the ends, else O(N/M) in the length N of the list, of which M fit into one node",
         syntax: "key index",
-        run: Run::OnOwner(lindex),
+        run: Run::OnKeys(lindex),
     },
     CommandSpec {
         name: "lrange",
@@ -318,7 +318,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns a part of a list.",
         complexity: "O(N) in the number of elements returned, and finding the first one",
         syntax: "key start stop",
-        run: Run::OnOwner(lrange),
+        run: Run::OnKeys(lrange),
     },
     CommandSpec {
         name: "lset",
@@ -330,7 +330,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Replaces the element at an index.",
         complexity: "O(1) near the ends, else O(N/M) in the length N of the list, of which M fit into one node",
         syntax: "key index element",
-        run: Run::OnOwner(lset),
+        run: Run::OnKeys(lset),
     },
     CommandSpec {
         name: "lrem",
@@ -342,7 +342,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes elements that are equal to one.",
         complexity: "O(N) in the length of the list",
         syntax: "key count element",
-        run: Run::OnOwner(lrem),
+        run: Run::OnKeys(lrem),
     },
     CommandSpec {
         name: "ltrim",
@@ -354,7 +354,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes what is outside of a part of a list.",
         complexity: "O(N) in the number of elements removed",
         syntax: "key start stop",
-        run: Run::OnOwner(ltrim),
+        run: Run::OnKeys(ltrim),
     },
 ];
 

@@ -4,8 +4,8 @@
 use super::pops::{end_of, pop_event};
 use super::{push_event, uncount_one};
 use crate::config::NotifyFlags;
-use crate::engine::blocking::{self, Nothing, Timeout, Wait};
-use crate::engine::context::Context;
+use crate::engine::blocking::{Nothing, Timeout, Wait};
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::ValueKind;
@@ -13,17 +13,17 @@ use crate::keyspace::list::{End, Incoming, Item, List};
 use crate::resp::Args;
 
 /// LMOVE source destination LEFT|RIGHT LEFT|RIGHT: the element, null without the source.
-fn lmove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lmove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (from, to) = (end_of(&args[3])?, end_of(&args[4])?);
     reply_or_null(cx, args, from, to)
 }
 
 /// RPOPLPUSH source destination.
-fn rpoplpush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn rpoplpush(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_or_null(cx, args, End::Back, End::Front)
 }
 
-fn reply_or_null(cx: &mut Context<'_>, args: &Args<'_>, from: End, to: End) -> CommandResult {
+fn reply_or_null(cx: &mut DataContext<'_>, args: &Args<'_>, from: End, to: End) -> CommandResult {
     if !move_one(cx, &args[1], &args[2], from, to)? {
         cx.reply.null();
     }
@@ -31,21 +31,21 @@ fn reply_or_null(cx: &mut Context<'_>, args: &Args<'_>, from: End, to: End) -> C
 }
 
 /// BLMOVE source destination LEFT|RIGHT LEFT|RIGHT timeout.
-fn blmove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn blmove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (from, to) = (end_of(&args[3])?, end_of(&args[4])?);
     let timeout = Timeout::seconds(&args[5])?;
     move_or_wait(cx, args, from, to, timeout, &[b"LMOVE", &args[1], &args[2], &args[3], &args[4]])
 }
 
 /// BRPOPLPUSH source destination timeout.
-fn brpoplpush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn brpoplpush(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let timeout = Timeout::seconds(&args[3])?;
     move_or_wait(cx, args, End::Back, End::Front, timeout, &[b"RPOPLPUSH", &args[1], &args[2]])
 }
 
 /// `recorded`: the same without waiting.
 fn move_or_wait(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
     from: End,
     to: End,
@@ -57,21 +57,27 @@ fn move_or_wait(
         return Ok(());
     }
     let (keys, nothing) = (vec![args[1].to_vec()], Nothing::Null);
-    blocking::wait(cx, Wait { keys, kind: ValueKind::List, or_removed: false, timeout, nothing, request: None })
+    cx.wait(Wait { keys, kind: ValueKind::List, or_removed: false, timeout, nothing, request: None })
 }
 
 /// Moves an element and replies with it; false without the source, and then nothing is written.
 ///
 /// # Errors
 /// `WrongType` of either key; of the destination only when there is a source.
-fn move_one(cx: &mut Context<'_>, source: &[u8], destination: &[u8], from: End, to: End) -> Result<bool, CommandError> {
-    let (db, setting) = (cx.db(), cx.core.config.list_max_listpack_size);
+fn move_one(
+    cx: &mut DataContext<'_>,
+    source: &[u8],
+    destination: &[u8],
+    from: End,
+    to: End,
+) -> Result<bool, CommandError> {
+    let (db, setting) = (cx.db(), cx.config.list_max_listpack_size);
     if source == destination {
         return rotate(cx, source, from, to);
     }
     let (source_key, destination_key) = (cx.key(source), cx.key(destination));
-    let wrong = cx.core.keyspace.peek(db, destination_key).is_some_and(|value| value.kind() != ValueKind::List);
-    let mut entry = cx.core.keyspace.write(db, source_key);
+    let wrong = cx.keyspace.peek(db, destination_key).is_some_and(|value| value.kind() != ValueKind::List);
+    let mut entry = cx.keyspace.write(db, source_key);
     let Some(list) = entry.collection_mut::<List>()? else { return Ok(false) };
     if wrong {
         return Err(CommandError::WrongType);
@@ -79,7 +85,7 @@ fn move_one(cx: &mut Context<'_>, source: &[u8], destination: &[u8], from: End, 
     let element = Taken::from(list, from);
     list.shrunk(setting);
     let gone = entry.commit(1);
-    let mut entry = cx.core.keyspace.write(db, destination_key);
+    let mut entry = cx.keyspace.write(db, destination_key);
     let list = entry.collection_or_new::<List>()?;
     list.grow_for(1, element.incoming().bytes.len(), setting);
     list.push(to, element.incoming());
@@ -96,9 +102,9 @@ fn move_one(cx: &mut Context<'_>, source: &[u8], destination: &[u8], from: End, 
 }
 
 /// Moves an element within one list.
-fn rotate(cx: &mut Context<'_>, name: &[u8], from: End, to: End) -> Result<bool, CommandError> {
-    let (db, key, setting) = (cx.db(), cx.key(name), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+fn rotate(cx: &mut DataContext<'_>, name: &[u8], from: End, to: End) -> Result<bool, CommandError> {
+    let (db, key, setting) = (cx.db(), cx.key(name), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else { return Ok(false) };
     let element = Taken::from(list, from);
     list.grow_for(1, element.incoming().bytes.len(), setting);
@@ -148,7 +154,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves an element from an end of a list to an end of another and returns it.",
         complexity: "O(1)",
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
-        run: Run::OnOwner(lmove),
+        run: Run::OnKeys(lmove),
     },
     CommandSpec {
         name: "rpoplpush",
@@ -160,7 +166,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves the last element of a list to the front of another and returns it.",
         complexity: "O(1)",
         syntax: "source destination",
-        run: Run::OnOwner(rpoplpush),
+        run: Run::OnKeys(rpoplpush),
     },
     CommandSpec {
         name: "blmove",
@@ -172,7 +178,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves an element from an end of a list to an end of another; waits until there is one.",
         complexity: "O(1)",
         syntax: "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
-        run: Run::OnOwner(blmove),
+        run: Run::OnKeys(blmove),
     },
     CommandSpec {
         name: "brpoplpush",
@@ -184,6 +190,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves the last element of a list to the front of another; waits until there is one.",
         complexity: "O(1)",
         syntax: "source destination timeout",
-        run: Run::OnOwner(brpoplpush),
+        run: Run::OnKeys(brpoplpush),
     },
 ];

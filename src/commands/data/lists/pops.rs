@@ -3,8 +3,8 @@
 use super::write_item;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::blocking::{self, Nothing, Timeout, Wait};
-use crate::engine::context::Context;
+use crate::engine::blocking::{Nothing, Timeout, Wait};
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::ValueKind;
@@ -12,17 +12,17 @@ use crate::keyspace::list::{End, List};
 use crate::resp::{Args, Reply};
 
 /// LPOP key [count].
-fn lpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop(cx, args, End::Front)
 }
 
 /// RPOP key [count].
-fn rpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn rpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop(cx, args, End::Back)
 }
 
 /// One element, or an array of up to `count`; the null of the one or the other without the list.
-fn pop(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult {
+fn pop(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let count = match args.get(2) {
         _ if args.len() > 3 => {
             return Err(CommandError::WrongArity(if end == End::Front { "lpop".into() } else { "rpop".into() }));
@@ -57,14 +57,14 @@ fn at_least_one(argument: &[u8], text: &'static str) -> Result<usize, CommandErr
 /// Shows up to `count` elements from an end of the list at a key to `write`, which replies, then removes them; how many they
 /// were. `None` without a list; nothing is written then.
 fn take(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     name: &[u8],
     end: End,
     count: usize,
     write: impl FnOnce(&mut Reply<'_>, &List, End, usize),
 ) -> Result<Option<usize>, CommandError> {
-    let (db, key, setting) = (cx.db(), cx.key(name), cx.core.config.list_max_listpack_size);
-    let mut entry = cx.core.keyspace.write(db, key);
+    let (db, key, setting) = (cx.db(), cx.key(name), cx.config.list_max_listpack_size);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(list) = entry.collection_mut::<List>()? else { return Ok(None) };
     let count = count.min(list.len());
     write(&mut cx.reply, list, end, count);
@@ -146,7 +146,7 @@ impl ManyPop {
     }
 
     /// Takes from the first of the lists that is there; false when none is.
-    fn run(&self, cx: &mut Context<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
+    fn run(&self, cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
         for name in args.iter().skip(self.first).take(self.keys_count) {
             let write = |reply: &mut Reply<'_>, list: &List, end: End, count: usize| {
                 reply.array(2);
@@ -174,7 +174,7 @@ pub(super) fn end_of(argument: &[u8]) -> Result<End, CommandError> {
 }
 
 /// LMPOP numkeys key [key ...] LEFT|RIGHT [COUNT count]: the key and the elements.
-fn lmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if !ManyPop::parse(args, 1)?.run(cx, args)? {
         cx.reply.null_array();
     }
@@ -184,16 +184,16 @@ fn lmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 // ---- waiting ------------------------------------------------------------------------------------------------------------
 
 /// BLPOP key [key ...] timeout: the key and the element.
-fn blpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn blpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop_or_wait(cx, args, End::Front)
 }
 
 /// BRPOP key [key ...] timeout.
-fn brpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn brpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop_or_wait(cx, args, End::Back)
 }
 
-fn pop_or_wait(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult {
+fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let keys_count = args.len() - 2;
     let timeout = Timeout::seconds(&args[args.len() - 1])?;
     for name in args.iter().skip(1).take(keys_count) {
@@ -211,7 +211,7 @@ fn pop_or_wait(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult
 }
 
 /// BLMPOP timeout numkeys key [key ...] LEFT|RIGHT [COUNT count].
-fn blmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn blmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let asked = ManyPop::parse(args, 2)?;
     let timeout = Timeout::seconds(&args[1])?;
     if asked.run(cx, args)? {
@@ -221,10 +221,10 @@ fn blmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Waits until one of the keys holds a list.
-fn wait(cx: &mut Context<'_>, args: &Args<'_>, first: usize, count: usize, timeout: Timeout) -> CommandResult {
+fn wait(cx: &mut DataContext<'_>, args: &Args<'_>, first: usize, count: usize, timeout: Timeout) -> CommandResult {
     let keys = args.iter().skip(first).take(count).map(<[u8]>::to_vec).collect();
     let nothing = Nothing::NullArray;
-    blocking::wait(cx, Wait { keys, kind: ValueKind::List, or_removed: false, timeout, nothing, request: None })
+    cx.wait(Wait { keys, kind: ValueKind::List, or_removed: false, timeout, nothing, request: None })
 }
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -238,7 +238,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the first elements of a list and returns them.",
         complexity: "O(N) in the number of elements returned",
         syntax: "key [count]",
-        run: Run::OnOwner(lpop),
+        run: Run::OnKeys(lpop),
     },
     CommandSpec {
         name: "rpop",
@@ -250,7 +250,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the last elements of a list and returns them.",
         complexity: "O(N) in the number of elements returned",
         syntax: "key [count]",
-        run: Run::OnOwner(rpop),
+        run: Run::OnKeys(rpop),
     },
     CommandSpec {
         name: "lmpop",
@@ -262,7 +262,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes elements from an end of the first list that is there and returns them.",
         complexity: "O(N+M) in the number of keys and of elements returned",
         syntax: "numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
-        run: Run::OnOwner(lmpop),
+        run: Run::OnKeys(lmpop),
     },
     CommandSpec {
         name: "blpop",
@@ -274,7 +274,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the first element of a list and returns it; waits until there is one.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...] timeout",
-        run: Run::OnOwner(blpop),
+        run: Run::OnKeys(blpop),
     },
     CommandSpec {
         name: "brpop",
@@ -286,7 +286,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the last element of a list and returns it; waits until there is one.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...] timeout",
-        run: Run::OnOwner(brpop),
+        run: Run::OnKeys(brpop),
     },
     CommandSpec {
         name: "blmpop",
@@ -298,6 +298,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes elements from an end of the first list that is there and returns them; waits until there is one.",
         complexity: "O(N+M) in the number of keys and of elements returned",
         syntax: "timeout numkeys key [key ...] <LEFT | RIGHT> [COUNT count]",
-        run: Run::OnOwner(blmpop),
+        run: Run::OnKeys(blmpop),
     },
 ];

@@ -1,7 +1,7 @@
 //! Searching a list: LPOS.
 
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::{Item, List};
@@ -86,10 +86,10 @@ fn not_negative(argument: &[u8], text: &'static str) -> Result<usize, CommandErr
 }
 
 /// LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]: an index or null; with COUNT an array of them.
-fn lpos(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let search = Search::parse(args)?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let list = cx.core.keyspace.read_as::<List>(db, key)?;
+    let list = cx.keyspace.read_as::<List>(db, key)?;
     let mut found = list.into_iter().flat_map(|list| search.run(list, Needle::new(&args[2])));
     match search.count {
         None => match found.next() {
@@ -119,7 +119,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     summary: "Returns the indexes of elements that are equal to one.",
     complexity: "O(N) in the number of elements compared",
     syntax: "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
-    run: Run::OnOwner(lpos),
+    run: Run::OnKeys(lpos),
 }];
 
 #[cfg(test)]

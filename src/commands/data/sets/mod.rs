@@ -12,7 +12,7 @@ use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
 use crate::config::{Config, NotifyFlags};
 use crate::engine::arguments::integer;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Digits;
@@ -30,10 +30,10 @@ pub(super) fn limits(config: &Config) -> SetLimits {
 }
 
 /// SADD key member [member ...]: how many are new.
-fn sadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let set = entry.collection_or_new::<Set>()?;
     let count = args.len() - 2;
     if set.is_empty() {
@@ -51,9 +51,9 @@ fn sadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SREM key member [member ...]: how many were there.
-fn srem(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn srem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let mut removed = 0;
     if let Some(set) = entry.collection_mut::<Set>()? {
         removed = args.iter().skip(2).map(|member| u64::from(set.remove(Element::Bytes(member)))).sum();
@@ -70,16 +70,16 @@ fn srem(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SMOVE source destination member: whether the member was in the source.
-fn smove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
-    let db = cx.caller.db as usize;
+fn smove(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
+    let db = cx.db();
     let member = Element::Bytes(&args[3]);
     let (source, destination) = (cx.key(&args[1]), cx.key(&args[2]));
-    let found = match cx.core.keyspace.write(db, source).value() {
+    let found = match cx.keyspace.write(db, source).value() {
         None => false,
         Some(value) => {
             let found = value.collection::<Set>()?.contains(member);
-            cx.core.keyspace.write(db, destination).collection::<Set>()?;
+            cx.keyspace.write(db, destination).collection::<Set>()?;
             found
         }
     };
@@ -87,7 +87,7 @@ fn smove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if !found || source.bytes == destination.bytes {
         return Ok(());
     }
-    let mut entry = cx.core.keyspace.write(db, source);
+    let mut entry = cx.keyspace.write(db, source);
     if let Some(set) = entry.collection_mut::<Set>()? {
         set.remove(member);
     }
@@ -96,7 +96,7 @@ fn smove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if emptied {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
     }
-    let mut entry = cx.core.keyspace.write(db, destination);
+    let mut entry = cx.keyspace.write(db, destination);
     let set = entry.collection_or_new::<Set>()?;
     if set.is_empty() {
         *set = Set::for_first(&args[3], 1, limits);
@@ -110,17 +110,17 @@ fn smove(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SISMEMBER key member.
-fn sismember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sismember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let set = cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)?;
+    let set = cx.keyspace.read_as::<Set>(cx.db(), key)?;
     cx.reply.integer(i64::from(set.is_some_and(|set| set.contains(Element::Bytes(&args[2])))));
     Ok(())
 }
 
 /// SMISMEMBER key member [member ...]: an answer for each.
-fn smismember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn smismember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let set = cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)?;
+    let set = cx.keyspace.read_as::<Set>(cx.db(), key)?;
     cx.reply.array(args.len() - 2);
     for member in args.iter().skip(2) {
         cx.reply.integer(i64::from(set.is_some_and(|set| set.contains(Element::Bytes(member)))));
@@ -129,17 +129,17 @@ fn smismember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SCARD key: how many members there are.
-fn scard(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn scard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let set = cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)?;
+    let set = cx.keyspace.read_as::<Set>(cx.db(), key)?;
     cx.reply.integer(set.map_or(0, Set::len) as i64);
     Ok(())
 }
 
 /// SMEMBERS key: every member.
-fn smembers(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn smembers(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    match cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)? {
+    match cx.keyspace.read_as::<Set>(cx.db(), key)? {
         None => cx.reply.set(0),
         Some(set) => reply_members(&mut cx.reply, set),
     }
@@ -153,12 +153,12 @@ pub(super) fn reply_members(reply: &mut Reply<'_>, set: &Set) {
 }
 
 /// SSCAN key cursor [MATCH pattern] [COUNT count].
-fn sscan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let key = cx.key(&args[1]);
     let mut found = Found::default();
     let mut next = 0;
-    if let Some(set) = cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)? {
+    if let Some(set) = cx.keyspace.read_as::<Set>(cx.db(), key)? {
         let options = ScanOptions::parse(args)?;
         next = set.scan(cursor, options.count, &mut |member| {
             if options.wants(member) {
@@ -171,7 +171,7 @@ fn sscan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SPOP key [count]: one random member or a set of them, which are gone then.
-fn spop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn spop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     match args.len() {
         2 => spop_one(cx, args),
         3 => spop_several(cx, args),
@@ -179,10 +179,10 @@ fn spop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
 }
 
-fn spop_one(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let key = cx.key(&args[1]);
-    let random = &mut cx.core.random;
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+fn spop_one(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let (db, key) = (cx.db(), cx.key(&args[1]));
+    let random = &mut *cx.random;
+    let mut entry = cx.keyspace.write(db, key);
     let Some(set) = entry.collection_mut::<Set>()? else {
         cx.reply.null();
         return Ok(());
@@ -227,22 +227,23 @@ impl OwnedMember {
     }
 }
 
-fn spop_several(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn spop_several(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let journals = cx.journals();
     let count = integer(&args[2])
         .ok()
         .and_then(|count| usize::try_from(count).ok())
         .ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?;
-    let limits = limits(&cx.core.config);
-    let key = cx.key(&args[1]);
-    let random = &mut cx.core.random;
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let limits = limits(cx.config);
+    let (db, key) = (cx.db(), cx.key(&args[1]));
+    let random = &mut *cx.random;
+    let mut entry = cx.keyspace.write(db, key);
     let Some(set) = entry.collection_mut::<Set>()?.filter(|_| count > 0) else {
         cx.reply.set(0);
         return Ok(());
     };
     let popped = count.min(set.len());
     let left = set.len() - popped;
-    let mut gone = Gone(cx.core.journal.is_on().then(Vec::new));
+    let mut gone = Gone(journals.then(Vec::new));
     if left == 0 {
         reply_all(&mut cx.reply, set, limits);
         *set = Set::default();
@@ -259,7 +260,7 @@ fn spop_several(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     cx.notify(NotifyFlags::SET, "spop", &args[1]);
     if emptied {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
-        let in_background = cx.core.config.lazyfree_lazy_server_del;
+        let in_background = cx.config.lazyfree_lazy_server_del;
         cx.journal_as_removal(&args[1], in_background);
     }
     gone.record(cx, &args[1]);
@@ -279,7 +280,7 @@ impl Gone {
         }
     }
 
-    fn record(self, cx: &mut Context<'_>, key: &[u8]) {
+    fn record(self, cx: &mut DataContext<'_>, key: &[u8]) {
         for members in self.0.unwrap_or_default().chunks(Gone::AT_ONCE) {
             let words = [&b"SREM"[..], key].into_iter().chain(members.iter().map(Vec::as_slice));
             cx.journal_as(&words.collect::<Vec<_>>());
@@ -331,28 +332,28 @@ fn take_kept(set: &mut Set, count: usize, limits: SetLimits, random: &mut Random
 }
 
 /// SRANDMEMBER key [count]: one random member or an array of them.
-fn srandmember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn srandmember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::Syntax);
     }
     let count = args.get(2).map(SampleCount::parse).transpose()?;
     let key = cx.key(&args[1]);
-    let set = cx.core.keyspace.read_as::<Set>(cx.caller.db as usize, key)?;
+    let set = cx.keyspace.read_as::<Set>(cx.db(), key)?;
     match (set, count) {
         (set, None) => {
-            reply_element_or_null(&mut cx.reply, set.and_then(|set| set.random(&mut cx.core.random)));
+            reply_element_or_null(&mut cx.reply, set.and_then(|set| set.random(cx.random)));
         }
         (None, Some(_)) => cx.reply.array(0),
         (Some(set), Some(SampleCount::Repeated(count))) => {
             cx.reply.array(usize::try_from(count).unwrap_or(usize::MAX));
             if count > 1 && matches!(set.form(), SetForm::Small(_)) {
-                draw(set.iter(), count, &mut cx.core.random, |member| {
+                draw(set.iter(), count, cx.random, |member| {
                     reply_element(&mut cx.reply, member);
                     while_wanted(&cx.reply)
                 });
                 return Ok(());
             }
-            for member in (0..count).filter_map(|_| set.random(&mut cx.core.random)) {
+            for member in (0..count).filter_map(|_| set.random(cx.random)) {
                 reply_element(&mut cx.reply, member);
                 if cx.reply.is_cut_off() {
                     break;
@@ -361,7 +362,7 @@ fn srandmember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         (Some(set), Some(SampleCount::Distinct(count))) => {
             let count = usize::try_from(count).map_or(set.len(), |count| count.min(set.len()));
-            reply_distinct(&mut cx.reply, set, count, &mut cx.core.random);
+            reply_distinct(&mut cx.reply, set, count, cx.random);
         }
     }
     Ok(())
@@ -394,7 +395,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds members to a set.",
         complexity: "O(N) in the number of members named",
         syntax: "key member [member ...]",
-        run: Run::OnOwner(sadd),
+        run: Run::OnKeys(sadd),
     },
     CommandSpec {
         name: "srem",
@@ -406,7 +407,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes members of a set.",
         complexity: "O(N) in the number of members named",
         syntax: "key member [member ...]",
-        run: Run::OnOwner(srem),
+        run: Run::OnKeys(srem),
     },
     CommandSpec {
         name: "smove",
@@ -418,7 +419,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Moves a member from one set to another.",
         complexity: "O(1)",
         syntax: "source destination member",
-        run: Run::OnOwner(smove),
+        run: Run::OnKeys(smove),
     },
     CommandSpec {
         name: "sismember",
@@ -430,7 +431,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Says whether a set has a member.",
         complexity: "O(1)",
         syntax: "key member",
-        run: Run::OnOwner(sismember),
+        run: Run::OnKeys(sismember),
     },
     CommandSpec {
         name: "smismember",
@@ -442,7 +443,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Says of several members whether a set has them.",
         complexity: "O(N) in the number of members named",
         syntax: "key member [member ...]",
-        run: Run::OnOwner(smismember),
+        run: Run::OnKeys(smismember),
     },
     CommandSpec {
         name: "scard",
@@ -454,7 +455,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members of a set.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(scard),
+        run: Run::OnKeys(scard),
     },
     CommandSpec {
         name: "smembers",
@@ -466,7 +467,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns every member of a set.",
         complexity: "O(N) in the number of members",
         syntax: "key",
-        run: Run::OnOwner(smembers),
+        run: Run::OnKeys(smembers),
     },
     CommandSpec {
         name: "sscan",
@@ -478,7 +479,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Walks over the members of a set, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of members for the whole walk",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
-        run: Run::OnOwner(sscan),
+        run: Run::OnKeys(sscan),
     },
     CommandSpec {
         name: "spop",
@@ -490,7 +491,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes random members of a set and returns them.",
         complexity: "O(1) without a count, O(N) in the count with one",
         syntax: "key [count]",
-        run: Run::OnOwner(spop),
+        run: Run::OnKeys(spop),
     },
     CommandSpec {
         name: "srandmember",
@@ -502,6 +503,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns members of a set drawn at random.",
         complexity: "O(1) without a count, O(N) in the count with one",
         syntax: "key [count]",
-        run: Run::OnOwner(srandmember),
+        run: Run::OnKeys(srandmember),
     },
 ];

@@ -7,7 +7,7 @@ use super::{limits, reply_members};
 use crate::commands::data::elements::reply_element;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::listpack::Element;
@@ -16,9 +16,9 @@ use crate::keyspace::{Key, Keyspace, Value};
 use crate::resp::Args;
 
 /// SINTER key [key ...].
-fn sinter(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let keys = keys_from(cx, args, 1);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let Some(sets) = smallest_first(sets) else {
         cx.reply.set(0);
         return Ok(());
@@ -34,7 +34,7 @@ fn sinter(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SINTERCARD numkeys key [key ...] [LIMIT limit]: counts no further than the limit, 0 being none.
-fn sintercard(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let given = args.len() - 2;
     let keys_count = integer(&args[1])
         .ok()
@@ -46,7 +46,7 @@ fn sintercard(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         .ok_or(CommandError::text_static("ERR Number of keys can't be greater than number of args"))?;
     let limit = parse_limit(args, 2 + keys_count)?;
     let keys: Vec<Key<'_>> = args.iter().skip(2).take(keys_count).map(|name| cx.key(name)).collect();
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let count = smallest_first(sets).map_or(0, |sets| intersection(&sets).take(limit).count());
     cx.reply.integer(count as i64);
     Ok(())
@@ -67,10 +67,10 @@ fn parse_limit(args: &Args<'_>, mut index: usize) -> Result<usize, CommandError>
 }
 
 /// SINTERSTORE destination key [key ...].
-fn sinterstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sinterstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let result = smallest_first(sets).map_or_else(Set::default, |sets| {
         let mut result = match sets.first().map(|set| set.form()) {
             Some(SetForm::Integers(_)) => Set::default(),
@@ -87,10 +87,10 @@ fn sinterstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SUNION key [key ...].
-fn sunion(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let keys = keys_from(cx, args, 1);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let there: Vec<&Set> = sets.into_iter().flatten().collect();
     match there[..] {
         // Nothing to compare it with: what is big is not copied.
@@ -101,10 +101,10 @@ fn sunion(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SUNIONSTORE destination key [key ...].
-fn sunionstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sunionstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let there: Vec<&Set> = sets.into_iter().flatten().collect();
     let result = union_of(&there, limits);
     store(cx, args, result, "sunionstore");
@@ -112,10 +112,10 @@ fn sunionstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SDIFF key [key ...]: what is in the first set only.
-fn sdiff(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let keys = keys_from(cx, args, 1);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let plan = Difference::plan(&sets);
     if let Difference::Ask { first, others } = &plan
         && matches!(first.form(), SetForm::Large(_))
@@ -135,16 +135,16 @@ fn sdiff(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SDIFFSTORE destination key [key ...].
-fn sdiffstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let limits = limits(&cx.core.config);
+fn sdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let limits = limits(cx.config);
     let keys = keys_from(cx, args, 2);
-    let sets = sources(&mut cx.core.keyspace, cx.caller.db as usize, &keys)?;
+    let sets = sources(cx.keyspace, cx.db(), &keys)?;
     let result = Difference::plan(&sets).result(limits);
     store(cx, args, result, "sdiffstore");
     Ok(())
 }
 
-fn keys_from<'a>(cx: &Context<'_>, args: &Args<'a>, first: usize) -> Vec<Key<'a>> {
+fn keys_from<'a>(cx: &DataContext<'_>, args: &Args<'a>, first: usize) -> Vec<Key<'a>> {
     args.iter().skip(first).map(|name| cx.key(name)).collect()
 }
 
@@ -256,10 +256,10 @@ fn only_in<'s>(first: &'s Set, others: &'s [&'s Set]) -> impl Iterator<Item = El
 }
 
 /// Puts a result in place of whatever is at the first argument; an empty one removes it. Replies how many members it has.
-fn store(cx: &mut Context<'_>, args: &Args<'_>, result: Set, event: &'static str) {
+fn store(cx: &mut DataContext<'_>, args: &Args<'_>, result: Set, event: &'static str) {
     let count = result.len();
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let existed = entry.exists();
     entry.set_collection(result);
     entry.set_expiry(None);
@@ -282,7 +282,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
         syntax: "key [key ...]",
-        run: Run::OnOwner(sinter),
+        run: Run::OnKeys(sinter),
     },
     CommandSpec {
         name: "sintercard",
@@ -294,7 +294,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        run: Run::OnOwner(sintercard),
+        run: Run::OnKeys(sintercard),
     },
     CommandSpec {
         name: "sinterstore",
@@ -306,7 +306,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the members that all of several sets have.",
         complexity: "O(N*M) with N the size of the smallest set and M the number of sets",
         syntax: "destination key [key ...]",
-        run: Run::OnOwner(sinterstore),
+        run: Run::OnKeys(sinterstore),
     },
     CommandSpec {
         name: "sunion",
@@ -318,7 +318,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members that any of several sets has.",
         complexity: "O(N) in the number of members of all sets",
         syntax: "key [key ...]",
-        run: Run::OnOwner(sunion),
+        run: Run::OnKeys(sunion),
     },
     CommandSpec {
         name: "sunionstore",
@@ -330,7 +330,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the members that any of several sets has.",
         complexity: "O(N) in the number of members of all sets",
         syntax: "destination key [key ...]",
-        run: Run::OnOwner(sunionstore),
+        run: Run::OnKeys(sunionstore),
     },
     CommandSpec {
         name: "sdiff",
@@ -342,7 +342,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members that only the first of several sets has.",
         complexity: "O(N) in the number of members of all sets",
         syntax: "key [key ...]",
-        run: Run::OnOwner(sdiff),
+        run: Run::OnKeys(sdiff),
     },
     CommandSpec {
         name: "sdiffstore",
@@ -354,6 +354,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the members that only the first of several sets has.",
         complexity: "O(N) in the number of members of all sets",
         syntax: "destination key [key ...]",
-        run: Run::OnOwner(sdiffstore),
+        run: Run::OnKeys(sdiffstore),
     },
 ];

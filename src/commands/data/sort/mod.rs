@@ -16,7 +16,7 @@ use pattern::{Found, Pattern};
 use crate::base::number::parse_f64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::list::{DEFAULT_SETTING, End, Incoming, List};
@@ -26,17 +26,17 @@ use crate::keyspace::{Object, StringValue, Value, ValueKind};
 use crate::resp::{Args, Reply};
 
 /// SORT key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination].
-fn sort(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sort(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     run(cx, args, true)
 }
 
 /// SORT_RO: SORT without STORE.
-fn sort_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn sort_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     run(cx, args, false)
 }
 
-fn run(cx: &mut Context<'_>, args: &Args<'_>, may_store: bool) -> CommandResult {
-    let mut options = Options::parse(args, may_store, cx.core.cluster.enabled)?;
+fn run(cx: &mut DataContext<'_>, args: &Args<'_>, may_store: bool) -> CommandResult {
+    let mut options = Options::parse(args, may_store, cx.config.cluster_enabled)?;
     let (elements, wanted) = gather(cx, &args[1], &mut options)?;
     let order = if options.unsorted { Vec::new() } else { sorted(cx, &elements, &options, wanted.end)? };
     let chosen = wanted.map(|place| elements.get(order.get(place).copied().unwrap_or(place)));
@@ -78,14 +78,15 @@ impl Texts {
 /// # Errors
 /// `WrongType`.
 fn gather(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     name: &[u8],
     options: &mut Options<'_>,
 ) -> Result<(Texts, std::ops::Range<usize>), CommandError> {
+    let is_in_script = cx.is_in_script();
     let (db, key) = (cx.db(), cx.key(name));
     let mut texts = Texts::default();
     let mut digits = Digits::new();
-    let object = match cx.core.keyspace.read(db, key) {
+    let object = match cx.keyspace.read(db, key) {
         None => return Ok((texts, 0..0)),
         Some(Value::Object(object)) => object,
         Some(Value::String(_)) => return Err(CommandError::WrongType),
@@ -111,7 +112,7 @@ fn gather(
         Object::SortedSet(set) => set.iter().for_each(|(member, _)| texts.push(member.as_bytes(&mut digits))),
         Object::Set(set) => {
             // What is stored must not depend on the order in which this set happens to have its members.
-            if options.unsorted && (options.store.is_some() || cx.core.in_script) {
+            if options.unsorted && (options.store.is_some() || is_in_script) {
                 (options.unsorted, options.alpha, options.by) = (false, true, None);
             }
             set.iter().for_each(|member| texts.push(member.as_bytes(&mut digits)));
@@ -128,9 +129,9 @@ fn gather(
 }
 
 /// Redis makes a sorted set large for good before it sorts it, and OBJECT ENCODING tells.
-fn enlarge(cx: &mut Context<'_>, name: &[u8]) {
+fn enlarge(cx: &mut DataContext<'_>, name: &[u8]) {
     let (db, key, limits) = (cx.db(), cx.key(name), super::sorted_sets::limits(cx));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     if let Ok(Some(set)) = entry.collection_mut::<SortedSet>() {
         set.expect(usize::MAX, 0, limits);
     }
@@ -152,7 +153,7 @@ enum Weights {
 /// # Errors
 /// Something that is to be sorted by number is none.
 fn sorted(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     elements: &Texts,
     options: &Options<'_>,
     wanted: usize,
@@ -196,7 +197,7 @@ impl Weights {
 }
 
 /// The numbers that elements, or the values that a pattern leads to, spell; 0 where there is no value.
-fn numbers(cx: &mut Context<'_>, elements: &Texts, by: Option<&Pattern<'_>>) -> Result<Vec<f64>, CommandError> {
+fn numbers(cx: &mut DataContext<'_>, elements: &Texts, by: Option<&Pattern<'_>>) -> Result<Vec<f64>, CommandError> {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
     let mut all_spelled = true;
     let mut number = |text: &[u8]| {
@@ -208,7 +209,7 @@ fn numbers(cx: &mut Context<'_>, elements: &Texts, by: Option<&Pattern<'_>>) -> 
         let element = elements.get(index);
         match by {
             None => number(element),
-            Some(by) => match by.look_up(&mut cx.core.keyspace, db, element, &mut name) {
+            Some(by) => match by.look_up(cx.keyspace, db, element, &mut name) {
                 Some(found) => number(found.as_bytes(&mut digits)),
                 None => 0.0,
             },
@@ -234,11 +235,11 @@ fn spelled(bytes: &[u8]) -> Option<f64> {
 }
 
 /// The texts that a pattern leads to.
-fn texts(cx: &mut Context<'_>, elements: &Texts, by: &Pattern<'_>) -> Weights {
+fn texts(cx: &mut DataContext<'_>, elements: &Texts, by: &Pattern<'_>) -> Weights {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
     let mut texts = Texts::default();
     let places = (0..elements.len()).map(|index| {
-        let found = by.look_up(&mut cx.core.keyspace, db, elements.get(index), &mut name)?;
+        let found = by.look_up(cx.keyspace, db, elements.get(index), &mut name)?;
         texts.push(found.as_bytes(&mut digits));
         Some(texts.len() - 1)
     });
@@ -249,7 +250,7 @@ fn texts(cx: &mut Context<'_>, elements: &Texts, by: &Pattern<'_>) -> Weights {
 // ---- results ------------------------------------------------------------------------------------------------------------
 
 /// Replies the elements, or for each what the patterns lead to.
-fn reply<'e>(cx: &mut Context<'_>, chosen: impl ExactSizeIterator<Item = &'e [u8]>, get: &[Pattern<'_>]) {
+fn reply<'e>(cx: &mut DataContext<'_>, chosen: impl ExactSizeIterator<Item = &'e [u8]>, get: &[Pattern<'_>]) {
     let (db, mut name) = (cx.db(), Vec::new());
     cx.reply.array(chosen.len() * get.len().max(1));
     for element in chosen {
@@ -257,7 +258,7 @@ fn reply<'e>(cx: &mut Context<'_>, chosen: impl ExactSizeIterator<Item = &'e [u8
             cx.reply.bulk(element);
         }
         for pattern in get {
-            write_found(&mut cx.reply, pattern.look_up(&mut cx.core.keyspace, db, element, &mut name));
+            write_found(&mut cx.reply, pattern.look_up(cx.keyspace, db, element, &mut name));
         }
     }
 }
@@ -272,13 +273,13 @@ fn write_found(reply: &mut Reply<'_>, found: Option<Found<'_>>) {
 
 /// Puts a list of them in place of what is at `destination`, and replies its length. An empty one removes the key.
 fn store<'e>(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     chosen: impl ExactSizeIterator<Item = &'e [u8]>,
     get: &[Pattern<'_>],
     destination: &[u8],
 ) {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
-    let setting = cx.core.config.list_max_listpack_size;
+    let setting = cx.config.list_max_listpack_size;
     // In nodes of the default size, whatever the setting: so does Redis, and it shows in the encoding later.
     let mut list = List::large(DEFAULT_SETTING);
     for element in chosen {
@@ -286,7 +287,7 @@ fn store<'e>(
             list.push(End::Back, Incoming::copied(element));
         }
         for pattern in get {
-            let found = pattern.look_up(&mut cx.core.keyspace, db, element, &mut name);
+            let found = pattern.look_up(cx.keyspace, db, element, &mut name);
             let shared = match found {
                 Some(Found::String(StringValue::Shared(bytes))) => Some(bytes.clone()),
                 _ => None,
@@ -298,7 +299,7 @@ fn store<'e>(
     list.built(setting);
     let count = list.len();
     let key = cx.key(destination);
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     if count > 0 {
         entry.set_collection(list);
         entry.set_expiry(None);
@@ -351,7 +352,7 @@ const SORT: CommandSpec = CommandSpec {
     complexity: "O(N+M*log(M)) with N elements of which M are returned, O(N) where the order stays",
     syntax: "key [BY by-pattern] [LIMIT offset count] [GET get-pattern [GET get-pattern ...]] [ASC | DESC] [ALPHA] \
              [STORE destination]",
-    run: Run::OnOwner(sort),
+    run: Run::OnKeys(sort),
 };
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -363,7 +364,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "7.0.0",
         summary: "Returns a list, a set or a sorted set in order.",
         syntax: "key [BY by-pattern] [LIMIT offset count] [GET get-pattern [GET get-pattern ...]] [ASC | DESC] [ALPHA]",
-        run: Run::OnOwner(sort_ro),
+        run: Run::OnKeys(sort_ro),
         ..SORT
     },
 ];

@@ -4,20 +4,20 @@ use super::bounds::score;
 use super::limits;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
 use crate::resp::Args;
 
 /// ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...].
-fn zadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     add(cx, args, AddRules::default())
 }
 
 /// ZINCRBY key increment member: takes ZADD's options too, as Redis does, where its three arguments leave room for
 /// them.
-fn zincrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     add(cx, args, AddRules { incr: true, ..AddRules::default() })
 }
 
@@ -63,7 +63,7 @@ impl Options {
     }
 }
 
-fn add(cx: &mut Context<'_>, args: &Args<'_>, rules: AddRules) -> CommandResult {
+fn add(cx: &mut DataContext<'_>, args: &Args<'_>, rules: AddRules) -> CommandResult {
     let Options { rules, changed, first } = Options::parse(args, rules)?;
     // All scores are looked at before the first is set.
     let first_score = score(&args[first])?;
@@ -96,14 +96,14 @@ pub struct Done {
 /// # Errors
 /// `WrongType`, or that a score would be no number; nothing has changed.
 pub fn apply<'a>(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     name: &[u8],
     rules: AddRules,
     scored: impl ExactSizeIterator<Item = (f64, &'a [u8])> + Clone,
 ) -> Result<Done, CommandError> {
     let (key, db, limits) = (cx.key(name), cx.db(), limits(cx));
     let mut done = Done { new: 0, updated: 0, last: Added::Skipped };
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let set = if rules.xx { entry.collection_mut()? } else { Some(entry.collection_or_new::<SortedSet>()?) };
     let Some(set) = set else { return Ok(done) };
     let first_bytes = scored.clone().next().map_or(0, |(_, member)| member.len());
@@ -139,7 +139,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds members to a sorted set, or changes their scores.",
         complexity: "O(log(N)) for each member, N being the size of the sorted set",
         syntax: "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
-        run: Run::OnOwner(zadd),
+        run: Run::OnKeys(zadd),
     },
     CommandSpec {
         name: "zincrby",
@@ -151,6 +151,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds a number to the score of a member.",
         complexity: "O(log(N)), N being the size of the sorted set",
         syntax: "key increment member",
-        run: Run::OnOwner(zincrby),
+        run: Run::OnKeys(zincrby),
     },
 ];

@@ -9,7 +9,7 @@ use super::source::{Member, Source, look_up};
 use super::{limits, reply_entries, store};
 use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Key;
@@ -131,7 +131,7 @@ impl Options {
     }
 }
 
-fn combine(cx: &mut Context<'_>, args: &Args<'_>, form: Form) -> CommandResult {
+fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResult {
     let Form { name, operation, count_at, result } = form;
     let keys_count = integer(&args[count_at])?;
     if keys_count < 1 {
@@ -142,7 +142,7 @@ fn combine(cx: &mut Context<'_>, args: &Args<'_>, form: Form) -> CommandResult {
     let keys_count = keys_count.ok_or(CommandError::Syntax)?;
     let keys: Vec<Key<'_>> = args.iter().skip(first).take(keys_count).map(|name| cx.key(name)).collect();
     let (db, limits) = (cx.db(), limits(cx));
-    let sources = look_up(&mut cx.core.keyspace, db, &keys)?;
+    let sources = look_up(cx.keyspace, db, &keys)?;
     let options = Options::parse(args, first + keys_count, keys_count, form)?;
     let weights = options.weights.iter().copied().chain(std::iter::repeat(1.0));
     let mut inputs: Vec<Input<'_>> =
@@ -242,37 +242,37 @@ const REPLY: Form = Form { name: "", operation: Operation::Union, count_at: 1, r
 const STORE: Form = Form { name: "", operation: Operation::Union, count_at: 2, result: ResultKind::Stored };
 
 /// ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
-fn zunion(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zunion", ..REPLY })
 }
 
 /// ZINTER, with the arguments of ZUNION.
-fn zinter(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zinter(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zinter", operation: Operation::Intersection, ..REPLY })
 }
 
 /// ZDIFF numkeys key [key ...] [WITHSCORES].
-fn zdiff(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zdiff", operation: Operation::Difference, ..REPLY })
 }
 
 /// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX].
-fn zunionstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zunionstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zunionstore", ..STORE })
 }
 
 /// ZINTERSTORE, with the arguments of ZUNIONSTORE.
-fn zinterstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zinterstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zinterstore", operation: Operation::Intersection, ..STORE })
 }
 
 /// ZDIFFSTORE destination numkeys key [key ...].
-fn zdiffstore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zdiffstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zdiffstore", operation: Operation::Difference, ..STORE })
 }
 
 /// ZINTERCARD numkeys key [key ...] [LIMIT limit]: counts no further than the limit, 0 being none.
-fn zintercard(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zintercard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let form = Form { name: "zintercard", operation: Operation::Intersection, result: ResultKind::Count, ..REPLY };
     combine(cx, args, form)
 }
@@ -293,7 +293,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the union of several sorted sets.",
         complexity: UNION,
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
-        run: Run::OnOwner(zunion),
+        run: Run::OnKeys(zunion),
     },
     CommandSpec {
         name: "zinter",
@@ -305,7 +305,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the intersection of several sorted sets.",
         complexity: INTERSECTION,
         syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
-        run: Run::OnOwner(zinter),
+        run: Run::OnKeys(zinter),
     },
     CommandSpec {
         name: "zdiff",
@@ -317,7 +317,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns what the first of several sorted sets has and the others have not.",
         complexity: DIFFERENCE,
         syntax: "numkeys key [key ...] [WITHSCORES]",
-        run: Run::OnOwner(zdiff),
+        run: Run::OnKeys(zdiff),
     },
     CommandSpec {
         name: "zunionstore",
@@ -329,7 +329,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the union of several sorted sets.",
         complexity: UNION,
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]",
-        run: Run::OnOwner(zunionstore),
+        run: Run::OnKeys(zunionstore),
     },
     CommandSpec {
         name: "zinterstore",
@@ -341,7 +341,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the intersection of several sorted sets.",
         complexity: INTERSECTION,
         syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]",
-        run: Run::OnOwner(zinterstore),
+        run: Run::OnKeys(zinterstore),
     },
     CommandSpec {
         name: "zdiffstore",
@@ -353,7 +353,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores what the first of several sorted sets has and the others have not.",
         complexity: DIFFERENCE,
         syntax: "destination numkeys key [key ...]",
-        run: Run::OnOwner(zdiffstore),
+        run: Run::OnKeys(zdiffstore),
     },
     CommandSpec {
         name: "zintercard",
@@ -365,6 +365,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members that several sorted sets have in common.",
         complexity: "O(N*K), N being the size of the smallest of K inputs",
         syntax: "numkeys key [key ...] [LIMIT limit]",
-        run: Run::OnOwner(zintercard),
+        run: Run::OnKeys(zintercard),
     },
 ];

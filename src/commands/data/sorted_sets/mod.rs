@@ -20,14 +20,14 @@ use std::ops::Range;
 use super::elements::reply_element;
 use crate::base::number::format_double;
 use crate::config::NotifyFlags;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::sorted_set::{Limits, SortedSet};
 use crate::resp::{Reply, RespVersion};
 
 /// How large a sorted set's compact form may get now.
-pub fn limits(cx: &Context<'_>) -> Limits {
-    let config = &cx.core.config;
+pub fn limits(cx: &DataContext<'_>) -> Limits {
+    let config = &cx.config;
     Limits { entries: config.zset_max_listpack_entries, value_bytes: config.zset_max_listpack_value }
 }
 
@@ -82,9 +82,9 @@ impl Scores {
 
 /// Puts a result in place of what is at a key, whatever that is, or removes the key when the result is empty. Replies
 /// how many members there are. Setting counts as `changes` changes of the data, removing as one.
-pub fn store(cx: &mut Context<'_>, destination: &[u8], result: SortedSet, event: &str, changes: u64) {
+pub fn store(cx: &mut DataContext<'_>, destination: &[u8], result: SortedSet, event: &'static str, changes: u64) {
     let (key, db, count) = (cx.key(destination), cx.db(), result.len());
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     if count > 0 {
         entry.set_collection(result);
         entry.set_expiry(None);

@@ -5,8 +5,8 @@ use crate::base::number::parse_i64;
 use crate::commands::data::elements::reply_element;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::blocking::{Nothing, Timeout, Wait, wait};
-use crate::engine::context::Context;
+use crate::engine::blocking::{Nothing, Timeout, Wait};
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::ValueKind;
@@ -55,15 +55,16 @@ enum Layout {
 ///
 /// # Errors `WrongType`: the first that is there is no sorted set.
 fn pop_first<'a>(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     keys: impl Iterator<Item = &'a [u8]>,
     end: End,
     count: usize,
     layout: Layout,
 ) -> Result<Option<(&'a [u8], usize)>, CommandError> {
+    let journals_elements = cx.journals_elements();
     for name in keys {
         let (key, db) = (cx.key(name), cx.db());
-        let mut entry = cx.core.keyspace.write(db, key);
+        let mut entry = cx.keyspace.write(db, key);
         let Some(set) = entry.collection_mut::<SortedSet>()? else { continue };
         let count = count.min(set.len());
         let is_max = end == End::Max;
@@ -89,10 +90,10 @@ fn pop_first<'a>(
             reply_element(&mut cx.reply, member);
             scores.reply(&mut cx.reply, score);
         }
-        let members = if cx.core.journal.follows_values() { names(set, ranks.clone()) } else { Vec::new() };
+        let members = if journals_elements { names(set, ranks.clone()) } else { Vec::new() };
         set.remove_ranks(ranks);
-        cx.core.journal.tell_elements(name, members);
         let is_gone = entry.commit(count as u64);
+        cx.journal_elements(name, members);
         if count > 0 {
             cx.notify(NotifyFlags::ZSET, end.event(), name);
             if is_gone {
@@ -105,16 +106,16 @@ fn pop_first<'a>(
 }
 
 /// ZPOPMIN key [count].
-fn zpopmin(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zpopmin(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop(cx, args, End::Min)
 }
 
 /// ZPOPMAX key [count].
-fn zpopmax(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zpopmax(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop(cx, args, End::Max)
 }
 
-fn pop(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult {
+fn pop(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let count = match args.get(2) {
         _ if args.len() > 3 => return Err(CommandError::Syntax),
         None => None,
@@ -132,16 +133,16 @@ fn pop(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult {
 }
 
 /// BZPOPMIN key [key ...] timeout.
-fn bzpopmin(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bzpopmin(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop_or_wait(cx, args, End::Min)
 }
 
 /// BZPOPMAX key [key ...] timeout.
-fn bzpopmax(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bzpopmax(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     pop_or_wait(cx, args, End::Max)
 }
 
-fn pop_or_wait(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult {
+fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandResult {
     let timeout = Timeout::seconds(&args[args.len() - 1])?;
     let keys = args.iter().skip(1).take(args.len() - 2);
     if let Some((name, _)) = pop_first(cx, keys.clone(), end, 1, Layout::KeyAndFlat)? {
@@ -151,10 +152,10 @@ fn pop_or_wait(cx: &mut Context<'_>, args: &Args<'_>, end: End) -> CommandResult
     wait_for(cx, keys, timeout)
 }
 
-fn wait_for<'a>(cx: &mut Context<'_>, keys: impl Iterator<Item = &'a [u8]>, timeout: Timeout) -> CommandResult {
+fn wait_for<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, timeout: Timeout) -> CommandResult {
     let keys = keys.map(<[u8]>::to_vec).collect();
     let nothing = Nothing::NullArray;
-    wait(cx, Wait { keys, kind: ValueKind::SortedSet, or_removed: false, timeout, nothing, request: None })
+    cx.wait(Wait { keys, kind: ValueKind::SortedSet, or_removed: false, timeout, nothing, request: None })
 }
 
 /// The arguments that ZMPOP and BZMPOP have in common.
@@ -194,7 +195,7 @@ impl Several {
     }
 
     /// Takes members of the first of the sorted sets that is there; false when none is.
-    fn run(&self, cx: &mut Context<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
+    fn run(&self, cx: &mut DataContext<'_>, args: &Args<'_>) -> Result<bool, CommandError> {
         let popped = pop_first(cx, self.keys(args), self.end, self.count, Layout::KeyAndPairs)?;
         if let Some((name, count)) = popped {
             cx.journal_as_number(&[self.end.command(), name], count as i64);
@@ -204,7 +205,7 @@ impl Several {
 }
 
 /// ZMPOP numkeys key [key ...] MIN | MAX [COUNT count].
-fn zmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if !Several::parse(args, 1)?.run(cx, args)? {
         cx.reply.null_array();
     }
@@ -212,7 +213,7 @@ fn zmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count].
-fn bzmpop(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn bzmpop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let several = Several::parse(args, 2)?;
     let timeout = Timeout::seconds(&args[1])?;
     if several.run(cx, args)? {
@@ -236,7 +237,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes the members with the lowest scores out of a sorted set.",
         complexity: COMPLEXITY,
         syntax: "key [count]",
-        run: Run::OnOwner(zpopmin),
+        run: Run::OnKeys(zpopmin),
     },
     CommandSpec {
         name: "zpopmax",
@@ -248,7 +249,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes the members with the highest scores out of a sorted set.",
         complexity: COMPLEXITY,
         syntax: "key [count]",
-        run: Run::OnOwner(zpopmax),
+        run: Run::OnKeys(zpopmax),
     },
     CommandSpec {
         name: "zmpop",
@@ -260,7 +261,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes members from either end of the first of several sorted sets that is there.",
         complexity: SEVERAL,
         syntax: "numkeys key [key ...] <MIN | MAX> [COUNT count]",
-        run: Run::OnOwner(zmpop),
+        run: Run::OnKeys(zmpop),
     },
     CommandSpec {
         name: "bzpopmin",
@@ -272,7 +273,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes the member with the lowest score, and waits for one if there is none.",
         complexity: "O(log(N)), N being the size of the sorted set",
         syntax: "key [key ...] timeout",
-        run: Run::OnOwner(bzpopmin),
+        run: Run::OnKeys(bzpopmin),
     },
     CommandSpec {
         name: "bzpopmax",
@@ -284,7 +285,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes the member with the highest score, and waits for one if there is none.",
         complexity: "O(log(N)), N being the size of the sorted set",
         syntax: "key [key ...] timeout",
-        run: Run::OnOwner(bzpopmax),
+        run: Run::OnKeys(bzpopmax),
     },
     CommandSpec {
         name: "bzmpop",
@@ -296,6 +297,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Takes members from either end of the first of several sorted sets, and waits if none is there.",
         complexity: SEVERAL,
         syntax: "timeout numkeys key [key ...] <MIN | MAX> [COUNT count]",
-        run: Run::OnOwner(bzmpop),
+        run: Run::OnKeys(bzmpop),
     },
 ];

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::bounds::{lex_range, ranks, score_range};
 use super::{limits, reply_entries, store};
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::listpack::Digits;
@@ -123,10 +123,10 @@ fn skipped(range: Range<usize>, offset: usize, reverse: bool) -> Range<usize> {
     if reverse { range.start..range.end - offset } else { range.start + offset..range.end }
 }
 
-fn range(cx: &mut Context<'_>, args: &Args<'_>, form: Form) -> CommandResult {
+fn range(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResult {
     let query = Query::parse(args, form)?;
     let (key, db) = (cx.key(&args[form.key_at]), cx.db());
-    let Some(set) = cx.core.keyspace.read_as::<SortedSet>(db, key)? else {
+    let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? else {
         cx.reply.array(0);
         return Ok(());
     };
@@ -136,42 +136,42 @@ fn range(cx: &mut Context<'_>, args: &Args<'_>, form: Form) -> CommandResult {
 }
 
 /// ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES].
-fn zrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, ZRANGE)
 }
 
 /// ZREVRANGE key start stop [WITHSCORES].
-fn zrevrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrevrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, Form { by: Some(By::Rank), reverse: Some(true), ..ZRANGE })
 }
 
 /// ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count].
-fn zrangebyscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrangebyscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, Form { by: Some(By::Score), reverse: Some(false), ..ZRANGE })
 }
 
 /// ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count].
-fn zrevrangebyscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrevrangebyscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, Form { by: Some(By::Score), reverse: Some(true), ..ZRANGE })
 }
 
 /// ZRANGEBYLEX key min max [LIMIT offset count].
-fn zrangebylex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrangebylex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, Form { by: Some(By::Member), reverse: Some(false), ..ZRANGE })
 }
 
 /// ZREVRANGEBYLEX key max min [LIMIT offset count].
-fn zrevrangebylex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrevrangebylex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, Form { by: Some(By::Member), reverse: Some(true), ..ZRANGE })
 }
 
 /// ZRANGESTORE dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count].
-fn zrangestore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrangestore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let form = Form { key_at: 2, is_store: true, ..ZRANGE };
     let query = Query::parse(args, form)?;
     let (key, db, limits) = (cx.key(&args[2]), cx.db(), limits(cx));
     let mut result = SortedSet::default();
-    if let Some(set) = cx.core.keyspace.read_as::<SortedSet>(db, key)? {
+    if let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? {
         let ranks = query.ranks(set);
         if matches!(query.ends, Ends::Ranks(..)) {
             result.expect(ranks.len(), 0, limits);
@@ -199,7 +199,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a range of ranks, scores or members.",
         complexity: COMPLEXITY,
         syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
-        run: Run::OnOwner(zrange),
+        run: Run::OnKeys(zrange),
     },
     CommandSpec {
         name: "zrevrange",
@@ -211,7 +211,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a range of ranks, the highest score first.",
         complexity: COMPLEXITY,
         syntax: "key start stop [WITHSCORES]",
-        run: Run::OnOwner(zrevrange),
+        run: Run::OnKeys(zrevrange),
     },
     CommandSpec {
         name: "zrangebyscore",
@@ -223,7 +223,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members whose scores are in a range.",
         complexity: COMPLEXITY,
         syntax: "key min max [WITHSCORES] [LIMIT offset count]",
-        run: Run::OnOwner(zrangebyscore),
+        run: Run::OnKeys(zrangebyscore),
     },
     CommandSpec {
         name: "zrevrangebyscore",
@@ -235,7 +235,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members whose scores are in a range, the highest first.",
         complexity: COMPLEXITY,
         syntax: "key max min [WITHSCORES] [LIMIT offset count]",
-        run: Run::OnOwner(zrevrangebyscore),
+        run: Run::OnKeys(zrevrangebyscore),
     },
     CommandSpec {
         name: "zrangebylex",
@@ -247,7 +247,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a range of members.",
         complexity: COMPLEXITY,
         syntax: "key min max [LIMIT offset count]",
-        run: Run::OnOwner(zrangebylex),
+        run: Run::OnKeys(zrangebylex),
     },
     CommandSpec {
         name: "zrevrangebylex",
@@ -259,7 +259,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the members within a range of members, the last one first.",
         complexity: COMPLEXITY,
         syntax: "key max min [LIMIT offset count]",
-        run: Run::OnOwner(zrevrangebylex),
+        run: Run::OnKeys(zrevrangebylex),
     },
     CommandSpec {
         name: "zrangestore",
@@ -271,6 +271,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Stores the members within a range of ranks, scores or members under another key.",
         complexity: "O(log(N)+M), N being the size of the sorted set and M the number of members stored",
         syntax: "dst src min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]",
-        run: Run::OnOwner(zrangestore),
+        run: Run::OnKeys(zrangestore),
     },
 ];

@@ -6,41 +6,41 @@ use super::bounds::{lex_range, ranks, score_range};
 use super::names;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
 /// ZREM key member [member ...].
-fn zrem(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrem(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     remove(cx, args, "zrem", |set| args.iter().skip(2).filter(|member| set.remove(member).is_some()).count())
 }
 
 /// ZREMRANGEBYRANK key start stop.
-fn zremrangebyrank(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zremrangebyrank(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, stop) = (integer(&args[2])?, integer(&args[3])?);
     remove_ranks(cx, args, "zremrangebyrank", |set| ranks(start, stop, set.len()))
 }
 
 /// ZREMRANGEBYSCORE key min max.
-fn zremrangebyscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zremrangebyscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let range = score_range(&args[2], &args[3])?;
     remove_ranks(cx, args, "zremrangebyscore", |set| set.ranks_by_score(&range))
 }
 
 /// ZREMRANGEBYLEX key min max.
-fn zremrangebylex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zremrangebylex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let range = lex_range(&args[2], &args[3])?;
     remove_ranks(cx, args, "zremrangebylex", |set| set.ranks_by_member(&range, 0, false))
 }
 
 fn remove_ranks(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
-    event: &str,
+    event: &'static str,
     ranks: impl Fn(&SortedSet) -> Range<usize>,
 ) -> CommandResult {
-    let (follows, mut members) = (cx.core.journal.follows_values(), Vec::new());
+    let (follows, mut members) = (cx.journals_elements(), Vec::new());
     let removed = remove(cx, args, event, |set| {
         let ranks = ranks(set);
         if follows {
@@ -48,19 +48,19 @@ fn remove_ranks(
         }
         set.remove_ranks(ranks)
     });
-    cx.core.journal.tell_elements(&args[1], members);
+    cx.journal_elements(&args[1], members);
     removed
 }
 
 /// Removes members and replies how many there were; a set that has become empty goes.
 fn remove(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
-    event: &str,
+    event: &'static str,
     change: impl FnOnce(&mut SortedSet) -> usize,
 ) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let removed = entry.collection_mut::<SortedSet>()?.map_or(0, change);
     let is_gone = entry.commit(removed as u64);
     cx.reply.integer(removed as i64);
@@ -87,7 +87,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes members from a sorted set.",
         complexity: "O(M*log(N)), N being the size of the sorted set and M the number of members to be removed",
         syntax: "key member [member ...]",
-        run: Run::OnOwner(zrem),
+        run: Run::OnKeys(zrem),
     },
     CommandSpec {
         name: "zremrangebyrank",
@@ -99,7 +99,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the members within a range of ranks.",
         complexity: COMPLEXITY,
         syntax: "key start stop",
-        run: Run::OnOwner(zremrangebyrank),
+        run: Run::OnKeys(zremrangebyrank),
     },
     CommandSpec {
         name: "zremrangebyscore",
@@ -111,7 +111,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the members whose scores are in a range.",
         complexity: COMPLEXITY,
         syntax: "key min max",
-        run: Run::OnOwner(zremrangebyscore),
+        run: Run::OnKeys(zremrangebyscore),
     },
     CommandSpec {
         name: "zremrangebylex",
@@ -123,6 +123,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the members within a range of members.",
         complexity: COMPLEXITY,
         syntax: "key min max",
-        run: Run::OnOwner(zremrangebylex),
+        run: Run::OnKeys(zremrangebylex),
     },
 ];

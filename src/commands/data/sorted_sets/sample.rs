@@ -8,7 +8,7 @@ use crate::commands::data::collection_scan::{Found, ScanOptions, parse_cursor};
 use crate::commands::data::elements::reply_element_or_null;
 use crate::commands::data::sample::{SampleCount, choose, is_sparse};
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::listpack::Element;
@@ -16,7 +16,7 @@ use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
 /// ZRANDMEMBER key [count [WITHSCORES]]: a negative count draws so many times, and may draw a member more than once.
-fn zrandmember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrandmember(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let Some(count) = args.get(2) else { return one(cx, args) };
     let count = SampleCount::parse(count)?;
     let with_scores = match args.get(3) {
@@ -26,11 +26,11 @@ fn zrandmember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         Some(_) => true,
     };
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let Some(set) = cx.core.keyspace.read_as::<SortedSet>(db, key)? else {
+    let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? else {
         cx.reply.array(0);
         return Ok(());
     };
-    let (random, len) = (&mut cx.core.random, set.len());
+    let (random, len) = (&mut *cx.random, set.len());
     let at = |rank: u64| set.walk(rank as usize..rank as usize + 1, false).next();
     match count {
         SampleCount::Repeated(count) => {
@@ -54,10 +54,10 @@ fn zrandmember(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// A member, or null when there is none.
-fn one(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn one(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
-    let random = &mut cx.core.random;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
+    let random = &mut *cx.random;
     let drawn = set.and_then(|set| {
         let rank = random.below(set.len() as u64) as usize;
         set.walk(rank..rank + 1, false).next()
@@ -67,11 +67,11 @@ fn one(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// ZSCAN key cursor [MATCH pattern] [COUNT count].
-fn zscan(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let cursor = parse_cursor(&args[2])?;
     let (key, db) = (cx.key(&args[1]), cx.db());
     let mut found = Found::default();
-    let Some(set) = cx.core.keyspace.read_as::<SortedSet>(db, key)? else {
+    let Some(set) = cx.keyspace.read_as::<SortedSet>(db, key)? else {
         found.reply(0, &mut cx.reply);
         return Ok(());
     };
@@ -134,7 +134,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns random members of a sorted set.",
         complexity: "O(N*log(M)), N being the number of members returned and M the size of the sorted set",
         syntax: "key [count [WITHSCORES]]",
-        run: Run::OnOwner(zrandmember),
+        run: Run::OnKeys(zrandmember),
     },
     CommandSpec {
         name: "zscan",
@@ -146,7 +146,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Walks over the members of a sorted set and their scores, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of members for the whole walk",
         syntax: "key cursor [MATCH pattern] [COUNT count]",
-        run: Run::OnOwner(zscan),
+        run: Run::OnKeys(zscan),
     },
 ];
 

@@ -2,41 +2,41 @@
 
 use super::bounds::{lex_range, score_range};
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::resp::Args;
 
 /// ZCARD key.
-fn zcard(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zcard(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_count(cx, args, SortedSet::len)
 }
 
 /// ZCOUNT key min max.
-fn zcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let range = score_range(&args[2], &args[3])?;
     reply_count(cx, args, |set| set.ranks_by_score(&range).len())
 }
 
 /// ZLEXCOUNT key min max.
-fn zlexcount(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zlexcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let range = lex_range(&args[2], &args[3])?;
     reply_count(cx, args, |set| set.ranks_by_member(&range, 0, false).len())
 }
 
 /// Replies a number of members; 0 for a key that is not there.
-fn reply_count(cx: &mut Context<'_>, args: &Args<'_>, count: impl Fn(&SortedSet) -> usize) -> CommandResult {
+fn reply_count(cx: &mut DataContext<'_>, args: &Args<'_>, count: impl Fn(&SortedSet) -> usize) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let count = cx.core.keyspace.read_as::<SortedSet>(db, key)?.map_or(0, count);
+    let count = cx.keyspace.read_as::<SortedSet>(db, key)?.map_or(0, count);
     cx.reply.integer(count as i64);
     Ok(())
 }
 
 /// ZSCORE key member.
-fn zscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     match set.and_then(|set| set.score(&args[2])) {
         Some(score) => cx.reply.double(score),
         None => cx.reply.null(),
@@ -45,9 +45,9 @@ fn zscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// ZMSCORE key member [member ...].
-fn zmscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zmscore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     cx.reply.array(args.len() - 2);
     for member in args.iter().skip(2) {
         match set.and_then(|set| set.score(member)) {
@@ -59,17 +59,17 @@ fn zmscore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// ZRANK key member [WITHSCORE].
-fn zrank(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrank(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     rank(cx, args, "zrank", |rank, _| rank)
 }
 
 /// ZREVRANK key member [WITHSCORE]: counted from the highest.
-fn zrevrank(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn zrevrank(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     rank(cx, args, "zrevrank", |rank, len| len - 1 - rank)
 }
 
 fn rank(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
     command: &'static str,
     counted: impl Fn(usize, usize) -> usize,
@@ -80,7 +80,7 @@ fn rank(
         option => option.is_some(),
     };
     let (key, db) = (cx.key(&args[1]), cx.db());
-    let set = cx.core.keyspace.read_as::<SortedSet>(db, key)?;
+    let set = cx.keyspace.read_as::<SortedSet>(db, key)?;
     let found = set.and_then(|set| set.rank(&args[2]).map(|(rank, score)| (counted(rank, set.len()), score)));
     match found {
         Some((rank, score)) if with_score => {
@@ -108,7 +108,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members of a sorted set.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(zcard),
+        run: Run::OnKeys(zcard),
     },
     CommandSpec {
         name: "zcount",
@@ -120,7 +120,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members whose scores are in a range.",
         complexity: LOGARITHMIC,
         syntax: "key min max",
-        run: Run::OnOwner(zcount),
+        run: Run::OnKeys(zcount),
     },
     CommandSpec {
         name: "zlexcount",
@@ -132,7 +132,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Counts the members within a range of members.",
         complexity: LOGARITHMIC,
         syntax: "key min max",
-        run: Run::OnOwner(zlexcount),
+        run: Run::OnKeys(zlexcount),
     },
     CommandSpec {
         name: "zscore",
@@ -144,7 +144,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the score of a member.",
         complexity: "O(1)",
         syntax: "key member",
-        run: Run::OnOwner(zscore),
+        run: Run::OnKeys(zscore),
     },
     CommandSpec {
         name: "zmscore",
@@ -156,7 +156,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the scores of several members.",
         complexity: "O(N) in the number of members asked for",
         syntax: "key member [member ...]",
-        run: Run::OnOwner(zmscore),
+        run: Run::OnKeys(zmscore),
     },
     CommandSpec {
         name: "zrank",
@@ -168,7 +168,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many members stand before one, the lowest score first.",
         complexity: LOGARITHMIC,
         syntax: "key member [WITHSCORE]",
-        run: Run::OnOwner(zrank),
+        run: Run::OnKeys(zrank),
     },
     CommandSpec {
         name: "zrevrank",
@@ -180,6 +180,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns how many members stand before one, the highest score first.",
         complexity: LOGARITHMIC,
         syntax: "key member [WITHSCORE]",
-        run: Run::OnOwner(zrevrank),
+        run: Run::OnKeys(zrevrank),
     },
 ];

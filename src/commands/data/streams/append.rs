@@ -5,17 +5,18 @@ use super::trim::{Command, ExactWords, Options};
 use super::{SHRINK, reply_id};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::stream::{IdText, Log, NODE_BYTES_MAX, NodeLimits, Stream, StreamId};
 use crate::resp::Args;
 
 /// XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]: the id.
-fn xadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let config = &cx.core.config;
+fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let journals = cx.journals();
+    let config = cx.config;
     let limits = NodeLimits { bytes: config.stream_node_max_bytes, entries: config.stream_node_max_entries };
-    let options = Options::parse(args, Command::Add, limits.entries, cx.core.obeys())?;
+    let options = Options::parse(args, Command::Add, limits.entries, cx.obeys())?;
     let first_word = options.id_at + 1;
     let words_count = args.len().saturating_sub(first_word);
     if words_count < 2 || !words_count.is_multiple_of(2) {
@@ -26,7 +27,7 @@ fn xadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     let now_ms = super::now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let stream = entry.collection::<Stream>()?;
     if stream.is_none() && options.no_stream {
         cx.reply.null();
@@ -43,14 +44,14 @@ fn xadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let stream = entry.collection_or_new::<Stream>()?;
     stream.log.append(id, words, limits);
     let trimmed = options.trim.map_or(0, |trim| stream.log.trim(&trim));
-    let exact = if cx.core.journal.is_on() { options.exact_words(&stream.log) } else { None };
+    let exact = if journals { options.exact_words(&stream.log) } else { None };
     reply_id(&mut cx.reply, id);
     entry.commit(1);
     cx.notify(NotifyFlags::STREAM, "xadd", &args[1]);
     if trimmed > 0 {
         cx.notify(NotifyFlags::STREAM, "xtrim", &args[1]);
     }
-    if cx.journals() {
+    if journals {
         journal_add(cx, args, &options, id, exact);
     }
     Ok(())
@@ -58,7 +59,7 @@ fn xadd(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// What was added is recorded with its id, and what was cut off exactly.
 #[cold]
-fn journal_add(cx: &mut Context<'_>, args: &Args<'_>, options: &Options, id: StreamId, exact: Option<ExactWords>) {
+fn journal_add(cx: &mut DataContext<'_>, args: &Args<'_>, options: &Options, id: StreamId, exact: Option<ExactWords>) {
     let mut text = IdText::new();
     let mut replaced: Vec<(usize, &[u8])> = exact.iter().flat_map(ExactWords::places).collect();
     if !matches!(options.id, Some(AddedId::Exact(_))) {
@@ -87,14 +88,15 @@ fn choose_id(log: &Log, wanted: Option<AddedId>, now_ms: i64) -> Result<StreamId
 }
 
 /// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]: how many entries went.
-fn xtrim(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let options = Options::parse(args, Command::Trim, cx.core.config.stream_node_max_entries, cx.core.obeys())?;
+fn xtrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let journals = cx.journals();
+    let options = Options::parse(args, Command::Trim, cx.config.stream_node_max_entries, cx.obeys())?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let (mut trimmed, mut exact) = (0, None);
     if let (Some(stream), Some(trim)) = (entry.collection_mut::<Stream>()?, options.trim) {
         trimmed = stream.log.trim(&trim);
-        exact = if cx.core.journal.is_on() { options.exact_words(&stream.log) } else { None };
+        exact = if journals { options.exact_words(&stream.log) } else { None };
     }
     if trimmed > 0 {
         entry.commit(trimmed);
@@ -108,9 +110,9 @@ fn xtrim(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XDEL key id [id ...]: how many of the entries were there.
-fn xdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(stream) = entry.collection_mut::<Stream>()? else {
         cx.reply.integer(0);
         return Ok(());
@@ -127,11 +129,11 @@ fn xdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id].
-fn xsetid(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xsetid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let last_id = ids::strict(&args[2], 0)?;
     let (entries_added, max_deleted_id) = setid_options(args, last_id)?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let log = &mut entry.collection_mut::<Stream>()?.ok_or(CommandError::NoSuchKey)?.log;
     check_setid(log, last_id, entries_added)?;
     log.set_ids(last_id, entries_added, max_deleted_id);
@@ -195,7 +197,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds an entry to a stream, which it creates if need be.",
         complexity: "O(1), and O(N) in the number of entries that trimming removes",
         syntax: "key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
-        run: Run::OnOwner(xadd),
+        run: Run::OnKeys(xadd),
     },
     CommandSpec {
         name: "xtrim",
@@ -207,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes the oldest entries of a stream.",
         complexity: "O(N) in the number of entries removed",
         syntax: "key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]>",
-        run: Run::OnOwner(xtrim),
+        run: Run::OnKeys(xtrim),
     },
     CommandSpec {
         name: "xdel",
@@ -219,7 +221,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes entries from a stream by their ids.",
         complexity: "O(1) for each entry, whatever the size of the stream",
         syntax: "key id [id ...]",
-        run: Run::OnOwner(xdel),
+        run: Run::OnKeys(xdel),
     },
     CommandSpec {
         name: "xsetid",
@@ -231,6 +233,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the last id and the counters of a stream, as replication needs it.",
         complexity: "O(1)",
         syntax: "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
-        run: Run::OnOwner(xsetid),
+        run: Run::OnKeys(xsetid),
     },
 ];

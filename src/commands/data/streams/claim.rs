@@ -6,7 +6,7 @@ use super::{SHRINK, counting_lookup, no_key_or_group, now_ms, reply_entry, reply
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Entry, Group, Pending, Stream, StreamId};
@@ -14,14 +14,15 @@ use crate::resp::{Args, Reply};
 
 /// XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] [FORCE] [JUSTID]
 /// [LASTID id]: the entries that are the consumer's now. Entries that were deleted since are forgotten.
-fn xclaim(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xclaim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     counting_lookup(cx, args, claim)
 }
 
-fn claim(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
+fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
+    let journals = cx.journals();
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     *found = entry.exists();
     let stream = entry.collection_mut::<Stream>()?;
     let missing = || no_key_or_group(&args[1], &args[2]);
@@ -37,7 +38,7 @@ fn claim(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> CommandResu
     group.consumer_mut(consumer).seen_ms = now_ms;
     let array = cx.reply.begin_array();
     let (mut replied, mut changes) = (0, u64::from(is_created));
-    let mut recorded = Recorded::new(cx.core.journal.is_on());
+    let mut recorded = Recorded::new(journals);
     for word in args.iter().skip(5).take(options.ids_count) {
         let id = ids::strict(word, 0)?;
         let pending = group.pending().get(&id).copied();
@@ -151,14 +152,15 @@ impl ClaimOptions {
 
 /// XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]: where to go on, the entries that are the
 /// consumer's now, and the ids of those that were deleted since and are forgotten.
-fn xautoclaim(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xautoclaim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     counting_lookup(cx, args, claim_idle)
 }
 
-fn claim_idle(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
+fn claim_idle(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
+    let journals = cx.journals();
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     *found = entry.exists();
     let options = AutoOptions::parse(args)?;
     let missing = || no_key_or_group(&args[1], &args[2]);
@@ -169,7 +171,7 @@ fn claim_idle(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> Comman
     group.consumer_mut(consumer).seen_ms = now_ms;
     let mut attempts = options.count.saturating_mul(ATTEMPTS_PER_ENTRY);
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());
-    let mut recorded = Recorded::new(cx.core.journal.is_on());
+    let mut recorded = Recorded::new(journals);
     let mut next = first_pending(group, Some(options.start));
     while let Some((id, pending)) = next.filter(|_| attempts > 0 && claimed.len() + deleted.len() < options.count) {
         attempts -= 1;
@@ -273,7 +275,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Gives a consumer entries that wait for another one of its group.",
         complexity: "O(log N) in the number of entries that wait in the group, for each entry",
         syntax: "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
-        run: Run::OnOwner(xclaim),
+        run: Run::OnKeys(xclaim),
     },
     CommandSpec {
         name: "xautoclaim",
@@ -285,6 +287,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Gives a consumer entries that have waited long for others of its group.",
         complexity: "O(1) if COUNT is small",
         syntax: "key group consumer min-idle-time start [COUNT count] [JUSTID]",
-        run: Run::OnOwner(xautoclaim),
+        run: Run::OnKeys(xautoclaim),
     },
 ];

@@ -4,7 +4,7 @@ use super::ids;
 use super::{SHRINK, no_group, now_ms, unknown_form};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Group, Stream, StreamId};
@@ -49,10 +49,10 @@ impl Options {
 }
 
 /// XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count].
-fn create(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::parse(args, true)?;
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let stream = entry.collection::<Stream>()?;
     if stream.is_none() && !options.make_stream {
         return Err(NO_KEY);
@@ -81,10 +81,10 @@ fn create(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XGROUP SETID key group id | $ [ENTRIESREAD count].
-fn setid(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn setid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::parse(args, false)?;
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let Stream { log, groups } = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?;
     let group = groups.get_mut(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
     if args.len() > 7 {
@@ -102,24 +102,24 @@ fn setid(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XGROUP DESTROY key group: whether it was there. Clients that wait in it are told so.
-fn destroy(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn destroy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let destroyed = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups.remove(&args[3]);
     if destroyed {
         entry.commit_aside(1);
         cx.notify(NotifyFlags::STREAM, "xgroup-destroy", &args[2]);
-        cx.core.blocked.key_changed(db, key.bytes);
+        cx.wake_waiters(key.bytes);
     }
     cx.reply.integer(i64::from(destroyed));
     Ok(())
 }
 
 /// XGROUP CREATECONSUMER key group consumer: whether it was not there yet.
-fn create_consumer(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn create_consumer(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let groups = &mut entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups;
     let group = groups.get_mut(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
     let (_, is_created) = group.consumer_or_new(&args[4], now_ms);
@@ -132,9 +132,9 @@ fn create_consumer(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XGROUP DELCONSUMER key group consumer: how many entries waited for it; they wait no longer.
-fn delete_consumer(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn delete_consumer(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let groups = &mut entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups;
     let group = groups.get_mut(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
     let pending = group.remove_consumer(&args[4]);
@@ -147,7 +147,7 @@ fn delete_consumer(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XGROUP HELP.
-fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     cx.help(
         "XGROUP",
         &[
@@ -193,7 +193,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Creates a consumer group.",
         complexity: "O(1)",
         syntax: "key group <id | $> [MKSTREAM] [ENTRIESREAD entries-read]",
-        run: Run::OnOwner(create),
+        run: Run::OnKeys(create),
         ..XGROUP
     },
     CommandSpec {
@@ -205,7 +205,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Creates a consumer in a group.",
         complexity: "O(1)",
         syntax: "key group consumer",
-        run: Run::OnOwner(create_consumer),
+        run: Run::OnKeys(create_consumer),
         ..XGROUP
     },
     CommandSpec {
@@ -216,7 +216,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes a consumer from its group, with all that waits for it.",
         complexity: "O(N) in the number of entries that wait for the consumer",
         syntax: "key group consumer",
-        run: Run::OnOwner(delete_consumer),
+        run: Run::OnKeys(delete_consumer),
         ..XGROUP
     },
     CommandSpec {
@@ -227,7 +227,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Removes a consumer group.",
         complexity: "O(N) in the number of entries that wait in the group",
         syntax: "key group",
-        run: Run::OnOwner(destroy),
+        run: Run::OnKeys(destroy),
         ..XGROUP
     },
     CommandSpec {
@@ -236,7 +236,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: Flags::LOADING.and(Flags::STALE),
         summary: "Lists the sub-commands.",
         complexity: "O(1)",
-        run: Run::OnConnection(help),
+        run: Run::Anywhere(help),
         ..XGROUP
     },
     CommandSpec {
@@ -247,7 +247,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the last entry that a group was given.",
         complexity: "O(1)",
         syntax: "key group <id | $> [ENTRIESREAD entries-read]",
-        run: Run::OnOwner(setid),
+        run: Run::OnKeys(setid),
         ..XGROUP
     },
 ];

@@ -2,7 +2,7 @@
 
 use super::{at_most, no_group, now_ms, reply_entries, reply_entry, reply_id, reply_known, unknown_form};
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Consumer, Group, Log, Stream, StreamId};
@@ -12,9 +12,9 @@ use crate::resp::{Args, Reply};
 const FULL_COUNT_DEFAULT: u64 = 10;
 
 /// XINFO STREAM key [FULL [COUNT count]].
-fn stream(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn stream(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let stream = cx.core.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = cx.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let count = full_count(args)?;
     let (log, reply) = (&stream.log, &mut cx.reply);
     reply.map(if count.is_some() { 9 } else { 10 });
@@ -114,9 +114,9 @@ fn full_consumer(reply: &mut Reply<'_>, group: &Group, consumer: &Consumer, coun
 }
 
 /// XINFO GROUPS key.
-fn groups(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn groups(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let stream = cx.core.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = cx.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let reply = &mut cx.reply;
     reply.array(stream.groups.len());
     for (name, group) in stream.groups.iter() {
@@ -134,10 +134,10 @@ fn groups(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XINFO CONSUMERS key group.
-fn consumers(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn consumers(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[2]));
-    let stream = cx.core.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
+    let stream = cx.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let group = stream.groups.get(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
     let (reply, consumers) = (&mut cx.reply, group.consumers());
     reply.array(consumers.len());
@@ -171,7 +171,7 @@ fn id_field(reply: &mut Reply<'_>, name: &str, id: StreamId) {
 }
 
 /// XINFO HELP.
-fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
+fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     cx.help(
         "XINFO",
         &[
@@ -209,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Lists the consumers of a group.",
         complexity: "O(N) in the number of consumers",
         syntax: "key group",
-        run: Run::OnOwner(consumers),
+        run: Run::OnKeys(consumers),
         ..XINFO
     },
     CommandSpec {
@@ -220,7 +220,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Lists the consumer groups of a stream.",
         complexity: "O(N) in the number of groups",
         syntax: "key",
-        run: Run::OnOwner(groups),
+        run: Run::OnKeys(groups),
         ..XINFO
     },
     CommandSpec {
@@ -229,7 +229,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: Flags::LOADING.and(Flags::STALE),
         summary: "Lists the sub-commands.",
         complexity: "O(1)",
-        run: Run::OnConnection(help),
+        run: Run::Anywhere(help),
         ..XINFO
     },
     CommandSpec {
@@ -240,7 +240,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Describes a stream.",
         complexity: "O(1), with FULL O(N) in the number of entries, groups and consumers shown",
         syntax: "key [FULL [COUNT count]]",
-        run: Run::OnOwner(stream),
+        run: Run::OnKeys(stream),
         ..XINFO
     },
 ];

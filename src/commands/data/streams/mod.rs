@@ -14,7 +14,7 @@ mod recorded;
 mod trim;
 
 use crate::engine::arguments::text;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, CommandResult};
 use crate::keyspace::listpack::Element;
@@ -106,20 +106,20 @@ fn unknown_form(args: &Args<'_>, container: &str) -> CommandError {
 }
 
 /// Milliseconds since the unix epoch, the same throughout a call.
-fn now_ms(cx: &Context<'_>) -> i64 {
-    cx.core.keyspace.now().get()
+fn now_ms(cx: &DataContext<'_>) -> i64 {
+    cx.keyspace.now().get()
 }
 
 /// Runs a handler that uses the write door where Redis reads before it changes: it counts as a reader all the same, whatever
 /// becomes of it. The handler says whether the key was there.
 fn counting_lookup(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     args: &Args<'_>,
-    handler: fn(&mut Context<'_>, &Args<'_>, &mut bool) -> CommandResult,
+    handler: fn(&mut DataContext<'_>, &Args<'_>, &mut bool) -> CommandResult,
 ) -> CommandResult {
     let mut found = false;
     let result = handler(cx, args, &mut found);
-    cx.core.keyspace.stats.hits += u64::from(found);
-    cx.core.keyspace.stats.misses += u64::from(!found);
+    cx.keyspace.stats.hits += u64::from(found);
+    cx.keyspace.stats.misses += u64::from(!found);
     result
 }

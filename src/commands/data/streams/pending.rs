@@ -3,20 +3,20 @@
 use super::ids::{self, End};
 use super::{counting_lookup, no_key_or_group, now_ms, reply_id};
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
 use crate::keyspace::stream::{Group, Pending, Stream, StreamId};
 use crate::resp::{Args, Reply};
 
 /// XACK key group id [id ...]: how many of the entries waited.
-fn xack(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xack(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     counting_lookup(cx, args, acknowledge)
 }
 
-fn acknowledge(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
+fn acknowledge(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     *found = entry.exists();
     let mut acknowledged = 0;
     if let Some(group) = entry.collection_mut::<Stream>()?.and_then(|stream| stream.groups.get_mut(&args[2])) {
@@ -32,7 +32,7 @@ fn acknowledge(cx: &mut Context<'_>, args: &Args<'_>, found: &mut bool) -> Comma
 }
 
 /// XPENDING key group [[IDLE milliseconds] start end count [consumer]]: a summary, or the entries one by one.
-fn xpending(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xpending(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let wanted = match args.len() {
         3 => None,
         6..=9 => Some(Wanted::parse(args)?),
@@ -40,7 +40,7 @@ fn xpending(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     };
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let stream = cx.core.keyspace.read_as::<Stream>(db, key)?;
+    let stream = cx.keyspace.read_as::<Stream>(db, key)?;
     let group = stream.and_then(|stream| stream.groups.get(&args[2]));
     let group = group.ok_or_else(|| no_key_or_group(&args[1], &args[2]))?;
     match wanted {
@@ -156,7 +156,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Acknowledges entries that a consumer of a group was given.",
         complexity: "O(1) for each entry",
         syntax: "key group id [id ...]",
-        run: Run::OnOwner(xack),
+        run: Run::OnKeys(xack),
     },
     CommandSpec {
         name: "xpending",
@@ -168,6 +168,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Shows the entries that a group was given and has not acknowledged.",
         complexity: "O(N) in the number of entries returned, with IDLE of those looked at, and of consumers in the summary",
         syntax: "key group [[IDLE min-idle-time] start end count [consumer]]",
-        run: Run::OnOwner(xpending),
+        run: Run::OnKeys(xpending),
     },
 ];

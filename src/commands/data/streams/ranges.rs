@@ -3,37 +3,37 @@
 use super::ids::{self, End};
 use super::reply_entries;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::stream::Stream;
 use crate::resp::Args;
 
 /// XLEN key: 0 for a key that is not there.
-fn xlen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let length = cx.core.keyspace.read_as::<Stream>(db, key)?.map_or(0, |stream| stream.log.len());
+    let length = cx.keyspace.read_as::<Stream>(db, key)?.map_or(0, |stream| stream.log.len());
     cx.reply.integer(length as i64);
     Ok(())
 }
 
 /// XRANGE key start end [COUNT count].
-fn xrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, 2, 3)
 }
 
 /// XREVRANGE key end start [COUNT count].
-fn xrevrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xrevrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     range(cx, args, 3, 2)
 }
 
 /// Which end comes first says the direction.
-fn range(cx: &mut Context<'_>, args: &Args<'_>, start_at: usize, end_at: usize) -> CommandResult {
+fn range(cx: &mut DataContext<'_>, args: &Args<'_>, start_at: usize, end_at: usize) -> CommandResult {
     let start = ids::interval(&args[start_at], End::Start)?;
     let end = ids::interval(&args[end_at], End::Stop)?;
     let count = count_option(args)?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
-    let Some(stream) = cx.core.keyspace.read_as::<Stream>(db, key)? else {
+    let Some(stream) = cx.keyspace.read_as::<Stream>(db, key)? else {
         cx.reply.array(0);
         return Ok(());
     };
@@ -76,7 +76,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the number of entries in a stream.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(xlen),
+        run: Run::OnKeys(xlen),
     },
     CommandSpec {
         name: "xrange",
@@ -88,7 +88,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the entries of a stream whose ids are in a range.",
         complexity: "O(N) in the number of entries returned",
         syntax: "key start end [COUNT count]",
-        run: Run::OnOwner(xrange),
+        run: Run::OnKeys(xrange),
     },
     CommandSpec {
         name: "xrevrange",
@@ -100,6 +100,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the entries of a stream whose ids are in a range, the last one first.",
         complexity: "O(N) in the number of entries returned",
         syntax: "key end start [COUNT count]",
-        run: Run::OnOwner(xrevrange),
+        run: Run::OnKeys(xrevrange),
     },
 ];

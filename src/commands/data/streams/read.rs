@@ -8,8 +8,8 @@ use super::recorded::Recorded;
 use super::{at_most, no_group_to_read, now_ms, reply_entries, reply_entry, reply_id};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
-use crate::engine::blocking::{self, Nothing, Timeout, Wait};
-use crate::engine::context::Context;
+use crate::engine::blocking::{Nothing, Timeout, Wait};
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::ValueKind;
@@ -17,18 +17,18 @@ use crate::keyspace::stream::{self, ConsumerId, IdText, Log, Stream, StreamId};
 use crate::resp::{Args, ArgsBuf, Deferred, Reply, RespVersion};
 
 /// XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].
-fn xread(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let request = Request::parse(args, None)?;
     request.may_wait(cx, args)?;
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
-        let stream = cx.core.keyspace.read_as::<Stream>(db, key)?;
+        let stream = cx.keyspace.read_as::<Stream>(db, key)?;
         read_after(after, stream)?;
     }
     let mut answer = Answer::default();
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
-        let Some(stream) = cx.core.keyspace.read_as::<Stream>(db, key)? else { continue };
+        let Some(stream) = cx.keyspace.read_as::<Stream>(db, key)? else { continue };
         let after = read_after(after, Some(stream))?;
         if has_more(&stream.log, after) {
             answer.begin_stream(&mut cx.reply, name);
@@ -44,19 +44,19 @@ fn xread(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     };
     let resolved = resolved(cx, args, &request);
-    blocking::wait(cx, request.wait(args, timeout, resolved))
+    cx.wait(request.wait(args, timeout, resolved))
 }
 
 /// XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]. An id asks
 /// for what the consumer has not acknowledged since, `>` for what no consumer got yet.
-fn xreadgroup(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut names = None;
     let request = Request::parse(args, Some(&mut names))?;
     request.may_wait(cx, args)?;
     let (group, consumer) = names.ok_or(CommandError::text_static("ERR Missing GROUP option for XREADGROUP"))?;
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
-        let stream = cx.core.keyspace.read_as::<Stream>(db, key)?;
+        let stream = cx.keyspace.read_as::<Stream>(db, key)?;
         if stream.is_none_or(|stream| stream.groups.get(group).is_none()) {
             return Err(no_group_to_read(name, group));
         }
@@ -73,7 +73,7 @@ fn xreadgroup(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     }
     match request.block {
-        Some(timeout) => blocking::wait(cx, Wait { or_removed: true, ..request.wait(args, timeout, None) }),
+        Some(timeout) => cx.wait(Wait { or_removed: true, ..request.wait(args, timeout, None) }),
         None => {
             cx.reply.null_array();
             Ok(())
@@ -141,8 +141,8 @@ impl Request {
     }
 
     /// Scripts do not even ask to wait.
-    fn may_wait(&self, cx: &Context<'_>, args: &Args<'_>) -> CommandResult {
-        if self.block.is_none() || !cx.core.in_script {
+    fn may_wait(&self, cx: &DataContext<'_>, args: &Args<'_>) -> CommandResult {
+        if self.block.is_none() || !cx.is_in_script() {
             return Ok(());
         }
         Err(CommandError::quoting("ERR ", &args[0], " command is not allowed with BLOCK option from scripts"))
@@ -204,7 +204,7 @@ fn has_more(log: &Log, after: StreamId) -> bool {
 }
 
 /// The request with the ids that `$` stands for now, when it has any.
-fn resolved(cx: &mut Context<'_>, args: &Args<'_>, request: &Request) -> Option<ArgsBuf> {
+fn resolved(cx: &mut DataContext<'_>, args: &Args<'_>, request: &Request) -> Option<ArgsBuf> {
     request.streams(args).find(|(_, after)| text(after) == b"$")?;
     let mut resolved: ArgsBuf = args.iter().take(request.first_key + request.keys_count).collect();
     for (name, after) in request.streams(args) {
@@ -213,7 +213,7 @@ fn resolved(cx: &mut Context<'_>, args: &Args<'_>, request: &Request) -> Option<
             continue;
         }
         let (db, key) = (cx.db(), cx.key(name));
-        let stream = cx.core.keyspace.peek(db, key).and_then(|value| value.collection::<Stream>().ok());
+        let stream = cx.keyspace.peek(db, key).and_then(|value| value.collection::<Stream>().ok());
         let last_id = stream.map_or(StreamId::MIN, |stream| stream.log.last_id());
         resolved.push(last_id.format(&mut IdText::new()));
     }
@@ -250,7 +250,7 @@ impl Answer {
 
 /// One stream of XREADGROUP. The consumer is created even when there is nothing for it.
 fn read_as_consumer(
-    cx: &mut Context<'_>,
+    cx: &mut DataContext<'_>,
     request: &Request,
     answer: &mut Answer,
     name: &[u8],
@@ -258,14 +258,15 @@ fn read_as_consumer(
     group_name: &[u8],
     consumer_name: &[u8],
 ) -> CommandResult {
+    let journals = cx.journals();
     let now_ms = now_ms(cx);
     // Redis has looked the key up once more by now.
-    cx.core.keyspace.stats.hits += 1;
+    cx.keyspace.stats.hits += 1;
     let (db, key) = (cx.db(), cx.key(name));
-    let mut entry = cx.core.keyspace.write(db, key);
+    let mut entry = cx.keyspace.write(db, key);
     let Some(Stream { log, groups }) = entry.collection_mut::<Stream>()? else { return Ok(()) };
     let Some(group) = groups.get_mut(group_name) else { return Ok(()) };
-    let mut recorded = Recorded::new(cx.core.journal.is_on());
+    let mut recorded = Recorded::new(journals);
     let (consumer, is_created) = group.consumer_or_new(consumer_name, now_ms);
     group.consumer_mut(consumer).seen_ms = now_ms;
     let is_served = after.is_some() || has_more(log, group.last_id);
@@ -380,7 +381,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the entries of several streams behind given ids, and waits for them if need be.",
         complexity: "O(N) in the number of entries returned, for each stream",
         syntax: "[COUNT count] [BLOCK milliseconds] STREAMS <key [key ...] id [id ...]>",
-        run: Run::OnOwner(xread),
+        run: Run::OnKeys(xread),
     },
     CommandSpec {
         name: "xreadgroup",
@@ -392,6 +393,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns new entries of several streams to a consumer of a group, or those that it has not acknowledged.",
         complexity: "O(N) in the number of entries returned, for each stream",
         syntax: "GROUP <group consumer> [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS <key [key ...] id [id ...]>",
-        run: Run::OnOwner(xreadgroup),
+        run: Run::OnKeys(xreadgroup),
     },
 ];

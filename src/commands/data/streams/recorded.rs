@@ -3,7 +3,7 @@
 //!
 //! Handlers collect while they have the stream in hand, and record when they have let go of it.
 
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::stream::{Group, IdText, Pending, StreamId};
 
@@ -62,7 +62,7 @@ impl Recorded {
     }
 
     /// Records all of it in place of the request.
-    pub(super) fn record(self, cx: &mut Context<'_>, key: &[u8], group: &[u8]) {
+    pub(super) fn record(self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
         cx.journal_nothing();
         let Some(claims) = self.claims else { return };
         claims.iter().for_each(|claim| claim.record(cx, key, group));
@@ -76,7 +76,7 @@ impl Recorded {
 }
 
 impl Claim {
-    fn record(&self, cx: &mut Context<'_>, key: &[u8], group: &[u8]) {
+    fn record(&self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
         let (mut time, mut count, mut last_id) = (Digits::new(), Digits::new(), IdText::new());
         cx.journal_as(&[
             b"XCLAIM",

@@ -4,29 +4,29 @@ use super::string;
 use crate::base::long_double::LongDouble;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::Digits;
 use crate::resp::Args;
 
 /// INCR key.
-fn incr(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn incr(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     add(cx, args, 1)
 }
 
 /// DECR key.
-fn decr(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn decr(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     add(cx, args, -1)
 }
 
 /// INCRBY key increment.
-fn incrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn incrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     add(cx, args, integer(&args[2])?)
 }
 
 /// DECRBY key decrement.
-fn decrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn decrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let delta = integer(&args[2])?.checked_neg();
     add(cx, args, delta.ok_or(CommandError::text_static("ERR decrement would overflow"))?)
 }
@@ -34,9 +34,9 @@ fn decrby(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// Adds a signed 64-bit `delta`; a missing key counts as 0. The expiry stays.
 /// Errors: `WrongType`, `NotAnInteger`, `IncrementOverflow`; on error nothing changes.
 #[inline]
-fn add(cx: &mut Context<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
+fn add(cx: &mut DataContext<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => 0,
         Some(value) => string(value)?.integer().ok_or(CommandError::NotAnInteger)?,
@@ -49,9 +49,9 @@ fn add(cx: &mut Context<'_>, args: &Args<'_>, delta: i64) -> CommandResult {
 }
 
 /// INCRBYFLOAT key increment: the sum as text, in the precision of an x87 `long double`; a missing key counts as 0.
-fn incrbyfloat(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn incrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let before = match entry.value() {
         None => LongDouble::ZERO,
         Some(value) => LongDouble::parse(string(value)?.as_bytes(&mut Digits::new())).ok_or(CommandError::NotAFloat)?,
@@ -81,7 +81,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds one to the integer at a key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(incr),
+        run: Run::OnKeys(incr),
     },
     CommandSpec {
         name: "decr",
@@ -93,7 +93,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Subtracts one from the integer at a key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(decr),
+        run: Run::OnKeys(decr),
     },
     CommandSpec {
         name: "incrby",
@@ -105,7 +105,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds to the integer at a key.",
         complexity: "O(1)",
         syntax: "key increment",
-        run: Run::OnOwner(incrby),
+        run: Run::OnKeys(incrby),
     },
     CommandSpec {
         name: "decrby",
@@ -117,7 +117,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Subtracts from the integer at a key.",
         complexity: "O(1)",
         syntax: "key decrement",
-        run: Run::OnOwner(decrby),
+        run: Run::OnKeys(decrby),
     },
     CommandSpec {
         name: "incrbyfloat",
@@ -129,6 +129,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds to the floating-point number at a key.",
         complexity: "O(1)",
         syntax: "key increment",
-        run: Run::OnOwner(incrbyfloat),
+        run: Run::OnKeys(incrbyfloat),
     },
 ];

@@ -2,7 +2,7 @@
 
 use super::string;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::{Args, Reply};
@@ -42,11 +42,11 @@ impl Options {
 }
 
 /// LCS key1 key2 [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]. Keys that are not there count as empty strings.
-fn lcs(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn lcs(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let a = value_of(cx, &args[1])?;
     let b = value_of(cx, &args[2])?;
     let options = Options::parse(args)?;
-    let table = Table::new(&a, &b, cx.core.config.proto_max_bulk_len)?;
+    let table = Table::new(&a, &b, cx.config.proto_max_bulk_len)?;
     let length = i64::from(table.at(a.len(), b.len()));
     if options.idx {
         reply_matches(&mut cx.reply, &table.matches(&a, &b), length, &options);
@@ -62,9 +62,9 @@ fn lcs(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-fn value_of(cx: &mut Context<'_>, name: &[u8]) -> Result<Vec<u8>, CommandError> {
+fn value_of(cx: &mut DataContext<'_>, name: &[u8]) -> Result<Vec<u8>, CommandError> {
     let key = cx.key(name);
-    match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    match cx.keyspace.read(cx.db(), key) {
         None => Ok(Vec::new()),
         Some(value) => match string(value) {
             Ok(value) => Ok(value.to_vec()),
@@ -179,7 +179,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     summary: "Finds the longest subsequence that two strings share.",
     complexity: "O(N*M) in the lengths of the strings",
     syntax: "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
-    run: Run::OnOwner(lcs),
+    run: Run::OnKeys(lcs),
 }];
 
 #[cfg(test)]

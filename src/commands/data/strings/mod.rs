@@ -11,16 +11,16 @@ use set_options::{Clause, Options};
 use crate::base::clock::UnixMillis;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{Entry, KeyspaceStats, StringValue, Value};
 use crate::resp::{Args, Reply};
 
 /// GET key.
-fn get(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    match cx.keyspace.read(cx.db(), key) {
         None => {
             cx.reply.null();
             Ok(())
@@ -30,12 +30,12 @@ fn get(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
-fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn set(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.len() > 3 {
         return set_with_options(cx, args);
     }
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     store(&mut entry, args, 2);
     entry.set_expiry(None);
     cx.reply.ok();
@@ -43,11 +43,11 @@ fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-fn set_with_options(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn set_with_options(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::of_set(args)?;
-    let deadline = options.deadline(cx.core.keyspace.now(), "set")?;
+    let deadline = options.deadline(cx.keyspace.now(), "set")?;
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let found = entry.exists();
     if options.get {
         reply_old(&mut cx.reply, &entry)?;
@@ -60,7 +60,7 @@ fn set_with_options(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
     }
     if options.get {
-        count_lookup(&mut cx.core.keyspace.stats, found);
+        count_lookup(&mut cx.keyspace.stats, found);
     } else if goes_on {
         cx.reply.ok();
     } else {
@@ -80,7 +80,7 @@ fn set_with_options(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// A SET that did something is recorded with the moment of its expiry, whatever form that had, and without GET.
 #[cold]
-fn journal_set(cx: &mut Context<'_>, args: &Args<'_>, options: &Options<'_>, deadline: Option<UnixMillis>) {
+fn journal_set(cx: &mut DataContext<'_>, args: &Args<'_>, options: &Options<'_>, deadline: Option<UnixMillis>) {
     match (options.expiry, deadline) {
         (Some((Clause::PxAt, _)), _) => {}
         (Some(_), Some(deadline)) => {
@@ -95,9 +95,9 @@ fn journal_set(cx: &mut Context<'_>, args: &Args<'_>, options: &Options<'_>, dea
 }
 
 /// SETNX key value: 1 when it was set, 0 when the key was there.
-fn setnx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn setnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let absent = !entry.exists();
     if absent {
         store(&mut entry, args, 2);
@@ -108,20 +108,20 @@ fn setnx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// SETEX key seconds value.
-fn setex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let deadline = Clause::Ex.deadline(&args[2], cx.core.keyspace.now(), "setex")?;
+fn setex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let deadline = Clause::Ex.deadline(&args[2], cx.keyspace.now(), "setex")?;
     set_until(cx, args, deadline)
 }
 
 /// PSETEX key milliseconds value.
-fn psetex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let deadline = Clause::Px.deadline(&args[2], cx.core.keyspace.now(), "psetex")?;
+fn psetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let deadline = Clause::Px.deadline(&args[2], cx.keyspace.now(), "psetex")?;
     set_until(cx, args, deadline)
 }
 
-fn set_until(cx: &mut Context<'_>, args: &Args<'_>, deadline: UnixMillis) -> CommandResult {
+fn set_until(cx: &mut DataContext<'_>, args: &Args<'_>, deadline: UnixMillis) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     store(&mut entry, args, 3);
     entry.set_expiry(Some(deadline));
     cx.reply.ok();
@@ -133,11 +133,11 @@ fn set_until(cx: &mut Context<'_>, args: &Args<'_>, deadline: UnixMillis) -> Com
 
 /// GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]: GET that may change the expiry. A moment that has passed
 /// removes the key.
-fn getex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn getex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::of_getex(args)?;
-    let (now, removes_expired) = (cx.core.keyspace.now(), cx.core.removes_expired());
+    let (now, removes_expired) = (cx.keyspace.now(), cx.removes_expired());
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let found = entry.exists();
     reply_old(&mut cx.reply, &entry)?;
     let (mut event, mut deadline) = (None, None);
@@ -158,12 +158,12 @@ fn getex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             }
         }
     }
-    count_lookup(&mut cx.core.keyspace.stats, found);
+    count_lookup(&mut cx.keyspace.stats, found);
     let Some(event) = event else { return Ok(()) };
     cx.notify(NotifyFlags::GENERIC, event, &args[1]);
     match deadline {
         _ if event == "del" => {
-            let in_background = cx.core.config.lazyfree_lazy_expire;
+            let in_background = cx.config.lazyfree_lazy_expire;
             cx.journal_as_removal(&args[1], in_background);
         }
         Some(deadline) => cx.journal_as_number(&[b"PEXPIREAT", &args[1]], deadline.get()),
@@ -173,12 +173,12 @@ fn getex(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// GETDEL key: the value, which is gone then.
-fn getdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn getdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     reply_old(&mut cx.reply, &entry)?;
     let found = entry.remove();
-    count_lookup(&mut cx.core.keyspace.stats, found);
+    count_lookup(&mut cx.keyspace.stats, found);
     if found {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
         cx.journal_as_removal(&args[1], false);
@@ -187,25 +187,25 @@ fn getdel(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// GETSET key value: the old value; an expiry is gone then.
-fn getset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn getset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let found = entry.exists();
     reply_old(&mut cx.reply, &entry)?;
     store(&mut entry, args, 2);
     entry.set_expiry(None);
-    count_lookup(&mut cx.core.keyspace.stats, found);
+    count_lookup(&mut cx.keyspace.stats, found);
     cx.notify(NotifyFlags::STRING, "set", &args[1]);
     cx.journal_with(args, &[(0, b"SET")]);
     Ok(())
 }
 
 /// MGET key [key ...]: null for what is not there or no string.
-fn mget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn mget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     cx.reply.array(args.len() - 1);
     for name in args.iter().skip(1) {
         let key = cx.key(name);
-        match cx.core.keyspace.read(cx.caller.db as usize, key) {
+        match cx.keyspace.read(cx.db(), key) {
             Some(value) => reply_string(&mut cx.reply, value).unwrap_or_else(|_| cx.reply.null()),
             None => cx.reply.null(),
         }
@@ -214,7 +214,7 @@ fn mget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// MSET key value [key value ...].
-fn mset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn mset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     check_pairs(args, "mset")?;
     store_pairs(cx, args);
     cx.reply.ok();
@@ -222,11 +222,11 @@ fn mset(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// MSETNX key value [key value ...]: all or, when one of the keys is there, none.
-fn msetnx(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn msetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     check_pairs(args, "msetnx")?;
     for name in args.iter().skip(1).step_by(2) {
         let key = cx.key(name);
-        if cx.core.keyspace.peek(cx.caller.db as usize, key).is_some() {
+        if cx.keyspace.peek(cx.db(), key).is_some() {
             cx.reply.integer(0);
             return Ok(());
         }
@@ -240,10 +240,10 @@ fn check_pairs(args: &Args<'_>, command: &'static str) -> CommandResult {
     if args.len().is_multiple_of(2) { Err(CommandError::WrongArity(command.into())) } else { Ok(()) }
 }
 
-fn store_pairs(cx: &mut Context<'_>, args: &Args<'_>) {
+fn store_pairs(cx: &mut DataContext<'_>, args: &Args<'_>) {
     for index in (1..args.len()).step_by(2) {
         let key = cx.key(&args[index]);
-        let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+        let mut entry = cx.keyspace.write(cx.db(), key);
         store(&mut entry, args, index + 1);
         entry.set_expiry(None);
         cx.notify(NotifyFlags::STRING, "set", &args[index]);
@@ -310,7 +310,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the string at a key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(get),
+        run: Run::OnKeys(get),
     },
     CommandSpec {
         name: "set",
@@ -322,7 +322,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the string at a key, whatever was there before.",
         complexity: "O(1)",
         syntax: "key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-        run: Run::OnOwner(set),
+        run: Run::OnKeys(set),
     },
     CommandSpec {
         name: "getex",
@@ -334,7 +334,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the string at a key and changes when it expires.",
         complexity: "O(1)",
         syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
-        run: Run::OnOwner(getex),
+        run: Run::OnKeys(getex),
     },
     CommandSpec {
         name: "getdel",
@@ -346,7 +346,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the string at a key and removes the key.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(getdel),
+        run: Run::OnKeys(getdel),
     },
     CommandSpec {
         name: "getset",
@@ -358,7 +358,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the string at a key and returns the one before.",
         complexity: "O(1)",
         syntax: "key value",
-        run: Run::OnOwner(getset),
+        run: Run::OnKeys(getset),
     },
     CommandSpec {
         name: "setnx",
@@ -370,7 +370,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the string at a key that is not there yet.",
         complexity: "O(1)",
         syntax: "key value",
-        run: Run::OnOwner(setnx),
+        run: Run::OnKeys(setnx),
     },
     CommandSpec {
         name: "setex",
@@ -382,7 +382,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets a string that expires after some seconds.",
         complexity: "O(1)",
         syntax: "key seconds value",
-        run: Run::OnOwner(setex),
+        run: Run::OnKeys(setex),
     },
     CommandSpec {
         name: "psetex",
@@ -394,7 +394,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets a string that expires after some milliseconds.",
         complexity: "O(1)",
         syntax: "key milliseconds value",
-        run: Run::OnOwner(psetex),
+        run: Run::OnKeys(psetex),
     },
     CommandSpec {
         name: "mget",
@@ -406,7 +406,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the strings at several keys.",
         complexity: "O(N) in the number of keys",
         syntax: "key [key ...]",
-        run: Run::OnOwner(mget),
+        run: Run::OnKeys(mget),
     },
     CommandSpec {
         name: "mset",
@@ -418,7 +418,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the strings at several keys.",
         complexity: "O(N) in the number of keys",
         syntax: "key value [key value ...]",
-        run: Run::OnOwner(mset),
+        run: Run::OnKeys(mset),
     },
     CommandSpec {
         name: "msetnx",
@@ -430,6 +430,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Sets the strings at several keys if none of them is there yet.",
         complexity: "O(N) in the number of keys",
         syntax: "key value [key value ...]",
-        run: Run::OnOwner(msetnx),
+        run: Run::OnKeys(msetnx),
     },
 ];

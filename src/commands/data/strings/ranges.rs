@@ -3,16 +3,16 @@
 use super::{store, string};
 use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
-use crate::engine::context::Context;
+use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{Digits, StringValue};
 use crate::resp::Args;
 
 /// APPEND key value: the new length.
-fn append(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let length = match entry.value() {
         None => {
             store(&mut entry, args, 2);
@@ -20,7 +20,7 @@ fn append(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         Some(value) => {
             let before = string(value)?.len();
-            check_length(before, args[2].len(), cx.core.config.proto_max_bulk_len)?;
+            check_length(before, args[2].len(), cx.config.proto_max_bulk_len)?;
             entry.append(&args[2])
         }
     };
@@ -30,9 +30,9 @@ fn append(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// STRLEN key: 0 for a key that is not there.
-fn strlen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn strlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let length = match cx.core.keyspace.read(cx.caller.db as usize, key) {
+    let length = match cx.keyspace.read(cx.db(), key) {
         Some(value) => string(value)?.len(),
         None => 0,
     };
@@ -41,10 +41,10 @@ fn strlen(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// GETRANGE key start end: both ends belong to the part; negative ones count from the end of the string.
-fn getrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn getrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (start, end) = (integer(&args[2])?, integer(&args[3])?);
     let key = cx.key(&args[1]);
-    let Some(value) = cx.core.keyspace.read(cx.caller.db as usize, key) else {
+    let Some(value) = cx.keyspace.read(cx.db(), key) else {
         cx.reply.bulk(b"");
         return Ok(());
     };
@@ -71,16 +71,16 @@ fn part_of(start: i64, end: i64, length: usize) -> std::ops::Range<usize> {
 }
 
 /// SETRANGE key offset value: the new length. An empty value changes nothing.
-fn setrange(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+fn setrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let offset =
         usize::try_from(integer(&args[2])?).map_err(|_| CommandError::text_static("ERR offset is out of range"))?;
     let key = cx.key(&args[1]);
-    let mut entry = cx.core.keyspace.write(cx.caller.db as usize, key);
+    let mut entry = cx.keyspace.write(cx.db(), key);
     let before = entry.value().map_or(Ok(0), |value| string(value).map(|value| value.len()))?;
     let length = if args[3].is_empty() {
         before
     } else {
-        check_length(offset, args[3].len(), cx.core.config.proto_max_bulk_len)?;
+        check_length(offset, args[3].len(), cx.config.proto_max_bulk_len)?;
         entry.overwrite(offset, &args[3])
     };
     cx.reply.integer(length as i64);
@@ -109,7 +109,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Adds bytes to the end of a string.",
         complexity: "O(1) on average, in the length of what is added",
         syntax: "key value",
-        run: Run::OnOwner(append),
+        run: Run::OnKeys(append),
     },
     CommandSpec {
         name: "strlen",
@@ -121,7 +121,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns the length of a string in bytes.",
         complexity: "O(1)",
         syntax: "key",
-        run: Run::OnOwner(strlen),
+        run: Run::OnKeys(strlen),
     },
     CommandSpec {
         name: "getrange",
@@ -133,7 +133,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns a part of a string.",
         complexity: "O(N) in the length of the part",
         syntax: "key start end",
-        run: Run::OnOwner(getrange),
+        run: Run::OnKeys(getrange),
     },
     CommandSpec {
         name: "substr",
@@ -145,7 +145,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Returns a part of a string; the old name of GETRANGE.",
         complexity: "O(N) in the length of the part",
         syntax: "key start end",
-        run: Run::OnOwner(getrange),
+        run: Run::OnKeys(getrange),
     },
     CommandSpec {
         name: "setrange",
@@ -157,7 +157,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         summary: "Overwrites a part of a string, which grows as needed.",
         complexity: "O(N) in the length of the value, and of the zeros before it",
         syntax: "key offset value",
-        run: Run::OnOwner(setrange),
+        run: Run::OnKeys(setrange),
     },
 ];
 

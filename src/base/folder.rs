@@ -28,6 +28,12 @@ fn pass_over_unable(error: io::Error) -> io::Result<()> {
     }
 }
 
+/// The system's reason, without the number.
+pub fn reason(error: &io::Error) -> String {
+    let text = error.to_string();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,7 @@
 //! The journal of one core: what it has changed, as commands that bring about the same change when they are run again.
 //!
 //! The way of a change: a handler changes keys; when it is done `execute` records its request, or what the handler said in
-//! place of it (`Context::journal_as`; EXPIRE becomes PEXPIREAT, SPOP becomes SREM: what depends on the time, on chance or on
+//! place of it (`DataContext::journal_as`; EXPIRE becomes PEXPIREAT, SPOP becomes SREM: what depends on the time, on chance or on
 //! who waits is written as what it came to). Keys that expire or are evicted are recorded as DEL or UNLINK, before the command
 //! that met them. All that one request or one transaction has recorded is a *unit*, which is applied whole or not at
 //! all: several commands stand between MULTI and EXEC. Keys that go in the background, or that a walk over all keys meets, are a
@@ -26,6 +26,7 @@ use super::spec::Keys;
 use super::table::table;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::persistence::append_only::recorder::Source;
 use crate::resp::{ArgsBuf, write_request};
 
 /// Bytes of a buffer that is kept when what it held was taken.
@@ -71,6 +72,20 @@ pub struct Tap {
     pub bytes: Vec<u8>,
     /// Keys of slots that are still walked through, some of whose elements are sent already.
     pub followed: Followed,
+}
+
+impl Source for Journal {
+    fn is_empty(&self) -> bool {
+        self.is_empty()
+    }
+
+    fn position(&self) -> u64 {
+        self.position
+    }
+
+    fn take_into(&mut self, into: &mut Vec<u8>) {
+        self.take_into(into);
+    }
 }
 
 impl Journal {

@@ -1,6 +1,6 @@
 //! The state of persistence that core 0 keeps, and the view of it that every core has.
 
-use super::append_only::AppendOnly;
+use super::append_only::books::AppendOnly;
 use super::loading::Loading;
 use super::saving::Saving;
 use crate::config::Config;

@@ -8,6 +8,7 @@
 //! arrive do not interrupt the core, and a turn reaps what has gathered. The price: an enter must ask for
 //! events (`GETEVENTS`) or nothing ever completes; `enter` below always does.
 
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::ptr::NonNull;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use io_uring::types::{BufRingEntry, Fd, FsyncFlags, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
+use memmap2::MmapMut;
 
 /// Bytes of one receive buffer. 64 pipelined SETs of 16 + 16 B are 4.4 KB; a larger one only cools the cache.
 pub const RECEIVE_BUFFER_BYTES: usize = 16 * 1024;
@@ -151,6 +153,8 @@ impl Patience {
 /// The client ring of one core.
 pub struct ClientRing {
     ring: IoUring,
+    /// Entries that have found no room in the submission queue, in their order.
+    waiting: VecDeque<squeue::Entry>,
     buffers: ReceiveBuffers,
     tick: Box<Timespec>,
     nap: Box<Timespec>,
@@ -172,18 +176,39 @@ impl ClientRing {
             .build(SUBMISSION_ENTRIES)?;
         let buffers = ReceiveBuffers::register(&ring)?;
         let timer = Box::<Timespec>::default;
-        Ok(ClientRing { ring, buffers, tick: timer(), nap: timer(), deadline: timer(), bus_tick: timer() })
+        Ok(ClientRing {
+            ring,
+            waiting: VecDeque::new(),
+            buffers,
+            tick: timer(),
+            nap: timer(),
+            deadline: timer(),
+            bus_tick: timer(),
+        })
     }
 
     fn push(&mut self, entry: squeue::Entry) {
-        loop {
-            // SAFETY: every entry is built below from descriptors and buffers that outlive the operation: the
-            // caller keeps a connection's slot, descriptor and bytes until its operations have completed.
-            if unsafe { self.ring.submission().push(&entry) }.is_ok() {
-                return;
+        if !(self.waiting.is_empty() && self.try_push(&entry)) {
+            self.waiting.push_back(entry);
+            self.push_waiting();
+        }
+    }
+
+    /// Returns false if the submission queue is full.
+    #[inline]
+    fn try_push(&mut self, entry: &squeue::Entry) -> bool {
+        // SAFETY: an entry points to memory of this ring, or to memory that the caller of an unsafe function has vouched for.
+        unsafe { self.ring.submission().push(entry) }.is_ok()
+    }
+
+    /// Makes room for the entries that wait. If the kernel takes none, they wait for the next `enter`, which reports an
+    /// error that lasts.
+    #[cold]
+    fn push_waiting(&mut self) {
+        while let Some(entry) = self.waiting.pop_front() {
+            if !(self.try_push(&entry) || self.ring.submit().is_ok() && self.try_push(&entry)) {
+                return self.waiting.push_front(entry);
             }
-            // The queue is full: hand it to the kernel. EBUSY/EINTR leave room or come round again.
-            let _ = self.ring.submit();
         }
     }
 
@@ -199,21 +224,36 @@ impl ClientRing {
         self.push(entry.build().user_data(Operation::PeerEnded(connection).encode()));
     }
 
-    /// Sends `bytes`, which must stay where they are until the completion.
-    pub fn send(&mut self, connection: u32, fd: RawFd, bytes: &[u8], patience: Patience) {
+    /// Sends `bytes`.
+    ///
+    /// # Safety
+    /// They must stay where they are until the completion.
+    pub unsafe fn send(&mut self, connection: u32, fd: RawFd, bytes: &[u8], patience: Patience) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let entry = opcode::Send::new(Fd(fd), bytes.as_ptr(), length).flags(patience.flags());
         self.push(entry.build().user_data(Operation::Send(connection).encode()));
     }
 
-    /// Sends the pieces that `message` names; it and they must stay until the completion.
-    pub fn send_vectored(&mut self, connection: u32, fd: RawFd, message: *const libc::msghdr, patience: Patience) {
+    /// Sends the pieces that `message` names.
+    ///
+    /// # Safety
+    /// The message and its pieces must stay where they are until the completion.
+    pub unsafe fn send_vectored(
+        &mut self,
+        connection: u32,
+        fd: RawFd,
+        message: *const libc::msghdr,
+        patience: Patience,
+    ) {
         let entry = opcode::SendMsg::new(Fd(fd), message).flags(patience.flags() as u32);
         self.push(entry.build().user_data(Operation::Send(connection).encode()));
     }
 
-    /// Writes `bytes`, which must stay where they are until the completion, at `offset` of a file.
-    pub fn write_file(&mut self, fd: RawFd, bytes: &[u8], offset: u64) {
+    /// Writes `bytes` at `offset` of a file.
+    ///
+    /// # Safety
+    /// They must stay where they are until the completion.
+    pub unsafe fn write_file(&mut self, fd: RawFd, bytes: &[u8], offset: u64) {
         let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let entry = opcode::Write::new(Fd(fd), bytes.as_ptr(), length).offset(offset);
         self.push(entry.build().user_data(Operation::DiskWrite.encode()));
@@ -286,6 +326,11 @@ impl ClientRing {
     /// takes, so there must be a timer in the ring.
     pub fn enter(&mut self, want: usize) -> io::Result<()> {
         const GETEVENTS: u32 = 1;
+        if !self.waiting.is_empty() {
+            self.push_waiting();
+        }
+        // What is waited for may be among the entries that have still no room.
+        let want = if self.waiting.is_empty() { want } else { 0 };
         let queued = {
             let mut queue = self.ring.submission();
             queue.sync();
@@ -381,22 +426,10 @@ impl ReceiveBuffers {
     }
 }
 
+/// Maps memory for the rest of the process's life: the kernel may still use it while a ring is being closed.
 fn map_anonymous(bytes: usize) -> io::Result<NonNull<u8>> {
-    // SAFETY: a fresh private mapping with no address wish; the result is checked.
-    let address = unsafe {
-        libc::mmap(
-            std::ptr::null_mut(),
-            bytes,
-            libc::PROT_READ | libc::PROT_WRITE,
-            libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
-            -1,
-            0,
-        )
-    };
-    if address == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
-    NonNull::new(address.cast()).ok_or_else(io::Error::last_os_error)
+    let mapping = Box::leak(Box::new(MmapMut::map_anon(bytes)?));
+    Ok(NonNull::from(&mut mapping[..]).cast())
 }
 
 impl AsRawFd for ClientRing {

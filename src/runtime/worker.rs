@@ -27,8 +27,7 @@ use super::census::Census;
 use super::connection::Outgoing;
 use super::doors::Doors;
 use super::mesh::Mesh;
-use super::persistence::append_only::writer::News;
-use super::persistence::append_only::{Order, Writer};
+use super::persistence::disk::Disk;
 use super::process;
 use super::requests::Requests;
 use super::ring::{ClientRing, Completion, Operation, Patience};
@@ -36,7 +35,6 @@ use super::share::{Shares, Verdict};
 use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::journal::JournalReader;
 use crate::engine::memory_limit;
 use crate::persistence::saving::ShutdownOptions;
 
@@ -71,8 +69,7 @@ pub struct Worker {
     turn_clock: TurnClock,
     /// Whether the nap timer is in the ring.
     naps: bool,
-    /// The writer of this core's append-only file.
-    writer: Writer,
+    disk: Disk,
     /// The earliest deadline of a waiting client for which a timer is in the ring, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
@@ -105,7 +102,7 @@ impl Worker {
             sends_more: false,
             turn_clock: TurnClock::read(),
             naps: false,
-            writer: Writer::new(),
+            disk: Disk::default(),
             deadline_ms: None,
         };
         worker.arm_tick();
@@ -198,7 +195,7 @@ impl Worker {
                 || self.requests.is_walking()
                 || self.requests.is_dumping()
                 || self.requests.awaits_relocation()
-                || self.writer.writes_soon())
+                || self.requests.appending.recorder.writes_soon())
         {
             self.naps = true;
             self.ring.nap_after(NAP);
@@ -263,14 +260,14 @@ impl Worker {
             }
             Operation::Signal => self.signalled(),
             Operation::DiskWrite => {
-                let now_ms = self.now_ms();
-                let news = self.writer.wrote(&mut self.ring, completion.result, now_ms);
-                self.appended(news);
+                let Requests { appending, core, .. } = &mut self.requests;
+                appending.recorder.wrote(self.disk.write_ended(completion.result), &core.journal, &core.clock);
+                self.use_disk();
             }
             Operation::DiskSync => {
-                let now_ms = self.now_ms();
-                let news = self.writer.synced(&mut self.ring, completion.result, now_ms);
-                self.appended(news);
+                let Requests { appending, core, .. } = &mut self.requests;
+                appending.recorder.synced(self.disk.sync_ended(completion.result), &core.journal, &core.clock);
+                self.use_disk();
             }
             Operation::BusAccept => self.requests.bus_accepts(),
             Operation::BusRead(link) if completion.result != -libc::ECANCELED => self.requests.bus_readable(link),
@@ -287,83 +284,34 @@ impl Worker {
         }
     }
 
-    fn now_ms(&self) -> u64 {
-        self.requests.core.clock.monotonic_us() / 1000
-    }
-
-    /// Ends a turn with append-only files: carries out the orders for the writer, and passes the journal to it.
+    /// Ends a turn with append-only files.
     fn append(&mut self) {
         if !self.requests.core.journal.has_file() {
             self.requests.core.journal.discard();
         }
         self.requests.end_unwanted_files();
-        for order in std::mem::take(&mut self.requests.durability.orders) {
-            match order {
-                Order::Open { file, position } => self.writer.open(*file, position),
-                Order::Begin { position } => self.writer.begin(position),
-                Order::File { file, replaces } => {
-                    self.writer.take_file(*file, replaces);
-                    self.requests.file_came();
-                }
-                Order::GoBack => {
-                    self.writer.go_back();
-                    self.requests.file_came();
-                }
-                Order::End => self.end_recording(),
-                Order::Switch { last, position } => self.writer.switch(&last, position),
-                Order::SyncUntil(position) => self.writer.sync_until(position),
-                Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
-                Order::Fault(fault) => self.writer.inject(&mut self.ring, fault),
-            }
+        for fault in self.requests.appending.faults.drain(..) {
+            self.disk.inject(&mut self.ring, fault);
         }
-        self.write_on();
+        self.requests.record_turn();
+        self.use_disk();
     }
 
-    /// Passes the journal to the writer, which also repeats failed operations when they are due.
-    fn write_on(&mut self) {
-        let spares_disk = self.requests.core.config.no_appendfsync_on_rewrite && self.requests.is_in_snapshot();
-        let core = &mut self.requests.core;
-        let news = self.writer.turn_ends(&mut self.ring, &mut core.journal, &core.clock, &core.config, spares_disk);
-        self.appended(news);
-    }
-
-    /// Ends recording: the writer gets the rest of the journal, and closes the file when that is written.
-    fn end_recording(&mut self) {
-        let core = &mut self.requests.core;
-        let news = self.writer.turn_ends(&mut self.ring, &mut core.journal, &core.clock, &core.config, false);
-        core.set_journal(JournalReader::File, false);
-        self.appended(news);
-        self.writer.close();
-        self.requests.recording_ends();
-    }
-
-    /// Handles a result of the writer: replies may leave, or the node must refuse writes.
-    fn appended(&mut self, news: News) {
-        if let Some((event, duration_ns)) = news.latency {
-            self.requests.core.note_latency(event, duration_ns);
-            if event.starts_with("aof-write-") {
-                self.requests.core.note_latency("aof-write", duration_ns);
-            }
+    /// Begins what the recorder wants of the disk, and carries out its other actions.
+    fn use_disk(&mut self) {
+        if let Some(operation) = self.requests.appending.recorder.next_operation() {
+            // SAFETY: the recorder keeps the bytes until it hears that the write has ended. `end_append_only` waits for that.
+            unsafe { self.disk.begin(&mut self.ring, operation) };
         }
-        if news.failure_changed {
-            self.requests.append_failure(self.writer.failure().map(str::to_owned));
-        }
-        if news.has_doubts {
-            self.requests.append_doubts();
-        }
-        let writer = &self.writer;
-        self.requests.released(writer.durable_position(), writer.released_position(), writer.is_late());
-        if self.writer.has_closed() {
-            self.requests.file_is_closed();
-        }
-        self.requests.core.append_figures = self.writer.figures();
+        self.requests.follow_recorder();
     }
 
     /// Writes everything that was recorded to the disk, and releases the replies that waited for it.
     fn end_append_only(&mut self) {
-        self.writer.begin_end(&mut self.ring);
+        self.disk.release(&mut self.ring);
+        self.requests.appending.recorder.begin_end();
         self.append();
-        while self.writer.has_more_to_do() {
+        while self.requests.appending.recorder.delays_end() {
             if !std::mem::replace(&mut self.naps, true) {
                 self.ring.nap_after(LAST_NAP);
             }
@@ -380,9 +328,10 @@ impl Worker {
                     _ => {}
                 }
             }
-            self.write_on();
+            self.requests.record_turn();
+            self.use_disk();
         }
-        if let Some(reason) = self.writer.failure() {
+        if let Some(reason) = self.requests.appending.recorder.failure() {
             tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
         }
     }
@@ -526,10 +475,13 @@ impl Worker {
         }
         let descriptor = connection.descriptor();
         let patience = if connection.is_stalled { Patience::Waits } else { Patience::None };
-        match connection.prepare_send() {
-            None => return,
-            Some(Outgoing::One(bytes)) => self.ring.send(index, descriptor, bytes, patience),
-            Some(Outgoing::Many(message)) => self.ring.send_vectored(index, descriptor, message, patience),
+        let Some(outgoing) = connection.prepare_send() else { return };
+        // SAFETY: the connection does not touch what is being sent, and it is removed only when the send has completed.
+        unsafe {
+            match outgoing {
+                Outgoing::One(bytes) => self.ring.send(index, descriptor, bytes, patience),
+                Outgoing::Many(message) => self.ring.send_vectored(index, descriptor, message, patience),
+            }
         }
         if patience == Patience::None {
             self.sends_submitted += 1;

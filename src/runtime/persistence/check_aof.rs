@@ -8,8 +8,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
-use super::append_only::folder::{reason, replace_manifest};
+use super::append_only::folder::replace_manifest;
 use super::append_only::lock::FilesLock;
+use crate::base::folder::reason;
 use crate::config::Config;
 use crate::persistence::aof::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units};
 use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};

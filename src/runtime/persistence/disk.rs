@@ -1,13 +1,14 @@
 //! The disk as a core's append-only file meets it: writes and fsyncs through the core's own ring, and the seam where tests put
 //! faults in.
 //!
-//! Called by `append_only::writer` alone, which keeps the bytes in their place until the completion. One write and one fsync
+//! The turn loop gives it the operations of the core's recorder. One write and one fsync
 //! are under way at a time; nothing here waits.
 
 use std::fs::File;
 use std::os::fd::{AsRawFd, RawFd};
 
-use crate::persistence::append_only::{DiskFault, DiskOperation, FaultKind};
+use crate::persistence::append_only::fault::{DiskFault, DiskOperation, FaultKind};
+use crate::persistence::append_only::recorder;
 use crate::runtime::ring::{ClientRing, Operation};
 
 /// Bytes of one write: the rest is another.
@@ -26,8 +27,19 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Begins a write, which ends with `Operation::DiskWrite`. `bytes` must stay where they are until then.
-    pub fn write(&mut self, ring: &mut ClientRing, file: &File, bytes: &[u8], offset: u64) {
+    /// Begins an operation, which ends with `Operation::DiskWrite` or `Operation::DiskSync`.
+    ///
+    /// # Safety
+    /// The bytes of a write must stay where they are until it has ended.
+    pub unsafe fn begin(&mut self, ring: &mut ClientRing, operation: recorder::Operation<'_, File>) {
+        match operation {
+            // SAFETY: as the caller promises.
+            recorder::Operation::Write { file, bytes, offset } => unsafe { self.write(ring, file, bytes, offset) },
+            recorder::Operation::Sync { file } => self.sync(ring, file),
+        }
+    }
+
+    unsafe fn write(&mut self, ring: &mut ClientRing, file: &File, bytes: &[u8], offset: u64) {
         let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
         match take(&mut self.write_fault) {
             FaultKind::Error(number) => {
@@ -37,11 +49,11 @@ impl Disk {
             FaultKind::Short => bytes = bytes.get(..bytes.len().div_ceil(2)).unwrap_or(bytes),
             FaultKind::Hold | FaultKind::None => {}
         }
-        ring.write_file(file.as_raw_fd(), bytes, offset);
+        // SAFETY: as the caller of `begin` promises.
+        unsafe { ring.write_file(file.as_raw_fd(), bytes, offset) };
     }
 
-    /// Begins an fsync, which ends with `Operation::DiskSync`. The file must stay open until then.
-    pub fn sync(&mut self, ring: &mut ClientRing, file: &File) {
+    fn sync(&mut self, ring: &mut ClientRing, file: &File) {
         match take(&mut self.sync_fault) {
             FaultKind::Error(number) => {
                 self.sync_error = Some(-number);

@@ -61,7 +61,7 @@ impl Requests {
                 }
             }
         }
-        self.durability.flushed_slot = None;
+        self.appending.has_flushed = false;
         let share = execute::run_part(&mut self.core, call);
         // Before anything else is recorded.
         if let Some(at) = self.core.effects.iter().position(|effect| matches!(effect, Effect::Flushed)) {
@@ -165,7 +165,7 @@ impl Requests {
                 }
                 Message::Slow { client, entry } => self.slow(client, *entry),
                 Message::AppendTo(file) => self.append_to(file),
-                Message::FileOrder { begun_at, order } => self.take_file_order(begun_at, *order),
+                Message::FileOrder { begun_at, order } => self.appending.recorder.take_order(begun_at, *order),
                 Message::FileReport(report) => self.file_reported(from, report),
                 Message::AppendSize { size_bytes, base_bytes } => self.append_size(from, size_bytes, base_bytes),
                 Message::AwaitDurable { ticket } => self.tell_when_durable(from, ticket),

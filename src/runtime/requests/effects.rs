@@ -15,7 +15,6 @@ use crate::resp::RespVersion;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 use crate::runtime::mesh::Message;
-use crate::runtime::persistence::append_only::Order;
 
 impl Requests {
     /// Carries out what handlers have asked for.
@@ -85,7 +84,7 @@ impl Requests {
             Effect::CallFailoverOff => self.call_hand_over_off("Failover manually aborted"),
             Effect::ForReplicas(bytes) => self.feed_beside(bytes),
             Effect::AwaitDurable(client) => self.await_durable(client),
-            Effect::DiskFault(fault) => self.durability.orders.push(Order::Fault(fault)),
+            Effect::DiskFault(fault) => self.appending.faults.push(fault),
             Effect::PurgeMemory => crate::runtime::allocator::purge(),
             Effect::Follow(order) => self.follow(order),
             Effect::Cluster(actions) => self.act_for_cluster(actions),

@@ -33,7 +33,7 @@ impl Requests {
     pub(super) fn before_call(&self, caller: &Caller) -> u64 {
         let position = self.core.journal.position();
         let waits = caller.is_slot_open && self.holds_replies();
-        if waits { position.min(self.durability.durable_position()) } else { position }
+        if waits { position.min(self.appending.recorder.durable_position()) } else { position }
     }
 
     /// Releases a reply: at once, or when everything is durable that the journal has recorded since `before`.

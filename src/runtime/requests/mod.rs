@@ -30,6 +30,7 @@ mod decrees;
 mod dispatch;
 mod door;
 mod durable;
+mod durable_waits;
 mod effects;
 mod ending;
 mod exec;
@@ -72,7 +73,8 @@ use slab::Slab;
 use at_barrier::AtBarrier;
 use bus::OnBus;
 use decrees::Publishing;
-use durable::Durability;
+use durable::Appending;
+use durable_waits::DurableWaits;
 use ending::Ending;
 use exec::WatchedExec;
 use files::Files;
@@ -208,8 +210,8 @@ pub struct Requests {
     /// The folder of append-only files (core 0 only). `None` while a thread works on it.
     pub folder: Option<Folder>,
     files: Files,
-    /// Replies that wait for the disk, and orders for the writer of the append-only file.
-    pub durability: Durability,
+    pub appending: Appending,
+    durable_waits: DurableWaits,
     /// This core's part in migrations.
     migrating: migration::Migrating,
     /// This core's part in relocations.
@@ -286,7 +288,8 @@ impl Requests {
             underway: None,
             folder: None,
             files: Files::default(),
-            durability: Durability::default(),
+            appending: Appending::default(),
+            durable_waits: DurableWaits::default(),
             migrating: migration::Migrating::default(),
             relocating: relocation::Relocating::default(),
             replicating: Replicating::default(),
@@ -476,7 +479,7 @@ impl Requests {
             || !self.released.is_empty()
             || !self.own_watches_ended.is_empty()
             || self.easing
-            || !self.durability.orders.is_empty()
+            || self.appending.recorder.has_orders()
             || self.has_own_durable()
             || self.files.have_ended()
             || self.has_own_counts()

@@ -52,7 +52,7 @@ impl Requests {
         }
     }
 
-    fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
+    pub(super) fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
         match to == self.core.id {
             true => self.share_arrived(gather, to, share),
             false => self.mesh.send(to, Message::Share { gather, share }),

@@ -15,9 +15,10 @@ use super::FolderJob;
 use super::lock::FilesLock;
 use super::owner;
 use crate::base::core_id::CoreId;
-use crate::base::folder;
+use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::{self, FileEntry, Manifest};
+use crate::persistence::append_only::orders::AppendFile;
 
 /// Larger than any manifest that is one.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -47,16 +48,6 @@ pub struct Folder {
     is_uncertain: bool,
     /// `aof-disable-auto-gc`: files that are no longer needed stay.
     keeps_history: bool,
-}
-
-/// An incremental file that a core writes to.
-#[derive(Debug)]
-pub struct AppendFile {
-    pub file: File,
-    /// What is in it already; bytes are appended behind.
-    pub length_bytes: u64,
-    /// On core 0: the size of the files that come before those that are written to.
-    pub before_bytes: u64,
 }
 
 /// What reading the files has shown.
@@ -499,12 +490,6 @@ fn write_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<
     file.write_all(&manifest.to_bytes())?;
     file.sync_all()?;
     Ok(temporary)
-}
-
-/// The system's reason, without the number.
-pub fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

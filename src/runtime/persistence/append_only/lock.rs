@@ -12,8 +12,8 @@ use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
 use std::path::Path;
 
-use super::folder::reason;
 use super::owner;
+use crate::base::folder::reason;
 
 /// Holds the locks until it is dropped.
 pub struct FilesLock {

@@ -17,9 +17,10 @@ use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::engine::table::CommandId;
 use crate::keyspace::StoredAccess;
+use crate::persistence::append_only::orders::AppendFile;
 use crate::resp::Span;
 use crate::runtime::bells::Bells;
-use crate::runtime::persistence::append_only::{AppendFile, Folder};
+use crate::runtime::persistence::append_only::Folder;
 
 /// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.
 const PARCELS_MAX: usize = 16;

@@ -4,10 +4,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use crate::base::folder::reason;
 use crate::config::Config;
 use crate::persistence::aof::{FileEntry, Manifest, number_in_name};
 use crate::runtime::persistence::append_only::Folder;
-use crate::runtime::persistence::append_only::folder::reason;
 
 /// Which files hold the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,10 +38,11 @@ use hashbrown::HashSet;
 use super::Requests;
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
+use crate::persistence::append_only::orders::{AppendFile, FileReport, Order, SwitchKind};
 use crate::persistence::saving::ShutdownOptions;
 use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::folder::remove;
-use crate::runtime::persistence::append_only::{AppendFile, FileReport, Folder, FolderJob, Order, SwitchKind};
+use crate::runtime::persistence::append_only::{Folder, FolderJob};
 use crate::runtime::supervisor;
 
 pub(super) use rewrite::Rewrite;
@@ -355,7 +356,7 @@ impl Requests {
     fn order(&mut self, core: CoreId, order: Order) {
         let begun_at = self.files.begun_at;
         match core == self.core.id {
-            true => self.take_file_order(begun_at, order),
+            true => self.appending.recorder.take_order(begun_at, order),
             false => self.mesh.send(core, Message::FileOrder { begun_at, order: Box::new(order) }),
         }
     }
@@ -382,9 +383,9 @@ impl Requests {
     /// At each tick of another core: tells core 0 how large this one's file is.
     pub(super) fn tell_append_size(&mut self) {
         let figures = self.core.append_figures;
-        if figures.is_open && self.durability.told_bytes != (figures.size_bytes, figures.base_bytes) {
+        if figures.is_open && self.appending.told_bytes != (figures.size_bytes, figures.base_bytes) {
             let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
-            self.durability.told_bytes = (size_bytes, base_bytes);
+            self.appending.told_bytes = (size_bytes, base_bytes);
             self.mesh.send(CoreId::FIRST, Message::AppendSize { size_bytes, base_bytes });
         }
     }
@@ -459,13 +460,12 @@ impl Requests {
     }
 
     fn begin_work(&mut self, job: FolderJob) {
-        let Some(mut folder) = self.folder.take() else { return };
-        let (report, done) = channel();
-        let bell = self.mesh.bell_pull();
-        let for_thread = job.clone();
-        // A thread can be had, or the process has worse to complain of: then the folder is lost with the closure, and the node stops.
+        let Some(folder) = self.folder.take() else { return };
+        let ((give, given), (report, done)) = (channel::<Folder>(), channel());
+        let (for_thread, report_failure, bell) = (job.clone(), report.clone(), self.mesh.bell_pull());
         let thread = std::thread::Builder::new().name("append-only".to_owned());
         let started = thread.spawn(move || {
+            let Ok(mut folder) = given.recv() else { return };
             let result = folder.work(&for_thread);
             let remains = folder.take_remains();
             let _ = report.send((folder, result));
@@ -473,10 +473,14 @@ impl Requests {
             // Cores wait for their files, and for the folder, but not for this.
             remove(remains);
         });
+        // Without a thread the job fails like any other, and is tried again.
         match started {
-            Ok(_) => self.files.work = Some(Work { job, done }),
-            Err(error) => panic!("a thread for the append-only folder cannot be started: {error}"),
+            Ok(_) => _ = give.send(folder),
+            Err(error) => {
+                _ = report_failure.send((folder, Err(format!("Can't start a thread for the AOF files: {error}"))))
+            }
         }
+        self.files.work = Some(Work { job, done });
     }
 
     fn take_work_in(&mut self) -> bool {

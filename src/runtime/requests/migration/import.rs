@@ -11,7 +11,7 @@ use crate::commands::cluster::migration as words;
 use crate::config::AppendFsync;
 use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::resp::Args;
-use crate::runtime::requests::durable::MIGRATIONS;
+use crate::runtime::requests::durable_waits::MIGRATIONS;
 
 impl Requests {
     // ---- core 0 ---------------------------------------------------------------------------------------------------

@@ -56,9 +56,9 @@ use crate::base::slot::SlotSet;
 use crate::engine::journal::JournalReader;
 use crate::engine::relocation::{self, Moved, Relocation};
 use crate::engine::tracking;
+use crate::persistence::append_only::orders::SwitchKind;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::mesh::Message;
-use crate::runtime::persistence::append_only::{Order, SwitchKind};
 
 /// An order that could not be carried out for so long is given up.
 const PATIENCE_MS: u64 = 10_000;
@@ -338,7 +338,7 @@ impl Requests {
             true => {
                 let position = self.core.journal.position();
                 self.relocating.given.push_back((position, number));
-                self.durability.orders.push(Order::SyncUntil(position));
+                self.appending.recorder.sync_until(position);
             }
             false => self.tell(CoreId::FIRST, RelocationMessage::Safe(number)),
         }

@@ -24,7 +24,7 @@ use crate::runtime::batch::RequestBatch;
 use crate::runtime::mesh::Message;
 use crate::runtime::process;
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::durable::PRIMARY;
+use crate::runtime::requests::durable_waits::PRIMARY;
 
 /// Bytes of the stream that cores have been sent and not applied: from here on no more is received, and below half of it again.
 const UNAPPLIED_BYTES_MAX: u64 = 16 << 20;

@@ -5,12 +5,12 @@ use crate::config::OutputLimit;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Core;
 use crate::engine::journal::JournalReader;
+use crate::persistence::append_only::orders::SwitchKind;
 use crate::replication::replicas::ReplicaState;
 use crate::replication::state::Hold;
 use crate::resp::write_request;
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::mesh::Message;
-use crate::runtime::persistence::append_only::SwitchKind;
 use crate::runtime::requests::Requests;
 
 /// What a replica's connection holds at most of the log: enough to keep its socket busy.

@@ -1,7 +1,7 @@
 //! The writer of one core's append-only files: takes what the journal has recorded, writes it, and knows up to which position it
 //! is safe.
 //!
-//! Called by the turn loop at the end of a turn and when the disk has completed something; it never waits. Bytes are kept in the
+//! The `recorder` calls it at the end of a turn and when the disk has completed something; it never waits. Bytes are kept in the
 //! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
 //! written again before the next. (With `appendfsync no` nothing is promised, and nothing kept.)
 //!
@@ -22,16 +22,13 @@
 
 use std::io;
 
-use super::AppendFile;
-use super::backlog::{Backlog, Reach};
-use super::folder::reason;
+use super::backlog::{Backlog, Piece, Reach};
+use super::books::AppendFigures;
+use super::orders::AppendFile;
 use crate::base::clock::Clock;
+use crate::base::folder::reason;
 use crate::config::{AppendFsync, Config};
-use crate::engine::journal::Journal;
 use crate::persistence::aof;
-use crate::persistence::append_only::{AppendFigures, DiskFault};
-use crate::runtime::persistence::disk::Disk;
-use crate::runtime::ring::ClientRing;
 
 /// With `everysec`, an fsync begins early when so much waits for one.
 const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
@@ -79,14 +76,23 @@ pub struct News {
     pub has_doubts: bool,
 }
 
-impl News {
-    fn and(self, more: News) -> News {
-        News {
-            latency: self.latency.or(more.latency),
-            failure_changed: self.failure_changed || more.failure_changed,
-            has_doubts: self.has_doubts || more.has_doubts,
-        }
-    }
+/// What the disk is to do. One write and one fsync may be under way at a time.
+pub enum Operation<'a, F> {
+    /// Write `bytes` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
+    Write { file: &'a F, bytes: &'a [u8], offset: u64 },
+    /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
+    Sync { file: &'a F },
+}
+
+/// What a core has recorded and the writer has not taken yet: its journal.
+pub trait Source {
+    fn is_empty(&self) -> bool;
+
+    /// How many bytes it has ever recorded.
+    fn position(&self) -> u64;
+
+    /// Appends its bytes to `into`, and forgets them. If `into` is empty, it may get another buffer.
+    fn take_into(&mut self, into: &mut Vec<u8>);
 }
 
 /// What the writer is there for.
@@ -102,10 +108,9 @@ enum Duty {
 }
 
 /// One core's files and what is on its way there.
-pub struct Writer {
-    disk: Disk,
+pub struct Writer<F> {
     duty: Duty,
-    backlog: Backlog,
+    backlog: Backlog<F>,
     writing: Option<UnderWay>,
     syncing: Option<UnderWay>,
     /// What was written must be written again, once the write under way has ended.
@@ -131,11 +136,10 @@ pub struct Writer {
     syncs_delayed: u64,
 }
 
-impl Writer {
+impl<F> Writer<F> {
     /// Nothing is taken from the journal.
-    pub fn new() -> Writer {
+    pub fn new() -> Writer<F> {
         Writer {
-            disk: Disk::default(),
             duty: Duty::None,
             backlog: Backlog::new(0),
             writing: None,
@@ -164,13 +168,13 @@ impl Writer {
     /// When it records already.
     pub fn begin(&mut self, position: u64) {
         assert!(self.duty == Duty::None, "a core that records does not begin to");
-        let (disk, syncs_delayed) = (std::mem::take(&mut self.disk), self.syncs_delayed);
+        let syncs_delayed = self.syncs_delayed;
         let backlog = Backlog::new(position);
-        *self = Writer { disk, duty: Duty::Records, backlog, syncs_delayed, ..Writer::new() };
+        *self = Writer { duty: Duty::Records, backlog, syncs_delayed, ..Writer::new() };
     }
 
     /// Begins with this file; the journal's bytes from `position` on belong there.
-    pub fn open(&mut self, file: AppendFile, position: u64) {
+    pub fn open(&mut self, file: AppendFile<F>, position: u64) {
         self.begin(position);
         self.before_bytes = file.before_bytes;
         self.base_bytes = file.before_bytes + file.length_bytes;
@@ -178,7 +182,7 @@ impl Writer {
     }
 
     /// The next of the files that bytes wait for. `replaces`: nothing that stands before it is needed any more.
-    pub fn take_file(&mut self, file: AppendFile, replaces: bool) {
+    pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
         if self.duty != Duty::Closes {
             self.backlog.take_file(file, replaces);
         }
@@ -239,15 +243,10 @@ impl Writer {
             if let Some(reason) = self.failure() {
                 tracing::warn!("The last writes to the AOF file may be missing: {reason}");
             }
-            let (disk, syncs_delayed) = (std::mem::take(&mut self.disk), self.syncs_delayed);
-            *self = Writer { disk, syncs_delayed, ..Writer::new() };
+            let syncs_delayed = self.syncs_delayed;
+            *self = Writer { syncs_delayed, ..Writer::new() };
         }
         has_closed
-    }
-
-    /// Puts a fault into the disk, for tests.
-    pub fn inject(&mut self, ring: &mut ClientRing, fault: DiskFault) {
-        self.disk.inject(ring, fault);
     }
 
     /// Replies to writes up to this position may leave.
@@ -286,16 +285,8 @@ impl Writer {
         }
     }
 
-    /// Takes what the journal has recorded, and begins what is due.
-    /// `spares_disk`: there are no fsyncs now, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
-    pub fn turn_ends(
-        &mut self,
-        ring: &mut ClientRing,
-        journal: &mut Journal,
-        clock: &Clock,
-        config: &Config,
-        spares_disk: bool,
-    ) -> News {
+    /// Takes what the journal has recorded.
+    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, spares_disk: bool) -> News {
         self.now_ms = clock.monotonic_us() / 1000;
         self.policy = if spares_disk { AppendFsync::No } else { config.appendfsync };
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
@@ -303,10 +294,10 @@ impl Writer {
             self.gather(journal, clock, config);
         }
         self.note_debt();
-        self.advance(ring)
+        self.advance(News::default())
     }
 
-    fn gather(&mut self, journal: &mut Journal, clock: &Clock, config: &Config) {
+    fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {
         let mut note = String::new();
         let now_s = clock.unix().seconds();
         if config.aof_timestamp_enabled && now_s > self.timestamp_s {
@@ -328,17 +319,18 @@ impl Writer {
         self.oldest_ms = is_owed.then(|| self.oldest_ms.unwrap_or(self.now_ms));
     }
 
-    /// Begins what is due.
-    fn advance(&mut self, ring: &mut ClientRing) -> News {
-        let mut news = News::default();
+    /// Draws the conclusions from an event.
+    fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
-        let is_pause = self.failure.as_ref().is_some_and(|failure| self.now_ms < failure.retry_ms);
-        if is_pause || self.has_given_up() {
-            return news;
+        if !self.rests() {
+            self.look_whether_late();
         }
-        self.step(ring);
-        self.look_whether_late();
         news
+    }
+
+    /// Whether the next attempt after a failure is not due yet, or will never be.
+    fn rests(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| self.now_ms < failure.retry_ms) || self.has_given_up()
     }
 
     /// Goes on to the next file when this one is done with.
@@ -359,21 +351,20 @@ impl Writer {
         self.is_ending() && self.tries_left == 0
     }
 
-    /// Begins one operation.
+    /// Begins one operation, if any is due.
     ///
     /// Where no reply waits for it, a write begins once in a millisecond at most: one in each of thousands of turns would cost
     /// more than the requests in them. Whoever sleeps meanwhile is woken by the turn loop's nap (`writes_soon`), which is as long.
-    fn step(&mut self, ring: &mut ClientRing) {
-        if self.backlog.is_needless() {
-            return;
+    pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
+        if self.rests() || self.backlog.is_needless() {
+            return None;
         }
         let batches = self.policy == AppendFsync::Always || self.is_ending();
         if self.syncing.is_none() && self.is_sync_due() && !(batches && self.writing.is_some()) {
-            return self.begin_sync(ring);
+            return self.begin_sync();
         }
-        if self.writing.is_none() && !(batches && self.syncing.is_some()) && (batches || self.wrote_ms != self.now_ms) {
-            self.begin_write(ring);
-        }
+        let may_write = self.writing.is_none() && !(batches && self.syncing.is_some());
+        if may_write && (batches || self.wrote_ms != self.now_ms) { self.begin_write() } else { None }
     }
 
     fn is_sync_due(&self) -> bool {
@@ -399,36 +390,34 @@ impl Writer {
         }
     }
 
-    fn begin_write(&mut self, ring: &mut ClientRing) {
-        let Some(piece) = self.backlog.next_piece() else { return };
-        self.writing = Some(UnderWay { reach: piece.reach, began_ms: self.now_ms });
+    fn begin_write(&mut self) -> Option<Operation<'_, F>> {
+        let Piece { file, bytes, offset, reach } = self.backlog.next_piece()?;
+        self.writing = Some(UnderWay { reach, began_ms: self.now_ms });
         self.wrote_ms = self.now_ms;
-        self.disk.write(ring, &piece.file, piece.bytes, piece.offset);
+        Some(Operation::Write { file, bytes, offset })
     }
 
     /// One fsync covers the written part of the first file.
-    fn begin_sync(&mut self, ring: &mut ClientRing) {
-        let Some((file, reach)) = self.backlog.next_sync() else { return };
+    fn begin_sync(&mut self) -> Option<Operation<'_, F>> {
+        let (file, reach) = self.backlog.next_sync()?;
         self.syncing = Some(UnderWay { reach, began_ms: self.now_ms });
-        self.disk.sync(ring, &file);
+        Some(Operation::Sync { file })
     }
 
     /// The write under way has ended: bytes, or a negated error number.
-    pub fn wrote(&mut self, ring: &mut ClientRing, result: i32, now_ms: u64) -> News {
+    pub fn wrote(&mut self, result: i32, now_ms: u64) -> News {
         self.now_ms = now_ms;
         let mut news = News::default();
-        let result = self.disk.write_ended(result);
         self.write_ended(result, &mut news);
-        news.and(self.advance(ring))
+        self.advance(news)
     }
 
     /// The fsync under way has ended: 0, or a negated error number.
-    pub fn synced(&mut self, ring: &mut ClientRing, result: i32, now_ms: u64) -> News {
+    pub fn synced(&mut self, result: i32, now_ms: u64) -> News {
         self.now_ms = now_ms;
         let mut news = News::default();
-        let result = self.disk.sync_ended(result);
         self.sync_ended(result, &mut news);
-        news.and(self.advance(ring))
+        self.advance(news)
     }
 
     fn write_ended(&mut self, result: i32, news: &mut News) {
@@ -550,8 +539,7 @@ impl Writer {
     }
 
     /// The node ends: everything is to become durable now, whatever `appendfsync` says.
-    pub fn begin_end(&mut self, ring: &mut ClientRing) {
-        self.disk.release(ring);
+    pub fn begin_end(&mut self) {
         if self.duty == Duty::Records {
             self.end_for(Duty::Ends);
         }

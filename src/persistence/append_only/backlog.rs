@@ -7,10 +7,8 @@
 //! All positions are those of the journal. Used by `writer` alone; nothing here does I/O.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::rc::Rc;
 
-use super::AppendFile;
+use super::orders::AppendFile;
 
 /// Room of a chunk; one unit that is larger has a chunk of its own size.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -26,16 +24,16 @@ struct Chunk {
 }
 
 /// The bytes of one file.
-struct Part {
-    file: Option<Rc<File>>,
+struct Part<F> {
+    file: Option<F>,
     chunks: VecDeque<Chunk>,
     /// Where in the file the next byte goes.
     end_offset: u64,
     begin_position: u64,
 }
 
-impl Part {
-    fn new(begin_position: u64) -> Part {
+impl<F> Part<F> {
+    fn new(begin_position: u64) -> Part<F> {
         Part { file: None, chunks: VecDeque::new(), end_offset: 0, begin_position }
     }
 }
@@ -55,17 +53,17 @@ pub struct Reach {
 }
 
 /// The bytes of a write.
-pub struct Piece<'a> {
-    pub file: Rc<File>,
+pub struct Piece<'a, F> {
+    pub file: &'a F,
     pub bytes: &'a [u8],
     pub offset: u64,
     pub reach: Reach,
 }
 
 /// What one core has recorded, from its first file on.
-pub struct Backlog {
+pub struct Backlog<F> {
     /// Never empty.
-    parts: VecDeque<Part>,
+    parts: VecDeque<Part<F>>,
     /// So many of the first parts are not needed any more.
     needless: usize,
     next_chunk: u64,
@@ -82,9 +80,9 @@ pub struct Backlog {
     dropped_position: u64,
 }
 
-impl Backlog {
+impl<F> Backlog<F> {
     /// For what the journal records from `position` on.
-    pub fn new(position: u64) -> Backlog {
+    pub fn new(position: u64) -> Backlog<F> {
         Backlog {
             parts: VecDeque::from([Part::new(position)]),
             needless: 0,
@@ -152,14 +150,14 @@ impl Backlog {
     ///
     /// # Panics
     /// When no part waits for a file.
-    pub fn take_file(&mut self, file: AppendFile, replaces: bool) {
+    pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
         let waiting = self.parts.iter().position(|part| part.file.is_none());
         let at = waiting.expect("a file comes to a part that waits for it");
         if replaces {
             self.needless = at;
         }
         let part = &mut self.parts[at];
-        part.file = Some(Rc::new(file.file));
+        part.file = Some(file.file);
         part.end_offset += file.length_bytes;
     }
 
@@ -239,9 +237,9 @@ impl Backlog {
     }
 
     /// What is to be written next.
-    pub fn next_piece(&mut self) -> Option<Piece<'_>> {
+    pub fn next_piece(&mut self) -> Option<Piece<'_, F>> {
         let part = &self.parts[0];
-        let file = part.file.clone()?;
+        let file = part.file.as_ref()?;
         let first = part.chunks.front()?.number;
         let mut chunk = part.chunks.get(self.written.chunk.checked_sub(first)? as usize)?;
         if self.written.byte == chunk.bytes.len() {
@@ -266,8 +264,8 @@ impl Backlog {
     }
 
     /// What an fsync would cover.
-    pub fn next_sync(&self) -> Option<(Rc<File>, Reach)> {
-        let file = self.parts[0].file.clone()?;
+    pub fn next_sync(&self) -> Option<(&F, Reach)> {
+        let file = self.parts[0].file.as_ref()?;
         Some((file, Reach { until: self.written, position: self.written_position }))
     }
 
@@ -341,32 +339,32 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    fn file() -> AppendFile {
-        AppendFile { file: File::open("/dev/null").unwrap(), length_bytes: 0, before_bytes: 0 }
+    fn file() -> AppendFile<()> {
+        AppendFile { file: (), length_bytes: 0, before_bytes: 0 }
     }
 
     /// A backlog with its first file that has these bytes.
-    fn with(bytes: &[u8]) -> Backlog {
+    fn with(bytes: &[u8]) -> Backlog<()> {
         let mut backlog = Backlog::new(100);
         backlog.take_file(file(), false);
         gather(&mut backlog, bytes);
         backlog
     }
 
-    fn gather(backlog: &mut Backlog, bytes: &[u8]) {
+    fn gather(backlog: &mut Backlog<()>, bytes: &[u8]) {
         let position = backlog.gathered_position() + bytes.len() as u64;
         backlog.gather(bytes.len(), position, |room| room.extend_from_slice(bytes));
     }
 
     /// What one write writes, all of it, and where.
-    fn write(backlog: &mut Backlog) -> Option<(Vec<u8>, u64)> {
+    fn write(backlog: &mut Backlog<()>) -> Option<(Vec<u8>, u64)> {
         let piece = backlog.next_piece()?;
         let (bytes, offset, reach) = (piece.bytes.to_vec(), piece.offset, piece.reach);
         assert!(backlog.wrote(bytes.len(), reach));
         Some((bytes, offset))
     }
 
-    fn sync(backlog: &mut Backlog) {
+    fn sync(backlog: &mut Backlog<()>) {
         let (_, reach) = backlog.next_sync().unwrap();
         backlog.synced(reach, false);
     }

@@ -1,0 +1,361 @@
+//! One core's part in the append-only files, as a state machine: events in, actions out.
+//!
+//! After each event the caller begins the [`Recorder::next_operation`] on the disk, and carries out every
+//! [`Recorder::next_action`].
+//!
+//! With `appendfsync always`, and with `everysec` while the disk does not keep up, a reply waits here until the file is
+//! durable up to the journal's position behind its request.
+//!
+//! Whatever `appendfsync` is, replies also wait after a flush until the file for what follows has come. Until then no
+//! manifest leads to what is recorded.
+
+use std::collections::VecDeque;
+
+pub use super::writer::{Operation, Source};
+
+use super::books::AppendFigures;
+use super::orders::{AppendFile, FileReport, Order, SwitchKind};
+use super::writer::{News, Writer};
+use crate::base::clock::Clock;
+use crate::base::core_id::CoreId;
+use crate::config::{AppendFsync, Config};
+
+/// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    pub core: CoreId,
+    pub ticket: u32,
+}
+
+/// What the caller must do. `R` is a reply.
+#[derive(Debug)]
+pub enum Action<R> {
+    /// Send this reply.
+    Release(R),
+    /// Tell the asker that its writes are durable, or that there are no files any more.
+    Tell { asker: Asker, is_durable: bool },
+    /// Tell core 0.
+    Report(FileReport),
+    /// Everything before this position of the journal is as safe as `appendfsync` promises.
+    Reached(u64),
+    /// The journal must record nothing more for the file.
+    StopRecording,
+    /// An operation has taken so long, for the latency monitor.
+    Took { event: &'static str, duration_ns: u64 },
+}
+
+/// What waits for the file behind a flush.
+enum AtFlush<R> {
+    Reply(R),
+    Question(u64, Asker),
+}
+
+/// The changes from one file to the next. They are counted from 1.
+#[derive(Default)]
+struct Switches {
+    count: u64,
+    /// How many of the next files have come.
+    files_count: u64,
+    /// The last switch because of a flush.
+    last_flush: u64,
+    /// The positions at which files have ended that must be durable before the next ones are made, with their switches.
+    ends: VecDeque<(u64, u64)>,
+}
+
+/// One core's state. `F` is a file, and `R` a reply.
+pub struct Recorder<F, R> {
+    writer: Writer<F>,
+    /// They are carried out at the end of the turn.
+    orders: Vec<Order<F>>,
+    actions: VecDeque<Action<R>>,
+    /// The cut at which this core began to record, 0 for the start of the node. `None` while it does not, or is to end.
+    begun_at: Option<u64>,
+    switches: Switches,
+    /// Replies and askers, with the positions that they wait for. These only grow.
+    replies: VecDeque<(u64, R)>,
+    askers: VecDeque<(u64, Asker)>,
+    /// With the switches whose files they wait for.
+    at_flush: Vec<(u64, AtFlush<R>)>,
+    /// The disk does not keep up.
+    is_late: bool,
+    durable_position: u64,
+}
+
+impl<F, R> Default for Recorder<F, R> {
+    fn default() -> Self {
+        Recorder {
+            writer: Writer::new(),
+            orders: Vec::new(),
+            actions: VecDeque::new(),
+            begun_at: None,
+            switches: Switches::default(),
+            replies: VecDeque::new(),
+            askers: VecDeque::new(),
+            at_flush: Vec::new(),
+            is_late: false,
+            durable_position: 0,
+        }
+    }
+}
+
+impl<F, R> Recorder<F, R> {
+    // ---- files -------------------------------------------------------------------------------------------------------
+
+    /// The node starts. What the core records from this position on belongs in this file.
+    pub fn open(&mut self, file: Box<AppendFile<F>>, position: u64) {
+        self.begun_at = Some(0);
+        self.orders.push(Order::Open { file, position });
+    }
+
+    /// The core records from this position on, which is the cut of this number. Its file comes later.
+    pub fn begin(&mut self, cut: u64, position: u64) {
+        self.begun_at = Some(cut);
+        self.switches = Switches { count: 1, ..Switches::default() };
+        self.orders.push(Order::Begin { position });
+        self.report(FileReport::Switched { kind: SwitchKind::Cut, number: 1 });
+        // There was nothing before.
+        self.report(FileReport::IsSafe { number: 1 });
+    }
+
+    /// Takes an order of core 0. It comes too late if it is for a recording that began at another cut.
+    pub fn take_order(&mut self, begun_at: u64, order: Order<F>) {
+        if self.begun_at != Some(begun_at) {
+            return;
+        }
+        if matches!(order, Order::End) {
+            self.begun_at = None;
+        }
+        self.orders.push(order);
+    }
+
+    /// Ends the file with what the journal has now. What follows waits in memory for the next file.
+    pub fn switch(&mut self, kind: SwitchKind, journal: &mut impl Source) {
+        let mut last = Vec::new();
+        journal.take_into(&mut last);
+        let position = journal.position();
+        self.orders.push(Order::Switch { last, position });
+        self.switches.count += 1;
+        let number = self.switches.count;
+        match kind {
+            SwitchKind::Flush => self.switches.last_flush = number,
+            SwitchKind::Cut | SwitchKind::HandOver(_) => self.switches.ends.push_back((position, number)),
+        }
+        self.report(FileReport::Switched { kind, number });
+    }
+
+    /// Makes the journal durable up to this position at once, whatever `appendfsync` says.
+    pub fn sync_until(&mut self, position: u64) {
+        self.orders.push(Order::SyncUntil(position));
+    }
+
+    /// The node ends. Everything is to become durable now, whatever `appendfsync` says.
+    pub fn begin_end(&mut self) {
+        self.writer.begin_end();
+    }
+
+    // ---- who waits ---------------------------------------------------------------------------------------------------
+
+    /// Whether the reply to a request that has recorded something must wait ([`Recorder::hold`]).
+    #[inline]
+    pub fn holds_replies(&self, policy: AppendFsync) -> bool {
+        self.awaits_fsync(policy) || self.awaits_flushed_file()
+    }
+
+    /// Keeps a reply until the journal is safe up to `position`.
+    ///
+    /// # Panics
+    /// An earlier call has named a higher position.
+    pub fn hold(&mut self, policy: AppendFsync, position: u64, reply: R) {
+        if !self.awaits_fsync(policy) && self.awaits_flushed_file() {
+            return self.hold_for_flush(reply);
+        }
+        assert!(self.replies.back().is_none_or(|(last, _)| *last <= position), "positions only grow");
+        self.replies.push_back((position, reply));
+    }
+
+    /// Keeps a reply until the file behind the last flush has come.
+    pub fn hold_for_flush(&mut self, reply: R) {
+        self.at_flush.push((self.switches.last_flush, AtFlush::Reply(reply)));
+    }
+
+    /// Tells the asker when an fsync has covered the journal up to `position`.
+    pub fn ask(&mut self, position: u64, asker: Asker) {
+        match self.awaits_flushed_file() {
+            // Until then a crash brings back what was removed.
+            true => self.at_flush.push((self.switches.last_flush, AtFlush::Question(position, asker))),
+            false => self.tell_when_synced(position, asker),
+        }
+    }
+
+    // ---- events ------------------------------------------------------------------------------------------------------
+
+    /// A turn ends: carries out the orders, and takes what the journal has recorded. With `spares_disk` there are no
+    /// fsyncs, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
+    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, spares_disk: bool) {
+        for order in std::mem::take(&mut self.orders) {
+            match order {
+                Order::Open { file, position } => self.writer.open(*file, position),
+                Order::Begin { position } => self.writer.begin(position),
+                Order::File { file, replaces } => {
+                    self.writer.take_file(*file, replaces);
+                    self.file_came();
+                }
+                Order::GoBack => {
+                    self.writer.go_back();
+                    self.file_came();
+                }
+                Order::End => {
+                    // Before any reply leaves: what it leads to must not be recorded.
+                    self.actions.push_front(Action::StopRecording);
+                    let news = self.writer.turn_ends(journal, clock, config, false);
+                    self.conclude(news, journal.position());
+                    self.close();
+                }
+                Order::Switch { last, position } => self.writer.switch(&last, position),
+                Order::SyncUntil(position) => self.writer.sync_until(position),
+                Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
+            }
+        }
+        let news = self.writer.turn_ends(journal, clock, config, spares_disk);
+        self.conclude(news, journal.position());
+    }
+
+    /// The write under way has ended. `result` is a number of bytes, or a negated error number.
+    pub fn wrote(&mut self, result: i32, journal: &impl Source, clock: &Clock) {
+        let news = self.writer.wrote(result, clock.monotonic_us() / 1000);
+        self.conclude(news, journal.position());
+    }
+
+    /// The fsync under way has ended. `result` is 0, or a negated error number.
+    pub fn synced(&mut self, result: i32, journal: &impl Source, clock: &Clock) {
+        let news = self.writer.synced(result, clock.monotonic_us() / 1000);
+        self.conclude(news, journal.position());
+    }
+
+    // ---- what follows ------------------------------------------------------------------------------------------------
+
+    /// Returns what the disk must do now. The caller must report its end.
+    pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
+        self.writer.next_operation()
+    }
+
+    pub fn next_action(&mut self) -> Option<Action<R>> {
+        self.actions.pop_front()
+    }
+
+    /// Whether orders wait for the end of a turn.
+    #[inline]
+    pub fn has_orders(&self) -> bool {
+        !self.orders.is_empty()
+    }
+
+    /// Whether bytes wait for the next millisecond to be written.
+    #[inline]
+    pub fn writes_soon(&self) -> bool {
+        self.writer.writes_soon()
+    }
+
+    /// Whether the end of the node must wait: an operation is under way, or is still to be tried.
+    pub fn delays_end(&self) -> bool {
+        self.writer.has_more_to_do()
+    }
+
+    /// The journal's position up to which an fsync has covered it.
+    #[inline]
+    pub fn durable_position(&self) -> u64 {
+        self.durable_position
+    }
+
+    /// The system's reason why nothing can be written.
+    pub fn failure(&self) -> Option<&str> {
+        self.writer.failure()
+    }
+
+    pub fn figures(&self) -> AppendFigures {
+        self.writer.figures()
+    }
+
+    #[inline]
+    fn awaits_fsync(&self, policy: AppendFsync) -> bool {
+        policy == AppendFsync::Always || self.is_late
+    }
+
+    #[inline]
+    fn awaits_flushed_file(&self) -> bool {
+        self.switches.last_flush > self.switches.files_count
+    }
+
+    fn report(&mut self, report: FileReport) {
+        self.actions.push_back(Action::Report(report));
+    }
+
+    fn tell_when_synced(&mut self, position: u64, asker: Asker) {
+        if position <= self.durable_position {
+            return self.actions.push_back(Action::Tell { asker, is_durable: true });
+        }
+        let place = self.askers.partition_point(|(other, _)| *other <= position);
+        self.askers.insert(place, (position, asker));
+    }
+
+    /// The next of the files that bytes wait for has come.
+    fn file_came(&mut self) {
+        self.switches.files_count += 1;
+        self.release_flushes();
+    }
+
+    fn release_flushes(&mut self) {
+        let files_count = self.switches.files_count;
+        let due: Vec<_> = self.at_flush.extract_if(.., |(switch, _)| *switch <= files_count).collect();
+        for (_, waiting) in due {
+            match waiting {
+                AtFlush::Reply(reply) => self.actions.push_back(Action::Release(reply)),
+                AtFlush::Question(position, asker) => self.tell_when_synced(position, asker),
+            }
+        }
+    }
+
+    /// Nothing more is recorded, so nobody waits for another file.
+    fn close(&mut self) {
+        self.writer.close();
+        self.actions.push_back(Action::Reached(u64::MAX));
+        self.switches.ends.clear();
+        self.switches.files_count = self.switches.count;
+        self.release_flushes();
+        self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
+    }
+
+    /// Draws the conclusions from what the writer has done. `position` is the journal's.
+    fn conclude(&mut self, news: News, position: u64) {
+        if let Some((event, duration_ns)) = news.latency {
+            self.actions.push_back(Action::Took { event, duration_ns });
+        }
+        if news.failure_changed {
+            self.report(FileReport::Failure(self.failure().map(str::to_owned)));
+        }
+        if news.has_doubts {
+            self.report(FileReport::HasDoubts);
+        }
+        self.is_late = self.writer.is_late();
+        self.release(self.writer.durable_position(), self.writer.released_position());
+        if self.writer.has_closed() {
+            // Everything has been done that could be, so nobody waits for the disk any more.
+            self.is_late = false;
+            self.release(position, position);
+            self.report(FileReport::Closed);
+        }
+    }
+
+    fn release(&mut self, durable_position: u64, safe_position: u64) {
+        self.durable_position = durable_position;
+        self.actions.push_back(Action::Reached(safe_position));
+        while let Some((_, asker)) = self.askers.pop_front_if(|(wanted, _)| *wanted <= durable_position) {
+            self.actions.push_back(Action::Tell { asker, is_durable: true });
+        }
+        while let Some((_, number)) = self.switches.ends.pop_front_if(|(end, _)| *end <= durable_position) {
+            self.report(FileReport::IsSafe { number });
+        }
+        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= safe_position) {
+            self.actions.push_back(Action::Release(reply));
+        }
+    }
+}

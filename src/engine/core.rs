@@ -331,6 +331,20 @@ impl Core {
         self.pause.holds_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
     }
 
+    /// Whether keys have changed that clients wait for. At the barrier they are served when the request has ended on all
+    /// cores.
+    #[inline]
+    pub fn has_waiters_to_serve(&self) -> bool {
+        self.blocked.has_ready() && !self.pause.is_at_barrier
+    }
+
+    /// As `Node::show_life`, on core 0.
+    pub fn show_life(&mut self) {
+        if let Some(node) = &mut self.node {
+            node.show_life(&self.clock);
+        }
+    }
+
     /// Takes over a value that core 0 has published.
     pub fn apply(&mut self, publication: Publication) {
         match publication {

@@ -37,16 +37,20 @@ pub struct Node {
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.
 pub struct Lifeline {
     send: Box<SendPackets>,
-    /// When packets were last sent, in monotonic milliseconds.
+    /// When packets were last made, and when the links were last written to, in monotonic milliseconds.
     sent_ms: u64,
+    flushed_ms: u64,
 }
 
-/// Writes packets to links of the cluster bus at once.
+/// How often the links are written to, because earlier packets may wait in them.
+const FLUSH_EVERY_MS: u64 = 10;
+
+/// Queues packets on links of the cluster bus, and writes what the sockets take.
 type SendPackets = dyn Fn(Vec<(LinkId, Bytes)>);
 
 impl Lifeline {
     pub fn new(send: Box<SendPackets>) -> Lifeline {
-        Lifeline { send, sent_ms: 0 }
+        Lifeline { send, sent_ms: 0, flushed_ms: 0 }
     }
 }
 
@@ -71,16 +75,23 @@ impl Node {
         Ok(cluster)
     }
 
-    /// Tells the other nodes that this one is alive, five times per node timeout. A script calls this while it runs. `turn`
-    /// is the time at which the core's turn began.
+    /// Tells the other nodes that this one is alive, five times per node timeout. Core 0 calls this while a script runs.
+    /// `turn` is the time at which its turn began. After `repl-timeout` it gives up, so that a replica takes over from a
+    /// node whose script never ends.
     pub fn show_life(&mut self, turn: &Clock) {
         let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };
         let now = Clock::read();
-        let (now_ms, last_ms) = (now.monotonic_us() / 1000, lifeline.sent_ms.max(turn.monotonic_us() / 1000));
-        if now_ms.saturating_sub(last_ms) > self.config.cluster_node_timeout / 5 {
-            lifeline.sent_ms = now_ms;
-            (lifeline.send)(cluster.signs_of_life(&now));
+        let now_ms = now.monotonic_us() / 1000;
+        let since = |ms: u64| now_ms.saturating_sub(ms.max(turn.monotonic_us() / 1000));
+        if since(lifeline.flushed_ms) < FLUSH_EVERY_MS || since(0) > u64::from(self.config.repl_timeout) * 1000 {
+            return;
         }
+        let mut packets = Vec::new();
+        if since(lifeline.sent_ms) > self.config.cluster_node_timeout / 5 {
+            (packets, lifeline.sent_ms) = (cluster.signs_of_life(&now), now_ms);
+        }
+        lifeline.flushed_ms = now_ms;
+        (lifeline.send)(packets);
     }
 
     /// What the cluster has to do ten times a second.

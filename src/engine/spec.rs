@@ -277,7 +277,7 @@ impl Flags {
     pub const ABOUT_OWN_WRITES: Flags = Flags(1 << 31);
 
     /// The command changes on every core what later requests depend on (CLIENT TRACKING, CLIENT KILL). The client's next
-    /// request, also within a transaction, begins when all cores are done.
+    /// request begins when all cores are done.
     pub const COMPLETES_FIRST: Flags = Flags(1 << 32);
 
     /// Commands with one of these flags may send something to replicas.

@@ -4,7 +4,7 @@
 //! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
 //!   of the client there (`Core::guest`), whose settings go back with the reply;
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
-//!   outside of a transaction. If it has keys or watches, all cores stand at the barrier meanwhile.
+//!   outside of a transaction. All cores stand at the barrier meanwhile.
 //!
 //! What the client watches decides first: every core on which it watches something is asked.
 
@@ -117,13 +117,11 @@ fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
     }
 }
 
-/// Whether the client's transaction must wait for the barrier: it has keys or watches, and commands for other cores.
-pub fn needs_barrier(core: &Core, client: &Client, queue: &[Queued]) -> bool {
-    let any = |holds: &dyn Fn(&CommandSpec) -> bool| queue.iter().any(|queued| holds(queued.command.spec()));
+/// Whether a transaction must wait for the barrier, because it has commands for several cores.
+pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
     core.facts.cores_count > 1
         && !core.pause.is_at_barrier
-        && any(&|spec| concerns_other_cores(core, spec))
-        && (client.watched_count > 0 || any(&|spec| spec.run.is_for_owner()))
+        && queue.iter().any(|queued| concerns_other_cores(core, queued.command.spec()))
 }
 
 /// EXEC of a transaction that needs memory while there is none left.

@@ -29,14 +29,18 @@ pub struct News {
     pub has_locked_keys: bool,
     /// The last of the cores that have something to run at the barrier.
     pub wanted_by: Option<CoreId>,
+    /// That core is in the middle of a request, so it goes before all others.
+    pub is_amid: bool,
 }
 
 impl News {
     fn and(self, other: News) -> News {
+        let (is_amid, wanted_by) = (self.is_amid, self.wanted_by).max((other.is_amid, other.wanted_by));
         News {
             has_messages: self.has_messages || other.has_messages,
             has_locked_keys: self.has_locked_keys || other.has_locked_keys,
-            wanted_by: self.wanted_by.max(other.wanted_by),
+            wanted_by,
+            is_amid,
         }
     }
 
@@ -46,12 +50,15 @@ impl News {
 
     fn bits(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        wanted_by << 2 | u64::from(self.has_locked_keys) << 1 | u64::from(self.has_messages)
+        u64::from(self.is_amid) << 10
+            | wanted_by << 2
+            | u64::from(self.has_locked_keys) << 1
+            | u64::from(self.has_messages)
     }
 
     fn from_bits(bits: u64) -> News {
         let wanted_by = (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize));
-        News { has_messages: bits & 1 != 0, has_locked_keys: bits & 2 != 0, wanted_by }
+        News { has_messages: bits & 1 != 0, has_locked_keys: bits & 2 != 0, wanted_by, is_amid: bits >> 10 & 1 != 0 }
     }
 }
 
@@ -73,7 +80,7 @@ pub struct CallNumber(u64);
 /// The content of the word.
 ///
 /// ```text
-/// bits  0..10 news   10..20 last_news   20..28 arrived   28..32 given_up   32 is_odd   33 is_open   34..64 call
+/// bits  0..11 news   11..22 last_news   22..30 arrived   30..34 given_up   34 is_odd   35 is_open   36..64 call
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
@@ -94,19 +101,19 @@ const _: () = assert!(CoreId::COUNT_MAX < 0xff, "a number of cores fits a byte o
 impl State {
     fn word(self) -> u64 {
         let flags = u64::from(self.is_open) << 1 | u64::from(self.is_odd);
-        let news = self.last_news.bits() << 10 | self.news.bits();
-        self.call << 34 | flags << 32 | self.given_up << 28 | self.arrived << 20 | news
+        let news = self.last_news.bits() << 11 | self.news.bits();
+        self.call << 36 | flags << 34 | self.given_up << 30 | self.arrived << 22 | news
     }
 
     fn of(word: u64) -> State {
         State {
             news: News::from_bits(word),
-            last_news: News::from_bits(word >> 10),
-            arrived: word >> 20 & 0xff,
-            given_up: word >> 28 & 0xf,
-            is_odd: word >> 32 & 1 != 0,
-            is_open: word >> 33 & 1 != 0,
-            call: word >> 34,
+            last_news: News::from_bits(word >> 11),
+            arrived: word >> 22 & 0xff,
+            given_up: word >> 30 & 0xf,
+            is_odd: word >> 34 & 1 != 0,
+            is_open: word >> 35 & 1 != 0,
+            call: word >> 36,
         }
     }
 
@@ -167,8 +174,9 @@ impl Barrier {
         }
     }
 
-    /// Waits until all cores have come. With `may_give_up`, it waits for a limited time only.
-    pub fn meet(&self, call: CallNumber, news: News, may_give_up: bool) -> Met {
+    /// Waits until all cores have come. With `may_give_up`, it waits for a limited time only. It calls `meanwhile`
+    /// between its naps.
+    pub fn meet(&self, call: CallNumber, news: News, may_give_up: bool, mut meanwhile: impl FnMut()) -> Met {
         let Ok(entered) = self.change(|old| old.is_in(call).then(|| old.with(news, self.cores_count))) else {
             return Met::TooLate;
         };
@@ -181,7 +189,10 @@ impl Barrier {
             looks = YIELDS_MAX.min(looks + 1);
             match looks < YIELDS_MAX {
                 true => std::thread::yield_now(),
-                false => std::thread::sleep(NAP),
+                false => {
+                    meanwhile();
+                    std::thread::sleep(NAP);
+                }
             }
             let is_overdue = deadline.is_some_and(|deadline| Instant::now() >= deadline);
             let give_up = |old: State| (is_overdue && old.outcome_for(entered).is_none()).then(|| old.give_up());
@@ -203,12 +214,12 @@ impl Barrier {
 mod tests {
     use super::*;
 
-    const GOES_ON: News = News { has_messages: true, has_locked_keys: false, wanted_by: None };
+    const GOES_ON: News = News { has_messages: true, has_locked_keys: false, wanted_by: None, is_amid: false };
 
     #[test]
     fn a_state_fits_its_word() {
         let last = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let news = News { has_messages: true, has_locked_keys: true, wanted_by: last };
+        let news = News { has_messages: true, has_locked_keys: true, wanted_by: last, is_amid: true };
         let full = State {
             news,
             last_news: news,
@@ -216,11 +227,18 @@ mod tests {
             given_up: DOUBLINGS_MAX,
             is_odd: true,
             is_open: true,
-            call: (1 << 30) - 1,
+            call: (1 << 28) - 1,
         };
         for state in [full, State { news: GOES_ON, is_odd: false, ..full }, State { last_news: GOES_ON, ..full }] {
             assert_eq!(State::of(state.word()), state);
         }
+    }
+
+    #[test]
+    fn a_core_in_the_middle_of_a_request_goes_first() {
+        let amid = News { wanted_by: Some(CoreId::new(1)), is_amid: true, ..News::default() };
+        let later = News { wanted_by: Some(CoreId::new(2)), ..News::default() };
+        assert_eq!([amid.and(later), later.and(amid)], [amid; 2]);
     }
 
     #[test]
@@ -234,12 +252,12 @@ mod tests {
             assert_eq!(barrier.join_or_call(), (call, false));
             for meeting in 0..MEETINGS {
                 let wanted_by = (core <= meeting % CORES).then(|| CoreId::new(core));
-                let own = News { has_messages: false, has_locked_keys: core == meeting % 8, wanted_by };
+                let own = News { has_messages: false, has_locked_keys: core == meeting % 8, wanted_by, is_amid: false };
                 let wanted_by = Some(CoreId::new(meeting % CORES));
-                let all = News { has_messages: false, has_locked_keys: meeting % 8 < CORES, wanted_by };
-                assert_eq!(barrier.meet(call, own, false), Met::All(all));
+                let all = News { has_messages: false, has_locked_keys: meeting % 8 < CORES, wanted_by, is_amid: false };
+                assert_eq!(barrier.meet(call, own, false, || ()), Met::All(all));
             }
-            assert_eq!(barrier.meet(call, News::default(), false), Met::Over);
+            assert_eq!(barrier.meet(call, News::default(), false, || ()), Met::Over);
         };
         std::thread::scope(|scope| (0..CORES).for_each(|core| _ = scope.spawn(move || run(core))));
         assert!(barrier.join_or_call().1, "the call has ended");
@@ -262,11 +280,11 @@ mod tests {
     fn a_core_that_comes_after_the_others_have_given_up_is_told_so() {
         let barrier = Barrier::new(2);
         let (first, _) = barrier.join_or_call();
-        assert_eq!(barrier.meet(first, GOES_ON, true), Met::Over);
-        assert_eq!(barrier.meet(first, GOES_ON, true), Met::TooLate);
+        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::Over);
+        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::TooLate);
         let (second, is_new) = barrier.join_or_call();
         assert!(is_new && second != first);
-        assert_eq!(barrier.meet(first, GOES_ON, true), Met::TooLate, "it does not count for the next call");
+        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::TooLate, "it does not count for the next call");
         assert_eq!(State::of(barrier.word.load(Ordering::Relaxed)).given_up, 1);
     }
 }

@@ -431,7 +431,7 @@ impl Connection {
 
     /// The memory that this output takes.
     pub fn output_memory_bytes(&self) -> usize {
-        self.output.memory_bytes() + self.sending.memory_bytes() + self.held.memory_bytes()
+        self.output.memory_bytes() + self.sending.memory_bytes() + self.held.memory_bytes() + self.late.memory_bytes()
     }
 
     /// Bytes of requests that have not run, including the collected part of a large argument.

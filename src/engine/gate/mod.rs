@@ -135,8 +135,7 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let queue = queue_of_exec(client, command.spec());
     let flushes =
         || queue.iter().map(|queued| queued.command).chain([*command]).any(|id| flush::drops_all_keys(id.spec()));
-    match flush::needs_barrier(core) && !client.is_on_core_port && flushes()
-        || transactions::needs_barrier(core, client, queue)
+    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() || transactions::needs_barrier(core, queue)
     {
         true => Verdict::Wait(Awaited::Barrier),
         false => verdict,

@@ -15,10 +15,11 @@ use crate::engine::blocking;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
+use crate::engine::flush;
 use crate::engine::gate;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
-use crate::engine::transactions::Exec;
+use crate::engine::transactions::{Exec, Queued};
 use crate::keyspace::{Disposal, Key, LoadedValue};
 use crate::persistence::rdb::Sliced;
 use crate::persistence::rdb::payload::PayloadError;
@@ -198,6 +199,15 @@ impl Migrations {
     pub fn holds_transaction(&self, exec: &Exec) -> bool {
         self.holds_client(exec.caller.client.id)
             || exec.queue.iter().any(|queued| self.is_written(queued.command.spec(), &queued.args.as_args()))
+    }
+
+    /// Whether a transaction for several cores cannot run now: it writes a key on its way, or removes all keys.
+    pub fn obstructs(&self, queue: &[Queued]) -> bool {
+        let is_obstructed = |queued: &Queued| {
+            let spec = queued.command.spec();
+            flush::drops_all_keys(spec) || self.is_written(spec, &queued.args.as_args())
+        };
+        self.is_active() && queue.iter().any(is_obstructed)
     }
 
     /// Whether requests of a client wait on this core.

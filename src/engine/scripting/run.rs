@@ -97,9 +97,7 @@ impl Script {
                         break Came::ThisFar;
                     }
                     _ => {
-                        if let Some(node) = &mut core.node {
-                            node.show_life(&core.clock);
-                        }
+                        core.show_life();
                         Supply::GoOn
                     }
                 },

@@ -239,6 +239,11 @@ impl Bus {
         broken
     }
 
+    /// Sends what the sockets take, without the ring. The next `flush` or read finds the links that are broken.
+    pub fn flush_all(&mut self) {
+        self.links.values_mut().filter(|link| link.is_open && !link.is_broken).for_each(|link| _ = link.flush());
+    }
+
     /// Reads what has come over a link, and puts the messages into `into`, those that cannot be read among them. A stranger, who is
     /// not `is_known`, may not send packets of any length. After a [`Damage`] of which `is_lost` is true nothing more is read.
     pub fn receive(&mut self, id: LinkId, is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> Flow {

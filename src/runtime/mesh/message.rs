@@ -259,6 +259,9 @@ pub enum Message {
     Relocation(Box<RelocationMessage>),
     /// The sender has called the barrier. The receiver goes there before its next turn.
     Barrier,
+    /// At the barrier: the receiver sends `KeysAreLocked` if this transaction would have to wait for MIGRATE there.
+    AreKeysLocked(Vec<Queued>),
+    KeysAreLocked,
     /// Wakes the receiver, which must free memory at the end of its turn.
     FreeMemory,
     /// A new connection for the receiver.

@@ -46,6 +46,8 @@ pub struct Envelope {
     decree: u64,
     /// When it was sent (see `Mesh::now`).
     sent: Option<Instant>,
+    /// Subscribers would notice if the envelope left later than the replies to this core's clients.
+    is_for_subscribers: bool,
     pub replies: ReplyBatch,
     pub messages: Vec<Message>,
 }
@@ -53,11 +55,6 @@ pub struct Envelope {
 impl Envelope {
     fn is_empty(&self) -> bool {
         self.replies.is_empty() && self.messages.is_empty()
-    }
-
-    /// Whether subscribers would notice if the envelope left later than replies that this core sends to its clients.
-    fn has_news_for_subscribers(&self) -> bool {
-        self.messages.iter().any(|message| matches!(message, Message::Deliver { .. } | Message::Broadcast { .. }))
     }
 }
 
@@ -197,7 +194,9 @@ impl Mesh {
 
     pub fn send(&mut self, core: CoreId, message: Message) {
         assert!(core != self.me, "a core does not write to itself");
-        self.outgoing[core.index()].messages.push(message);
+        let envelope = &mut self.outgoing[core.index()];
+        envelope.is_for_subscribers |= matches!(message, Message::Deliver { .. } | Message::Broadcast { .. });
+        envelope.messages.push(message);
     }
 
     /// Whether anything has been collected for other cores.
@@ -219,7 +218,7 @@ impl Mesh {
         let (now, mut receivers, mut held_back) = (self.now(), 0u128, false);
         for (index, envelope) in self.outgoing.iter_mut().enumerate().filter(|(_, envelope)| !envelope.is_empty()) {
             let Some(queue) = self.to[index].as_mut() else { continue };
-            if queue.is_full() && !envelope.has_news_for_subscribers() {
+            if queue.is_full() && !envelope.is_for_subscribers {
                 held_back = true;
                 continue;
             }

@@ -71,8 +71,7 @@ impl Requests {
             let Some(bus) = shared.upgrade() else { return };
             let mut bus = bus.borrow_mut();
             packets.into_iter().for_each(|(link, packet)| bus.send(link, packet));
-            // The next read finds the links that are broken.
-            bus.flush(|_, _| ());
+            bus.flush_all();
         })));
         let (published, lost, lost_at_once, messages) = Default::default();
         self.on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));

@@ -31,9 +31,9 @@ impl Requests {
             return self.finish(before, target, reply, Some(connection));
         }
         let spec = call.command.spec();
-        match spec.flags.has(Flags::COMPLETES_FIRST) {
+        // The pieces of a transaction wait for each other anyway.
+        match spec.flags.has(Flags::COMPLETES_FIRST) && !call.caller.must_not_wait {
             false => {}
-            true if call.caller.must_not_wait => connection.begin_exec(target.sequence),
             true if spec.is_subscription() => connection.begin_unsubscribing(target.sequence),
             true => connection.hold_until(target.sequence),
         }
@@ -93,7 +93,6 @@ impl Requests {
             }
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
         }
-        self.go_on_with_pieces(target);
         self.finish(before, target, reply, None);
         self.carry_out_effects();
     }
@@ -188,6 +187,12 @@ impl Requests {
                 Message::Migration(message) => self.migration_message(from, *message),
                 Message::Relocation(message) => self.relocation_message(*message),
                 Message::Barrier => self.at_barrier.is_invited = true,
+                Message::AreKeysLocked(queue) => {
+                    if self.core.migrations.obstructs(&queue) {
+                        self.mesh.send(from, Message::KeysAreLocked);
+                    }
+                }
+                Message::KeysAreLocked => self.keys_are_locked(),
                 Message::FreeMemory | Message::Cut => {}
                 Message::Feed(bytes) => self.fed(from, &bytes),
                 Message::FlushPassed { term } => self.flush_passed(from, term),
@@ -230,7 +235,7 @@ impl Requests {
             } else {
                 self.run_call(&call, sequence, None);
             }
-            if self.core.blocked.has_ready() {
+            if self.core.has_waiters_to_serve() {
                 blocking::serve(&mut self.core);
             }
         }

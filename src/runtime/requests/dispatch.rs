@@ -71,7 +71,7 @@ impl Requests {
             Verdict::Queued | Verdict::Dropped => {}
             Verdict::Wait(_) => unreachable!("answered above"),
         }
-        if !self.core.effects.is_empty() || self.core.blocked.has_ready() {
+        if !self.core.effects.is_empty() || self.core.has_waiters_to_serve() {
             self.serve_own_effects(index, connection);
             self.carry_out_effects();
             self.give_late_pushes(index, connection);
@@ -129,7 +129,7 @@ impl Requests {
     }
 
     #[inline]
-    pub(super) fn dispatch(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
+    fn dispatch(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
         let is_here = matches!(place, Place::Core(core) if core == self.core.id);
         if is_here && self.awaits_keys(call) {
             return self.hold_back(connection, call, wanted);
@@ -137,6 +137,12 @@ impl Requests {
         if call.may_wait() {
             return self.dispatch_blocking(connection, call, place, wanted);
         }
+        self.send_to_place(connection, call, place, wanted);
+    }
+
+    /// Runs a request that need not wait, or sends it to the core that runs it.
+    #[inline]
+    pub(super) fn send_to_place(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
         match place {
             Place::Transaction => self.begin_exec(connection, call, wanted),
             Place::Every => self.gather(connection, call, wanted),

@@ -19,8 +19,8 @@ use crate::runtime::mesh::Message;
 impl Requests {
     /// Carries out what handlers have asked for.
     pub(super) fn carry_out_effects(&mut self) {
-        while !self.core.effects.is_empty() || self.core.blocked.has_ready() {
-            if self.core.blocked.has_ready() {
+        while !self.core.effects.is_empty() || self.core.has_waiters_to_serve() {
+            if self.core.has_waiters_to_serve() {
                 // A client that was killed earlier in the same transaction must not be served.
                 let closes: Vec<Effect> = self
                     .core

@@ -197,7 +197,10 @@ impl Requests {
             self.unwatch(target.client.id, &[self.runs_on(&plan)]);
             connection.arrived(target.sequence, reply.len_bytes(), &mut reply);
         }
-        if connection.has_arrived(target.sequence) && connection.end_await(target.sequence) {
+        if connection.has_arrived(target.sequence)
+            && self.at_barrier.amid.is_none()
+            && connection.end_await(target.sequence)
+        {
             self.released.push(target.client.index);
         }
         self.put_back(target.client.index, connection);
@@ -217,7 +220,7 @@ impl Requests {
             }
             Plan::Pieces => {
                 self.run_in_pieces(connection, &mut exec, target);
-                self.let_watched_go(&exec);
+                return self.let_watched_go(&exec);
             }
         }
         self.core.clients[target.client.index as usize].end_caching();

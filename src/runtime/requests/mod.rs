@@ -66,7 +66,6 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use nix::sys::socket::{Shutdown, shutdown};
 use slab::Slab;
 
@@ -82,7 +81,6 @@ use held::HeldRequests;
 use loading::NextReload;
 use migrate::Migrating;
 use pausing::Pauses;
-use pieces::Pieces;
 use put_off::PutOff;
 use replication::Replicating;
 use replication::upstream::Following;
@@ -138,8 +136,6 @@ pub struct Requests {
     execs: Slab<WatchedExec>,
     /// This core's own results for these transactions: the ticket, and whether the watched keys are unchanged.
     own_watches_ended: Vec<(u32, bool)>,
-    /// Pieces of transactions that wait for an earlier piece, by that piece's client and sequence number.
-    waiting_pieces: HashMap<(u64, u32), Pieces>,
     /// The number of the last transaction of this core's clients.
     last_exec: u64,
     /// A transaction that stands still with a script.
@@ -251,7 +247,6 @@ impl Requests {
             publishing: Slab::new(),
             execs: Slab::new(),
             own_watches_ended: Vec::new(),
-            waiting_pieces: HashMap::new(),
             last_exec,
             standing: None,
             has_held_behind_script: false,

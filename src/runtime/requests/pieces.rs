@@ -1,14 +1,15 @@
-//! Transactions with commands for several cores. The client's core sends each command on its own way: as a *piece*.
+//! Transactions with commands for several cores. They run at the barrier, so that nothing comes in between.
 //!
-//! If such a transaction has keys or watches, it runs at the barrier, so that nothing comes between its pieces.
+//! The client's core sends each command on its own way, as a *piece*. Commands on keys follow each other at once.
+//! Any other piece waits until all cores are done with those before it, and the rest waits for it.
 
 use std::collections::VecDeque;
 
 use super::Requests;
+use super::at_barrier::Amid;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
 use crate::engine::gate::{self, Place};
-use crate::engine::spec::Flags;
 use crate::engine::transactions::{self, Exec, Queued};
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::batch::ReplyTarget;
@@ -17,53 +18,58 @@ use crate::runtime::connection::Connection;
 /// The pieces of a transaction that have not been sent yet.
 pub(super) struct Pieces {
     caller: Caller,
+    /// The sequence number of EXEC.
+    sequence: u32,
     queue: VecDeque<Queued>,
 }
 
 impl Requests {
     /// Begins a transaction in pieces, unless a watched key has changed.
     pub(super) fn run_in_pieces(&mut self, connection: &mut Connection, exec: &mut Exec, target: ReplyTarget) {
-        let mut header = ReplyBuffer::new();
         let intact = !exec.watches || transactions::end_watches(&mut self.core, exec.caller.client.id);
         let intact = intact && exec.state.as_ref().is_none_or(|state| state.begin());
+        let queue = if intact { std::mem::take(&mut exec.queue).into() } else { VecDeque::new() };
+        let mut header = ReplyBuffer::new();
         match intact {
-            true => Reply::new(&mut header, exec.caller.resp).array(exec.queue.len()),
+            true => Reply::new(&mut header, exec.caller.resp).array(queue.len()),
             false => transactions::write_aborted(&exec.caller, &mut header),
         }
         connection.arrived(target.sequence, header.len_bytes(), &mut header);
-        if intact {
-            self.send_pieces(connection, Pieces { caller: exec.caller, queue: std::mem::take(&mut exec.queue).into() });
-        }
+        connection.begin_exec(target.sequence);
+        self.send_pieces(connection, Pieces { caller: exec.caller, sequence: target.sequence, queue });
     }
 
-    /// All cores have done their shares of a request. If it was a piece, sends those that have waited for it.
-    pub(super) fn go_on_with_pieces(&mut self, done: ReplyTarget) {
-        let Some(pieces) = self.waiting_pieces.remove(&(done.client.id, done.sequence)) else { return };
-        let is_here = self.core.own_client(done.client).is_some();
-        let place = self.connections.get_mut(done.client.index as usize).filter(|_| is_here);
-        let Some(mut connection) = place.and_then(Option::take) else { return };
+    /// All cores are done with the pieces so far.
+    pub(super) fn go_on_with_pieces(&mut self, pieces: Pieces) {
+        let index = pieces.caller.client.index;
+        let mut connection = self.connections[index as usize].take().expect("no client is removed at the barrier");
         self.send_pieces(&mut connection, pieces);
-        self.core.clients[done.client.index as usize].end_caching();
-        self.put_back(done.client.index, connection);
+        self.put_back(index, connection);
     }
 
-    /// Sends pieces, up to one that must complete first.
     fn send_pieces(&mut self, connection: &mut Connection, mut pieces: Pieces) {
         let Caller { client, asking, lacks_memory, wants_reply, .. } = pieces.caller;
         while let Some(queued) = pieces.queue.pop_front() {
             let now = self.core.clients[client.index as usize].caller(self.core.id);
             let caller = Caller { must_not_wait: true, asking, lacks_memory, ..now };
             let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-            let spec = call.command.spec();
-            let place = match queued.slot.filter(|_| spec.run.is_for_owner()) {
+            let run = call.command.spec().run;
+            let place = match queued.slot.filter(|_| run.is_for_owner()) {
                 Some(slot) => Place::Core(self.core.owners.owner(slot)),
-                None => gate::place_without_keys(spec.run),
+                None => gate::place_without_keys(run),
             };
-            self.dispatch(connection, &call, place, wants_reply);
-            if let Some(sequence) = connection.awaited_sequence().filter(|_| spec.flags.has(Flags::COMPLETES_FIRST)) {
-                self.waiting_pieces.insert((client.id, sequence), pieces);
+            self.send_to_place(connection, &call, place, wants_reply);
+            let next_is_for_owner = pieces.queue.front().map(|next| next.command.spec().run.is_for_owner());
+            let waits =
+                next_is_for_owner.is_some_and(|next| place != Place::Connection && !(next && run.is_for_owner()));
+            if waits && self.core.pause.is_at_barrier {
+                self.at_barrier.amid = Some(Amid::Pieces(pieces));
                 return;
             }
+        }
+        self.core.clients[client.index as usize].end_caching();
+        if connection.end_await(pieces.sequence) {
+            self.released.push(client.index);
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Transactions that have keys and also a command for all cores.
+//! Transactions that have a command for all cores.
 
-use super::nodes::node;
+use super::nodes::{LIMIT, node};
 use super::script_keys::half_moved;
 use crate::cluster_one_node::own_all_slots;
-use crate::support::{Client, Kind, Server};
+use crate::support::{Client, Kind, Server, holds_within};
 
 /// Runs a transaction, and returns the reply to EXEC.
 fn exec(client: &mut Client, lines: &[&str]) -> String {
@@ -56,5 +56,48 @@ fn watch_protects_a_transaction_with_a_command_for_all_cores() {
             }
         });
         assert_eq!(server.connect().must("GET n").text(), (CLIENTS * TIMES).to_string());
+    }
+}
+
+/// A cluster node with all slots, and a client on each of its cores.
+fn with_three_cores() -> (Server, [Client; 3]) {
+    let server = node(Kind::Slotcore, &["--cores", "3"]);
+    let mut clients = [(); 3].map(|()| server.connect());
+    own_all_slots(&mut clients[0]);
+    (server, clients)
+}
+
+#[test]
+fn a_command_sees_what_the_one_before_has_set_for_the_node() {
+    let (_server, clients) = with_three_cores();
+    for (mut client, key) in clients.into_iter().zip(["b", "foo", "k"]) {
+        let lines =
+            ["CONFIG SET set-max-intset-entries 0", &format!("SADD {key} 1"), &format!("OBJECT ENCODING {key}")];
+        assert_eq!(exec(&mut client, &lines), "[+OK, :1, 'listpack']");
+        client.must("CONFIG SET set-max-intset-entries 512");
+    }
+}
+
+#[test]
+fn blocked_clients_are_served_when_the_transaction_is_over() {
+    let (server, clients) = with_three_cores();
+    for mut client in clients {
+        let mut waiter = server.connect();
+        waiter.send(b"BLPOP jobs 0\r\n");
+        assert!(holds_within(LIMIT, || client.info_number("blocked_clients") == 1));
+        assert_eq!(
+            exec(&mut client, &["RPUSH jobs first", "DBSIZE", "LPOP jobs", "RPUSH jobs second"]),
+            "[:1, :1, 'first', :1]"
+        );
+        assert_eq!(waiter.read().to_string(), "['jobs', 'second']");
+    }
+}
+
+#[test]
+fn no_key_expires_in_the_middle_of_a_transaction() {
+    let (_server, clients) = with_three_cores();
+    for mut client in clients {
+        let lines = ["SET k v PX 1", "EVAL \"for _ = 1, 1000000 do end return 1\" 1 k", "DBSIZE", "GET k"];
+        assert_eq!(exec(&mut client, &lines), "[+OK, :1, :1, 'v']");
     }
 }

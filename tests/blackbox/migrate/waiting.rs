@@ -468,3 +468,20 @@ fn requests_behind_a_write_that_waits_run_although_the_connection_is_reset() {
     assert_eq!(moving.end("+OK\r\n"), "+OK");
     assert!(holds_within(LIMIT, || other.line("MGET k behind").to_string() == "['new', '1']"));
 }
+
+#[test]
+fn a_transaction_for_all_cores_waits_only_if_it_writes_the_key() {
+    let mut moving = Moving::begin(&[]);
+    let mut clients = [(); 3].map(|()| moving.server.connect());
+    for client in &mut clients {
+        let replies = client.pipeline(&["MULTI", "SET other 2", "SCRIPT EXISTS x", "GET k", "EXEC"]);
+        assert_eq!(replies[4].to_string(), "[+OK, [:0], 'old']");
+    }
+    let [reader, writer, _] = &mut clients;
+    writer.pipeline(&["MULTI", "SET other 3", "SCRIPT EXISTS x", "APPEND k new"]);
+    send(writer, &["EXEC"]);
+    assert!(is_silent(writer));
+    assert_eq!(reader.must("GET other").text(), "2");
+    assert_eq!(moving.end("+OK\r\n"), "+OK");
+    assert_eq!(writer.read().to_string(), "[+OK, [:0], :3]");
+}

@@ -1,13 +1,12 @@
 //! Who takes over has the data: what replicas have confirmed is not lost while one that has it could take over.
 
-use std::panic::{catch_unwind, resume_unwind};
-
 use slotcore::base::slot::Slot;
 use slotcore::cluster::machine::{FailoverKind, SetSlot, SetSlotRefusal};
 use slotcore::cluster::node::NodeIndex;
 use slotcore::cluster::state::Health;
 
 use crate::chaos::{self, Plan};
+use crate::for_each_seed;
 use crate::world::{Order, Weather, World};
 
 /// Nodes 0 to 2 are the primaries, 3 and 6 are replicas of the first, 4 and 7 of the second.
@@ -15,15 +14,6 @@ const PLAN: Plan = Plan { primaries: 3, replicas_each: 2, node_timeout_ms: 1000,
 const PRIMARY: usize = 0;
 const REPLICAS: [usize; 2] = [3, 6];
 const MOVED: usize = 4;
-
-fn for_each_seed(count: u64, name: &str, live: impl Fn(u64) + std::panic::RefUnwindSafe) {
-    for seed in crate::seeds(count) {
-        if let Err(panic) = catch_unwind(|| live(seed)) {
-            println!("SLOTCORE_SIM_SEED={seed} cargo test --release --test simulator {name}");
-            resume_unwind(panic);
-        }
-    }
-}
 
 /// A cluster whose replicas are all in step.
 fn settled(seed: u64) -> World {

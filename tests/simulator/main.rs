@@ -1,4 +1,5 @@
-//! Deterministic simulation of clusters: the state machine of `cluster::machine`, many times over, under faults.
+//! Deterministic simulation of clusters: the state machine of `cluster::machine`, many times over, under faults. And
+//! of append-only files (`append_only`).
 //!
 //! ```text
 //! cargo test --release --test simulator                                  a few hundred seeds, new ones each time
@@ -7,6 +8,7 @@
 //! cargo test --release --test simulator a_thousand -- --ignored --nocapture
 //! ```
 
+mod append_only;
 mod by_hand;
 mod chaos;
 mod checks;
@@ -16,7 +18,7 @@ mod granted;
 mod loss;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -62,6 +64,16 @@ fn seeds(count: u64) -> std::ops::Range<u64> {
     let first = number_from_env("SLOTCORE_SIM_FIRST");
     let first = first.unwrap_or_else(|| now.map_or(1, |since| since.as_millis() as u64));
     first..first + number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(count)
+}
+
+/// Runs `live` with so many seeds. If one fails, prints the command that repeats it.
+fn for_each_seed(count: u64, name: &str, live: impl Fn(u64) + std::panic::RefUnwindSafe) {
+    for seed in seeds(count) {
+        if let Err(panic) = catch_unwind(|| live(seed)) {
+            println!("SLOTCORE_SIM_SEED={seed} cargo test --release --test simulator {name}");
+            resume_unwind(panic);
+        }
+    }
 }
 
 #[test]

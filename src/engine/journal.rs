@@ -21,7 +21,7 @@
 
 use super::client::Caller;
 use super::followed::Followed;
-use super::gate;
+use super::keys;
 use super::spec::Keys;
 use super::table::table;
 use crate::base::hex::HexId;
@@ -349,7 +349,7 @@ fn slot_of(words: &[&[u8]]) -> Option<Slot> {
         _ => {
             let mut args = ArgsBuf::default();
             words.iter().for_each(|word| args.push(word));
-            *gate::key_indexes(command.spec(), &args.as_args()).ok()?.first()?
+            *keys::key_indexes(command.spec(), &args.as_args()).ok()?.first()?
         }
     };
     words.get(at).map(|key| key_slot(key))

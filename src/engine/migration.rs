@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::core::{Core, Effect};
-use super::gate;
+use super::keys;
 use super::spec::{CommandSpec, Flags, Group};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
@@ -65,6 +65,6 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Sl
 }
 
 fn first_slot(spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
-    let key = gate::key_indexes(spec, args).ok()?.first().copied()?;
+    let key = keys::key_indexes(spec, args).ok()?.first().copied()?;
     args.get(key).map(crate::base::slot::key_slot)
 }

@@ -17,6 +17,7 @@ pub mod flush;
 pub mod followed;
 pub mod gate;
 pub mod journal;
+pub mod keys;
 pub mod latency;
 pub mod machine;
 pub mod memory_limit;

@@ -10,7 +10,7 @@ use hashbrown::HashSet;
 use super::attention;
 use super::core::Core;
 use super::execute::Call;
-use super::gate;
+use super::keys;
 use crate::keyspace::Key;
 
 /// Keys that are looked at between two looks at the clock.
@@ -52,7 +52,7 @@ pub fn written(core: &mut Core, call: &Call<'_>) {
     let db = call.caller.db;
     let Core { keyspace, own_expiries, .. } = core;
     // What could not be found is in no key either.
-    let _ = gate::for_each_key(call.command.spec(), &call.args, &mut |key| {
+    let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
         if keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
             own_expiries.add((db, key.into()));
         }

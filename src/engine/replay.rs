@@ -4,7 +4,7 @@
 //! or is about a connection, changes nothing and is passed over.
 
 use super::error::CommandError;
-use super::gate;
+use super::keys;
 use super::spec::{CommandSpec, Flags, Keys, Run};
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
@@ -93,7 +93,7 @@ impl Routes {
             return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
         }
         let (mut found, mut has_one_slot) = (None, true);
-        gate::for_each_key(spec, args, &mut |key| {
+        keys::for_each_key(spec, args, &mut |key| {
             let slot = key_slot(key);
             let core = self.owners.owner(slot);
             match found {

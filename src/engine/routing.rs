@@ -13,7 +13,7 @@ use super::client::{Caller, Client};
 use super::core::Core;
 use super::error::CommandError;
 use super::flush;
-use super::gate;
+use super::keys;
 use super::pubsub;
 use super::spec::{CommandSpec, Flags, Group, Keys};
 use super::transactions::Queued;
@@ -165,7 +165,7 @@ struct KeysSeen {
 
 impl KeysSeen {
     fn add(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
-        gate::for_each_key(spec, args, &mut |bytes| {
+        keys::for_each_key(spec, args, &mut |bytes| {
             let first = self.first.get_or_insert_with(|| bytes.to_vec());
             self.has_several |= first != bytes;
             match core.keyspace.glance(DB, Key::new(bytes)) {

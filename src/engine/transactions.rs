@@ -13,6 +13,7 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::{self, Place, Placed};
+use super::keys;
 use super::monitor;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
@@ -209,7 +210,7 @@ fn begin(core: &Core, exec: &Exec) -> bool {
     if core.watches.has_transactions() {
         for queued in exec.queue.iter().filter(|queued| queued.command.spec().may_write()) {
             let args = queued.args.as_args();
-            let places = gate::key_indexes(queued.command.spec(), &args).unwrap_or_default();
+            let places = keys::key_indexes(queued.command.spec(), &args).unwrap_or_default();
             let is_written = |key: &[u8]| places.iter().any(|place| args.get(*place) == Some(key));
             core.watches.abort_transactions(&exec.watch_cores, is_written);
         }

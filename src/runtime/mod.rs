@@ -68,6 +68,7 @@ use ledger::CoreLedger;
 use mesh::Mesh;
 use persistence::append_only::{Folder, Loaded};
 use persistence::loading::{Ends, Inbox, KeyRules, Part, Plan, Prepared, Underway};
+use requests::message::Message;
 use ring::ClientRing;
 use worker::Worker;
 
@@ -294,7 +295,7 @@ fn run_core(
     seed: &Seed,
     first: Option<FirstCore>,
     part: Option<(Inbox, KeyRules)>,
-    mesh: Mesh,
+    mesh: Mesh<Message>,
 ) -> Result<(), String> {
     let (membership, doors, bus, append_only, underway) = first.map_or((None, None, None, None, None), |first| {
         (first.membership, Some(first.doors), first.bus, first.append_only, first.underway)

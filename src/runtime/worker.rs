@@ -30,6 +30,7 @@ use super::mesh::Mesh;
 use super::persistence::disk::Disk;
 use super::process;
 use super::requests::Requests;
+use super::requests::message::Message;
 use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
 use crate::base::clock::TurnClock;
@@ -79,7 +80,7 @@ impl Worker {
     pub fn new(
         mut ring: ClientRing,
         core: Core,
-        mesh: Mesh,
+        mesh: Mesh<Message>,
         census: Arc<Census>,
         doors: Option<Rc<RefCell<Doors>>>,
     ) -> Worker {

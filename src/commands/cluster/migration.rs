@@ -17,6 +17,7 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::gate::{self, Place, Verdict};
+use crate::engine::keys;
 use crate::engine::memory_limit;
 use crate::engine::migration::Order;
 use crate::engine::node::Node;
@@ -440,7 +441,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return refusal(refused("ERR not a command about a key"));
     }
     let mut common = None;
-    let outcome = gate::for_each_key(spec, args, &mut |key| {
+    let outcome = keys::for_each_key(spec, args, &mut |key| {
         let slot = crate::base::slot::key_slot(key);
         match *common.get_or_insert(slot) == slot && slots.contains(slot) {
             true => Ok(()),

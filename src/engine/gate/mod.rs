@@ -13,17 +13,18 @@ use super::client::{Client, CloseReason};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::flush;
+use super::keys::{for_each_key, keys_count};
 use super::memory_limit;
+use super::migration;
 use super::relocation;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::{CommandId, table};
 use super::transactions::{self, Queued};
 use crate::base::core_id::CoreId;
-use crate::base::number::{parse_i64, parse_u64_lenient};
+use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, key_slot};
 use crate::cluster::view::Serving;
-use crate::engine::migration;
 use crate::resp::{Args, ArgsBuf, RespVersion};
 
 /// What happens to a request.
@@ -400,86 +401,6 @@ fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Optio
         Ok(())
     })?;
     Ok(common)
-}
-
-/// Calls `visit` for each key of the command, in order.
-///
-/// # Errors
-/// The error of `visit`, or that of the row's key finder if the arguments are invalid.
-pub fn for_each_key(
-    spec: &CommandSpec,
-    args: &Args<'_>,
-    visit: &mut dyn FnMut(&[u8]) -> Result<(), CommandError>,
-) -> Result<(), CommandError> {
-    for index in key_indexes(spec, args)? {
-        if let Some(key) = args.get(index) {
-            visit(key)?;
-        }
-    }
-    Ok(())
-}
-
-/// Reads the number of keys from the argument at `count_at`. Digits count up to the first other character, as in C's
-/// `atoi`. Returns `None` if there is no number, or if it is larger than the number of arguments behind it. The handler
-/// returns the error for these cases.
-pub fn keys_count(args: &Args<'_>, count_at: usize) -> Option<usize> {
-    let text = args.get(count_at)?.trim_ascii_start();
-    let text = text.strip_prefix(b"+").unwrap_or(text);
-    let digits = text.iter().position(|byte| !byte.is_ascii_digit()).map_or(text, |end| &text[..end]);
-    let count = parse_u64_lenient(digits).and_then(|count| usize::try_from(count).ok())?;
-    (0..args.len().saturating_sub(count_at)).contains(&count).then_some(count)
-}
-
-/// Returns the argument indexes of the command's keys. No index is past the end.
-pub fn key_indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<Vec<usize>, CommandError> {
-    let count = args.len();
-    let mut indexes = match spec.keys {
-        Keys::None | Keys::SlotNumber(_) => Vec::new(),
-        Keys::At(at, _) => vec![at],
-        Keys::Pair(at, _, _) => vec![at, at + 1],
-        Keys::Range { first, last, step, .. } => {
-            let last = if last < 0 { count as isize + last } else { last };
-            (first..=last.max(0) as usize).step_by(step).collect()
-        }
-        Keys::Into(at, _) => (at..count).collect(),
-        Keys::Counted { count_at, .. } => {
-            let first = count_at + 1;
-            (first..first + keys_count(args, count_at).unwrap_or(0)).collect()
-        }
-        Keys::IntoCounted { into, count_at } => {
-            let (first, keys_count) = (count_at + 1, keys_count(args, count_at).unwrap_or(0));
-            let into = (keys_count > 0).then_some(into);
-            into.into_iter().chain(first..first + keys_count).collect()
-        }
-        // Redis searches from the same index for all of these commands, whatever their key specification says.
-        Keys::AndStore { .. } => std::iter::once(1).chain(stored_key(args, STORE_FROM)).collect(),
-        Keys::AtAndFound { finder, .. }
-        | Keys::Behind { finder, .. }
-        | Keys::AtOrBehind { finder, .. }
-        | Keys::Found { finder, .. } => {
-            let mut found = Vec::new();
-            finder(args, &mut found)?;
-            found
-        }
-    };
-    indexes.retain(|index| *index < count);
-    Ok(indexes)
-}
-
-/// Where the options begin in the shortest command with STORE.
-const STORE_FROM: usize = 5;
-
-/// Returns the index of the key after the last STORE or STOREDIST.
-fn stored_key(args: &Args<'_>, from: usize) -> Option<usize> {
-    let (mut index, mut found) = (from, None);
-    while let Some(option) = args.get(index) {
-        if index + 1 < args.len() && (is_word(option, "STORE") || is_word(option, "STOREDIST")) {
-            index += 1;
-            found = Some(index);
-        }
-        index += 1;
-    }
-    found
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::flush;
-use crate::engine::gate;
+use crate::engine::keys;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
 use crate::engine::transactions::{Exec, Queued};
@@ -220,7 +220,7 @@ impl Migrations {
         let mut is_written = false;
         if (spec.flags.has(Flags::WRITE) || spec.runs_script()) && !self.keys.is_empty() {
             // Who has no right keys fails by itself.
-            let _ = gate::for_each_key(spec, args, &mut |key| {
+            let _ = keys::for_each_key(spec, args, &mut |key| {
                 is_written |= self.keys.contains_key(key);
                 Ok(())
             });

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::execute::Call;
-use super::gate;
+use super::keys;
 use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
@@ -57,7 +57,7 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
         return;
     }
     let (db, client) = (usize::from(call.caller.db), call.caller.client);
-    let _ = gate::for_each_key(spec, &call.args, &mut |key| {
+    let _ = keys::for_each_key(spec, &call.args, &mut |key| {
         core.tracking.remember(&mut core.keyspace, db, key, client);
         Ok(())
     });

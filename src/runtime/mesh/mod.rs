@@ -14,10 +14,7 @@
 //!
 //! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
 
-mod message;
 mod queue;
-
-pub use message::Message;
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -37,39 +34,55 @@ use crate::base::core_id::CoreId;
 /// for messages to subscribers does the queue grow instead.
 const ENVELOPES_MAX: usize = 256;
 
+/// What the mesh must know about the messages that it carries.
+pub trait Mail {
+    fn of_requests(batch: Box<RequestBatch>) -> Self;
+
+    fn as_requests(&mut self) -> Option<&mut RequestBatch>;
+
+    /// Whether subscribers would notice if the message left later than the replies to the sender's clients.
+    fn is_for_subscribers(&self) -> bool;
+}
+
 /// Everything that one core sends to another at the end of a turn.
-#[derive(Default)]
-pub struct Envelope {
+pub struct Envelope<M> {
     /// The last cut that the sender had begun when it sent the envelope.
     pub cut: Cut,
     /// The last decree that the sender had applied by then.
     decree: u64,
     /// When it was sent (see `Mesh::now`).
     sent: Option<Instant>,
-    /// Subscribers would notice if the envelope left later than the replies to this core's clients.
+    /// One of the messages is (`Mail::is_for_subscribers`).
     is_for_subscribers: bool,
     pub replies: ReplyBatch,
-    pub messages: Vec<Message>,
+    pub messages: Vec<M>,
 }
 
-impl Envelope {
+impl<M> Default for Envelope<M> {
+    fn default() -> Self {
+        let (cut, replies) = Default::default();
+        Envelope { cut, decree: 0, sent: None, is_for_subscribers: false, replies, messages: Vec::new() }
+    }
+}
+
+impl<M> Envelope<M> {
     fn is_empty(&self) -> bool {
         self.replies.is_empty() && self.messages.is_empty()
     }
 }
 
 /// One core's end of the mesh.
-pub struct Mesh {
+pub struct Mesh<M> {
     me: CoreId,
     /// The last cut that this core has begun.
     cut: Cut,
     /// The number of the last decree that this core has applied. The first one has 1.
     decree: u64,
-    to: Vec<Option<Sender<Envelope>>>,
-    from: Vec<Option<Receiver<Envelope>>>,
+    to: Vec<Option<Sender<Envelope<M>>>>,
+    from: Vec<Option<Receiver<Envelope<M>>>>,
     /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
-    inbox: VecDeque<(CoreId, Envelope)>,
-    outgoing: Vec<Envelope>,
+    inbox: VecDeque<(CoreId, Envelope<M>)>,
+    outgoing: Vec<Envelope<M>>,
     bells: Bells,
     barrier: Barrier,
     heartbeat: Heartbeat,
@@ -77,16 +90,16 @@ pub struct Mesh {
     beats: Option<(u64, bool)>,
 }
 
-impl Mesh {
+impl<M: Mail> Mesh<M> {
     /// Connects `count` cores with one another. Returns their ends of the mesh, by core.
     ///
     /// # Errors
     /// The process has no descriptors left.
-    pub fn build(count: usize) -> std::io::Result<Vec<Mesh>> {
+    pub fn build(count: usize) -> std::io::Result<Vec<Self>> {
         let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
         let barrier = Barrier::new(count);
-        let mut ends: Vec<Mesh> = (0..count)
+        let mut ends: Vec<Self> = (0..count)
             .map(|index| Mesh {
                 inbox: VecDeque::new(),
                 me: CoreId::new(index),
@@ -169,7 +182,7 @@ impl Mesh {
         self.bells.descriptor(self.me)
     }
 
-    pub fn others(&self) -> impl Iterator<Item = CoreId> + use<> {
+    pub fn others(&self) -> impl Iterator<Item = CoreId> + use<M> {
         let me = self.me;
         (0..self.to.len()).map(CoreId::new).filter(move |core| *core != me)
     }
@@ -178,13 +191,10 @@ impl Mesh {
     #[inline]
     pub fn requests_to(&mut self, core: CoreId) -> &mut RequestBatch {
         let messages = &mut self.outgoing[core.index()].messages;
-        if !matches!(messages.last(), Some(Message::Requests(batch)) if batch.has_room()) {
-            messages.push(Message::Requests(Box::new(RequestBatch::after_decree(self.decree))));
+        if !messages.last_mut().and_then(M::as_requests).is_some_and(|batch| batch.has_room()) {
+            messages.push(M::of_requests(Box::new(RequestBatch::after_decree(self.decree))));
         }
-        match messages.last_mut() {
-            Some(Message::Requests(batch)) => batch,
-            _ => unreachable!("just pushed"),
-        }
+        messages.last_mut().and_then(M::as_requests).expect("the last message is a batch")
     }
 
     /// The batch of replies for the clients of `core`, to which the caller appends.
@@ -192,10 +202,10 @@ impl Mesh {
         &mut self.outgoing[core.index()].replies
     }
 
-    pub fn send(&mut self, core: CoreId, message: Message) {
+    pub fn send(&mut self, core: CoreId, message: M) {
         assert!(core != self.me, "a core does not write to itself");
         let envelope = &mut self.outgoing[core.index()];
-        envelope.is_for_subscribers |= matches!(message, Message::Deliver { .. } | Message::Broadcast { .. });
+        envelope.is_for_subscribers |= message.is_for_subscribers();
         envelope.messages.push(message);
     }
 
@@ -265,7 +275,7 @@ impl Mesh {
 
     /// Returns the next of the collected envelopes that may be opened.
     #[inline]
-    pub fn receive(&mut self) -> Option<(CoreId, Envelope)> {
+    pub fn receive(&mut self) -> Option<(CoreId, Envelope<M>)> {
         self.inbox.remove(self.next_to_open()?)
     }
 
@@ -303,6 +313,10 @@ mod tests {
 
     use super::*;
     use crate::base::client_ref::ClientRef;
+    use crate::runtime::requests::message::Message;
+
+    type Mesh = super::Mesh<Message>;
+    type Envelope = super::Envelope<Message>;
 
     impl Mesh {
         fn take(&mut self) -> Option<(CoreId, Envelope)> {

@@ -162,7 +162,7 @@ mod tests {
             (Sink { client_id, socket: ours.into(), sent_bytes: Arc::default() }, theirs)
         });
         let (sinks, readers) = pairs.unzip();
-        let bell = crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull();
+        let bell = crate::runtime::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST);
         (FileStream::begin(source, patience, sinks, bell).unwrap(), readers)
     }
 

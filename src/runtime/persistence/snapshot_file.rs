@@ -301,7 +301,7 @@ mod tests {
     }
 
     fn bell() -> BellPull {
-        crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
+        crate::runtime::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST)
     }
 
     #[test]

@@ -261,7 +261,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     fn bell() -> BellPull {
-        crate::runtime::mesh::Mesh::build(1).unwrap().remove(0).bell_pull()
+        crate::runtime::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST)
     }
 
     fn settings(patience_ms: u64) -> StreamSettings {

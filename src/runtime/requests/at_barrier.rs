@@ -19,10 +19,10 @@
 use std::collections::VecDeque;
 
 use super::Requests;
+use super::message::Message;
 use super::pieces::Pieces;
 use crate::base::clock::TurnClock;
 use crate::runtime::barrier::{CallNumber, Met, News};
-use crate::runtime::mesh::Message;
 
 /// What one core wants of the barrier.
 #[derive(Default)]

@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Requests;
+use super::message::Message as ToCore;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, standstill_ms};
@@ -31,7 +32,6 @@ use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::runtime::bus::{Bus, Flow, RingOrder};
-use crate::runtime::mesh::Message as ToCore;
 
 /// The cluster's periodic work is done so often, whatever `hz` is.
 const TICK_MS: u64 = 100;

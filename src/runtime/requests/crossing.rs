@@ -1,6 +1,7 @@
 //! Requests and replies that cross between cores: batches, commands of every core, and all other messages.
 
 use super::door::{WatchingExec, Work};
+use super::message::Message;
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
 use crate::commands::debug;
@@ -12,7 +13,7 @@ use crate::engine::spec::{Flags, Group};
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::{Envelope, Message};
+use crate::runtime::mesh::Envelope;
 
 impl Requests {
     pub(super) fn gather(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
@@ -108,7 +109,7 @@ impl Requests {
         worked
     }
 
-    pub(super) fn open(&mut self, from: CoreId, mut envelope: Envelope) {
+    pub(super) fn open(&mut self, from: CoreId, mut envelope: Envelope<Message>) {
         // What is in it may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
             self.begin_cut(envelope.cut);

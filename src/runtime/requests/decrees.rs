@@ -1,11 +1,11 @@
 //! Decrees: values that core 0 publishes to all cores, in one order (see `mesh`).
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
-use crate::runtime::mesh::Message;
 
 /// Decrees that core 0 has sent, until every core has applied them.
 pub(super) struct Publishing {

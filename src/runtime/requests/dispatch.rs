@@ -1,6 +1,7 @@
 //! Passes one request through the gate and to the core that runs it.
 
 use super::Requests;
+use super::message::Message;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, ReplyMode};
 use crate::engine::core::Effect;
@@ -11,7 +12,6 @@ use crate::engine::spec::{Flags, Group, Run};
 use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 impl Requests {
     #[inline]

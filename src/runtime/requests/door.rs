@@ -6,6 +6,7 @@
 
 use super::Requests;
 use super::exec_state::SharedState;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::client::Caller;
 use crate::engine::error::CommandError;
@@ -16,7 +17,6 @@ use crate::engine::transactions::{self, Exec};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 /// What a client wants a core to do.
 pub(super) enum Work {

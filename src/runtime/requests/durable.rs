@@ -4,6 +4,7 @@
 use std::fs::File;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::execute::Share;
 use crate::engine::journal::JournalReader;
@@ -12,7 +13,6 @@ use crate::persistence::append_only::orders::{AppendFile, SwitchKind};
 use crate::persistence::append_only::recorder::{Action, Recorder};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
-use crate::runtime::mesh::Message;
 
 /// What waits for the disk.
 pub enum Unreleased {

@@ -4,12 +4,12 @@ use hashbrown::HashMap;
 use slab::Slab;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
 use crate::engine::journal::JournalReader;
 use crate::persistence::append_only::recorder::Asker;
-use crate::runtime::mesh::Message;
 
 /// Ids from here on stand for targets of migrations, not for clients.
 pub(super) const MIGRATIONS: u64 = 1 << 62;

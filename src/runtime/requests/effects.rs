@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
@@ -14,7 +15,6 @@ use crate::engine::tracking::{self, Told};
 use crate::resp::RespVersion;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 impl Requests {
     /// Carries out what handlers have asked for.

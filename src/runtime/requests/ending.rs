@@ -11,12 +11,12 @@
 //! BGREWRITEAOF, which it had given up, begin anew. A SIGINT behind another signal ends the process at once.
 
 use super::Requests;
+use super::message::Message;
 use super::snapshots::{Outcome, Waiting, error_reply};
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
 use crate::engine::error::CommandError;
 use crate::persistence::saving::{SaveFor, ShutdownOptions};
-use crate::runtime::mesh::Message;
 use crate::runtime::process;
 use crate::runtime::supervisor;
 

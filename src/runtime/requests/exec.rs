@@ -13,6 +13,7 @@
 use super::Requests;
 use super::door::Work;
 use super::exec_state::SharedState;
+use super::message::Message;
 use super::standing::BegunExec;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Caller, Client};
@@ -28,7 +29,6 @@ use crate::engine::watch::ExecState;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 /// A transaction that waits to hear about keys on other cores: whether they have changed, or have left.
 pub(super) struct WatchedExec {

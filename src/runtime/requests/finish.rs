@@ -4,6 +4,7 @@
 //! request that has run goes through [`Requests::finish`].
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::client::Caller;
 use crate::engine::execute::{Call, Share};
@@ -12,7 +13,6 @@ use crate::engine::table::CommandId;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 impl Requests {
     /// Whether the reply is complete and may leave as soon as the handler returns. The call must not be one that may

@@ -1,6 +1,7 @@
 //! From received bytes to requests: parsing in place, reading ahead, and the cases in which a client's requests must
 //! wait.
 
+use super::message::Message;
 use super::{PREFETCH_MIN, Requests};
 use crate::base::client_ref::ClientRef;
 use crate::engine::blocking;
@@ -10,7 +11,6 @@ use crate::resp::{
 };
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 impl Requests {
     /// Takes received bytes and runs the complete requests in them.

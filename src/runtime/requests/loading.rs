@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::cluster::machine::{Machine, SetSlot};
@@ -23,7 +24,6 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 use crate::runtime::log;
-use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::loading::{Ends, LoadOrder, Part, Plan, Prepared, Slice, Source, Underway};
 use crate::runtime::process;

@@ -41,6 +41,7 @@ mod held;
 mod input;
 mod limits;
 mod loading;
+pub mod message;
 mod migrate;
 mod migration;
 mod output;
@@ -53,13 +54,6 @@ mod save_queue;
 mod snapshot_header;
 mod snapshots;
 mod standing;
-
-pub use exec_state::SharedState;
-pub use migration::MigrationMessage;
-pub use relocation::RelocationMessage;
-pub use replication::LogMark;
-pub use replication::apply::ApplyBatch;
-pub use replication::arrivals::Arrival;
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -79,6 +73,7 @@ use exec::WatchedExec;
 use files::Files;
 use held::HeldRequests;
 use loading::NextReload;
+use message::Message;
 use migrate::Migrating;
 use pausing::Pauses;
 use put_off::PutOff;
@@ -92,7 +87,7 @@ use super::batch::{OwnedCall, ReplyTarget};
 use super::census::Census;
 use super::connection::Connection;
 use super::listen::Accepted;
-use super::mesh::{Mesh, Message};
+use super::mesh::Mesh;
 use super::persistence::append_only::Folder;
 use super::persistence::loading::{Part, Underway};
 use super::persistence::snapshot::CoreWalk;
@@ -126,7 +121,7 @@ struct Gather {
 /// The requests of one core.
 pub struct Requests {
     pub core: Core,
-    pub mesh: Mesh,
+    pub mesh: Mesh<Message>,
     census: Arc<Census>,
     /// By the client's index in `core.clients`. `None` while the connection's input is being run.
     connections: Vec<Option<Box<Connection>>>,
@@ -234,7 +229,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    pub fn new(mut core: Core, mesh: Mesh, census: Arc<Census>) -> Requests {
+    pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> Requests {
         core.startup_bytes = (core.memory)().allocated_bytes;
         // So no two cores use the same number.
         let last_exec = (core.id.index() as u64) << 48;

@@ -8,10 +8,10 @@
 use hashbrown::HashMap;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::execute::Share;
 use crate::engine::table::CommandId;
-use crate::runtime::mesh::Message;
 
 /// A share of this core that waits for the others.
 #[derive(Default)]

@@ -10,10 +10,11 @@
 //!
 //! A replica puts off what its primary sends as well: the script would see its keys change.
 
+use super::Requests;
 use super::door::Work;
-use super::{ApplyBatch, Requests};
+use super::message::Message;
+use super::replication::apply::ApplyBatch;
 use crate::base::core_id::CoreId;
-use crate::runtime::mesh::Message;
 
 /// What waits on one core.
 #[derive(Default)]

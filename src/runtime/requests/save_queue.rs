@@ -4,9 +4,9 @@
 //! replica, every core has applied what has come from the primary. Nothing more is received from it until then.
 
 use super::Requests;
+use super::message::Message;
 use super::snapshots::Waiting;
 use crate::persistence::saving::SaveFor;
-use crate::runtime::mesh::Message;
 
 /// How long replicas, rewrites and DEBUG RELOAD wait for a slow script.
 const PATIENCE_MS: u64 = 5000;

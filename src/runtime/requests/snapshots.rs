@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 
 use super::Requests;
+use super::message::Message;
 use super::snapshot_header::Front;
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
@@ -25,7 +26,6 @@ use crate::persistence::saving::SaveFor;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::batch::ReplyTarget;
-use crate::runtime::mesh::Message;
 use crate::runtime::persistence::snapshot::{AtCut, Chunk, Cut, CutPlan, WINDOW_BYTES};
 use crate::runtime::persistence::snapshot_file::{FileSettings, SnapshotFile, Written};
 use crate::runtime::persistence::snapshot_target::SnapshotTarget;
@@ -536,7 +536,7 @@ pub(super) fn error_reply(error: &CommandError) -> Box<ReplyBuffer> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::mesh::Mesh;
+    use crate::runtime::bells::Bells;
 
     #[test]
     fn no_core_s_chunk_comes_between_the_parts_of_another_s_entry() {
@@ -546,7 +546,7 @@ mod tests {
         let temporary_end = name.clone();
         let settings =
             FileSettings { folder: folder.clone(), name, temporary_end, checksum: false, incremental_fsync: false };
-        let bell = Mesh::build(1).unwrap().remove(0).bell_pull();
+        let bell = Bells::new(1).unwrap().pull(CoreId::FIRST);
         let mut save = Save {
             purpose: SaveFor::Background,
             number: 1,

@@ -1,6 +1,7 @@
 //! Scripts that take too long, and transactions that stand still with a script of theirs (`engine::scripting::parked`).
 
 use super::Requests;
+use super::message::Message;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::execute;
@@ -9,7 +10,6 @@ use crate::engine::transactions::{self, Exec, Ran};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
-use crate::runtime::mesh::Message;
 
 /// A transaction that has begun to run on this core.
 pub(super) struct BegunExec {

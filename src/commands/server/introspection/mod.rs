@@ -11,7 +11,7 @@ use crate::base::glob;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::gate::{key_indexes, keys_count};
+use crate::engine::keys::{key_indexes, keys_count};
 use crate::engine::spec::{Access, Arity, CATEGORIES, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf, Reply};

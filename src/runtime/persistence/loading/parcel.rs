@@ -364,13 +364,13 @@ impl Dealer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::mesh::Mesh;
+    use crate::runtime::bells::Bells;
 
     /// A core may give much back before the reader looks.
     #[test]
     fn every_parcel_comes_back() {
-        let meshes = Mesh::build(1).unwrap();
-        let (mut dealer, mut inboxes) = connect(1, &Arc::new(Shared::new(0, 0)), meshes[0].bells());
+        let bells = Bells::new(1).unwrap();
+        let (mut dealer, mut inboxes) = connect(1, &Arc::new(Shared::new(0, 0)), bells);
         for _ in 0..3 {
             for _ in 0..PARCELS_MAX {
                 assert!(dealer.push(0, Parcel::default()).is_ok());

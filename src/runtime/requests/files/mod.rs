@@ -36,11 +36,11 @@ use std::sync::mpsc::{Receiver, channel};
 use hashbrown::HashSet;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
 use crate::persistence::append_only::orders::{AppendFile, FileReport, Order, SwitchKind};
 use crate::persistence::saving::ShutdownOptions;
-use crate::runtime::mesh::Message;
 use crate::runtime::persistence::append_only::folder::remove;
 use crate::runtime::persistence::append_only::{Folder, FolderJob};
 use crate::runtime::supervisor;

@@ -25,6 +25,7 @@ use export::{Books, Exporter};
 use link::Link;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -40,7 +41,6 @@ use crate::engine::migration::{MigrationView, Order};
 use crate::engine::transactions::Queued;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::allocator::Uncounted;
-use crate::runtime::mesh::Message;
 
 /// Jobs are looked after so often.
 const TICK_MS: u64 = 100;

@@ -50,6 +50,7 @@ use balance::{Balance, CoreLoad};
 use outstanding::Outstanding;
 
 use super::Requests;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
@@ -58,7 +59,6 @@ use crate::engine::relocation::{self, Moved, Relocation};
 use crate::engine::tracking;
 use crate::persistence::append_only::orders::SwitchKind;
 use crate::runtime::batch::ReplyTarget;
-use crate::runtime::mesh::Message;
 
 /// An order that could not be carried out for so long is given up.
 const PATIENCE_MS: u64 = 10_000;

@@ -10,8 +10,8 @@ use super::LogMark;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
 use crate::replication::replicas::{ReplicaQuestion, ReplicaWait};
-use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::message::Message;
 
 /// Marks that have come, by the client that waits and the number of its wait: core 0's.
 #[derive(Default)]

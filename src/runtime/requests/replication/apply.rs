@@ -21,10 +21,10 @@ use crate::engine::spec::{Flags, Run};
 use crate::engine::table::table;
 use crate::resp::{Args, ReplyBuffer, RespVersion, write_request};
 use crate::runtime::batch::RequestBatch;
-use crate::runtime::mesh::Message;
 use crate::runtime::process;
 use crate::runtime::requests::Requests;
 use crate::runtime::requests::durable_waits::PRIMARY;
+use crate::runtime::requests::message::Message;
 
 /// Bytes of the stream that cores have been sent and not applied: from here on no more is received, and below half of it again.
 const UNAPPLIED_BYTES_MAX: u64 = 16 << 20;

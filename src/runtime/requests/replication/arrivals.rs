@@ -10,8 +10,8 @@ use crate::base::core_id::CoreId;
 use crate::engine::client::Client;
 use crate::replication::replicas::SyncRequest;
 use crate::runtime::connection::{Connection, ConnectionParts};
-use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::message::Message;
 
 /// A client that moves to core 0.
 pub struct Arrival {

@@ -10,8 +10,8 @@ use crate::replication::replicas::ReplicaState;
 use crate::replication::state::Hold;
 use crate::resp::write_request;
 use crate::runtime::allocator::Uncounted;
-use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::message::Message;
 
 /// What a replica's connection holds at most of the log: enough to keep its socket busy.
 const WINDOW_BYTES: usize = 256 << 10;

@@ -19,8 +19,8 @@ use hashbrown::HashMap;
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::Machine;
 use crate::replication::state::{Hold, HoldStage};
-use crate::runtime::mesh::Message;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::message::Message;
 
 /// One core's part, and core 0's books.
 #[derive(Default)]

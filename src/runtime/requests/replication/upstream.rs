@@ -34,11 +34,11 @@ use crate::replication::history::History;
 use crate::replication::upstream::{FollowOrder, Link as LinkState, Transfer, Upstream};
 use crate::runtime::connection::Connection;
 use crate::runtime::log;
-use crate::runtime::mesh::Message;
 use crate::runtime::persistence::loading::{Ends, HistoryFacts, LoadOrder, Plan, Prepared, Underway};
 use crate::runtime::process;
 use crate::runtime::replication::link::{Link, LinkSettings, Made, Received, Report};
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::message::Message;
 use crate::runtime::requests::snapshots::Outcome;
 
 /// After an attempt that failed, the next one waits so long.

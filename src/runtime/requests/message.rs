@@ -2,6 +2,12 @@
 
 use bytes::Bytes;
 
+use super::exec_state::SharedState;
+use super::migration::MigrationMessage;
+use super::relocation::RelocationMessage;
+use super::replication::LogMark;
+use super::replication::apply::ApplyBatch;
+use super::replication::arrivals::Arrival;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
@@ -18,9 +24,9 @@ use crate::replication::state::Hold;
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::listen::Accepted;
+use crate::runtime::mesh::Mail;
 use crate::runtime::persistence::loading::LoadOrder;
 use crate::runtime::persistence::snapshot::{AtCut, Chunk};
-use crate::runtime::requests::{ApplyBatch, Arrival, LogMark, MigrationMessage, RelocationMessage, SharedState};
 
 /// Everything except replies, in order.
 pub enum Message {
@@ -268,4 +274,19 @@ pub enum Message {
     Connection(Box<Accepted>),
     /// The receiver must stop.
     Stop,
+}
+
+impl Mail for Message {
+    fn of_requests(batch: Box<RequestBatch>) -> Message {
+        Message::Requests(batch)
+    }
+
+    #[inline]
+    fn as_requests(&mut self) -> Option<&mut RequestBatch> {
+        if let Message::Requests(batch) = self { Some(batch) } else { None }
+    }
+
+    fn is_for_subscribers(&self) -> bool {
+        matches!(self, Message::Deliver { .. } | Message::Broadcast { .. })
+    }
 }

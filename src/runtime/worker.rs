@@ -142,16 +142,7 @@ impl Worker {
         worked |= self.requests.take_messages();
         worked |= self.take_completions();
         worked |= self.requests.take_messages();
-        worked |= self.requests.load_slice();
-        worked |= self.requests.attend_script();
-        worked |= self.requests.attend_save();
-        worked |= self.requests.attend_files();
-        worked |= self.requests.attend_sync();
-        worked |= self.requests.attend_upstream();
-        worked |= self.requests.attend_bus();
-        worked |= self.requests.attend_migrations();
-        worked |= self.requests.attend_key_moves();
-        worked |= self.requests.attend_relocations();
+        worked |= self.requests.attend_features();
         self.requests.settle();
         worked |= self.requests.tell_dropped(TOLD_PER_TURN);
         if worked || self.requests.is_easing() {
@@ -191,13 +182,7 @@ impl Worker {
     fn enter(&mut self, busy: bool) -> io::Result<()> {
         self.arm_deadline();
         let sends = std::mem::take(&mut self.sends_submitted);
-        if !self.naps
-            && (sends > 0
-                || self.requests.is_walking()
-                || self.requests.is_dumping()
-                || self.requests.awaits_relocation()
-                || self.requests.appending.recorder.writes_soon())
-        {
+        if !self.naps && (sends > 0 || self.requests.naps()) {
             self.naps = true;
             self.ring.nap_after(NAP);
         }

@@ -13,7 +13,7 @@ use super::client::{Client, CloseReason};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::flush;
-use super::keys::{for_each_key, keys_count};
+use super::keys::for_each_key;
 use super::memory_limit;
 use super::migration;
 use super::relocation;

@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message as ToCore;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
@@ -32,6 +33,9 @@ use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::runtime::bus::{Bus, Flow, RingOrder};
+
+pub(super) const FEATURE: Feature =
+    Feature { attend: Requests::attend_bus, has_work: Requests::has_bus_work, ..Feature::IDLE };
 
 /// The cluster's periodic work is done so often, whatever `hz` is.
 const TICK_MS: u64 = 100;
@@ -152,7 +156,7 @@ impl Requests {
     }
 
     /// The end of a turn: what has gathered becomes a step. True when there was anything.
-    pub fn attend_bus(&mut self) -> bool {
+    fn attend_bus(&mut self) -> bool {
         let Some(on_bus) = &mut self.on_bus else { return false };
         if !on_bus.is_open {
             return self.open_bus_if_loaded();
@@ -186,7 +190,7 @@ impl Requests {
         true
     }
 
-    pub fn has_bus_work(&self) -> bool {
+    fn has_bus_work(&self) -> bool {
         self.on_bus.as_ref().is_some_and(|bus| bus.is_open && (!bus.published.is_empty() || !bus.lost.is_empty()))
     }
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -29,9 +30,15 @@ use crate::runtime::persistence::loading::{Ends, LoadOrder, Part, Plan, Prepared
 use crate::runtime::process;
 use crate::runtime::supervisor;
 
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::load_slice,
+    has_work: |requests| requests.has_more_to_load() || requests.is_reload_due(),
+    ..Feature::IDLE
+};
+
 impl Requests {
     /// Loads a slice, while there is something to load. True when there was.
-    pub fn load_slice(&mut self) -> bool {
+    fn load_slice(&mut self) -> bool {
         let Some(mut part) = self.loading.take() else { return false };
         let dirty = self.core.keyspace.stats.dirty;
         let came_to = part.slice(&mut self.core);

@@ -14,11 +14,19 @@ use bytes::Bytes;
 
 use super::Requests;
 use super::door::Work;
+use super::features::Feature;
 use crate::engine::migrate::{self, Dialogue, Dumper, Outcome};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bus::RingOrder;
 use crate::runtime::migrate::{Event, Found, LINKS_PER_TARGET_MAX, Links, Search, Target};
 use crate::runtime::persistence::pace::Pace;
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::attend_key_moves,
+    has_work: Requests::has_key_moves_work,
+    naps: Requests::is_dumping,
+    tick: Requests::tick_key_moves,
+};
 
 /// While so many bytes wait to leave, no more are made.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -95,7 +103,7 @@ impl Requests {
     // ---- jobs --------------------------------------------------------------------------------------------------------
 
     /// The end of a turn: takes up new jobs, goes on with those under way. True when there was anything to do.
-    pub fn attend_key_moves(&mut self) -> bool {
+    fn attend_key_moves(&mut self) -> bool {
         // What the last turn answered has left.
         self.tell_that_moves_have_ended();
         let has_restored = self.makes_values() && self.restore_slices();

@@ -19,6 +19,7 @@
 //! - `finish`, `durable`: replies, and those that wait for the disk
 //! - `loading`: data files that are loaded
 //! - `output`: what clients are sent, and how much may wait for them
+//! - `features`: what works in the background
 //! - `limits` and `snapshots`: work at the end of a turn
 //! - `ending`: the end of the node
 
@@ -35,6 +36,7 @@ mod effects;
 mod ending;
 mod exec;
 mod exec_state;
+mod features;
 mod files;
 mod finish;
 mod held;
@@ -469,21 +471,8 @@ impl Requests {
             || !self.released.is_empty()
             || !self.own_watches_ended.is_empty()
             || self.easing
-            || self.appending.recorder.has_orders()
-            || self.has_own_durable()
-            || self.files.have_ended()
-            || self.has_own_counts()
-            || self.has_arrivals()
-            || self.is_asked_save_due()
-            || self.is_walk_due()
-            || self.is_export_due()
-            || self.is_save_over()
             || self.has_debts()
-            || self.core.has_script_to_go_on_with()
-            || self.has_more_to_load()
-            || self.is_reload_due()
-            || self.has_bus_work()
-            || self.has_key_moves_work()
+            || self.have_features_work()
             || self.is_barrier_due()
     }
 
@@ -550,17 +539,11 @@ impl Requests {
         }
         self.account_all();
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
-        self.tick_key_moves();
-        self.count_snapshots_sent();
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
+        self.tick_features();
         if self.core.id == CoreId::FIRST {
-            self.tick_upstream();
-            self.tick_saving();
-            self.tick_rebalancing();
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
-        } else {
-            self.tell_append_size();
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
     }

@@ -15,6 +15,7 @@
 use std::collections::VecDeque;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use super::snapshot_header::Front;
 use crate::base::core_id::CoreId;
@@ -29,6 +30,17 @@ use crate::runtime::batch::ReplyTarget;
 use crate::runtime::persistence::snapshot::{AtCut, Chunk, Cut, CutPlan, WINDOW_BYTES};
 use crate::runtime::persistence::snapshot_file::{FileSettings, SnapshotFile, Written};
 use crate::runtime::persistence::snapshot_target::SnapshotTarget;
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::attend_save,
+    has_work: |requests| requests.is_asked_save_due() || requests.is_walk_due() || requests.is_save_over(),
+    naps: Requests::is_walking,
+    tick: |requests| {
+        if requests.core.id == CoreId::FIRST {
+            requests.tick_saving();
+        }
+    },
+};
 
 /// A reply that waits, and for whom.
 pub(super) type Waiting = (ReplyTarget, Box<ReplyBuffer>);
@@ -349,7 +361,7 @@ impl Requests {
     }
 
     /// Takes in what the file's writer reports (core 0). True when there was anything.
-    pub fn attend_save(&mut self) -> bool {
+    fn attend_save(&mut self) -> bool {
         let mut worked = false;
         while let Some(report) = self.save.as_ref().and_then(|save| save.file.as_ref()?.report()) {
             worked = true;

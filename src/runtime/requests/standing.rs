@@ -1,6 +1,7 @@
 //! Scripts that take too long, and transactions that stand still with a script of theirs (`engine::scripting::parked`).
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -10,6 +11,12 @@ use crate::engine::transactions::{self, Exec, Ran};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::attend_script,
+    has_work: |requests| requests.core.has_script_to_go_on_with(),
+    ..Feature::IDLE
+};
 
 /// A transaction that has begun to run on this core.
 pub(super) struct BegunExec {
@@ -80,7 +87,7 @@ impl Requests {
     }
 
     /// Goes on with a script that stands still. Returns true if there is one.
-    pub fn attend_script(&mut self) -> bool {
+    fn attend_script(&mut self) -> bool {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }

@@ -36,6 +36,7 @@ use std::sync::mpsc::{Receiver, channel};
 use hashbrown::HashSet;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
@@ -44,6 +45,19 @@ use crate::persistence::saving::ShutdownOptions;
 use crate::runtime::persistence::append_only::folder::remove;
 use crate::runtime::persistence::append_only::{Folder, FolderJob};
 use crate::runtime::supervisor;
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::attend_files,
+    has_work: |requests| {
+        requests.appending.recorder.has_orders() || requests.has_own_durable() || requests.files.have_ended()
+    },
+    naps: |requests| requests.appending.recorder.writes_soon(),
+    tick: |requests| {
+        if requests.core.id != CoreId::FIRST {
+            requests.tell_append_size();
+        }
+    },
+};
 
 pub(super) use rewrite::Rewrite;
 
@@ -209,7 +223,7 @@ impl Requests {
     }
 
     /// Takes in what the thread has done with the folder, and begins or ends. True when it has done something.
-    pub fn attend_files(&mut self) -> bool {
+    fn attend_files(&mut self) -> bool {
         if self.core.id != CoreId::FIRST {
             return false;
         }

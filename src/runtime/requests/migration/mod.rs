@@ -25,6 +25,7 @@ use export::{Books, Exporter};
 use link::Link;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -41,6 +42,9 @@ use crate::engine::migration::{MigrationView, Order};
 use crate::engine::transactions::Queued;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::allocator::Uncounted;
+
+pub(super) const FEATURE: Feature =
+    Feature { attend: Requests::attend_migrations, has_work: Requests::is_export_due, ..Feature::IDLE };
 
 /// Jobs are looked after so often.
 const TICK_MS: u64 = 100;
@@ -433,7 +437,7 @@ impl Requests {
     }
 
     /// Core 0's look at its jobs, each turn. True when something was done.
-    pub fn attend_migrations(&mut self) -> bool {
+    fn attend_migrations(&mut self) -> bool {
         if self.core.node.as_ref().is_none_or(|node| node.migrations.is_empty()) || self.core.disk.loading {
             return false;
         }

@@ -50,6 +50,7 @@ use balance::{Balance, CoreLoad};
 use outstanding::Outstanding;
 
 use super::Requests;
+use super::features::Feature;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -59,6 +60,17 @@ use crate::engine::relocation::{self, Moved, Relocation};
 use crate::engine::tracking;
 use crate::persistence::append_only::orders::SwitchKind;
 use crate::runtime::batch::ReplyTarget;
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: Requests::attend_relocations,
+    naps: Requests::awaits_relocation,
+    tick: |requests| {
+        if requests.core.id == CoreId::FIRST {
+            requests.tick_rebalancing();
+        }
+    },
+    ..Feature::IDLE
+};
 
 /// An order that could not be carried out for so long is given up.
 const PATIENCE_MS: u64 = 10_000;
@@ -241,7 +253,7 @@ impl Requests {
     }
 
     /// Goes on with what waits for something, each turn. True when there was something to do.
-    pub fn attend_relocations(&mut self) -> bool {
+    fn attend_relocations(&mut self) -> bool {
         let mut worked = false;
         if self.relocating.preparing.is_some() {
             worked |= self.go_on_preparing();

@@ -27,8 +27,22 @@ pub mod upstream;
 
 use acks::{Count, Marks};
 
+use super::features::Feature;
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::replication::replicas::{ReplicaQuestion, SyncRequest};
+
+pub(super) const FEATURE: Feature = Feature {
+    attend: |requests| requests.attend_sync() | requests.attend_upstream(),
+    has_work: |requests| requests.has_own_counts() || requests.has_arrivals(),
+    tick: |requests| {
+        requests.count_snapshots_sent();
+        if requests.core.id == CoreId::FIRST {
+            requests.tick_upstream();
+        }
+    },
+    ..Feature::IDLE
+};
 
 /// One core's part in it, and core 0's books that are not `commands::replication`'s.
 #[derive(Default)]

@@ -430,7 +430,7 @@ impl Requests {
     }
 
     /// Takes in what is reported of a file on its way to replicas (core 0). True when there was anything.
-    pub fn attend_sync(&mut self) -> bool {
+    pub(super) fn attend_sync(&mut self) -> bool {
         let mut worked = self.send_ready_file();
         for stream in std::mem::take(&mut self.replicating.sync.files) {
             let mut has_ended = false;

@@ -129,7 +129,7 @@ impl Requests {
     }
 
     /// Core 0's look at its link, each turn. True when something was done.
-    pub fn attend_upstream(&mut self) -> bool {
+    pub(super) fn attend_upstream(&mut self) -> bool {
         // A stream is dealt out by a table that stays.
         if self.core.node.is_none() || self.is_relocating() {
             return false;

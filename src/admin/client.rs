@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Failure;
 use super::names::Names;
-use super::own_node::Place;
+use super::own_node::ListenAddress;
 use super::reply::{Reply, read_reply};
 use super::stream::Stream;
 use crate::resp::write_request;
@@ -202,10 +202,10 @@ impl Client {
     ///
     /// # Errors
     /// Nobody listens there, or the password is refused.
-    pub fn connect_here(place: &Place, credentials: &Credentials) -> Result<Client, Trouble> {
+    pub fn connect_here(place: &ListenAddress, credentials: &Credentials) -> Result<Client, Trouble> {
         let stream = match place {
-            Place::Port(address) => Stream::connect(address, CONNECT_LIMIT),
-            Place::Socket(path) => Stream::connect_unix(path),
+            ListenAddress::Port(address) => Stream::connect(address, CONNECT_LIMIT),
+            ListenAddress::Socket(path) => Stream::connect_unix(path),
         };
         Client::over(stream.map_err(TroubleKind::Unreachable), place.to_string(), credentials, REPLY_LIMIT)
     }

@@ -12,34 +12,34 @@ use crate::config::Config;
 
 /// One place where the node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ListenAddress {
     Port(SocketAddr),
     Socket(PathBuf),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ListenAddress {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Port(address) => address.fmt(out),
-            Place::Socket(path) => path.display().fmt(out),
+            ListenAddress::Port(address) => address.fmt(out),
+            ListenAddress::Socket(path) => path.display().fmt(out),
         }
     }
 }
 
 /// The places to try, in this order: loopback addresses, other addresses in the order of `bind`, and without a port the Unix socket. There
 /// is always one. `folder`: where the node works, as this process names it.
-pub fn places(config: &Config, folder: &Path) -> Vec<Place> {
+pub fn places(config: &Config, folder: &Path) -> Vec<ListenAddress> {
     let own = own_addresses();
     let mut ports: Vec<SocketAddr> = config.bind.iter().filter_map(|name| address_of(name, config.port)).collect();
     ports.retain(|address| address.ip().is_loopback() || own.contains(&address.ip()));
     ports.sort_by_key(|address| !address.ip().is_loopback());
-    let socket = || Place::Socket(folder.join(&config.unixsocket));
-    let mut places: Vec<Place> = match (config.port, config.unixsocket.is_empty()) {
+    let socket = || ListenAddress::Socket(folder.join(&config.unixsocket));
+    let mut places: Vec<ListenAddress> = match (config.port, config.unixsocket.is_empty()) {
         (0, false) => vec![socket()],
-        _ => ports.into_iter().map(Place::Port).collect(),
+        _ => ports.into_iter().map(ListenAddress::Port).collect(),
     };
     if places.is_empty() {
-        places.push(Place::Port(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), config.port)));
+        places.push(ListenAddress::Port(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), config.port)));
     }
     places
 }
@@ -49,7 +49,7 @@ pub fn places(config: &Config, folder: &Path) -> Vec<Place> {
 /// # Errors
 /// Nobody answers, or the password is refused: what the first place said. A refusal stands before a place where nobody
 /// listens.
-pub fn connect(places: &[Place], credentials: &Credentials) -> Result<Client, Trouble> {
+pub fn connect(places: &[ListenAddress], credentials: &Credentials) -> Result<Client, Trouble> {
     let mut first: Option<Trouble> = None;
     for place in places {
         match Client::connect_here(place, credentials) {
@@ -111,7 +111,8 @@ mod tests {
             ("-192.0.2.1 127.0.0.2 -::*", "127.0.0.2:7000 [::1]:7000"),
             ("-192.0.2.1", "127.0.0.1:7000"),
         ] {
-            let found: Vec<String> = places(&config(bind), Path::new("")).iter().map(Place::to_string).collect();
+            let found: Vec<String> =
+                places(&config(bind), Path::new("")).iter().map(ListenAddress::to_string).collect();
             assert_eq!(found.join(" "), expected, "{bind}");
         }
         let socket = |port| {

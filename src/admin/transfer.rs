@@ -54,7 +54,7 @@ pub struct Moved {
 pub struct Ground<'c> {
     settings: &'c Settings,
     moving: &'c Moving,
-    primaries: Vec<Place>,
+    primaries: Vec<MoveEnd>,
     /// Connections to sources that no lane uses.
     spare: Vec<(HexId, Client)>,
     /// When the nodes from which other administrators are kept last heard of this one.
@@ -62,7 +62,7 @@ pub struct Ground<'c> {
 }
 
 /// A primary: its id, where it is, whether it goes on serving while it sends keys, and whether it moves slots as a whole.
-struct Place {
+struct MoveEnd {
     id: HexId,
     address: HostPort,
     /// For slot states; the lanes have connections of their own.
@@ -111,7 +111,7 @@ impl<'c> Ground<'c> {
     pub fn connect(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         self.release();
         for member in cluster.primaries() {
-            self.primaries.push(Place::new(member, self.settings)?);
+            self.primaries.push(MoveEnd::new(member, self.settings)?);
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl<'c> Ground<'c> {
         self.keep_turns_at(|_| true)
     }
 
-    fn keep_turns_at(&mut self, is_meant: fn(&Place) -> bool) -> Result<(), Failure> {
+    fn keep_turns_at(&mut self, is_meant: fn(&MoveEnd) -> bool) -> Result<(), Failure> {
         if self.heard.elapsed() < SIGN_OF_LIFE {
             return Ok(());
         }
@@ -179,7 +179,7 @@ impl<'c> Ground<'c> {
         place.map_or(id.to_string(), |place| place.address.to_string())
     }
 
-    fn place(&mut self, id: HexId) -> Result<&mut Place, Failure> {
+    fn place(&mut self, id: HexId) -> Result<&mut MoveEnd, Failure> {
         let place = self.primaries.iter_mut().find(|place| place.id == id);
         place.ok_or_else(|| Failure::line(format!("the primary {id} is not there any more")))
     }
@@ -237,7 +237,7 @@ impl<'c> Ground<'c> {
 
     /// The slots that go from each source, in their order.
     fn queues(&self, moves: &[Move]) -> Vec<(HexId, usize, VecDeque<Move>)> {
-        let of = |place: &Place| {
+        let of = |place: &MoveEnd| {
             let own: VecDeque<Move> = moves.iter().filter(|step| step.from == place.id).copied().collect();
             (place.id, if place.serves_meanwhile { LANES_OF_SLOTCORE } else { LANES_OF_OTHERS }, own)
         };
@@ -512,7 +512,7 @@ impl<'c> Ground<'c> {
     }
 }
 
-impl Place {
+impl MoveEnd {
     /// The connection, opened again if the node has closed it. Other administrators are kept from the node as before.
     fn client(&mut self) -> Result<&mut Client, Failure> {
         self.has_turn &= !self.client.renew()?;
@@ -528,7 +528,7 @@ impl Place {
         Ok(())
     }
 
-    fn new(member: &Member, settings: &Settings) -> Result<Place, Failure> {
+    fn new(member: &Member, settings: &Settings) -> Result<MoveEnd, Failure> {
         let at = member.client.address();
         let address = HostPort { host: at.ip().to_canonical().to_string(), port: at.port() };
         let mut client = Client::connect(&address, &settings.credentials)?;
@@ -536,8 +536,8 @@ impl Place {
             Reply::Bulk(text) => text.windows(20).any(|line| line == b"server_name:slotcore"),
             _ => false,
         };
-        let moves_whole = Place::knows_whole_moves(&mut client)?;
-        Ok(Place {
+        let moves_whole = MoveEnd::knows_whole_moves(&mut client)?;
+        Ok(MoveEnd {
             id: member.id(),
             address,
             client,

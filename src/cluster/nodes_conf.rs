@@ -60,7 +60,7 @@ pub fn parse(
     now: UnixMillis,
     random: &mut Random,
 ) -> Result<ClusterState, Damage> {
-    let mut reader = Reader::new(now);
+    let mut reader = NodesConfReader::new(now);
     let mut last = 0;
     for (number, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let damage = |reason: String| Damage { line: number + 1, reason };
@@ -83,7 +83,7 @@ struct Draft {
     is_mentioned_only: bool,
 }
 
-struct Reader {
+struct NodesConfReader {
     now: UnixMillis,
     drafts: Vec<Draft>,
     by_id: HashMap<HexId, usize>,
@@ -96,9 +96,9 @@ struct Reader {
     unclaimed: Unclaimed,
 }
 
-impl Reader {
-    fn new(now: UnixMillis) -> Reader {
-        Reader {
+impl NodesConfReader {
+    fn new(now: UnixMillis) -> NodesConfReader {
+        NodesConfReader {
             now,
             drafts: Vec::new(),
             by_id: HashMap::new(),

@@ -27,15 +27,15 @@ impl HistoryMark {
 
 /// A place in a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct HistoryPlace {
     pub history: HistoryMark,
     /// Bytes of the history before it.
     pub offset: u64,
 }
 
-impl Place {
+impl HistoryPlace {
     /// Whether who has this has the other, too, as far as the two places tell.
-    pub fn covers(&self, other: &Place) -> bool {
+    pub fn covers(&self, other: &HistoryPlace) -> bool {
         self.history == other.history && self.offset >= other.offset
     }
 }
@@ -44,7 +44,7 @@ impl Place {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kin {
     /// Where the node's data are, whether or not its present primary has this history. `None`: it has no data of this shard.
-    pub place: Option<Place>,
+    pub place: Option<HistoryPlace>,
     /// A replica whose primary has failed: it acknowledges nothing more of what that primary sends.
     pub is_last_word: bool,
     /// A replica that will not ask for votes: it has no data, or they are too old.
@@ -56,7 +56,7 @@ pub struct Kin {
 pub struct Standing {
     /// How far it is in the history of its present primary; 0 when it does not have that history.
     pub offset: u64,
-    pub place: Option<Place>,
+    pub place: Option<HistoryPlace>,
     pub is_last_word: bool,
     pub stands_back: bool,
 }
@@ -87,8 +87,8 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    fn place(history: u64, offset: u64) -> Place {
-        Place { history: HistoryMark(history), offset }
+    fn place(history: u64, offset: u64) -> HistoryPlace {
+        HistoryPlace { history: HistoryMark(history), offset }
     }
 
     #[test]

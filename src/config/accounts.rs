@@ -3,13 +3,16 @@
 //! That is `default`, which may do everything. A line that says so is obeyed, with the passwords that it gives; any other would
 //! protect something and have no effect, so it ends the start. Redis's CONFIG REWRITE leaves a line for `default` in every file.
 
-use super::file::{ConfigError, FileRow, Place, Sources, load};
-use super::line::{split_words, trim};
-use super::words::system_reason;
-use super::{Config, Environment, PASSWORD_FILE_VARIABLE, include};
-use sha2::{Digest, Sha256};
 use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
+
+use sha2::{Digest, Sha256};
+
+use super::file::{ConfigError, FileRow, LineOrigin, Sources, load};
+use super::include;
+use super::line::{split_words, trim};
+use super::words::system_reason;
+use super::{Config, Environment, PASSWORD_FILE_VARIABLE};
 
 const ONE_ACCOUNT: &str =
     "ACL users are not supported yet: the only user is 'default', with all rights (on ~* &* +@all)";
@@ -39,7 +42,7 @@ impl Config {
     ///
     /// # Errors
     /// The first line that asks for more than there is, with its place.
-    pub(super) fn read_accounts(&mut self, aclfile_at: Option<&Place>) -> Result<(), ConfigError> {
+    pub(super) fn read_accounts(&mut self, aclfile_at: Option<&LineOrigin>) -> Result<(), ConfigError> {
         let in_file = match aclfile_at {
             Some(place) if !self.aclfile.is_empty() => rows_of_file(self, place)?,
             _ => Vec::new(),
@@ -134,7 +137,7 @@ fn same_secret(expected: &[u8], given: &[u8]) -> bool {
 }
 
 /// The lines of the `aclfile`, which `named_at` names.
-fn rows_of_file(config: &Config, named_at: &Place) -> Result<Vec<FileRow>, ConfigError> {
+fn rows_of_file(config: &Config, named_at: &LineOrigin) -> Result<Vec<FileRow>, ConfigError> {
     let text = include::read(&Path::new(&config.dir).join(&config.aclfile)).map_err(|error| {
         let reason = format!("Error loading ACLs, opening file '{}': {}", config.aclfile, system_reason(&error));
         ConfigError::at(named_at.clone(), &reason)
@@ -142,7 +145,7 @@ fn rows_of_file(config: &Config, named_at: &Place) -> Result<Vec<FileRow>, Confi
     let lines = (1..).zip(text.split(|byte| *byte == b'\n').map(trim)).filter(|(_, line)| !line.is_empty());
     let row = |(number, line)| {
         let text = String::from_utf8_lossy(line).into_owned();
-        let place = Place { file: Some(config.aclfile.clone()), line: number, text };
+        let place = LineOrigin { file: Some(config.aclfile.clone()), line: number, text };
         let mut words = split_words(line).unwrap_or_default();
         words.iter_mut().take(1).for_each(|name| name.make_ascii_lowercase());
         FileRow { place, words, is_elsewhere: true }
@@ -206,8 +209,8 @@ fn sha256_hex(password: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Sources, load};
     use super::*;
+    use crate::config::{Sources, load};
 
     const SECRET: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
 

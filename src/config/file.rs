@@ -3,13 +3,15 @@
 //! Owns the order of the sources (file, standard input, the environment, the command line; what comes last wins) and the
 //! directives that exist in files alone. Called by `main` once. It reads files, and never writes one.
 
+use std::path::Path;
+
+use hashbrown::HashSet;
+
 use super::include::{self, Included};
 use super::line::{split_words, trim};
 use super::value::Origin;
 use super::words::system_reason;
 use super::{Config, Flags, lookup};
-use hashbrown::HashSet;
-use std::path::Path;
 
 /// Redis's reason for a line that cannot be split.
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
@@ -42,7 +44,7 @@ pub struct Loaded {
 
 /// Where a line stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LineOrigin {
     /// The path as it was given, or words for standard input, the environment and the command line.
     pub file: Option<String>,
     /// Counted from 1 in each file; 0 where it is no line that is wrong.
@@ -54,7 +56,7 @@ pub struct Place {
 /// A line that only files have: `rename-command`, `user`, `loadmodule`, or a setting of a module (`name.setting`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileRow {
-    pub place: Place,
+    pub place: LineOrigin,
     /// The words of the line; the first is the name in lower case.
     pub words: Vec<Vec<u8>>,
     /// Whether it stands in a file that CONFIG REWRITE leaves alone: an included one, or the `aclfile`.
@@ -90,7 +92,7 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    pub(super) fn at(place: Place, reason: &str) -> ConfigError {
+    pub(super) fn at(place: LineOrigin, reason: &str) -> ConfigError {
         ConfigError { file: place.file, line: place.line, text: place.text, reason: reason.to_owned() }
     }
 
@@ -127,9 +129,9 @@ pub fn load(sources: Sources<'_>) -> Result<Loaded, ConfigError> {
         sources.folder.clone_into(&mut config.dir);
         sources.folder.clone_into(&mut config.started_in);
     }
-    let mut reader = Reader { config, seen: HashSet::new(), files: 0, aclfile_at: None, passwords: Vec::new() };
+    let mut reader = ConfigReader { config, seen: HashSet::new(), files: 0, aclfile_at: None, passwords: Vec::new() };
     if let Some(file) = sources.file {
-        let place = Place { file: Some(file.to_string_lossy().into_owned()), line: 0, text: String::new() };
+        let place = LineOrigin { file: Some(file.to_string_lossy().into_owned()), line: 0, text: String::new() };
         reader.files(file, &place, 0)?;
     }
     if let Some(text) = sources.stdin {
@@ -181,21 +183,21 @@ impl Config {
 }
 
 /// What is being read, over all files.
-struct Reader {
+struct ConfigReader {
     config: Config,
     /// Directives that a line has set, for those whose lines add up.
     seen: HashSet<&'static str>,
     /// Files read so far.
     files: usize,
     /// The line that named the `aclfile`.
-    aclfile_at: Option<Place>,
+    aclfile_at: Option<LineOrigin>,
     /// What lines of `requirepass` have said, the last one last.
     passwords: Vec<Vec<u8>>,
 }
 
-impl Reader {
+impl ConfigReader {
     /// Reads the file, or the files if the path is a pattern; a pattern without a match reads nothing.
-    fn files(&mut self, path: &Path, place: &Place, depth: usize) -> Result<(), ConfigError> {
+    fn files(&mut self, path: &Path, place: &LineOrigin, depth: usize) -> Result<(), ConfigError> {
         let cannot_open = |path: &Path, error: &std::io::Error| {
             let reason = format!("Fatal error, can't open config file '{}': {}", path.display(), system_reason(error));
             ConfigError::at(place.clone(), &reason)
@@ -222,12 +224,12 @@ impl Reader {
                 continue;
             }
             let shown = String::from_utf8_lossy(line).into_owned();
-            self.line(line, Place { file: Some(name.to_owned()), line: number, text: shown }, depth)?;
+            self.line(line, LineOrigin { file: Some(name.to_owned()), line: number, text: shown }, depth)?;
         }
         Ok(())
     }
 
-    fn line(&mut self, line: &[u8], place: Place, depth: usize) -> Result<(), ConfigError> {
+    fn line(&mut self, line: &[u8], place: LineOrigin, depth: usize) -> Result<(), ConfigError> {
         let Some(mut words) = split_words(line) else {
             return Err(ConfigError::at(place, UNBALANCED));
         };
@@ -269,7 +271,7 @@ impl Reader {
         Some(parsed)
     }
 
-    fn only_in_files(&mut self, words: Vec<Vec<u8>>, place: Place, depth: usize) -> Result<(), ConfigError> {
+    fn only_in_files(&mut self, words: Vec<Vec<u8>>, place: LineOrigin, depth: usize) -> Result<(), ConfigError> {
         let Some((name, values)) = words.split_first() else {
             return Ok(());
         };

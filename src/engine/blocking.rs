@@ -298,7 +298,7 @@ impl Blocked {
 /// Runs a command that may block, or is answered late. False when it waits now, without a reply.
 pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBuffer) -> bool {
     execute::run(core, call, output);
-    if core.migrations.admit(call, sequence) {
+    if core.key_moves.admit(call, sequence) {
         return false;
     }
     let Some(mut wait) = core.wait.take() else { return true };
@@ -342,7 +342,7 @@ fn serve_one(core: &mut Core, index: usize) {
     let args = std::mem::take(&mut waiter.args);
     let (command, caller, slot) = (waiter.command, waiter.caller, waiter.slot);
     let call = Call { command, caller, slot, args: args.as_args() };
-    if core.migrations.is_active() && core.migrations.holds(&call) {
+    if core.key_moves.is_active() && core.key_moves.holds(&call) {
         core.blocked.waiters[index].args = args;
         return;
     }

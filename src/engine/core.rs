@@ -12,9 +12,9 @@ use slab::Slab;
 use super::blocking::{Blocked, Wait};
 use super::client::{Client, CloseReason};
 use super::journal::{Journal, JournalReader};
+use super::key_moves::KeyMoves;
 use super::latency::LatencyEvents;
 use super::memory_limit::Ledger;
-use super::migrate::Migrations;
 use super::migration::{MigrationView, Order};
 use super::node::Node;
 use super::own_expiries::OwnExpiries;
@@ -117,7 +117,7 @@ pub struct Core {
     pub wait: Option<Wait>,
     pub blocked: Blocked,
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
-    pub migrations: Migrations,
+    pub key_moves: KeyMoves,
     pub watches: Watches,
     pub scripting: Scripting,
     /// Whether a script has called the running command.

@@ -6,8 +6,8 @@ use super::client::Caller;
 use super::context::Context;
 use super::core::{Core, Effect};
 use super::error::CommandError;
+use super::key_moves;
 use super::memory_limit;
-use super::migrate;
 use super::migration::Order;
 use super::own_expiries;
 use super::redact::redacted;
@@ -34,7 +34,7 @@ impl Call<'_> {
     pub fn may_wait(&self) -> bool {
         const ANY: u64 = Flags::BLOCKING.0 | Flags::LATE.0 | Flags::SLICED.0;
         let flags = self.command.spec().flags;
-        flags.0 & ANY != 0 && (!flags.has(Flags::SLICED) || migrate::is_sliced(self))
+        flags.0 & ANY != 0 && (!flags.has(Flags::SLICED) || key_moves::is_sliced(self))
     }
 
     /// Whether the command concerns only the keys of the core whose own port the client has connected to.
@@ -239,7 +239,7 @@ fn timed(
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
     core.stats.last_instant_ns = ended_ns;
-    if core.wait.is_some() || core.migrations.has_begun() || core.is_busy() {
+    if core.wait.is_some() || core.key_moves.has_begun() || core.is_busy() {
         return; // counted when the reply is ready
     }
     core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);

@@ -51,7 +51,7 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
 
 /// Goes on with what follows from dropped keys: of so many of them at most. Whether there was any.
 pub fn tell_dropped(core: &mut Core, keys_max: usize) -> bool {
-    let keys = core.keyspace.take_leavers(None, keys_max);
+    let keys = core.keyspace.take_dropped(None, keys_max);
     tell_of_dropped(core, &keys);
     !keys.is_empty()
 }
@@ -60,7 +60,7 @@ pub fn tell_dropped(core: &mut Core, keys_max: usize) -> bool {
 pub fn end_dropping(core: &mut Core, ends: impl Fn(Slot) -> bool) {
     let slots: Vec<Slot> = core.keyspace.leaving_slots().filter(|slot| ends(*slot)).collect();
     for slot in slots {
-        let keys = core.keyspace.take_leavers(Some(slot), usize::MAX);
+        let keys = core.keyspace.take_dropped(Some(slot), usize::MAX);
         tell_of_dropped(core, &keys);
     }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 use super::error::CommandError;
-use super::machine::Machine;
+use super::host::Host;
 use crate::base::clock::{Clock, UnixMillis};
 use crate::base::slot::Slot;
 use crate::cluster::machine::LinkId;
@@ -20,7 +20,7 @@ use crate::replication::state::{Replication, ReplicationView};
 pub struct Node {
     pub config: Config,
     pub replication: Replication,
-    pub machine: Box<dyn Machine>,
+    pub host: Box<dyn Host>,
     /// With `cluster-enabled yes`.
     pub cluster: Option<Box<Membership>>,
     /// Slots whose keys are being counted, because they are to be another node's.

@@ -7,7 +7,7 @@
 use super::access::AccessClock;
 use super::entry::EntryRef;
 use super::garbage::Disposal;
-use super::table::{KeyHash, Place};
+use super::table::{EntryPlace, KeyHash};
 use super::{Key, Keyspace};
 use crate::base::slot::Slot;
 use crate::config::MaxmemoryPolicy;
@@ -187,7 +187,7 @@ impl Keyspace {
     }
 
     /// Any key of a database that may go, roughly each with the same probability.
-    fn sample(&mut self, db: usize, rule: EvictionRule) -> Option<(Slot, Place)> {
+    fn sample(&mut self, db: usize, rule: EvictionRule) -> Option<(Slot, EntryPlace)> {
         let len = self.evictable_len_of(db, rule);
         if len == 0 {
             return None;

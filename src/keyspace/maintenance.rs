@@ -260,7 +260,7 @@ impl Keyspace {
 
     /// Memory that waits to be freed, about; that of slots that were set aside, too.
     pub fn garbage_bytes(&self) -> u64 {
-        self.garbage.bytes() + self.leavers.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
+        self.garbage.bytes() + self.dropped.bytes() + self.snapshot.unmeasured_bytes().unwrap_or(0)
     }
 
     /// Entries that wait to be freed.

@@ -19,13 +19,14 @@
 //!
 //! In memory, `table` and `bucket` find entries, and `entry` defines their layout. Strings are part of their entry.
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set` or `stream`. Most of them use a `listpack` while
-//! they are small. `garbage` decides whether a value is freed in the background. `leavers` has the keys of slots that
+//! they are small. `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node.
 
 mod access;
 mod attention;
 mod bucket;
 mod database;
+mod dropped;
 mod entry;
 mod eviction;
 mod expiry;
@@ -34,14 +35,13 @@ mod flushed;
 mod garbage;
 pub mod hash;
 pub mod intset;
-mod leavers;
 pub mod list;
 pub mod listpack;
 mod load;
 mod maintenance;
-mod moved;
 mod object;
 pub mod packed_map;
+mod relocation;
 mod scan;
 pub mod set;
 mod snapshot;
@@ -59,6 +59,15 @@ mod snapshot_tests;
 
 use std::hash::{BuildHasher, Hasher};
 
+use access::AccessClock;
+use attention::Attention;
+use database::Database;
+use dropped::DroppedSlots;
+use eviction::EvictionPool;
+use garbage::Garbage;
+use snapshot::Snapshot;
+use table::{EntryPlace, KeyHash, tag_of};
+
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, key_slot};
@@ -70,22 +79,13 @@ pub use export::SlotPlace;
 pub use garbage::{Disposal, LazyFree};
 pub use load::LoadedValue;
 pub use maintenance::ExpireRound;
-pub use moved::MovedTables;
 pub use object::{Collection, Object, WrongKind};
+pub use relocation::MovedTables;
 pub use scan::ScanCursor;
 pub use snapshot::{SnapshotEntry, SnapshotSink};
 pub use table::SlotTable;
 pub use value::{Digits, StringValue, Value, ValueKind};
 pub use write::{Entry, OwnedEntry};
-
-use access::AccessClock;
-use attention::Attention;
-use database::Database;
-use eviction::EvictionPool;
-use garbage::Garbage;
-use leavers::Leavers;
-use snapshot::Snapshot;
-use table::{KeyHash, Place, tag_of};
 
 /// Most keys that one call of [`Keyspace::prefetch`] handles.
 pub const PREFETCH_MAX_KEYS: usize = 32;
@@ -175,7 +175,7 @@ pub struct Keyspace {
     access: AccessClock,
     random: Random,
     garbage: Garbage,
-    leavers: Leavers,
+    dropped: DroppedSlots,
     eviction: EvictionPool,
     attention: Attention,
     expire_cursor: maintenance::ExpireCursor,
@@ -202,7 +202,7 @@ impl Keyspace {
             access: AccessClock::new(access, now),
             random: Random::new(a ^ b.rotate_left(32)),
             garbage: Garbage::default(),
-            leavers: Leavers::default(),
+            dropped: DroppedSlots::default(),
             eviction: EvictionPool::default(),
             attention: Attention::default(),
             expire_cursor: maintenance::ExpireCursor::default(),
@@ -504,7 +504,7 @@ impl Keyspace {
 
     /// Like [`Keyspace::locate`], for readers. With `keeps_expired`, they leave an expired key where it is.
     #[inline]
-    fn look(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<Place> {
+    fn look(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
         if !self.keeps_expired {
             return self.locate(db, key, hash);
         }
@@ -516,7 +516,7 @@ impl Keyspace {
 
     /// Finds a key that has not expired. Removes it if it has.
     #[inline]
-    fn locate(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<Place> {
+    fn locate(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
         let table = self.databases[db].table(key.slot.index())?;
         let place = table.find(hash, key.bytes)?;
         if table.entry(place).expiry().is_some_and(|expiry| self.is_due(expiry)) {
@@ -526,7 +526,7 @@ impl Keyspace {
         Some(place)
     }
 
-    fn info(&self, db: usize, key: Key<'_>, place: Place) -> Option<KeyInfo<'_>> {
+    fn info(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<KeyInfo<'_>> {
         let entry = self.databases[db].table(key.slot.index())?.entry(place);
         let value = entry.value();
         Some(KeyInfo {
@@ -539,7 +539,7 @@ impl Keyspace {
     }
 
     #[inline]
-    fn touch(&mut self, db: usize, key: Key<'_>, place: Place) {
+    fn touch(&mut self, db: usize, key: Key<'_>, place: EntryPlace) {
         if self.no_touch {
             return;
         }
@@ -555,7 +555,7 @@ impl Keyspace {
     }
 
     #[cold]
-    fn expire(&mut self, db: usize, key: Key<'_>, place: Place) {
+    fn expire(&mut self, db: usize, key: Key<'_>, place: EntryPlace) {
         let entry = self.cut_out(db, key.slot, place);
         self.garbage.dispose_entry(entry, self.lazy_free.expired);
         self.stats.expired_keys += 1;

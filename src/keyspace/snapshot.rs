@@ -32,7 +32,7 @@ use super::entry::{EntryBox, EntryRef};
 use super::flushed::FlushedTables;
 use super::garbage::{Disposal, Garbage};
 use super::maintenance::slot_of;
-use super::table::{KeyHash, Place, SlotTable, Visited};
+use super::table::{EntryPlace, KeyHash, SlotTable, Visited};
 use super::{Keyspace, Value};
 use crate::base::clock::UnixMillis;
 use crate::base::slot::{Slot, SlotSet};
@@ -406,14 +406,14 @@ impl Keyspace {
 
     /// An entry in its table is about to change: a snapshot that has yet to see it sees it now.
     #[inline]
-    pub(super) fn keep(&mut self, db: usize, slot: Slot, place: Place) {
+    pub(super) fn keep(&mut self, db: usize, slot: Slot, place: EntryPlace) {
         if self.snapshot.walk.is_some() {
             self.keep_in_place(db, slot, place);
         }
     }
 
     #[cold]
-    fn keep_in_place(&mut self, db: usize, slot: Slot, place: Place) {
+    fn keep_in_place(&mut self, db: usize, slot: Slot, place: EntryPlace) {
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         let number = self.databases[db].cut_number;
         let Some(table) = self.databases[db].table_mut(slot.index()) else { return };
@@ -444,7 +444,7 @@ impl Keyspace {
 
     /// Takes an entry out of its table: the one way in which entries leave one by one.
     #[inline]
-    pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: Place) -> EntryBox {
+    pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
         let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
         self.keep_removed(db, slot, &entry);
         entry
@@ -452,7 +452,7 @@ impl Keyspace {
 
     /// Puts an entry into its table, whose key is not there: the one way in which entries come one by one.
     #[inline]
-    pub(super) fn put_in(&mut self, db: usize, slot: Slot, hash: u64, mut entry: EntryBox) -> Place {
+    pub(super) fn put_in(&mut self, db: usize, slot: Slot, hash: u64, mut entry: EntryBox) -> EntryPlace {
         entry.set_cut(self.snapshot.parity);
         let hasher = &self.hasher;
         self.databases[db].edit(slot.index(), |table| table.insert(hash, entry, hasher))

@@ -36,7 +36,7 @@ pub(super) fn tag_of(hash: u64) -> u16 {
 
 /// Where an entry stands. Valid until the table changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Place {
+pub(super) struct EntryPlace {
     bucket: usize,
     index: usize,
 }
@@ -170,37 +170,37 @@ impl SlotTable {
 
     /// Where `key` stands.
     #[inline]
-    pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<Place> {
+    pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPlace> {
         let bucket = self.bucket_index(hash);
         let index = self.bucket(bucket).find(tag_of(hash), |entry| entry.key() == key)?;
-        Some(Place { bucket, index })
+        Some(EntryPlace { bucket, index })
     }
 
     #[inline]
-    pub(super) fn entry(&self, place: Place) -> EntryRef<'_> {
+    pub(super) fn entry(&self, place: EntryPlace) -> EntryRef<'_> {
         self.bucket(place.bucket).entry(place.index)
     }
 
     /// Lends an entry out to be changed in anything but its key and expiry.
     #[inline]
-    pub(super) fn with_entry<R>(&mut self, place: Place, change: impl FnOnce(&mut EntryBox) -> R) -> R {
+    pub(super) fn with_entry<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut EntryBox) -> R) -> R {
         self.bucket_mut(place.bucket).with_entry(place.index, change)
     }
 
     /// The collection at a place, to be changed.
-    pub(super) fn object_mut(&mut self, place: Place) -> Option<&mut Object> {
+    pub(super) fn object_mut(&mut self, place: EntryPlace) -> Option<&mut Object> {
         self.bucket_mut(place.bucket).object_mut(place.index)
     }
 
     /// Bytes of the bucket's array for each of its entries: an entry's share of the table.
-    pub(super) fn share_bytes(&self, place: Place) -> usize {
+    pub(super) fn share_bytes(&self, place: EntryPlace) -> usize {
         let bucket = self.bucket(place.bucket);
         bucket.allocated_bytes().div_ceil(bucket.len().max(1))
     }
 
     /// An entry, `None` in an empty table. Every entry of a bucket is equally likely, and every bucket by the share of the
     /// hash space that it covers.
-    pub(super) fn random_entry(&self, random: &mut Random) -> Option<Place> {
+    pub(super) fn random_entry(&self, random: &mut Random) -> Option<EntryPlace> {
         if self.len == 0 {
             return None;
         }
@@ -209,14 +209,14 @@ impl SlotTable {
             let len = self.bucket(bucket).len();
             if len > 0 {
                 let index = random.below(len as u64) as usize;
-                return Some(Place { bucket, index });
+                return Some(EntryPlace { bucket, index });
             }
         }
     }
 
     /// An entry that has an expiry, `None` where there is none. Roughly every one is equally likely; where they are rare
     /// among many it looks at bucket after bucket.
-    pub(super) fn random_volatile_entry(&self, random: &mut Random) -> Option<Place> {
+    pub(super) fn random_volatile_entry(&self, random: &mut Random) -> Option<EntryPlace> {
         if self.volatile == 0 {
             return None;
         }
@@ -230,12 +230,12 @@ impl SlotTable {
             let from = random.below(entries.len().max(1) as u64) as usize;
             let mut indexes = (from..entries.len()).chain(0..from);
             let index = indexes.find(|index| entries.entry(*index).expiry().is_some())?;
-            Some(Place { bucket, index })
+            Some(EntryPlace { bucket, index })
         })
     }
 
     /// Sets, changes or removes the expiry (Unix milliseconds).
-    pub(super) fn set_expiry(&mut self, place: Place, expiry: Option<i64>) {
+    pub(super) fn set_expiry(&mut self, place: EntryPlace, expiry: Option<i64>) {
         let before = self.entry(place).expiry().is_some();
         let bucket = self.bucket_mut(place.bucket);
         bucket.with_entry(place.index, |entry| entry.set_expiry(expiry));
@@ -246,7 +246,7 @@ impl SlotTable {
     }
 
     /// Inserts an entry whose key has `hash` and is not in the table.
-    pub(super) fn insert(&mut self, hash: u64, entry: EntryBox, hasher: &impl KeyHash) -> Place {
+    pub(super) fn insert(&mut self, hash: u64, entry: EntryBox, hasher: &impl KeyHash) -> EntryPlace {
         let mut bucket = self.bucket_index(hash);
         while self.bucket(bucket).len() >= BUCKET_MAX_ENTRIES && self.bucket(bucket).depth() < MAX_DEPTH {
             self.split(bucket, hasher);
@@ -255,12 +255,12 @@ impl SlotTable {
         self.len += 1;
         self.volatile += u64::from(entry.borrow().expiry().is_some());
         let tag = tag_of(hash);
-        let place = Place { bucket, index: self.bucket(bucket).lower_bound(tag) };
+        let place = EntryPlace { bucket, index: self.bucket(bucket).lower_bound(tag) };
         self.bucket_mut(bucket).insert(place.index, tag, entry);
         place
     }
 
-    pub(super) fn remove(&mut self, place: Place) -> EntryBox {
+    pub(super) fn remove(&mut self, place: EntryPlace) -> EntryBox {
         let entry = self.bucket_mut(place.bucket).remove(place.index);
         self.count_removed(&entry);
         self.merge_around(place.bucket);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::entry::{EntryBox, NewValue, fits_embedded};
-use super::table::Place;
+use super::table::EntryPlace;
 use super::value::{Digits, Value};
 use super::{Collection, Disposal, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
 use crate::base::clock::UnixMillis;
@@ -18,13 +18,19 @@ pub struct Entry<'a> {
     key: Key<'a>,
     hash: u64,
     /// Where the key stands, if it is there.
-    place: Option<Place>,
+    place: Option<EntryPlace>,
     counted: bool,
 }
 
 impl<'a> Entry<'a> {
     #[inline]
-    pub(super) fn new(keyspace: &'a mut Keyspace, db: usize, key: Key<'a>, hash: u64, place: Option<Place>) -> Self {
+    pub(super) fn new(
+        keyspace: &'a mut Keyspace,
+        db: usize,
+        key: Key<'a>,
+        hash: u64,
+        place: Option<EntryPlace>,
+    ) -> Self {
         Entry { keyspace, db, key, hash, place, counted: false }
     }
 

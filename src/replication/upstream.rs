@@ -8,7 +8,7 @@ use crate::config::Primary;
 pub struct Upstream {
     pub host: String,
     pub port: u16,
-    pub link: Link,
+    pub link: LinkState,
     /// The history that this node has is worth going on with: the primary is asked for what follows it.
     pub resumes: bool,
     /// The data are not what the history says: nobody may go on with it.
@@ -29,7 +29,7 @@ pub struct Upstream {
 
 /// How far the link to the primary is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub enum LinkState {
     /// To be made.
     Down,
     /// Being made, up to the answer to PSYNC.
@@ -64,7 +64,7 @@ pub enum FollowOrder {
 pub struct UpstreamFigures {
     pub host: String,
     pub port: u16,
-    pub link: Link,
+    pub link: LinkState,
     pub down_since: Option<UnixMillis>,
     pub last_io: UnixMillis,
     pub transfer: Transfer,
@@ -78,17 +78,17 @@ pub struct UpstreamFigures {
 impl UpstreamFigures {
     /// `master_link_status`.
     pub fn link_status(&self) -> &'static str {
-        if self.link == Link::Up { "up" } else { "down" }
+        if self.link == LinkState::Up { "up" } else { "down" }
     }
 
     /// Whether data are coming, or being loaded.
     pub fn is_syncing(&self) -> bool {
-        self.link == Link::Syncing
+        self.link == LinkState::Syncing
     }
 
     /// Seconds since something came over the link that stands; -1 without one.
     pub fn silence_s(&self) -> i64 {
-        if self.link == Link::Up { self.transfer_silence_s() } else { -1 }
+        if self.link == LinkState::Up { self.transfer_silence_s() } else { -1 }
     }
 
     /// Seconds since something came, over whatever link there is.
@@ -119,7 +119,7 @@ impl Upstream {
         Upstream {
             host: primary.host.clone(),
             port: primary.port,
-            link: Link::Down,
+            link: LinkState::Down,
             resumes: true,
             is_diverged: false,
             has_synced: false,
@@ -133,7 +133,7 @@ impl Upstream {
 
     /// Whether the primary's stream is being applied.
     pub fn is_linked(&self) -> bool {
-        self.link == Link::Up
+        self.link == LinkState::Up
     }
 
     /// Whether it is this one.
@@ -157,14 +157,14 @@ impl Upstream {
     }
 }
 
-impl Link {
+impl LinkState {
     /// The word of ROLE.
     pub fn word(self) -> &'static str {
         match self {
-            Link::Down => "connect",
-            Link::Connecting => "connecting",
-            Link::Syncing => "sync",
-            Link::Up => "connected",
+            LinkState::Down => "connect",
+            LinkState::Connecting => "connecting",
+            LinkState::Syncing => "sync",
+            LinkState::Up => "connected",
         }
     }
 }

@@ -27,15 +27,15 @@ mod bus;
 mod census;
 mod connection;
 mod crew;
-mod doors;
+mod entrance;
 mod forbidden;
 mod heartbeat;
+mod host;
+mod key_moves;
 mod ledger;
 mod listen;
 pub mod log;
-mod machine;
 mod mesh;
-mod migrate;
 mod open_files;
 mod persistence;
 mod placement;
@@ -63,7 +63,7 @@ use slab::Slab;
 use bus::Bus;
 use census::Census;
 use crew::{Crew, Work};
-use doors::Doors;
+use entrance::Entrance;
 use ledger::CoreLedger;
 use mesh::Mesh;
 use persistence::append_only::{Folder, Loaded};
@@ -113,7 +113,7 @@ struct Seed {
 /// What only core 0's thread needs to start.
 struct FirstCore {
     membership: Option<Box<Membership>>,
-    doors: Doors,
+    entrance: Entrance,
     /// The sockets of the cluster bus, in cluster mode.
     bus: Option<Bus>,
     /// The folder of append-only files and each core's file. Set only with `appendonly yes` and if there is nothing to
@@ -164,8 +164,8 @@ pub fn start(
     config.replicaof = config.replicaof.or_else(|| start_primary(membership.as_deref()));
     let listeners = listen::listen(&config, cores_count)?;
     let bus_listeners = listen::listen_for_bus(&config)?;
-    let no_doors = |error| format!("Can't watch the listening sockets: {error}");
-    let bus = config.cluster_enabled.then(|| Bus::new(bus_listeners)).transpose().map_err(no_doors)?;
+    let no_entrance = |error| format!("Can't watch the listening sockets: {error}");
+    let bus = config.cluster_enabled.then(|| Bus::new(bus_listeners)).transpose().map_err(no_entrance)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
     let hash_seeds = std::array::from_fn(|_| random.next_u64());
     let seed = Seed { config, facts, hash_seeds, cluster, census: Census::new(cores_count), loads: false };
@@ -177,8 +177,8 @@ pub fn start(
         let thread = std::thread::Builder::new().name("companion".to_owned());
         thread.spawn(companion).map_err(|error| format!("Can't start a thread: {error}"))?;
     }
-    let doors = Doors::new(listeners, signals).map_err(no_doors)?;
-    let first = FirstCore { membership, doors, bus, append_only: None, underway: None };
+    let entrance = Entrance::new(listeners, signals).map_err(no_entrance)?;
+    let first = FirstCore { membership, entrance, bus, append_only: None, underway: None };
     let result = run(seed, first, crew, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
@@ -297,15 +297,15 @@ fn run_core(
     part: Option<(Inbox, KeyRules)>,
     mesh: Mesh<Message>,
 ) -> Result<(), String> {
-    let (membership, doors, bus, append_only, underway) = first.map_or((None, None, None, None, None), |first| {
-        (first.membership, Some(first.doors), first.bus, first.append_only, first.underway)
+    let (membership, entrance, bus, append_only, underway) = first.map_or((None, None, None, None, None), |first| {
+        (first.membership, Some(first.entrance), first.bus, first.append_only, first.underway)
     });
-    let doors = doors.map(|doors| Rc::new(RefCell::new(doors)));
-    let core = new_core(id, seed, membership, doors.as_ref());
+    let entrance = entrance.map(|entrance| Rc::new(RefCell::new(entrance)));
+    let core = new_core(id, seed, membership, entrance.as_ref());
     let (folder, files) = append_only.map_or((None, Vec::new()), |(folder, files)| (Some(folder), files));
     let census = seed.census.clone();
-    let is_first = doors.is_some();
-    let mut worker = Worker::new(ring, core, mesh, census, doors);
+    let is_first = entrance.is_some();
+    let mut worker = Worker::new(ring, core, mesh, census, entrance);
     worker.requests.folder = folder;
     worker.requests.begin_append_only(files);
     worker.requests.underway = underway;
@@ -347,10 +347,15 @@ fn new_replication(config: &Config, random: &mut Random, cores_count: usize) -> 
     replication
 }
 
-fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors: Option<&Rc<RefCell<Doors>>>) -> Core {
+fn new_core(
+    id: CoreId,
+    seed: &Seed,
+    membership: Option<Box<Membership>>,
+    entrance: Option<&Rc<RefCell<Entrance>>>,
+) -> Core {
     let config = seed.config.clone();
     let mut random = Random::from_entropy();
-    let node = doors.map(|doors| {
+    let node = entrance.map(|entrance| {
         Box::new(Node {
             config: config.clone(),
             cluster: membership,
@@ -358,7 +363,7 @@ fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors:
             migrations: Default::default(),
             persistence: Persistence { saving: Saving::new(seed.facts.started_unix_s), ..Persistence::default() },
             replication: new_replication(&config, &mut random, seed.facts.cores_count),
-            machine: Box::new(machine::Process::new(seed.census.clone(), doors.clone())),
+            host: Box::new(host::Process::new(seed.census.clone(), entrance.clone())),
             links: HashMap::new(),
             lifeline: None,
         })
@@ -390,7 +395,7 @@ fn new_core(id: CoreId, seed: &Seed, membership: Option<Box<Membership>>, doors:
         guest: None,
         wait: None,
         blocked: Default::default(),
-        migrations: Default::default(),
+        key_moves: Default::default(),
         watches: Default::default(),
         scripting: Default::default(),
         in_script: false,

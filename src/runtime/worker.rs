@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use super::census::Census;
 use super::connection::Outgoing;
-use super::doors::Doors;
+use super::entrance::Entrance;
 use super::mesh::Mesh;
 use super::persistence::disk::Disk;
 use super::process;
@@ -56,13 +56,13 @@ pub struct Worker {
     ring: ClientRing,
     pub requests: Requests,
     census: Arc<Census>,
-    doors: Option<Rc<RefCell<Doors>>>,
+    entrance: Option<Rc<RefCell<Entrance>>>,
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
     shares: Shares,
     /// Accepting clients has failed. The next tick tries again.
-    doors_are_stuck: bool,
+    entrance_is_stuck: bool,
     /// Sends of this turn that do not wait for room in the socket. Each completes during the call that submits it.
     sends_submitted: usize,
     /// Whether one of these sends leaves output behind, which can be sent as soon as the send has completed.
@@ -82,23 +82,23 @@ impl Worker {
         core: Core,
         mesh: Mesh<Message>,
         census: Arc<Census>,
-        doors: Option<Rc<RefCell<Doors>>>,
+        entrance: Option<Rc<RefCell<Entrance>>>,
     ) -> Worker {
         ring.watch(Operation::Bell, mesh.bell_descriptor());
-        if let Some(doors) = &doors {
-            let doors = doors.borrow();
-            ring.watch(Operation::Signal, doors.signals.as_raw_fd());
-            ring.await_input(Operation::Accept, doors.descriptor());
+        if let Some(entrance) = &entrance {
+            let entrance = entrance.borrow();
+            ring.watch(Operation::Signal, entrance.signals.as_raw_fd());
+            ring.await_input(Operation::Accept, entrance.descriptor());
         }
         let mut worker = Worker {
             ring,
             requests: Requests::new(core, mesh, census.clone()),
             census,
-            doors,
+            entrance,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
             shares: Shares::default(),
-            doors_are_stuck: false,
+            entrance_is_stuck: false,
             sends_submitted: 0,
             sends_more: false,
             turn_clock: TurnClock::read(),
@@ -235,7 +235,7 @@ impl Worker {
             }
             Operation::Tick => {
                 self.arm_tick();
-                if std::mem::take(&mut self.doors_are_stuck) {
+                if std::mem::take(&mut self.entrance_is_stuck) {
                     self.let_in();
                 }
                 self.requests.tick();
@@ -389,9 +389,9 @@ impl Worker {
 
     /// Accepts waiting clients and assigns each to a core.
     fn let_in(&mut self) {
-        let Some(doors) = self.doors.clone() else { return };
-        let doors = doors.borrow();
-        let entry = doors.let_in(|| self.census.next_id(), self.requests.core.config.tcp_keepalive);
+        let Some(entrance) = self.entrance.clone() else { return };
+        let entrance = entrance.borrow();
+        let entry = entrance.let_in(|| self.census.next_id(), self.requests.core.config.tcp_keepalive);
         for accepted in entry.accepted {
             // `maxclients` limits descriptors, and the links to other nodes need some too.
             let connections_count = self.census.clients_count() + self.requests.bus_links_count();
@@ -403,9 +403,9 @@ impl Worker {
             let core = self.census.place(accepted.port_of);
             self.requests.assign(core, accepted);
         }
-        self.doors_are_stuck = entry.is_stuck;
+        self.entrance_is_stuck = entry.is_stuck;
         if !entry.is_stuck {
-            self.ring.await_input(Operation::Accept, doors.descriptor());
+            self.ring.await_input(Operation::Accept, entrance.descriptor());
         }
     }
 
@@ -508,9 +508,9 @@ impl Worker {
     }
 
     fn signalled(&mut self) {
-        let Some(doors) = self.doors.clone() else { return };
-        let doors = doors.borrow();
-        while let Ok(Some(signal)) = doors.signals.read_signal() {
+        let Some(entrance) = self.entrance.clone() else { return };
+        let entrance = entrance.borrow();
+        while let Ok(Some(signal)) = entrance.signals.read_signal() {
             if self.requests.underway.is_some() {
                 // While data are loaded, there are no changes that must be saved.
                 tracing::warn!("Received shutdown signal during loading, exiting now.");

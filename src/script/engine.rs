@@ -7,7 +7,7 @@ use std::rc::Rc;
 use corosensei::stack::DefaultStack;
 use corosensei::{Coroutine, CoroutineResult, Yielder};
 
-use super::machine::{Job, Machine, Outcome};
+use super::machine::{Job, LuaState, Outcome};
 use super::memory::Counter;
 use crate::resp::{ArgsBuf, RespVersion};
 
@@ -70,7 +70,7 @@ impl Engine {
         let stack = DefaultStack::new(STACK_BYTES)?;
         let coroutine = Coroutine::with_stack(stack, move |yielder: &Yielder<Supply, Demand>, first| {
             let edge = Edge(Rc::new(Cell::new(ptr::from_ref(yielder))));
-            let mut machine = Machine::new(&edge, seed, counter);
+            let mut machine = LuaState::new(&edge, seed, counter);
             let mut supply = first;
             while let Supply::Start(job) = supply {
                 let outcome = machine.run(*job);

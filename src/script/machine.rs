@@ -44,7 +44,7 @@ pub enum Outcome {
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
 /// the machine, and here is only what there is once.
-pub(super) struct Machine {
+pub(super) struct LuaState {
     lua: Lua,
     _apart: Apart,
     context: Context,
@@ -64,12 +64,12 @@ pub(super) struct Machine {
     runs_count: u32,
 }
 
-impl Machine {
-    pub fn new(edge: &Edge, seed: u32, counter: Counter) -> Machine {
-        Machine::build(edge, seed, counter).expect("the machine is built of parts that are there")
+impl LuaState {
+    pub fn new(edge: &Edge, seed: u32, counter: Counter) -> LuaState {
+        LuaState::build(edge, seed, counter).expect("the machine is built of parts that are there")
     }
 
-    fn build(edge: &Edge, seed: u32, counter: Counter) -> mlua::Result<Machine> {
+    fn build(edge: &Edge, seed: u32, counter: Counter) -> mlua::Result<LuaState> {
         let options = LuaOptions::new().catch_rust_panics(true);
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
         let apart = Apart::new(&lua, counter)?;
@@ -88,7 +88,7 @@ impl Machine {
         lua.set_globals(script_env.clone())?;
         lua.gc_collect()?;
         let (scripts, libraries) = (lua.create_table()?, lua.create_table()?);
-        Ok(Machine {
+        Ok(LuaState {
             lua,
             _apart: apart,
             context,

@@ -203,7 +203,7 @@ fn unpack(arguments: &Arguments<'_>, window: Option<Window>) -> Result<MultiValu
         None => (i64::from(i32::MAX), 0),
         Some(Window { limit, offset }) => (*limit, check_offset(*limit, *offset, data.len())?),
     };
-    let mut reader = Reader { lua: arguments.lua, rest: &data[offset..] };
+    let mut reader = Unpacker { lua: arguments.lua, rest: &data[offset..] };
     let mut results = Vec::new();
     if window.is_some() {
         results.push(Value::Nil);
@@ -235,7 +235,7 @@ fn check_offset(limit: i64, offset: i64, len: usize) -> Result<usize, Failure> {
 }
 
 /// Cuts values off the front of the data.
-struct Reader<'a> {
+struct Unpacker<'a> {
     lua: &'a Lua,
     rest: &'a [u8],
 }
@@ -263,7 +263,7 @@ enum Item {
     Map(u32),
 }
 
-impl Reader<'_> {
+impl Unpacker<'_> {
     /// The next value with all that is in it. `used` slots are taken; collections take more of them as they nest.
     fn value(&mut self, mut used: usize) -> Result<Value, Failure> {
         let mut open: Vec<Open> = Vec::new();
@@ -409,7 +409,7 @@ fn set(table: &Table, key: Value, value: Value) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::native::testing::check;
+    use crate::script::native::testing::check;
 
     #[test]
     fn values_take_their_shortest_format() {

@@ -1,20 +1,20 @@
 //! The data of a modelled node, as the histories that they were written in; and replication, a step of it with each tick.
 
 use slotcore::cluster::machine::{DataFacts, UpstreamFacts};
-use slotcore::cluster::standing::{HistoryMark, Place};
+use slotcore::cluster::standing::{HistoryMark, HistoryPlace};
 use slotcore::cluster::state::Health;
 
 use crate::world::World;
 
 /// The histories that a node's data come from, each with its end there: the next one goes on from it.
 #[derive(Clone, Debug, Default)]
-pub struct Data(Vec<Place>);
+pub struct Data(Vec<HistoryPlace>);
 
 impl Data {
     /// What is written from now on has a name of its own.
     pub fn begin_history(&mut self, name: u64) {
         let offset = self.end();
-        self.0.push(Place { history: HistoryMark(name), offset });
+        self.0.push(HistoryPlace { history: HistoryMark(name), offset });
     }
 
     pub fn write(&mut self, bytes: u64) {
@@ -25,12 +25,12 @@ impl Data {
         self.0.last().map_or(0, |place| place.offset)
     }
 
-    pub fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<HistoryPlace> {
         self.0.last().copied()
     }
 
     /// Whether what was written up to that place is there.
-    pub fn has(&self, place: &Place) -> bool {
+    pub fn has(&self, place: &HistoryPlace) -> bool {
         self.0.iter().any(|end| end.covers(place))
     }
 
@@ -72,7 +72,7 @@ pub struct Replica {
     /// When a primary was last heard.
     pub heard_ms: Option<u64>,
     /// The last place that it has acknowledged.
-    pub acknowledged: Option<Place>,
+    pub acknowledged: Option<HistoryPlace>,
 }
 
 impl Replica {

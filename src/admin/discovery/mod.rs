@@ -35,16 +35,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::client::{Credentials, HostPort, Trouble};
-use super::members::Member;
-use super::own_node::{self, Place};
-use super::reply::Reply;
-use super::topology::View;
-use super::{Failure, turns};
-use crate::base::hex::HexId;
-use crate::config::{Config, Discovery};
 use decide::{Claim, Situation, Step, Told, decide, departed, is_well, serves_nothing, stranded_primary};
 use resolve::Addresses;
+
+use super::Failure;
+use super::client::{Credentials, HostPort, Trouble};
+use super::members::Member;
+use super::own_node::{self, ListenAddress};
+use super::reply::Reply;
+use super::topology::View;
+use super::turns;
+use crate::base::hex::HexId;
+use crate::config::{Config, Discovery};
 
 /// Between two looks.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,7 +72,7 @@ pub struct Discoverer {
     addresses: Addresses,
     replicas: usize,
     /// Where this node itself is asked.
-    own: Vec<Place>,
+    own: Vec<ListenAddress>,
     own_secret: Vec<u8>,
     /// For the others.
     credentials: Credentials,

@@ -11,11 +11,11 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use super::super::Failure;
-use super::super::output::Output;
-use super::super::reply::Reply;
-use super::super::shares::Move;
-use super::{Ground, Place, Progress};
+use super::{Ground, MoveEnd, Progress};
+use crate::admin::Failure;
+use crate::admin::output::Output;
+use crate::admin::reply::Reply;
+use crate::admin::shares::Move;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -141,7 +141,7 @@ impl Ground<'_> {
     }
 }
 
-impl Place {
+impl MoveEnd {
     /// Whether it has CLUSTER MIGRATESLOTS.
     ///
     /// # Errors

@@ -4,15 +4,15 @@
 //! have synchronised, fully or partially; until then the replica tells the offset 0, which every kind of server understands. Its like
 //! are told the true place as well: when a new primary dies before anybody has synchronised with it, that decides.
 
-use super::super::node::NodeIndex;
-use super::super::standing::{HistoryMark, Kin, Place, Standing};
 use super::Machine;
+use crate::cluster::node::NodeIndex;
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Standing};
 
 /// What this node's data are like, as replication has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DataFacts {
     /// Up to where this node has written a history as a primary, or applied it as a replica. `None`: all data are to come anew.
-    pub place: Option<Place>,
+    pub place: Option<HistoryPlace>,
     /// Of a replica: how it stands with its primary.
     pub upstream: Option<UpstreamFacts>,
 }
@@ -110,7 +110,7 @@ impl Machine {
     }
 
     /// Where this node's data are, if they are its shard's.
-    fn own_place(&self) -> Option<Place> {
+    fn own_place(&self) -> Option<HistoryPlace> {
         let (data, is_replica) = (&self.data, self.state.myself().is_replica());
         // With another role the history gets another name, which comes with the next facts.
         let place = data.facts.place.filter(|_| data.facts.upstream.is_some() == is_replica)?;
@@ -124,7 +124,7 @@ impl Machine {
     }
 
     /// Of a replica: its place, if that is one in the history of its present primary.
-    pub(super) fn place_in_step(&self) -> Option<Place> {
+    pub(super) fn place_in_step(&self) -> Option<HistoryPlace> {
         self.own_place().filter(|place| self.data.primary_history == Some(place.history))
     }
 

@@ -7,7 +7,7 @@ use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::{HistoryMark, Place, Standing};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Standing};
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 
@@ -18,11 +18,11 @@ fn now(ms: u64) -> Now {
     Now { ms, unix: UnixMillis(1_700_000_000_000) }
 }
 
-fn at(history: HistoryMark, offset: u64) -> Option<Place> {
-    Some(Place { history, offset })
+fn at(history: HistoryMark, offset: u64) -> Option<HistoryPlace> {
+    Some(HistoryPlace { history, offset })
 }
 
-fn facts(place: Option<Place>, is_linked: bool) -> DataFacts {
+fn facts(place: Option<HistoryPlace>, is_linked: bool) -> DataFacts {
     DataFacts { place, upstream: Some(UpstreamFacts { is_linked, has_synced: is_linked, age_ms: Some(0) }) }
 }
 

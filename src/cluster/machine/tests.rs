@@ -10,7 +10,7 @@ use crate::cluster::core_ports::CorePorts;
 use crate::cluster::message::{Body, Extensions, Gossip, GossipNode, Header, Message};
 use crate::cluster::node::{ClusterNode, Epoch, NodeFlags};
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::{HistoryMark, Kin, Place};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
 use crate::cluster::state::{ClusterState, SlotOrder};
 use crate::config::Config;
 
@@ -41,9 +41,9 @@ impl Rogue {
         Box::new((first..first + count).map(Slot::new).collect())
     }
 
-    fn place(&mut self) -> Option<Place> {
+    fn place(&mut self) -> Option<HistoryPlace> {
         let (history, offset) = (HistoryMark(self.random.below(3)), self.random.below(3));
-        (self.below(3) > 0).then_some(Place { history, offset })
+        (self.below(3) > 0).then_some(HistoryPlace { history, offset })
     }
 
     fn gossip(&mut self, machine: &Machine) -> Gossip {

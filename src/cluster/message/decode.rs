@@ -21,7 +21,7 @@ use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
 use crate::cluster::node::{Epoch, NodeFlags};
-use crate::cluster::standing::{HistoryMark, Kin, Place};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
 
 /// Why bytes are no packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
         return Ok(None);
     }
     let [flags] = *reserved.array()?;
-    let place = Place { history: HistoryMark(reserved.u64()?), offset: reserved.u64()? };
+    let place = HistoryPlace { history: HistoryMark(reserved.u64()?), offset: reserved.u64()? };
     let place = (flags & HAS_PLACE != 0).then_some(place);
     Ok(Some(Kin { place, is_last_word: flags & LAST_WORD != 0, stands_back: flags & STANDS_BACK != 0 }))
 }

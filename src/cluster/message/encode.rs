@@ -14,7 +14,7 @@ use super::{
 use crate::base::hex::HEX_ID_LEN;
 use crate::base::slot::SLOT_BITMAP_BYTES;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
-use crate::cluster::standing::{HistoryMark, Kin, Place};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
 
 impl Message {
     /// The packet. Texts that are too long for their place are cut.
@@ -156,7 +156,7 @@ fn write_header(header: &Header, frame: &Frame, out: &mut BytesMut) {
 }
 
 fn write_kin(kin: &Kin, out: &mut BytesMut) {
-    let place = kin.place.unwrap_or(Place { history: HistoryMark(0), offset: 0 });
+    let place = kin.place.unwrap_or(HistoryPlace { history: HistoryMark(0), offset: 0 });
     let has_place = if kin.place.is_some() { HAS_PLACE } else { 0 };
     let last_word = if kin.is_last_word { LAST_WORD } else { 0 };
     out.put_slice(KIN_MARK);

@@ -7,7 +7,7 @@ use super::*;
 use crate::base::hex::HEX_ID_LEN;
 use crate::base::slot::{SLOT_BITMAP_BYTES, SLOTS_COUNT, Slot};
 use crate::cluster::core_ports::MOVED_TOLD_MAX;
-use crate::cluster::standing::{HistoryMark, Place};
+use crate::cluster::standing::{HistoryMark, HistoryPlace};
 
 fn id(byte: u8) -> HexId {
     HexId::parse(&[byte; HEX_ID_LEN]).unwrap()
@@ -38,7 +38,7 @@ fn header() -> Header {
 }
 
 fn kin() -> Kin {
-    let place = Place { history: HistoryMark(0x0a0b_0c0d_0e0f_1011), offset: 0x1234 };
+    let place = HistoryPlace { history: HistoryMark(0x0a0b_0c0d_0e0f_1011), offset: 0x1234 };
     Kin { place: Some(place), is_last_word: true, stands_back: false }
 }
 
@@ -480,7 +480,7 @@ prop_compose! {
         is_last_word in any::<bool>(),
         stands_back in any::<bool>(),
     ) -> Kin {
-        let place = place.map(|(mark, offset)| Place { history: HistoryMark(mark), offset });
+        let place = place.map(|(mark, offset)| HistoryPlace { history: HistoryMark(mark), offset });
         Kin { place, is_last_word, stands_back }
     }
 }

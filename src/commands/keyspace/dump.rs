@@ -1,6 +1,6 @@
 //! DUMP and RESTORE: one value in the format of RDB files, out of this node and into it.
 //!
-//! A large value is made in slices between which the core serves others (`migrate::Restore`): RESTORE is run twice then, the first time to
+//! A large value is made in slices between which the core serves others (`key_moves::Restore`): RESTORE is run twice then, the first time to
 //! look whether it may and to begin, the second time with the value.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
-use crate::engine::migrate;
+use crate::engine::key_moves;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
 use crate::persistence::rdb::payload::{self, PayloadError};
@@ -123,15 +123,15 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// The value of a RESTORE; none when it has begun to be made.
 fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedValue<'a>>, PayloadError> {
-    if let Some(made) = cx.core.migrations.take_made() {
+    if let Some(made) = cx.core.key_moves.take_made() {
         return made.map(Some);
     }
     let (limits, trusted) = (LoadLimits::of(&cx.core.config), cx.core.skips_checksums);
-    let large = args.shared(3).filter(|_| migrate::may_be_sliced(&cx.caller, args));
+    let large = args.shared(3).filter(|_| key_moves::may_be_sliced(&cx.caller, args));
     if let Some(payload) = large
         && let Some(sliced) = payload::open_in_slices(&payload, trusted, &limits)?
     {
-        cx.core.migrations.begin_restore(sliced);
+        cx.core.key_moves.begin_restore(sliced);
         return Ok(None);
     }
     payload::open(args.get(3).unwrap_or_default(), trusted)?.value(&limits).map(Some)

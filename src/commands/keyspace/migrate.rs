@@ -1,9 +1,9 @@
-//! MIGRATE. The handler reads the options and leaves a job (see `engine::migrate`).
+//! MIGRATE. The handler reads the options and leaves a job (see `engine::key_moves`).
 
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::migrate::{Login, Order};
+use crate::engine::key_moves::{Login, Order};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
@@ -94,7 +94,7 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         replaces: options.replace,
         login: options.login,
     };
-    cx.core.migrations.begin(order, db, keys);
+    cx.core.key_moves.begin(order, db, keys);
     Ok(())
 }
 

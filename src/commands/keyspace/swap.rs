@@ -17,7 +17,7 @@ fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let second = number(2, "ERR invalid second DB index")?;
     let (first, second) = (database(&cx.data(), first)?, database(&cx.data(), second)?);
     cx.core.keyspace.swap_databases(first, second);
-    cx.core.migrations.databases_swapped(first, second);
+    cx.core.key_moves.databases_swapped(first, second);
     cx.reply.ok();
     Ok(())
 }

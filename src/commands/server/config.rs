@@ -6,7 +6,7 @@
 use crate::config::{Change, Config, Requester, SetError};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::machine::Machine;
+use crate::engine::host::Host;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
 
@@ -113,7 +113,7 @@ fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let node = cx.core.node();
     let Change { config, changed } = node.config.set(&pairs, requester).map_err(refusal)?;
     let opens_folder = config.appendonly && !requester.loading && !node.persistence.append_only.has_folder;
-    apply(&*node.machine, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
+    apply(&*node.host, &node.config, &config, &changed, opens_folder).map_err(refusal)?;
     node.config = config;
     cx.core.publish_settings(&changed);
     cx.reply.ok();
@@ -127,7 +127,7 @@ fn refusal(error: SetError) -> CommandError {
 /// Applies what the process itself must do. What may fail comes first, and what was done before a failure is undone.
 /// `opens_folder`: append-only files that are turned on are not open yet.
 fn apply(
-    machine: &dyn Machine,
+    machine: &dyn Host,
     old: &Config,
     new: &Config,
     changed: &[&'static str],
@@ -202,9 +202,9 @@ pub fn rewrite_file(cx: &mut Context<'_>) -> Result<(), CommandError> {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
     }
     let node = cx.core.node();
-    let old = node.machine.read_file(&path);
+    let old = node.host.read_file(&path);
     let new = old.and_then(|old| node.config.rewrite(&old).map_err(std::io::Error::other));
-    let result = new.and_then(|new| node.machine.replace_file(&path, &new));
+    let result = new.and_then(|new| node.host.replace_file(&path, &new));
     result.map_err(|error| {
         let reason = reason(&error);
         tracing::warn!("CONFIG REWRITE failed: {reason}");
@@ -253,7 +253,7 @@ mod tests {
 
     use super::*;
     use crate::config::LogLevel;
-    use crate::engine::machine::{CpuTimes, ProcessMemory};
+    use crate::engine::host::{CpuTimes, ProcessMemory};
 
     /// Remembers what it was asked and refuses to listen.
     #[derive(Default)]
@@ -261,7 +261,7 @@ mod tests {
         asked: RefCell<Vec<String>>,
     }
 
-    impl Machine for Recorder {
+    impl Host for Recorder {
         fn memory(&self) -> ProcessMemory {
             ProcessMemory::default()
         }

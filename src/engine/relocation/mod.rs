@@ -67,7 +67,7 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Sl
 /// Whether this core has something by name of a key of these slots: it is on its way to another node, made of a large payload, or watched for
 /// a transaction that is about to run on another core.
 pub fn has_locked_keys(core: &Core, slots: &SlotSet) -> bool {
-    core.migrations.locks_in(slots) || core.watches.has_transactions_in(slots)
+    core.key_moves.locks_in(slots) || core.watches.has_transactions_in(slots)
 }
 
 /// Takes slots out of this core, which does not own them from then on.

@@ -162,7 +162,7 @@ impl Run {
             self.has_written = true;
         }
         // Scripts that name their keys have waited.
-        if core.migrations.is_active() && core.migrations.is_written(spec, args) {
+        if core.key_moves.is_active() && core.key_moves.is_written(spec, args) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
         }
         let slot = match self.place(core, spec, args) {

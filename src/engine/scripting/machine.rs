@@ -11,7 +11,7 @@ use crate::engine::error::CommandError;
 use crate::script::{Engine, Job, Supply};
 
 /// A machine with the books on what it knows.
-pub(super) struct Machine {
+pub(super) struct Interpreter {
     pub engine: Engine,
     /// Among the machines that its core has made.
     number: u64,
@@ -29,18 +29,18 @@ impl Scripting {
     pub(super) fn take_machine(
         &mut self,
         new: impl FnOnce() -> std::io::Result<Engine>,
-    ) -> Result<Machine, CommandError> {
+    ) -> Result<Interpreter, CommandError> {
         if let Some(machine) = self.machine.take() {
             return Ok(machine);
         }
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
         self.newest_machine += 1;
-        Ok(Machine { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
+        Ok(Interpreter { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
     }
 
     /// Takes a machine back, unless there is a newer one.
-    pub(super) fn put_back(&mut self, machine: Machine) {
+    pub(super) fn put_back(&mut self, machine: Interpreter) {
         if machine.number == self.newest_machine {
             self.machine = Some(machine);
         }
@@ -97,7 +97,7 @@ impl Scripting {
 mod tests {
     use super::*;
 
-    fn take(scripting: &mut Scripting) -> Machine {
+    fn take(scripting: &mut Scripting) -> Interpreter {
         scripting.take_machine(|| Engine::new(1, |_| 0)).ok().unwrap()
     }
 

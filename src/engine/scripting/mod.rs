@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
-use machine::Machine;
+use machine::Interpreter;
 use parked::Parked;
 
 use super::error::CommandError;
@@ -37,7 +37,7 @@ use crate::script::{FunctionFacts, FunctionFlags, Shebang};
 #[derive(Default)]
 pub struct Scripting {
     /// Made for the first script; away while one runs.
-    machine: Option<Machine>,
+    machine: Option<Interpreter>,
     /// The number of the newest machine: an older one does not come back.
     newest_machine: u64,
     /// By their digests, in lower case.

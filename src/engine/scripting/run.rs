@@ -2,7 +2,7 @@
 
 use super::Running;
 use super::call::Run;
-use super::machine::Machine;
+use super::machine::Interpreter;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -48,7 +48,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
     outcome
 }
 
-fn take_machine(core: &mut Core) -> Result<Machine, CommandError> {
+fn take_machine(core: &mut Core) -> Result<Interpreter, CommandError> {
     core.scripting.take_machine(|| Engine::new(core.random.next_u64() as u32, core.memory_counter))
 }
 
@@ -77,7 +77,7 @@ pub(super) enum Came {
 
 /// A script under way.
 pub(super) struct Script {
-    pub machine: Machine,
+    pub machine: Interpreter,
     pub run: Run,
     pub running: Running,
 }

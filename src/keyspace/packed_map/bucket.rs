@@ -67,7 +67,7 @@ const HAS_VALUES: u32 = 1 << 31;
 
 /// Where an entry stands. Valid until the bucket changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct PairPlace {
     index: usize,
     /// Where its data begins, unless it is large.
     offset: usize,
@@ -87,12 +87,12 @@ impl Bucket {
 
     /// Where the key stands.
     #[inline]
-    pub fn find(&self, tag: u8, key: &[u8]) -> Option<Place> {
+    pub fn find(&self, tag: u8, key: &[u8]) -> Option<PairPlace> {
         memchr::memchr_iter(tag, self.tags()).find_map(|index| match self.key_lengths()[index] {
-            LARGE => (split_large(self.large_entry(index)).0 == key).then_some(Place { index, offset: 0 }),
+            LARGE => (split_large(self.large_entry(index)).0 == key).then_some(PairPlace { index, offset: 0 }),
             length if usize::from(length) == key.len() => {
                 let offset = self.offset_of(index);
-                (self.bytes[offset..offset + key.len()] == *key).then_some(Place { index, offset })
+                (self.bytes[offset..offset + key.len()] == *key).then_some(PairPlace { index, offset })
             }
             _ => None,
         })
@@ -100,7 +100,7 @@ impl Bucket {
 
     /// The value of the entry at a place, whose key has this length.
     #[inline]
-    pub fn value(&self, place: Place, key_length: usize) -> &[u8] {
+    pub fn value(&self, place: PairPlace, key_length: usize) -> &[u8] {
         if self.is_large(place.index) {
             return split_large(self.large_entry(place.index)).1;
         }
@@ -137,7 +137,7 @@ impl Bucket {
     }
 
     /// Gives the entry at a place, whose tag and key these are, another value.
-    pub fn replace(&mut self, place: Place, tag: u8, key: &[u8], value: &[u8], figures: &mut LargeFigures) {
+    pub fn replace(&mut self, place: PairPlace, tag: u8, key: &[u8], value: &[u8], figures: &mut LargeFigures) {
         if self.is_large(place.index) || is_large(key, value) {
             if let Some(old) = self.large_value_mut(place.index, key.len())
                 && old.len() == value.len()
@@ -169,8 +169,8 @@ impl Bucket {
         }
     }
 
-    pub fn remove(&mut self, place: Place, figures: &mut LargeFigures) {
-        let Place { index, offset } = place;
+    pub fn remove(&mut self, place: PairPlace, figures: &mut LargeFigures) {
+        let PairPlace { index, offset } = place;
         if self.is_large(index) {
             let nth = self.large_before(index);
             if let Some(large) = &mut self.large {

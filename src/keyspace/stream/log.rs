@@ -5,7 +5,7 @@
 
 use super::id::StreamId;
 use super::node::{Backward, Fields, Forward, Head, Node};
-use super::nodes::{Nodes, Place};
+use super::nodes::{NodePlace, Nodes};
 use crate::keyspace::listpack::{Damaged, Listpack};
 use crate::keyspace::object::extrapolate;
 
@@ -350,7 +350,7 @@ fn find(node: &Node, base: StreamId, id: StreamId) -> Option<Head> {
 pub struct Range<'a> {
     nodes: &'a Nodes,
     /// The next node.
-    place: Option<Place>,
+    place: Option<NodePlace>,
     entries: Option<(&'a Node, Forward<'a>)>,
     start: StreamId,
     end: StreamId,
@@ -380,7 +380,7 @@ impl<'a> Iterator for Range<'a> {
 pub struct RangeBack<'a> {
     nodes: &'a Nodes,
     /// The next node.
-    place: Option<Place>,
+    place: Option<NodePlace>,
     entries: Option<(&'a Node, Backward<'a>)>,
     start: StreamId,
     end: StreamId,

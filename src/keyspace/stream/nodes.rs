@@ -20,7 +20,7 @@ pub(super) struct Nodes {
 
 /// Where a node stands: its run, and its index there. Valid until a node comes or goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct NodePlace {
     run: usize,
     index: usize,
 }
@@ -49,37 +49,37 @@ impl Nodes {
     }
 
     /// The last place whose id is not above this one.
-    pub fn at_or_before(&self, id: StreamId) -> Option<Place> {
+    pub fn at_or_before(&self, id: StreamId) -> Option<NodePlace> {
         let run = self.runs.partition_point(|run| run.first().is_some_and(|(first, _)| *first <= id)).checked_sub(1)?;
         let index = self.runs.get(run)?.partition_point(|(its_id, _)| *its_id <= id).checked_sub(1)?;
-        Some(Place { run, index })
+        Some(NodePlace { run, index })
     }
 
-    pub fn get(&self, place: Place) -> Option<(StreamId, &Node)> {
+    pub fn get(&self, place: NodePlace) -> Option<(StreamId, &Node)> {
         self.runs.get(place.run)?.get(place.index).map(|(id, node)| (*id, node))
     }
 
-    pub fn get_mut(&mut self, place: Place) -> Option<(StreamId, &mut Node)> {
+    pub fn get_mut(&mut self, place: NodePlace) -> Option<(StreamId, &mut Node)> {
         self.runs.get_mut(place.run)?.get_mut(place.index).map(|(id, node)| (*id, node))
     }
 
-    pub fn first(&self) -> Option<Place> {
-        (self.count > 0).then_some(Place { run: 0, index: 0 })
+    pub fn first(&self) -> Option<NodePlace> {
+        (self.count > 0).then_some(NodePlace { run: 0, index: 0 })
     }
 
-    pub fn next(&self, place: Place) -> Option<Place> {
+    pub fn next(&self, place: NodePlace) -> Option<NodePlace> {
         if place.index + 1 < self.runs.get(place.run)?.len() {
-            return Some(Place { index: place.index + 1, ..place });
+            return Some(NodePlace { index: place.index + 1, ..place });
         }
-        (place.run + 1 < self.runs.len()).then_some(Place { run: place.run + 1, index: 0 })
+        (place.run + 1 < self.runs.len()).then_some(NodePlace { run: place.run + 1, index: 0 })
     }
 
-    pub fn previous(&self, place: Place) -> Option<Place> {
+    pub fn previous(&self, place: NodePlace) -> Option<NodePlace> {
         if let Some(index) = place.index.checked_sub(1) {
-            return Some(Place { index, ..place });
+            return Some(NodePlace { index, ..place });
         }
         let run = place.run.checked_sub(1)?;
-        Some(Place { run, index: self.runs.get(run)?.len() - 1 })
+        Some(NodePlace { run, index: self.runs.get(run)?.len() - 1 })
     }
 
     /// Adds a node; false, and nothing is changed, when there is one of this id.
@@ -109,7 +109,7 @@ impl Nodes {
         true
     }
 
-    pub fn remove(&mut self, place: Place) {
+    pub fn remove(&mut self, place: NodePlace) {
         let Some(nodes) = self.runs.get_mut(place.run) else { return };
         if place.index < nodes.len() {
             nodes.remove(place.index);

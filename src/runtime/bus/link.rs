@@ -27,7 +27,7 @@ pub enum Taken {
 }
 
 /// A socket with its buffers.
-pub struct Link {
+pub struct BusSocket {
     pub id: LinkId,
     stream: TcpStream,
     /// It is connected.
@@ -43,9 +43,9 @@ pub struct Link {
     queue: SendQueue,
 }
 
-impl Link {
-    pub fn new(id: LinkId, stream: TcpStream) -> Link {
-        Link {
+impl BusSocket {
+    pub fn new(id: LinkId, stream: TcpStream) -> BusSocket {
+        BusSocket {
             id,
             stream,
             is_open: false,
@@ -178,12 +178,12 @@ mod tests {
         Message { header, body }.encode().to_vec()
     }
 
-    fn link() -> (Link, TcpStream) {
+    fn link() -> (BusSocket, TcpStream) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (peer, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        (Link::new(LinkId(1), stream), peer)
+        (BusSocket::new(LinkId(1), stream), peer)
     }
 
     fn bodies(messages: &[Result<Message, Damage>]) -> Vec<Bytes> {

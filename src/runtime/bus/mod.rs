@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
-use link::{Link, Taken};
+use link::{BusSocket, Taken};
 
 use super::arrivals::Arrivals;
 use super::listen::Listener;
@@ -74,7 +74,7 @@ pub enum Flow {
 pub struct Bus {
     listeners: Vec<TcpListener>,
     /// By their numbers in the ring.
-    links: HashMap<u32, Link>,
+    links: HashMap<u32, BusSocket>,
     /// In their order.
     pub orders: Vec<RingOrder>,
     /// Links with something to send.
@@ -152,7 +152,7 @@ impl Bus {
 
     /// Takes an open connection up under its number.
     pub fn adopt(&mut self, id: LinkId, stream: TcpStream) {
-        let mut link = Link::new(id, stream);
+        let mut link = BusSocket::new(id, stream);
         link.is_open = true;
         self.orders.push(RingOrder::AwaitInput(read_of(id), link.descriptor()));
         self.links.insert(number_of(id), link);
@@ -164,7 +164,7 @@ impl Bus {
     /// When that is known already: it cannot be reached.
     pub fn connect(&mut self, id: LinkId, ip: &str, port: u16, config: &Config) -> io::Result<()> {
         let stream = socket::connect(ip, port, &config.bind_source_addr, config.tcp_keepalive)?;
-        let link = Link::new(id, stream);
+        let link = BusSocket::new(id, stream);
         self.orders.push(RingOrder::AwaitRoom(write_of(id), link.descriptor()));
         self.links.insert(number_of(id), link);
         Ok(())
@@ -276,7 +276,7 @@ impl Bus {
 
     /// What a link keeps.
     pub fn buffers(&self, id: LinkId) -> Option<LinkBuffers> {
-        self.links.get(&number_of(id)).map(Link::buffers)
+        self.links.get(&number_of(id)).map(BusSocket::buffers)
     }
 
     /// The link that the ring speaks of, if it is still there.

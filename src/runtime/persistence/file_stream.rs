@@ -49,7 +49,7 @@ impl FileStream {
     pub fn begin(source: File, patience: Duration, sinks: Vec<Sink>, bell: BellPull) -> Result<FileStream, String> {
         let (reports, taken) = channel();
         let now = Instant::now();
-        let readers = sinks.into_iter().map(|sink| Reader { sink, taken: 0, moved: now }).collect();
+        let readers = sinks.into_iter().map(|sink| ReplicaProgress { sink, taken: 0, moved: now }).collect();
         let sender = FileSender { source, patience, reports, bell };
         let thread = spawn(move || sender.run(readers))?;
         Ok(FileStream { reports: taken, thread })
@@ -74,7 +74,7 @@ struct FileSender {
 }
 
 /// A replica, and how many bytes it has taken.
-struct Reader {
+struct ReplicaProgress {
     sink: Sink,
     taken: u64,
     /// When it last took some.
@@ -82,7 +82,7 @@ struct Reader {
 }
 
 impl FileSender {
-    fn run(self, mut readers: Vec<Reader>) {
+    fn run(self, mut readers: Vec<ReplicaProgress>) {
         let length = self.source.metadata().map_or(0, |found| found.len());
         let head = format!("${length}\r\n").into_bytes();
         let total = head.len() as u64 + length;
@@ -117,7 +117,7 @@ impl FileSender {
     }
 }
 
-impl Reader {
+impl ReplicaProgress {
     /// Sends the next piece, as much of it as the socket takes at once.
     fn send(&mut self, source: &File, head: &[u8], buffer: &mut [u8]) -> io::Result<()> {
         let piece = match self.taken.checked_sub(head.len() as u64) {

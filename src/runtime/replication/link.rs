@@ -105,7 +105,7 @@ struct Shared {
 }
 
 /// Core 0's hold of an attempt.
-pub struct Link {
+pub struct PrimaryAttempt {
     shared: Arc<Shared>,
     reports: Receiver<Report>,
     temporary: PathBuf,
@@ -121,12 +121,12 @@ impl Received {
     }
 }
 
-impl Link {
+impl PrimaryAttempt {
     /// Starts an attempt.
     ///
     /// # Errors
     /// A line for the log, when a thread cannot be had.
-    pub fn begin(settings: LinkSettings, bell: BellPull) -> Result<Link, String> {
+    pub fn begin(settings: LinkSettings, bell: BellPull) -> Result<PrimaryAttempt, String> {
         let shared = Arc::new(Shared::default());
         let (report, reports) = channel();
         // One that was called off may still be there when the next one begins.
@@ -141,7 +141,7 @@ impl Link {
         });
         let thread =
             started.map_err(|error| format!("Can't start the thread that connects with the master: {error}"))?;
-        Ok(Link { shared, reports, temporary, thread })
+        Ok(PrimaryAttempt { shared, reports, temporary, thread })
     }
 
     /// The next report, if there is one.

@@ -118,7 +118,7 @@ impl Requests {
             self.feed_log();
             let news = News {
                 has_messages: heard.is_none() || self.mesh.has_outgoing(),
-                has_locked_keys: self.core.migrations.is_active(),
+                has_locked_keys: self.core.key_moves.is_active(),
                 wanted_by: self.wants_barrier().then_some(self.core.id),
                 is_amid: self.at_barrier.amid.is_some(),
             };
@@ -153,7 +153,7 @@ impl Requests {
             _ if client.closing.is_some() => {}
             Some(transaction) if has_locked_keys => {
                 let queue = transaction.queue.clone();
-                let is_locked = self.core.migrations.obstructs(&queue);
+                let is_locked = self.core.key_moves.obstructs(&queue);
                 self.at_barrier.amid = Some(Amid::Asking { index, is_locked });
                 self.send_to_others(|| Message::AreKeysLocked(queue.clone()));
             }

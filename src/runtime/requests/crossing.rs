@@ -189,7 +189,7 @@ impl Requests {
                 Message::Relocation(message) => self.relocation_message(*message),
                 Message::Barrier => self.at_barrier.is_invited = true,
                 Message::AreKeysLocked(queue) => {
-                    if self.core.migrations.obstructs(&queue) {
+                    if self.core.key_moves.obstructs(&queue) {
                         self.mesh.send(from, Message::KeysAreLocked);
                     }
                 }

@@ -120,7 +120,7 @@ impl Requests {
     /// Whether a request must wait for keys that MIGRATE moves, or behind a request of its client that waits.
     #[inline]
     pub(super) fn awaits_keys(&self, call: &Call<'_>) -> bool {
-        self.core.migrations.is_active() && self.core.migrations.holds(call)
+        self.core.key_moves.is_active() && self.core.key_moves.holds(call)
     }
 
     /// Runs the work, refuses it, or lets it wait. `connection` is the client's, if its input is being run.
@@ -136,8 +136,8 @@ impl Requests {
     }
 
     fn admit(&self, work: &Work) -> Admission {
-        let (migrations, client_id) = (&self.core.migrations, work.client_id());
-        let is_behind_held = migrations.is_active() && migrations.holds_client(client_id) && work.keeps_order();
+        let (key_moves, client_id) = (&self.core.key_moves, work.client_id());
+        let is_behind_held = key_moves.is_active() && key_moves.holds_client(client_id) && work.keeps_order();
         if is_behind_held || self.core.is_busy_with(client_id) && work.follows_own_script() {
             return Admission::Held;
         }
@@ -147,7 +147,7 @@ impl Requests {
         let admission = self.judge(work);
         let awaits_keys = match work {
             Work::Call { call, .. } => self.awaits_keys(&call.as_call()),
-            Work::Exec { exec, .. } => migrations.is_active() && migrations.holds_transaction(exec),
+            Work::Exec { exec, .. } => key_moves.is_active() && key_moves.holds_transaction(exec),
             Work::Share { .. } | Work::EndWatches { .. } => false,
         };
         match admission {

@@ -2,7 +2,16 @@
 //!
 //! A new feature needs a module with a [`Feature`], and one line in [`FEATURES`].
 
-use super::{Requests, bus, files, loading, migrate, migration, relocation, replication, snapshots, standing};
+use super::Requests;
+use super::bus;
+use super::files;
+use super::key_moves;
+use super::loading;
+use super::migration;
+use super::relocation;
+use super::replication;
+use super::snapshots;
+use super::standing;
 
 /// The turn loop's view of one feature. Every core calls these functions.
 pub(super) struct Feature {
@@ -30,7 +39,7 @@ const FEATURES: &[Feature] = &[
     replication::FEATURE,
     bus::FEATURE,
     migration::FEATURE,
-    migrate::FEATURE,
+    key_moves::FEATURE,
     relocation::FEATURE,
 ];
 

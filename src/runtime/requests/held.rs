@@ -21,7 +21,7 @@ pub(super) struct HeldRequests(VecDeque<Work>);
 
 impl Requests {
     pub(super) fn hold(&mut self, work: Work) {
-        self.core.migrations.note_waiting(work.client_id());
+        self.core.key_moves.note_waiting(work.client_id());
         self.held_requests.0.push_back(work);
     }
 
@@ -42,7 +42,7 @@ impl Requests {
             return; // `settle` comes back to it when the script has ended
         }
         let held = std::mem::take(&mut self.held_requests.0);
-        held.iter().for_each(|work| self.core.migrations.note_released(work.client_id()));
+        held.iter().for_each(|work| self.core.key_moves.note_released(work.client_id()));
         for work in held {
             // A script among them may take too long.
             if self.core.is_busy() || holds_writes && work.may_write() {
@@ -62,7 +62,7 @@ impl Requests {
                 Work::Call { call, sequence }
                     if call.caller.is_import && call.slot.is_some_and(|slot| slots.contains(slot)) =>
                 {
-                    self.core.migrations.note_released(call.caller.client.id);
+                    self.core.key_moves.note_released(call.caller.client.id);
                     self.answer(ReplyTarget { client: call.caller.client, sequence }, Box::default());
                 }
                 work => self.held_requests.0.push_back(work),
@@ -112,14 +112,14 @@ impl Requests {
     }
 
     fn forget_held_calls(&mut self, client: ClientRef, is_forgotten: fn(&CommandSpec) -> bool) {
-        let migrations = &mut self.core.migrations;
+        let key_moves = &mut self.core.key_moves;
         self.held_requests.0.retain(|work| {
             let is_kept = match work {
                 Work::Call { call, .. } if call.caller.client.id == client.id => !is_forgotten(call.command.spec()),
                 _ => true,
             };
             if !is_kept {
-                migrations.note_released(client.id);
+                key_moves.note_released(client.id);
             }
             is_kept
         });

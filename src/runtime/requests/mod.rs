@@ -41,10 +41,10 @@ mod files;
 mod finish;
 mod held;
 mod input;
+mod key_moves;
 mod limits;
 mod loading;
 pub mod message;
-mod migrate;
 mod migration;
 mod output;
 mod pausing;
@@ -74,9 +74,9 @@ use ending::Ending;
 use exec::WatchedExec;
 use files::Files;
 use held::HeldRequests;
+use key_moves::RunningMoves;
 use loading::NextReload;
 use message::Message;
-use migrate::Migrating;
 use pausing::Pauses;
 use put_off::PutOff;
 use replication::Replicating;
@@ -214,7 +214,7 @@ pub struct Requests {
     /// The link to this node's primary (core 0 only).
     following: Following,
     /// Keys of this core that MIGRATE sends to other nodes.
-    key_moves: Migrating,
+    running_moves: RunningMoves,
     held_requests: HeldRequests,
     /// What waits for the end of a script that stands still.
     put_off: PutOff,
@@ -286,7 +286,7 @@ impl Requests {
             relocating: relocation::Relocating::default(),
             replicating: Replicating::default(),
             following: Following::default(),
-            key_moves: Migrating::default(),
+            running_moves: RunningMoves::default(),
             held_requests: HeldRequests::default(),
             put_off: PutOff::default(),
             pauses: Pauses::default(),

@@ -5,12 +5,14 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::{Settings, number};
+use super::Settings;
+use super::number;
 use crate::script::native::{Failure, STACK_SLOTS};
 
 /// The value of a whole document.
 pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Value, Failure> {
-    let reader = Reader { text, at: 0, start: 0, invalid_numbers: settings.decode_invalid_numbers, string: Vec::new() };
+    let reader =
+        Tokenizer { text, at: 0, start: 0, invalid_numbers: settings.decode_invalid_numbers, string: Vec::new() };
     Parser { lua, reader, open: Vec::new(), used: 1, depth_max: settings.decode_max_depth }.document()
 }
 
@@ -53,7 +55,7 @@ impl Token {
 }
 
 /// The text, cut into tokens.
-struct Reader<'a> {
+struct Tokenizer<'a> {
     text: &'a [u8],
     /// Where the next token is looked for.
     at: usize,
@@ -64,7 +66,7 @@ struct Reader<'a> {
     string: Vec<u8>,
 }
 
-impl Reader<'_> {
+impl Tokenizer<'_> {
     fn next(&mut self) -> Token {
         while matches!(self.text.get(self.at), Some(b' ' | b'\t' | b'\n' | b'\r')) {
             self.at += 1;
@@ -220,7 +222,7 @@ impl Open {
 
 struct Parser<'a> {
     lua: &'a Lua,
-    reader: Reader<'a>,
+    reader: Tokenizer<'a>,
     open: Vec<Open>,
     /// How many slots of the stack the original would have taken by now.
     used: usize,

@@ -71,7 +71,7 @@ pub struct Search<'a> {
 pub type PositionOf<'f> = &'f dyn Fn(&[u8]) -> Option<Position>;
 
 /// Options as they are read, before it is known whether they go together.
-struct Reader<'a, 'f> {
+struct OptionsDraft<'a, 'f> {
     args: Args<'a>,
     variant: Variant,
     /// None when there is no sorted set: members are not looked for, then.
@@ -99,7 +99,7 @@ impl<'a> Search<'a> {
         variant: Variant,
         position_of: Option<PositionOf<'_>>,
     ) -> Result<Search<'a>, CommandError> {
-        let mut reader = Reader {
+        let mut reader = OptionsDraft {
             args: *args,
             variant,
             position_of,
@@ -121,7 +121,7 @@ impl<'a> Search<'a> {
     }
 }
 
-impl<'a> Reader<'a, '_> {
+impl<'a> OptionsDraft<'a, '_> {
     /// The argument at `index`; callers have looked whether it is there.
     fn argument(&self, index: usize) -> &'a [u8] {
         self.args.get(index).unwrap_or_default()
@@ -242,7 +242,7 @@ impl<'a> Reader<'a, '_> {
 
     /// Holds the options against each other.
     fn finish(self) -> Result<Search<'a>, CommandError> {
-        let Reader { variant, with, count, .. } = self;
+        let OptionsDraft { variant, with, count, .. } = self;
         if self.destination.is_some() && (with.distance || with.hash || with.position) {
             return Err(CommandError::text_static(match variant {
                 Variant::SearchStore => {

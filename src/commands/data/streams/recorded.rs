@@ -11,7 +11,7 @@ use crate::keyspace::stream::{Group, IdText, Pending, StreamId};
 pub(super) struct Recorded {
     claims: Option<Vec<Claim>>,
     /// The group's place, where no claim tells of it.
-    place: Option<Place>,
+    place: Option<GroupProgress>,
 }
 
 /// A pending entry.
@@ -25,7 +25,7 @@ struct Claim {
 
 /// How far a group has read.
 #[derive(Clone, Copy)]
-struct Place {
+struct GroupProgress {
     last_id: StreamId,
     entries_read: Option<i64>,
 }
@@ -58,7 +58,7 @@ impl Recorded {
 
     /// Notes how far the group has read.
     pub(super) fn place_of(&mut self, group: &Group) {
-        self.place = Some(Place { last_id: group.last_id, entries_read: group.entries_read });
+        self.place = Some(GroupProgress { last_id: group.last_id, entries_read: group.entries_read });
     }
 
     /// Records all of it in place of the request.
@@ -66,7 +66,7 @@ impl Recorded {
         cx.journal_nothing();
         let Some(claims) = self.claims else { return };
         claims.iter().for_each(|claim| claim.record(cx, key, group));
-        if let Some(Place { last_id, entries_read }) = self.place {
+        if let Some(GroupProgress { last_id, entries_read }) = self.place {
             let mut text = IdText::new();
             let words: [&[u8]; 6] = [b"XGROUP", b"SETID", key, group, last_id.format(&mut text), b"ENTRIESREAD"];
             // A count that a client set to the highest number wraps, as in Redis, and no command accepts what it becomes.

@@ -44,7 +44,7 @@ impl Options {
         node_entries_max: u64,
         is_obeyed: bool,
     ) -> Result<Options, CommandError> {
-        let mut reader = Reader { args, at: 2, to: None, to_at: 0, whole_nodes: false, limit: None };
+        let mut reader = OptionsReader { args, at: 2, to: None, to_at: 0, whole_nodes: false, limit: None };
         let mut options = Options { trim: None, threshold_at: 0, no_stream: false, id: None, id_at: args.len() };
         while let Some(option) = args.get(reader.at) {
             let has_more = reader.at + 1 < args.len();
@@ -97,7 +97,7 @@ impl ExactWords {
 }
 
 /// Goes over the options; `at` is the one in hand.
-struct Reader<'r, 'a> {
+struct OptionsReader<'r, 'a> {
     args: &'r Args<'a>,
     at: usize,
     to: Option<Threshold>,
@@ -106,7 +106,7 @@ struct Reader<'r, 'a> {
     limit: Option<u64>,
 }
 
-impl Reader<'_, '_> {
+impl OptionsReader<'_, '_> {
     /// MAXLEN or MINID: `=` or `~`, if something follows it, and the threshold.
     fn threshold(&mut self, read: fn(&[u8]) -> Result<Threshold, CommandError>) -> Result<(), CommandError> {
         if self.to.is_some() {

@@ -11,10 +11,10 @@ use Section::{
 
 use super::figures::{DatabaseFigures, Figures, human, ratio};
 use crate::base::clock::lru_clock;
-use crate::engine::machine::CpuTime;
+use crate::engine::host::CpuTime;
 use crate::engine::pubsub::Kind;
 use crate::engine::table::table;
-use crate::replication::upstream::{Link, UpstreamFigures};
+use crate::replication::upstream::{LinkState, UpstreamFigures};
 
 /// A section, as `# Name` and as an argument in any case of letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -395,7 +395,7 @@ pub const FIELDS: &[Field] = &[
         primary.is_syncing().then(|| primary.transfer_silence_s().to_string())
     }),
     of_primary("master_link_down_since_seconds", |_, primary| {
-        (primary.link != Link::Up).then(|| primary.down_s().to_string())
+        (primary.link != LinkState::Up).then(|| primary.down_s().to_string())
     }),
     of_primary("slave_priority", |f, _| Some(f.config().replica_priority.to_string())),
     of_primary("slave_read_only", |f, _| Some(u8::from(f.config().replica_read_only).to_string())),

@@ -5,7 +5,7 @@ use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
-use crate::engine::machine::{CpuTimes, ProcessMemory};
+use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
@@ -148,8 +148,8 @@ impl Share {
     pub fn of(cx: &mut Context<'_>, wanted: Wanted) -> Share {
         let core = &mut *cx.core;
         let node = core.node.as_ref().map(|node| NodeShare {
-            memory: node.machine.memory(),
-            cpu: node.machine.cpu_times(),
+            memory: node.host.memory(),
+            cpu: node.host.cpu_times(),
             replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.unix()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
@@ -170,7 +170,7 @@ impl Share {
             tracked_keys: core.tracking.keys_count(),
             tracked_items: core.tracking.items_count(),
             own_expiries: core.own_expiries.len(),
-            migrate_sockets: core.migrations.sockets_count,
+            migrate_sockets: core.key_moves.sockets_count,
             append: core.append_figures,
             scripts: core.scripting.figures(),
             databases: (0..core.keyspace.databases()).map(|db| DatabaseFigures::of(core, db, wanted.tables)).collect(),

@@ -77,7 +77,7 @@ impl Kind {
 pub fn parse(line: &str) -> Result<Vec<Argument>, String> {
     let spaced: String = line.chars().flat_map(spread).collect();
     let words: Vec<&str> = spaced.split_ascii_whitespace().collect();
-    let mut reader = Reader { words: &words, at: 0 };
+    let mut reader = SyntaxReader { words: &words, at: 0 };
     let nodes = reader.sequence()?;
     if let Some(word) = reader.peek() {
         return Err(format!("'{word}' does not belong there"));
@@ -110,12 +110,12 @@ impl Node<'_> {
     }
 }
 
-struct Reader<'w, 'a> {
+struct SyntaxReader<'w, 'a> {
     words: &'w [&'a str],
     at: usize,
 }
 
-impl<'a> Reader<'_, 'a> {
+impl<'a> SyntaxReader<'_, 'a> {
     fn peek(&self) -> Option<&'a str> {
         self.words.get(self.at).copied()
     }

@@ -15,7 +15,7 @@ mod window;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use reader::{Failure, Reader, ReaderSettings};
+use reader::{Failure, FileReader, ReaderSettings};
 
 use super::append_only::{Folder, Loaded};
 use crate::base::clock::UnixMillis;
@@ -42,7 +42,7 @@ pub struct Prepared {
     pub shared: Arc<Shared>,
     pub rules: KeyRules,
     source: Source,
-    reader: Reader,
+    reader: FileReader,
 }
 
 impl Prepared {
@@ -64,7 +64,7 @@ impl Prepared {
         let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
         let found = Loaded { may_continue: true, ..Loaded::default() };
-        let reader = Reader { plan, routes, settings, dealer, folder, items_count: 0, found };
+        let reader = FileReader { plan, routes, settings, dealer, folder, items_count: 0, found };
         Prepared { inboxes, shared, rules, source, reader }
     }
 
@@ -97,7 +97,7 @@ impl Prepared {
 }
 
 /// The thread.
-fn read(mut reader: Reader, at_start: bool) {
+fn read(mut reader: FileReader, at_start: bool) {
     match reader.load() {
         Ok(()) => {}
         Err(Failure::Ended) => return,

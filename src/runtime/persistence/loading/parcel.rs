@@ -119,12 +119,12 @@ impl Shared {
 
 /// Bytes of a chunk, from its start.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct ChunkSpan {
     pub start: usize,
     pub length: usize,
 }
 
-impl Place {
+impl ChunkSpan {
     pub fn of(self, bytes: &[u8]) -> &[u8] {
         &bytes[self.start..self.start + self.length]
     }
@@ -132,13 +132,13 @@ impl Place {
 
 /// A key and its value.
 pub struct KeyItem {
-    pub key: Place,
+    pub key: ChunkSpan,
     /// The key was compressed: its place is in the parcel's `unpacked`.
     pub is_unpacked: bool,
     pub kind: u8,
     pub db: u16,
     pub slot: Slot,
-    pub value: Place,
+    pub value: ChunkSpan,
     pub expiry: Option<UnixMillis>,
     pub access: StoredAccess,
 }
@@ -148,7 +148,7 @@ pub struct CommandItem {
     pub command: CommandId,
     pub db: u16,
     pub slot: Option<Slot>,
-    pub place: Place,
+    pub place: ChunkSpan,
     /// The end of its words in the parcel's `spans`.
     pub spans_end: usize,
 }

@@ -9,7 +9,7 @@ use std::fs::{self, File, OpenOptions};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use super::parcel::{CommandItem, Dealer, Ended, KeyItem, Place};
+use super::parcel::{ChunkSpan, CommandItem, Dealer, Ended, KeyItem};
 use super::plan::{Plan, PlannedFile, Source};
 use super::window::Window;
 use crate::base::core_id::CoreId;
@@ -49,7 +49,7 @@ fn fatal<T>(line: String) -> Result<T, Failure> {
     Err(Failure::Fatal(line))
 }
 
-pub struct Reader {
+pub struct FileReader {
     pub plan: Plan,
     pub routes: Routes,
     pub settings: ReaderSettings,
@@ -62,7 +62,7 @@ pub struct Reader {
     pub found: Loaded,
 }
 
-impl Reader {
+impl FileReader {
     /// Reads all files and waits until the cores are done with them.
     ///
     /// # Errors
@@ -192,7 +192,7 @@ fn fill(window: &mut Window, wanted: u64, file: &PlannedFile) -> Result<(), Fail
 
 // ---- snapshots --------------------------------------------------------------------------------------------------
 
-impl Reader {
+impl FileReader {
     /// Reads the records of an RDB file, which begins where the window does.
     fn records(&mut self, window: &mut Window, file: &PlannedFile) -> Result<(), Failure> {
         let options = ReaderOptions { checksum: self.settings.checksum, total_bytes: Some(file.bytes) };
@@ -254,7 +254,7 @@ impl Reader {
             Cow::Owned(key) => {
                 let start = parcel.unpacked.len();
                 parcel.unpacked.extend_from_slice(key);
-                (Place { start, length: key.len() }, true)
+                (ChunkSpan { start, length: key.len() }, true)
             }
         };
         parcel.keys.push(KeyItem {
@@ -304,10 +304,10 @@ impl Reader {
 }
 
 /// Where a part of the window lies in it.
-fn place(part: &[u8], window: &[u8]) -> Place {
+fn place(part: &[u8], window: &[u8]) -> ChunkSpan {
     match part.len() {
-        0 => Place { start: 0, length: 0 },
-        length => Place { start: part.as_ptr().addr() - window.as_ptr().addr(), length },
+        0 => ChunkSpan { start: 0, length: 0 },
+        length => ChunkSpan { start: part.as_ptr().addr() - window.as_ptr().addr(), length },
     }
 }
 
@@ -344,7 +344,7 @@ struct Position {
     queue_spans: Vec<Span>,
 }
 
-impl Reader {
+impl FileReader {
     /// Reads commands from where the window is to the end of the file.
     fn commands(&mut self, window: &mut Window, file: &PlannedFile) -> Result<(), Failure> {
         let mut reader = CommandReader::default();
@@ -456,7 +456,7 @@ impl Reader {
                 });
             }
             false => {
-                let place = Place { start: position.at, length: bytes };
+                let place = ChunkSpan { start: position.at, length: bytes };
                 self.deal(destination, position.db, place, spans);
             }
         }
@@ -466,7 +466,7 @@ impl Reader {
     fn deal_unit(&mut self, position: &mut Position) {
         let mut spans_begin = 0;
         for queued in position.queue.drain(..) {
-            let place = Place { start: position.unit_at + queued.start, length: queued.length };
+            let place = ChunkSpan { start: position.unit_at + queued.start, length: queued.length };
             let spans = &position.queue_spans[spans_begin..queued.spans_end];
             self.deal(queued.destination, queued.db, place, spans);
             spans_begin = queued.spans_end;
@@ -475,7 +475,7 @@ impl Reader {
     }
 
     #[inline]
-    fn deal(&mut self, destination: Destination, db: u16, place: Place, spans: &[Span]) {
+    fn deal(&mut self, destination: Destination, db: u16, place: ChunkSpan, spans: &[Span]) {
         let give = |dealer: &mut Dealer, core: CoreId, command, slot| {
             let parcel = dealer.parcel(core);
             parcel.spans.extend_from_slice(spans);

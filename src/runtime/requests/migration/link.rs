@@ -53,7 +53,7 @@ enum Report {
 
 /// Where whoever cancels finds the socket; nothing once it is cancelled.
 #[derive(Default)]
-enum Held {
+enum SocketHandle {
     #[default]
     NotYet,
     Socket(TcpStream),
@@ -61,15 +61,15 @@ enum Held {
 }
 
 /// Core 0's hold of an attempt.
-pub(super) struct Link {
-    held: Arc<Mutex<Held>>,
+pub(super) struct TargetAttempt {
+    held: Arc<Mutex<SocketHandle>>,
     reports: Receiver<Report>,
     thread: JoinHandle<MemoryFigures>,
 }
 
-impl Link {
-    fn begin(settings: Settings, bell: BellPull) -> Result<Link, String> {
-        let held = Arc::<Mutex<Held>>::default();
+impl TargetAttempt {
+    fn begin(settings: Settings, bell: BellPull) -> Result<TargetAttempt, String> {
+        let held = Arc::<Mutex<SocketHandle>>::default();
         let (report, reports) = channel();
         let attempt = Attempt { settings, held: held.clone(), report, bell };
         let thread = std::thread::Builder::new().name("migration".to_owned()).stack_size(STACK_BYTES);
@@ -78,13 +78,14 @@ impl Link {
             allocator::figures()
         });
         let thread = thread.map_err(|error| format!("can't start a thread: {error}"))?;
-        Ok(Link { held, reports, thread })
+        Ok(TargetAttempt { held, reports, thread })
     }
 
     /// Nobody wants it any more.
     pub fn cancel(self) -> Retired {
-        let held = std::mem::replace(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner), Held::Cancelled);
-        if let Held::Socket(socket) = held {
+        let held =
+            std::mem::replace(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner), SocketHandle::Cancelled);
+        if let SocketHandle::Socket(socket) = held {
             let _ = socket.shutdown(Shutdown::Both);
         }
         Retired::of(self.thread)
@@ -98,7 +99,7 @@ impl Link {
 
 struct Attempt {
     settings: Settings,
-    held: Arc<Mutex<Held>>,
+    held: Arc<Mutex<SocketHandle>>,
     report: Sender<Report>,
     bell: BellPull,
 }
@@ -108,7 +109,7 @@ impl Attempt {
         let report = self.make().unwrap_or_else(Report::Failed);
         // Whoever cancels must not find a socket that is no longer ours.
         let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
-        if !matches!(held, Held::Cancelled) {
+        if !matches!(held, SocketHandle::Cancelled) {
             self.say(report);
         }
     }
@@ -157,10 +158,10 @@ impl Attempt {
         socket.set_read_timeout(Some(self.settings.patience))?;
         socket.set_write_timeout(Some(self.settings.patience))?;
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(*held, Held::Cancelled) {
+        if matches!(*held, SocketHandle::Cancelled) {
             return Err(std::io::ErrorKind::Interrupted.into());
         }
-        *held = Held::Socket(socket.try_clone()?);
+        *held = SocketHandle::Socket(socket.try_clone()?);
         Ok(socket)
     }
 }
@@ -185,7 +186,8 @@ fn answer(socket: &mut TcpStream) -> Option<(String, Vec<u8>)> {
 
 impl Requests {
     pub(super) fn connect_to_target(&mut self, job: HexId) {
-        let outcome = self.link_settings(&job).and_then(|settings| Link::begin(settings, self.mesh.bell_pull()));
+        let outcome =
+            self.link_settings(&job).and_then(|settings| TargetAttempt::begin(settings, self.mesh.bell_pull()));
         match outcome {
             Ok(link) => self.migrating.links.push((job, link)),
             Err(why) => self.job_event(job, Event::Refused(format!("Unable to connect to target node: {why}"))),

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 use export::{Books, Exporter};
-use link::Link;
+use link::TargetAttempt;
 
 use super::Requests;
 use super::features::Feature;
@@ -131,7 +131,7 @@ pub(super) struct Migrating {
     dropped: Vec<HexId>,
     // Core 0.
     /// Attempts to connect.
-    links: Vec<(HexId, Link)>,
+    links: Vec<(HexId, TargetAttempt)>,
     /// The other ends.
     ends: Vec<(HexId, ClientRef)>,
     /// The connections to targets that there are, those of jobs that are over included.

@@ -28,7 +28,7 @@
 //!   in, and which it does not get before these are safe there (as safe as `appendfsync` asks for): so what it changes is never
 //!   there without what the giver had changed. With `always` the answers to its writes wait for that.
 //! - *Snapshots*: no cut begins while the slots are held back (`begin_save` waits), so that all cores have begun the same ones. A walk under way
-//!   has been through the slots before they go: no core's walk has to see them again (`keyspace::moved`).
+//!   has been through the slots before they go: no core's walk has to see them again (`keyspace::relocation`).
 //! - *Slots that are lost to another node meanwhile* are dropped by the taker when it has them.
 //! - *A client that goes meanwhile* may have been forgotten by the taker before the slots came: its core says so once more at Release.
 //!

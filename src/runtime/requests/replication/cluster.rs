@@ -5,7 +5,7 @@
 
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
 use crate::cluster::membership::Membership;
-use crate::cluster::standing::{HistoryMark, Place};
+use crate::cluster::standing::{HistoryMark, HistoryPlace};
 use crate::commands::cluster::{set_slot_of, set_slot_words};
 use crate::commands::replication::upstream;
 use crate::config::Primary;
@@ -51,7 +51,7 @@ impl Requests {
         let node = self.core.node();
         let history = HistoryMark::of(&node.replication.history.id);
         let Some(upstream) = &node.replication.upstream else {
-            return DataFacts { place: Some(Place { history, offset: end }), upstream: None };
+            return DataFacts { place: Some(HistoryPlace { history, offset: end }), upstream: None };
         };
         let heard = if upstream.is_linked() { Some(upstream.last_io) } else { upstream.down_since };
         // What was ordered may not have been carried out yet: then the link is still the one before.
@@ -59,7 +59,7 @@ impl Requests {
         let is_ordered = node.cluster.as_deref().is_some_and(is_ordered);
         DataFacts {
             // While all data are to come anew, this node has none to offer.
-            place: upstream.resumes.then_some(Place { history, offset: upstream.applied }),
+            place: upstream.resumes.then_some(HistoryPlace { history, offset: upstream.applied }),
             upstream: Some(UpstreamFacts {
                 is_linked: upstream.is_linked() && is_ordered,
                 has_synced: upstream.has_synced && is_ordered,

@@ -12,7 +12,7 @@
 //!
 //! What passed the gate before and still waits on a core does not write as long as writes are held: a transaction that hears of its
 //! watches is taken for touched (`exec`), a script that takes long stands still (`dispatch`), and neither values in the making nor
-//! requests behind keys on their way are gone on with (`migrate`).
+//! requests behind keys on their way are gone on with (`key_moves`).
 
 use hashbrown::HashMap;
 

@@ -31,12 +31,12 @@ use crate::persistence::state::DiskView;
 use crate::replication::failover::Stage;
 use crate::replication::handshake::Introduction;
 use crate::replication::history::History;
-use crate::replication::upstream::{FollowOrder, Link as LinkState, Transfer, Upstream};
+use crate::replication::upstream::{FollowOrder, LinkState, Transfer, Upstream};
 use crate::runtime::connection::Connection;
 use crate::runtime::log;
 use crate::runtime::persistence::loading::{Ends, HistoryFacts, LoadOrder, Plan, Prepared, Underway};
 use crate::runtime::process;
-use crate::runtime::replication::link::{Link, LinkSettings, Made, Received, Report};
+use crate::runtime::replication::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use crate::runtime::requests::Requests;
 use crate::runtime::requests::message::Message;
 use crate::runtime::requests::snapshots::Outcome;
@@ -48,7 +48,7 @@ const RETRY_AFTER_MS: u64 = 1000;
 #[derive(Default)]
 pub struct Following {
     /// An attempt under way.
-    link: Option<Link>,
+    link: Option<PrimaryAttempt>,
     /// An attempt is to begin, not before this moment in monotonic milliseconds.
     due_ms: Option<u64>,
     /// Data that have come and are not loaded.
@@ -135,7 +135,7 @@ impl Requests {
             return false;
         }
         let mut worked = false;
-        while let Some(report) = self.following.link.as_ref().and_then(Link::report) {
+        while let Some(report) = self.following.link.as_ref().and_then(PrimaryAttempt::report) {
             worked = true;
             self.link_reports(report);
         }
@@ -193,7 +193,7 @@ impl Requests {
         (upstream.link, upstream.transfer) = (LinkState::Connecting, Transfer::default());
         tracing::info!("Connecting to MASTER {}:{}", upstream.host, upstream.port);
         tracing::info!("MASTER <-> REPLICA sync started");
-        match Link::begin(settings, self.mesh.bell_pull()) {
+        match PrimaryAttempt::begin(settings, self.mesh.bell_pull()) {
             Ok(link) => self.following.link = Some(link),
             Err(line) => self.link_failed(&line),
         }
@@ -387,7 +387,7 @@ impl Requests {
         self.acknowledge_each_second(now_ms);
     }
 
-    fn note_transfer(&mut self, link: &Link) {
+    fn note_transfer(&mut self, link: &PrimaryAttempt) {
         let ((total_bytes, read_bytes), heard_ms) = (link.transferred(), link.heard_ms());
         let Some(upstream) = self.upstream() else { return };
         let new_bytes = read_bytes.saturating_sub(upstream.transfer.read_bytes);

@@ -12,28 +12,28 @@ use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
 use super::census::Census;
-use super::doors::Doors;
+use super::entrance::Entrance;
 use super::log;
 use super::open_files;
 use super::persistence::append_only::Folder;
 use super::process;
 use crate::base::folder;
 use crate::config::{Config, LogLevel};
-use crate::engine::machine::{CpuTime, CpuTimes, Machine, ProcessMemory};
+use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
 
 /// This process.
 pub struct Process {
     census: Arc<Census>,
-    doors: Rc<RefCell<Doors>>,
+    entrance: Rc<RefCell<Entrance>>,
 }
 
 impl Process {
-    pub fn new(census: Arc<Census>, doors: Rc<RefCell<Doors>>) -> Process {
-        Process { census, doors }
+    pub fn new(census: Arc<Census>, entrance: Rc<RefCell<Entrance>>) -> Process {
+        Process { census, entrance }
     }
 }
 
-impl Machine for Process {
+impl Host for Process {
     fn memory(&self) -> ProcessMemory {
         ProcessMemory {
             resident_bytes: kib_line("/proc/self/status", "VmRSS:"),
@@ -81,7 +81,7 @@ impl Machine for Process {
     }
 
     fn listen(&self, config: &Config) -> Result<(), String> {
-        self.doors.borrow_mut().reopen_tcp(config, self.census.cores_count())
+        self.entrance.borrow_mut().reopen_tcp(config, self.census.cores_count())
     }
 
     fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {

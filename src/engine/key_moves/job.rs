@@ -69,7 +69,7 @@ enum Begun {
 
 /// The jobs of one core.
 #[derive(Default)]
-pub struct Migrations {
+pub struct KeyMoves {
     begun: Option<Begun>,
     jobs: Slab<Job>,
     /// Jobs that nobody has taken up yet.
@@ -86,7 +86,7 @@ pub struct Migrations {
     pub sockets_count: usize,
 }
 
-impl Migrations {
+impl KeyMoves {
     pub fn begin(&mut self, order: Order, db: usize, keys: Vec<Box<[u8]>>) {
         self.begun = Some(Begun::Move { order, db, keys });
     }
@@ -194,7 +194,7 @@ impl Migrations {
         spec.run.is_for_owner() && (self.holds_client(call.caller.client.id) || self.is_written(spec, &call.args))
     }
 
-    /// As [`Migrations::holds`], for a transaction.
+    /// As [`KeyMoves::holds`], for a transaction.
     #[cold]
     pub fn holds_transaction(&self, exec: &Exec) -> bool {
         self.holds_client(exec.caller.client.id)
@@ -259,7 +259,7 @@ pub struct Answer {
 
 /// Ends a job: removes those of its keys (by their places) that have moved, and makes the answer. Who has waited for them can run.
 pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) -> Answer {
-    let job = core.migrations.remove(number);
+    let job = core.key_moves.remove(number);
     core.running_client = job.caller.client.id;
     if !job.order.copies {
         remove_keys(core, &job, moved);
@@ -313,16 +313,16 @@ mod tests {
 
     #[test]
     fn clients_wait_until_all_that_they_have_asked_for_is_looked_at() {
-        let mut migrations = Migrations::default();
-        assert!(!migrations.is_active() && !migrations.has_begun());
-        migrations.begin(order(), 3, vec![Box::from(&b"k"[..])]);
-        assert!(migrations.has_begun());
-        migrations.note_waiting(7);
-        migrations.note_waiting(7);
-        assert!(migrations.is_active() && migrations.holds_client(7) && !migrations.holds_client(8));
-        migrations.note_released(7);
-        assert!(migrations.holds_client(7));
-        migrations.note_released(7);
-        assert!(!migrations.holds_client(7) && !migrations.is_active());
+        let mut key_moves = KeyMoves::default();
+        assert!(!key_moves.is_active() && !key_moves.has_begun());
+        key_moves.begin(order(), 3, vec![Box::from(&b"k"[..])]);
+        assert!(key_moves.has_begun());
+        key_moves.note_waiting(7);
+        key_moves.note_waiting(7);
+        assert!(key_moves.is_active() && key_moves.holds_client(7) && !key_moves.holds_client(8));
+        key_moves.note_released(7);
+        assert!(key_moves.holds_client(7));
+        key_moves.note_released(7);
+        assert!(!key_moves.holds_client(7) && !key_moves.is_active());
     }
 }

@@ -37,7 +37,7 @@ pub struct CpuTimes {
 }
 
 /// The process and the system under the node.
-pub trait Machine {
+pub trait Host {
     fn memory(&self) -> ProcessMemory;
 
     /// Bytes of anonymous huge pages. The kernel walks all pages for it.

@@ -1,7 +1,7 @@
 //! Slots whose keys have all gone in one moment, while those who care about each key hear of it in parts.
 //!
 //! For slots that are another node's now: nobody finds the keys here any more from [`Keyspace::set_slot_aside`] on, which takes the same time
-//! whatever is in the slot. Whoever called it takes their names with [`Keyspace::take_leavers`], and their memory is given back on the way.
+//! whatever is in the slot. Whoever called it takes their names with [`Keyspace::take_dropped`], and their memory is given back on the way.
 //! `engine::flush` does both, and sees to it that all names of a slot are told before a key can come to it again. A flush of all keys is
 //! told as that: names that are left are nobody's business then.
 
@@ -14,7 +14,7 @@ use crate::base::slot::Slot;
 
 /// First in, first out.
 #[derive(Default)]
-pub(super) struct Leavers {
+pub(super) struct DroppedSlots {
     slots: VecDeque<Leaver>,
     /// Memory of them all, about.
     bytes: u64,
@@ -28,7 +28,7 @@ struct Leaver {
     entry_bytes: u64,
 }
 
-impl Leavers {
+impl DroppedSlots {
     /// Memory that waits for its keys to be told, about.
     pub fn bytes(&self) -> u64 {
         self.bytes
@@ -47,32 +47,32 @@ impl Keyspace {
         let removed = table.len();
         self.stats.dirty += removed;
         if let Some(entry_bytes) = estimate_bytes(std::slice::from_ref(&table)).checked_div(removed) {
-            self.leavers.bytes += entry_bytes * removed;
-            self.leavers.slots.push_back(Leaver { slot, table, entry_bytes });
+            self.dropped.bytes += entry_bytes * removed;
+            self.dropped.slots.push_back(Leaver { slot, table, entry_bytes });
         }
         removed
     }
 
     /// Slots with names that are still to be told, in their order. One that was set aside twice comes twice.
     pub fn leaving_slots(&self) -> impl Iterator<Item = Slot> + '_ {
-        self.leavers.slots.iter().map(|leaver| leaver.slot)
+        self.dropped.slots.iter().map(|leaver| leaver.slot)
     }
 
     /// The names of up to `max` of the keys that have been set aside: of this slot, or of the first. Empty when that has no more.
-    pub fn take_leavers(&mut self, slot: Option<Slot>, max: usize) -> Vec<Box<[u8]>> {
+    pub fn take_dropped(&mut self, slot: Option<Slot>, max: usize) -> Vec<Box<[u8]>> {
         let mut names = Vec::new();
         let of_slot = |leaver: &Leaver| slot.is_none_or(|slot| slot == leaver.slot);
         while names.len() < max
-            && let Some(at) = self.leavers.slots.iter().position(of_slot)
+            && let Some(at) = self.dropped.slots.iter().position(of_slot)
         {
-            let leaver = &mut self.leavers.slots[at];
+            let leaver = &mut self.dropped.slots[at];
             match leaver.table.pop() {
                 Some(entry) => {
-                    self.leavers.bytes -= leaver.entry_bytes;
+                    self.dropped.bytes -= leaver.entry_bytes;
                     names.push(entry.borrow().key().into());
                     self.garbage.dispose_entry(entry, Disposal::Background);
                 }
-                None => _ = self.leavers.slots.remove(at),
+                None => _ = self.dropped.slots.remove(at),
             }
         }
         names
@@ -80,7 +80,7 @@ impl Keyspace {
 
     /// All keys are flushed: who cares about one of them hears that.
     pub(super) fn forget_leavers(&mut self, disposal: Disposal) {
-        let leavers = std::mem::take(&mut self.leavers);
+        let leavers = std::mem::take(&mut self.dropped);
         let tables = leavers.slots.into_iter().map(|leaver| leaver.table).collect::<Vec<_>>();
         if !tables.is_empty() {
             self.garbage.dispose_tables(tables, disposal);
@@ -112,7 +112,7 @@ mod tests {
         let mut waste_bytes = keyspace.garbage_bytes();
         assert!(waste_bytes > 1000 * 8, "their memory waits to be freed");
         while keyspace.leaving_slots().next().is_some() {
-            let part = keyspace.take_leavers(None, 64);
+            let part = keyspace.take_dropped(None, 64);
             assert!(part.len() <= 64 && (keyspace.garbage_bytes() < waste_bytes || part.is_empty()));
             waste_bytes = keyspace.garbage_bytes();
             names.extend(part);
@@ -130,10 +130,10 @@ mod tests {
         let other = Key::new(b"other").slot;
         keyspace.set_slot_aside(slot);
         keyspace.set_slot_aside(other);
-        assert_eq!(keyspace.take_leavers(Some(other), usize::MAX), [b"other".as_slice().into()]);
+        assert_eq!(keyspace.take_dropped(Some(other), usize::MAX), [b"other".as_slice().into()]);
         assert_eq!(keyspace.leaving_slots().collect::<Vec<_>>(), [slot]);
         keyspace.flush(None, Disposal::Background);
         assert_eq!(keyspace.lazyfree_pending(), 10);
-        assert_eq!(keyspace.take_leavers(None, usize::MAX), Vec::<Box<[u8]>>::new());
+        assert_eq!(keyspace.take_dropped(None, usize::MAX), Vec::<Box<[u8]>>::new());
     }
 }

@@ -74,8 +74,8 @@ impl Restore {
 
     /// Goes on with the first of those in the making; the value itself when it is complete now. `None` when there is none.
     pub fn go_on(core: &mut Core) -> Option<Option<Restore>> {
-        let migrations = &mut core.migrations;
-        let (number, restore) = migrations.restores.iter_mut().next()?;
+        let key_moves = &mut core.key_moves;
+        let (number, restore) = key_moves.restores.iter_mut().next()?;
         let failed = |error: crate::persistence::rdb::RdbError| PayloadError::Value(error.to_string());
         let made = match restore.sliced.as_mut()?.go_on(STEP_ELEMENTS) {
             Ok(true) => return Some(None),
@@ -83,21 +83,21 @@ impl Restore {
             Err(error) => Err(failed(error)),
         };
         restore.made = Some(made);
-        let restore = migrations.restores.remove(number);
+        let restore = key_moves.restores.remove(number);
         let key = restore.key().to_vec();
-        migrations.unlock(&key);
+        key_moves.unlock(&key);
         Some(Some(restore))
     }
 
     /// Lets the handler have the value that is made; the request that is to be run now. [`Restore::done`] follows.
     pub fn prepare(self, core: &mut Core) -> Again {
-        core.migrations.set_made(self.made);
+        core.key_moves.set_made(self.made);
         crate::engine::blocking::look_again(core);
         Again { command: self.command, caller: self.caller, slot: self.slot, args: self.args }
     }
 
     /// The request has been run, or refused.
     pub fn done(core: &mut Core) {
-        core.migrations.set_made(None);
+        core.key_moves.set_made(None);
     }
 }

@@ -1,7 +1,7 @@
-//! Keys of this core on their way to other nodes (see `engine::migrate`); the requests that wait for them are in `held`.
+//! Keys of this core on their way to other nodes (see `engine::key_moves`); the requests that wait for them are in `held`.
 //!
 //! ```text
-//! a job is new      `attend_migrations`, at the end of each turn: a connection that is kept, or another, or a place in the line
+//! a job is new      `attend_key_moves`, at the end of each turn: a connection that is kept, or another, or a place in the line
 //! it is connected   AUTH and SELECT where they are needed, then the keys: slices of `Dumper`, for a share of the core's time, as long as
 //!                   not too much waits to leave
 //! replies come      `target_readable`, a line each
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use super::Requests;
 use super::door::Work;
 use super::features::Feature;
-use crate::engine::migrate::{self, Dialogue, Dumper, Outcome};
+use crate::engine::key_moves::{self, Dialogue, Dumper, Outcome};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bus::RingOrder;
-use crate::runtime::migrate::{Event, Found, LINKS_PER_TARGET_MAX, Links, Search, Target};
+use crate::runtime::key_moves::{Event, Found, LINKS_PER_TARGET_MAX, Links, Search, Target};
 use crate::runtime::persistence::pace::Pace;
 
 pub(super) const FEATURE: Feature = Feature {
@@ -93,7 +93,7 @@ impl Active {
 
 /// One core's part.
 #[derive(Default)]
-pub(super) struct Migrating {
+pub(super) struct RunningMoves {
     links: Links,
     active: Vec<Active>,
     pace: Option<Pace>,
@@ -107,7 +107,7 @@ impl Requests {
         // What the last turn answered has left.
         self.tell_that_moves_have_ended();
         let has_restored = self.makes_values() && self.restore_slices();
-        if !self.core.migrations.has_fresh() && self.key_moves.active.is_empty() {
+        if !self.core.key_moves.has_fresh() && self.running_moves.active.is_empty() {
             if has_restored {
                 self.carry_out_effects();
                 self.run_held(false);
@@ -115,27 +115,27 @@ impl Requests {
             return has_restored;
         }
         if self.may_begin_moves() {
-            for number in self.core.migrations.take_fresh() {
+            for number in self.core.key_moves.take_fresh() {
                 self.take_up(number);
             }
         }
         if self.are_moves_called_off() {
-            self.call_off_migrations();
+            self.call_off_key_moves();
         }
-        for place in 0..self.key_moves.active.len() {
+        for place in 0..self.running_moves.active.len() {
             self.advance(place);
         }
         self.dump_slices();
-        for place in 0..self.key_moves.active.len() {
+        for place in 0..self.running_moves.active.len() {
             self.send_on(place);
         }
-        let has_ended = self.end_migrations();
-        self.core.migrations.sockets_count = self.key_moves.links.len();
+        let has_ended = self.end_key_moves();
+        self.core.key_moves.sockets_count = self.running_moves.links.len();
         if has_ended || has_restored {
             self.carry_out_effects();
             self.run_held(false);
             // Their connections are free: others have waited for one.
-            self.key_moves.active.iter().any(|active| matches!(active.stage, Stage::InLine(_)))
+            self.running_moves.active.iter().any(|active| matches!(active.stage, Stage::InLine(_)))
         } else {
             false
         }
@@ -143,7 +143,7 @@ impl Requests {
 
     /// Whether values are in the making, and may become keys.
     fn makes_values(&self) -> bool {
-        self.core.migrations.has_restores() && (self.are_moves_called_off() || !self.core.holds_late_writes())
+        self.core.key_moves.has_restores() && (self.are_moves_called_off() || !self.core.holds_late_writes())
     }
 
     /// Whether this node has another role, or other data.
@@ -153,7 +153,7 @@ impl Requests {
 
     /// Whether keys of this core are on their way to other nodes.
     pub(super) fn moves_keys(&self) -> bool {
-        !self.key_moves.active.is_empty()
+        !self.running_moves.active.is_empty()
     }
 
     fn may_begin_moves(&self) -> bool {
@@ -169,42 +169,42 @@ impl Requests {
 
     /// Whether there is something to do at once.
     pub(super) fn has_key_moves_work(&self) -> bool {
-        self.core.migrations.has_fresh() && self.may_begin_moves()
-            || self.is_dumping() && self.key_moves.pace.is_none_or(|pace| pace.has_time())
-            || !self.key_moves.links.orders.is_empty()
+        self.core.key_moves.has_fresh() && self.may_begin_moves()
+            || self.is_dumping() && self.running_moves.pace.is_none_or(|pace| pace.has_time())
+            || !self.running_moves.links.orders.is_empty()
             || self.have_moves_ended()
     }
 
     /// Whether keys are to be dumped or made, now or when there is time for it.
     pub fn is_dumping(&self) -> bool {
-        self.makes_values() || self.key_moves.active.iter().any(|active| self.wants_slice(active))
+        self.makes_values() || self.running_moves.active.iter().any(|active| self.wants_slice(active))
     }
 
     fn wants_slice(&self, active: &Active) -> bool {
         match active.stage {
             Stage::Talking { link } => {
-                !active.dumper.is_done(self.core.migrations.job(active.number))
-                    && self.key_moves.links.queued_bytes(link) < WINDOW_BYTES
+                !active.dumper.is_done(self.core.key_moves.job(active.number))
+                    && self.running_moves.links.queued_bytes(link) < WINDOW_BYTES
             }
             _ => false,
         }
     }
 
     fn take_up(&mut self, number: usize) {
-        let order = &self.core.migrations.job(number).order;
+        let order = &self.core.key_moves.job(number).order;
         let target = Target { host: order.host.clone(), port: order.port.clone() };
         let (moved_ms, timeout_ms) = (self.now_ms(), order.timeout_ms);
         let (dumper, dialogue) = (Dumper::new(&self.core), Dialogue::default());
         let stage = Stage::InLine(Vec::new());
         let mut active = Active { number, target, stage, dumper, dialogue, moved_ms, timeout_ms, has_retried: false };
         self.begin(&mut active);
-        self.key_moves.active.push(active);
+        self.running_moves.active.push(active);
     }
 
     /// Begins, once more: on a connection that is kept, or by finding out where the target is.
     fn begin(&mut self, active: &mut Active) {
         active.moved_ms = self.now_ms();
-        if let Some(link) = self.key_moves.links.take_kept(&active.target) {
+        if let Some(link) = self.running_moves.links.take_kept(&active.target) {
             return self.talk(active, link);
         }
         if let Some(address) = active.target.address() {
@@ -218,7 +218,7 @@ impl Requests {
 
     /// Connects to the first of these that can be connected to, when there may be one more connection.
     fn connect(&mut self, active: &mut Active, mut addresses: Vec<SocketAddr>) {
-        let links = &mut self.key_moves.links;
+        let links = &mut self.running_moves.links;
         if links.count_to(&active.target) >= LINKS_PER_TARGET_MAX || !links.make_room() {
             active.stage = Stage::InLine(addresses);
             return;
@@ -234,13 +234,13 @@ impl Requests {
     }
 
     fn talk(&mut self, active: &mut Active, link: u32) {
-        let order = &self.core.migrations.job(active.number).order;
+        let order = &self.core.key_moves.job(active.number).order;
         let mut bytes = Vec::new();
-        active.dialogue = Dialogue::begin(order, self.key_moves.links.selected_db(link), &mut bytes);
+        active.dialogue = Dialogue::begin(order, self.running_moves.links.selected_db(link), &mut bytes);
         active.dumper.restart();
         active.moved_ms = self.core.clock.monotonic_us() / 1000;
         if !bytes.is_empty() {
-            self.key_moves.links.push(link, Bytes::from(bytes));
+            self.running_moves.links.push(link, Bytes::from(bytes));
         }
         active.stage = Stage::Talking { link };
     }
@@ -250,18 +250,18 @@ impl Requests {
         let now_ns = self.core.nanos.now_ns();
         let requests = self.core.stats.commands_processed;
         let share = Pace::share(false, self.core.facts.cores_count);
-        let mut pace = *self.key_moves.pace.get_or_insert_with(|| Pace::new(share, now_ns, requests));
+        let mut pace = *self.running_moves.pace.get_or_insert_with(|| Pace::new(share, now_ns, requests));
         pace.earn(now_ns, requests);
         (pace, now_ns)
     }
 
     /// Lets `work` have a job and everything else at the same time.
     fn with_active(&mut self, place: usize, work: impl FnOnce(&mut Requests, &mut Active)) {
-        let mut active = self.key_moves.active.swap_remove(place);
+        let mut active = self.running_moves.active.swap_remove(place);
         work(self, &mut active);
-        self.key_moves.active.push(active);
-        let last = self.key_moves.active.len() - 1;
-        self.key_moves.active.swap(place, last);
+        self.running_moves.active.push(active);
+        let last = self.running_moves.active.len() - 1;
+        self.running_moves.active.swap(place, last);
     }
 
     /// Goes on with a job that waits to be connected.
@@ -274,7 +274,7 @@ impl Requests {
             }
             Stage::InLine(addresses) => {
                 let addresses = std::mem::take(addresses);
-                match requests.key_moves.links.take_kept(&active.target) {
+                match requests.running_moves.links.take_kept(&active.target) {
                     Some(link) => requests.talk(active, link),
                     None => requests.connect(active, addresses),
                 }
@@ -285,12 +285,12 @@ impl Requests {
 
     /// Dumps keys of all jobs that have room for it, for a share of the core's time.
     fn dump_slices(&mut self) {
-        if !self.key_moves.active.iter().any(|active| self.wants_slice(active)) {
+        if !self.running_moves.active.iter().any(|active| self.wants_slice(active)) {
             return;
         }
         let (mut pace, begun_ns) = self.pace();
         let mut now_ns = begun_ns;
-        for place in 0..self.key_moves.active.len() {
+        for place in 0..self.running_moves.active.len() {
             let has_time = |now_ns: u64| now_ns.saturating_sub(begun_ns) < SLICE_NS;
             if !pace.has_time() || !has_time(now_ns) {
                 break;
@@ -303,7 +303,7 @@ impl Requests {
             });
         }
         pace.spend(now_ns.saturating_sub(begun_ns));
-        self.key_moves.pace = Some(pace);
+        self.running_moves.pace = Some(pace);
         // Keys may have been found to have expired.
         self.core.settle();
         self.core.journal.close_unit();
@@ -314,19 +314,19 @@ impl Requests {
         let (mut pace, begun_ns) = self.pace();
         let (mut now_ns, mut made) = (begun_ns, Vec::new());
         while pace.has_time() && now_ns.saturating_sub(begun_ns) < SLICE_NS {
-            let Some(restore) = migrate::Restore::go_on(&mut self.core) else { break };
+            let Some(restore) = key_moves::Restore::go_on(&mut self.core) else { break };
             made.extend(restore);
             now_ns = self.core.nanos.now_ns();
         }
         pace.spend(now_ns.saturating_sub(begun_ns));
-        self.key_moves.pace = Some(pace);
+        self.running_moves.pace = Some(pace);
         let has_made = !made.is_empty();
         for restore in made {
             let sequence = restore.sequence;
             self.core.stats.last_instant_ns = self.core.nanos.now_ns();
             let call = restore.prepare(&mut self.core);
             self.enter_without_waiting(Work::call(&call.as_call(), sequence));
-            migrate::Restore::done(&mut self.core);
+            key_moves::Restore::done(&mut self.core);
         }
         has_made
     }
@@ -335,7 +335,7 @@ impl Requests {
         let Stage::Talking { link } = active.stage else { return };
         active.dumper.go_on(&mut self.core, active.number, STEP_BYTES);
         let (pieces, complete) = active.dumper.take();
-        pieces.into_iter().for_each(|piece| self.key_moves.links.push(link, piece));
+        pieces.into_iter().for_each(|piece| self.running_moves.links.push(link, piece));
         complete.into_iter().for_each(|place| active.dialogue.expect_key(place));
         active.moved_ms = self.core.clock.monotonic_us() / 1000;
     }
@@ -344,17 +344,17 @@ impl Requests {
     fn send_on(&mut self, place: usize) {
         self.with_active(place, |requests, active| {
             let Stage::Talking { link } = active.stage else { return };
-            match requests.key_moves.links.flush(link) {
+            match requests.running_moves.links.flush(link) {
                 Ok(0) => {}
                 Ok(_) => active.moved_ms = requests.now_ms(),
                 Err(_) => return requests.lost(active, false),
             }
-            let job = requests.core.migrations.job(active.number);
-            let is_sent = active.dumper.is_done(job) && requests.key_moves.links.queued_bytes(link) == 0;
+            let job = requests.core.key_moves.job(active.number);
+            let is_sent = active.dumper.is_done(job) && requests.running_moves.links.queued_bytes(link) == 0;
             if is_sent && active.dialogue.is_answered() {
                 let selected_db = active.dialogue.has_selected().then_some(job.order.db);
                 let now_ms = requests.now_ms();
-                requests.key_moves.links.keep(link, selected_db, now_ms);
+                requests.running_moves.links.keep(link, selected_db, now_ms);
                 active.end(None);
             }
         });
@@ -364,7 +364,7 @@ impl Requests {
     fn lost(&mut self, active: &mut Active, is_late: bool) {
         match std::mem::replace(&mut active.stage, Stage::InLine(Vec::new())) {
             Stage::Connecting { link, others } => {
-                self.key_moves.links.close(link);
+                self.running_moves.links.close(link);
                 if is_late {
                     active.end(Some(Outcome::Unreachable));
                 } else if !others.is_empty() {
@@ -375,9 +375,9 @@ impl Requests {
                 }
             }
             Stage::Talking { link } => {
-                let is_dumped = active.dumper.is_done(self.core.migrations.job(active.number));
-                let while_writing = !is_dumped || self.key_moves.links.queued_bytes(link) > 0;
-                self.key_moves.links.close(link);
+                let is_dumped = active.dumper.is_done(self.core.key_moves.job(active.number));
+                let while_writing = !is_dumped || self.running_moves.links.queued_bytes(link) > 0;
+                self.running_moves.links.close(link);
                 let broken = Outcome::Broken { while_writing };
                 if is_late || active.dialogue.has_heard_of_keys() {
                     active.end(Some(broken));
@@ -400,11 +400,11 @@ impl Requests {
     }
 
     /// No job goes on.
-    fn call_off_migrations(&mut self) {
-        for place in 0..self.key_moves.active.len() {
+    fn call_off_key_moves(&mut self) {
+        for place in 0..self.running_moves.active.len() {
             self.with_active(place, |requests, active| {
                 if let Some(link) = active.link() {
-                    requests.key_moves.links.close(link);
+                    requests.running_moves.links.close(link);
                 }
                 active.stage = Stage::Ended { moved: Vec::new(), outcome: Outcome::Broken { while_writing: false } };
             });
@@ -412,18 +412,18 @@ impl Requests {
     }
 
     /// Answers those that have ended, unless writes are held. True when there were any.
-    fn end_migrations(&mut self) -> bool {
-        if !self.may_end_moves() || !self.key_moves.active.iter().any(Active::has_ended) {
+    fn end_key_moves(&mut self) -> bool {
+        if !self.may_end_moves() || !self.running_moves.active.iter().any(Active::has_ended) {
             return false;
         }
-        let active = std::mem::take(&mut self.key_moves.active);
+        let active = std::mem::take(&mut self.running_moves.active);
         for active in active {
             let Stage::Ended { moved, outcome } = active.stage else {
-                self.key_moves.active.push(active);
+                self.running_moves.active.push(active);
                 continue;
             };
             let before = self.core.journal.position();
-            let answer = migrate::end(&mut self.core, active.number, &moved, outcome);
+            let answer = key_moves::end(&mut self.core, active.number, &moved, outcome);
             let target = ReplyTarget { client: answer.client, sequence: answer.sequence };
             self.finish(before, target, answer.reply, None);
         }
@@ -434,24 +434,24 @@ impl Requests {
 
     /// What the ring is to do for connections to targets.
     pub fn target_orders(&mut self) -> Vec<RingOrder> {
-        std::mem::take(&mut self.key_moves.links.orders)
+        std::mem::take(&mut self.running_moves.links.orders)
     }
 
     pub fn target_readable(&mut self, link: u32) {
-        let event = self.key_moves.links.readable(link);
+        let event = self.running_moves.links.readable(link);
         self.target_event(link, event);
     }
 
     pub fn target_writable(&mut self, link: u32) {
-        let event = self.key_moves.links.writable(link);
+        let event = self.running_moves.links.writable(link);
         self.target_event(link, event);
     }
 
     fn target_event(&mut self, link: u32, event: Option<Event>) {
         let Some(event) = event else { return };
-        let Some(place) = self.key_moves.active.iter().position(|active| active.link() == Some(link)) else {
+        let Some(place) = self.running_moves.active.iter().position(|active| active.link() == Some(link)) else {
             // Nobody has asked for anything: it is of no use any more.
-            return self.key_moves.links.close(link);
+            return self.running_moves.links.close(link);
         };
         self.with_active(place, |requests, active| {
             active.moved_ms = requests.now_ms();
@@ -473,13 +473,13 @@ impl Requests {
 
     /// When the first of the jobs has waited long enough, in monotonic milliseconds.
     pub fn next_target_deadline_ms(&self) -> Option<u64> {
-        self.key_moves.active.iter().filter(|active| !active.has_ended()).map(Active::deadline_ms).min()
+        self.running_moves.active.iter().filter(|active| !active.has_ended()).map(Active::deadline_ms).min()
     }
 
     /// Ends jobs in which nothing has moved for too long.
     pub(super) fn time_out_targets(&mut self) {
         let now_ms = self.now_ms();
-        for place in 0..self.key_moves.active.len() {
+        for place in 0..self.running_moves.active.len() {
             self.with_active(place, |requests, active| {
                 if active.has_ended() || active.deadline_ms() > now_ms {
                     return;
@@ -496,7 +496,7 @@ impl Requests {
     /// Periodic work: connections that nobody has used for a while go.
     pub(super) fn tick_key_moves(&mut self) {
         let now_ms = self.now_ms();
-        self.key_moves.links.close_unused(now_ms);
-        self.core.migrations.sockets_count = self.key_moves.links.len();
+        self.running_moves.links.close_unused(now_ms);
+        self.core.key_moves.sockets_count = self.running_moves.links.len();
     }
 }

@@ -4,10 +4,10 @@
 //!
 //! ```text
 //! MIGRATE           the handler reads the options, looks for the keys and leaves a `Job`; nothing is answered yet
-//!   -> the keys     are *on their way* from now on, by their names, on the core that owns them (`Migrations`): reads go on; a request that
+//!   -> the keys     are *on their way* from now on, by their names, on the core that owns them (`KeyMoves`): reads go on; a request that
 //!                   writes one of them waits on this core, and so does everything behind it of the same client that comes to
 //!                   this core; all of them run, in their order, when the job has ended
-//!   -> a connection is taken from those that are kept for 10 s, or made (`runtime/migrate`, `runtime/requests/migrate`)
+//!   -> a connection is taken from those that are kept for 10 s, or made (`runtime/key_moves`, `runtime/requests/key_moves`)
 //!   -> RESTORE      for each key in turn, or RESTORE-ASKING in cluster mode, made in slices (`dump`); a large value is complete
 //!                   before its first byte leaves, since its length stands in front
 //!   -> the replies  are read as they come (`dialogue`)
@@ -41,5 +41,5 @@ mod restore;
 
 pub use dialogue::{Dialogue, Outcome};
 pub use dump::Dumper;
-pub use job::{Job, Login, Migrations, Order, end};
+pub use job::{Job, KeyMoves, Login, Order, end};
 pub use restore::{Restore, is_sliced, may_be_sliced};

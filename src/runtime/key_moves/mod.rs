@@ -14,9 +14,11 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use hashbrown::HashMap;
 
+use link::TargetSocket;
+
 use super::bus::RingOrder;
 use super::ring::Operation;
-use link::Link;
+
 pub use name::{Found, Search};
 
 /// A connection that nobody has used for longer is closed, as in Redis.
@@ -50,7 +52,7 @@ pub enum Event {
 
 /// The connections of one core.
 pub struct Links {
-    links: HashMap<u32, Link>,
+    links: HashMap<u32, TargetSocket>,
     next_number: u32,
     /// What the ring is to do, in this order.
     pub orders: Vec<RingOrder>,
@@ -99,7 +101,7 @@ impl Links {
         let stream = super::bus::socket::connect(&address.ip().to_string(), address.port(), "", keepalive_s)?;
         let number = self.next_number;
         self.next_number = self.next_number.wrapping_add(1);
-        let link = Link::new(target, stream);
+        let link = TargetSocket::new(target, stream);
         self.orders.push(RingOrder::AwaitRoom(Operation::MoveWrite(number), link.descriptor()));
         self.links.insert(number, link);
         Ok(number)
@@ -122,7 +124,8 @@ impl Links {
 
     /// Closes connections that nobody has used for too long.
     pub fn close_unused(&mut self, now_ms: u64) {
-        let is_old = |link: &Link| link.idle_since_ms.is_some_and(|since| now_ms.saturating_sub(since) > KEPT_MS);
+        let is_old =
+            |link: &TargetSocket| link.idle_since_ms.is_some_and(|since| now_ms.saturating_sub(since) > KEPT_MS);
         let old: Vec<u32> = self.links.iter().filter(|(_, link)| is_old(link)).map(|(number, _)| *number).collect();
         old.into_iter().for_each(|number| self.close(number));
     }

@@ -72,7 +72,7 @@ impl Dumper {
     pub fn go_on(&mut self, core: &mut Core, number: usize, budget: usize) -> usize {
         let mut made = 0;
         while made < budget {
-            let job = core.migrations.job(number);
+            let job = core.key_moves.job(number);
             let (db, replaces) = (job.db, job.order.replaces);
             let Some(bytes) = job.keys.get(self.next).cloned() else { break };
             made += bytes.len() + self.key(core, db, &bytes, replaces, budget - made);

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
-use super::super::bells::BellPull;
 use super::Target;
 use crate::base::number::parse_u64_lenient;
+use crate::runtime::bells::BellPull;
 
 /// Stack of the thread: the resolver's own needs.
 const STACK_BYTES: usize = 256 << 10;

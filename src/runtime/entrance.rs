@@ -1,6 +1,6 @@
 //! Where clients come in (core 0): the listening sockets, and the signals that end the node.
 //!
-//! The turn loop lets clients in when the ring says that some wait; `machine` changes the sockets for CONFIG SET.
+//! The turn loop lets clients in when the ring says that some wait; `host` changes the sockets for CONFIG SET.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -16,7 +16,7 @@ use crate::config::Config;
 /// Clients let in from one listener before other work has its turn.
 const ACCEPTS_MAX: usize = 64;
 
-pub struct Doors {
+pub struct Entrance {
     /// One that was closed leaves its place empty.
     listeners: Vec<Option<Listener>>,
     arrivals: Arrivals,
@@ -30,13 +30,13 @@ pub struct Entry {
     pub is_stuck: bool,
 }
 
-impl Doors {
+impl Entrance {
     /// # Errors
     /// When the system has no descriptor or memory left.
-    pub fn new(listeners: Vec<Listener>, signals: SignalFd) -> io::Result<Doors> {
-        let mut doors = Doors { listeners: Vec::new(), arrivals: Arrivals::new()?, signals };
-        doors.open(listeners)?;
-        Ok(doors)
+    pub fn new(listeners: Vec<Listener>, signals: SignalFd) -> io::Result<Entrance> {
+        let mut entrance = Entrance { listeners: Vec::new(), arrivals: Arrivals::new()?, signals };
+        entrance.open(listeners)?;
+        Ok(entrance)
     }
 
     fn open(&mut self, listeners: Vec<Listener>) -> io::Result<()> {

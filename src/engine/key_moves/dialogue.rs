@@ -133,7 +133,7 @@ impl Dialogue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::migrate::job::Login;
+    use crate::engine::key_moves::job::Login;
 
     fn order(login: Option<Login>) -> Order {
         let (host, port) = (b"h".to_vec(), b"1".to_vec());

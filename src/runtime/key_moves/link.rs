@@ -4,14 +4,14 @@ use std::io::{self, Read};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 
-use super::super::send_queue::SendQueue;
 use super::Target;
+use crate::runtime::send_queue::SendQueue;
 
 /// A longer line is no reply to what MIGRATE asks.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// A socket with what has still to leave, and the beginning of a line.
-pub struct Link {
+pub struct TargetSocket {
     pub target: Target,
     pub stream: TcpStream,
     /// It is connected.
@@ -26,9 +26,9 @@ pub struct Link {
     input: Vec<u8>,
 }
 
-impl Link {
-    pub fn new(target: Target, stream: TcpStream) -> Link {
-        Link {
+impl TargetSocket {
+    pub fn new(target: Target, stream: TcpStream) -> TargetSocket {
+        TargetSocket {
             target,
             stream,
             is_open: false,
@@ -89,11 +89,11 @@ mod tests {
         let target = || Target { host: b"h".to_vec(), port: b"1".to_vec() };
         let bytes = b"+OK\r\n-ERR no\r\n\r\n+last\n+rest";
         for step in 1..bytes.len() {
-            let (mut link, mut lines) = (Link::new(target(), stream()), Vec::new());
+            let (mut link, mut lines) = (TargetSocket::new(target(), stream()), Vec::new());
             assert!(bytes.chunks(step).all(|piece| link.take(piece, &mut lines)));
             assert_eq!(lines, [&b"+OK"[..], b"-ERR no", b"", b"+last"], "in steps of {step}");
         }
-        let mut link = Link::new(target(), stream());
+        let mut link = TargetSocket::new(target(), stream());
         assert!(!link.take(&[b'x'; LINE_BYTES_MAX + 1], &mut Vec::new()));
     }
 }

@@ -37,6 +37,7 @@ mod listen;
 pub mod log;
 mod mesh;
 mod open_files;
+mod peer_socket;
 mod persistence;
 mod placement;
 mod preflight;

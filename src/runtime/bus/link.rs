@@ -1,15 +1,9 @@
 //! One connection of the bus: what has come and is no whole packet yet, and what has still to leave.
 
-use std::io::{self, Read};
-use std::net::{Shutdown, TcpStream};
-use std::os::fd::{AsRawFd, RawFd};
-
-use bytes::Bytes;
-
 use crate::cluster::machine::LinkId;
 use crate::cluster::message::{Damage, Message, decode, packet_len};
 use crate::engine::node::LinkBuffers;
-use crate::runtime::send_queue::SendQueue;
+use crate::runtime::peer_socket::PeerSocket;
 
 /// The longest packet of somebody who is not known: more than the longest introduction, which is a ping with gossip of 1000 nodes.
 pub const STRANGERS_PACKET_MAX: usize = 1 << 20;
@@ -29,53 +23,18 @@ pub enum Taken {
 /// A socket with its buffers.
 pub struct BusSocket {
     pub id: LinkId,
-    stream: TcpStream,
-    /// It is connected.
-    pub is_open: bool,
+    pub socket: PeerSocket,
     /// It is in the list of those with something to send.
     pub is_dirty: bool,
-    /// The ring is to say when there is room.
-    pub awaits_room: bool,
     /// Nothing more can be sent.
     pub is_broken: bool,
     /// The beginning of a packet.
     input: Vec<u8>,
-    queue: SendQueue,
 }
 
 impl BusSocket {
-    pub fn new(id: LinkId, stream: TcpStream) -> BusSocket {
-        BusSocket {
-            id,
-            stream,
-            is_open: false,
-            is_dirty: false,
-            awaits_room: false,
-            is_broken: false,
-            input: Vec::new(),
-            queue: SendQueue::default(),
-        }
-    }
-
-    pub fn stream(&self) -> &TcpStream {
-        &self.stream
-    }
-
-    pub fn descriptor(&self) -> RawFd {
-        self.stream.as_raw_fd()
-    }
-
-    /// What the connection has failed of, if it has.
-    pub fn take_error(&self) -> io::Result<()> {
-        self.stream.take_error()?.map_or(Ok(()), Err)
-    }
-
-    pub fn shut_down(&self) {
-        let _ = self.stream.shutdown(Shutdown::Both);
-    }
-
-    pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.stream.read(into)
+    pub fn new(id: LinkId, socket: PeerSocket) -> BusSocket {
+        BusSocket { id, socket, is_dirty: false, is_broken: false, input: Vec::new() }
     }
 
     /// Takes whole packets out of what has come, together with what had come before. The rest is kept.
@@ -98,25 +57,11 @@ impl BusSocket {
         taken
     }
 
-    /// Puts a packet at the end of the queue.
-    pub fn push(&mut self, packet: Bytes) {
-        self.queue.push(packet);
-    }
-
-    /// Sends what the socket takes; whether that was all.
-    ///
-    /// # Errors
-    /// When the connection is broken.
-    pub fn flush(&mut self) -> io::Result<bool> {
-        self.queue.flush(&mut self.stream)?;
-        Ok(self.queue.is_empty())
-    }
-
     pub fn buffers(&self) -> LinkBuffers {
         LinkBuffers {
             received_bytes: self.input.capacity() as u64,
-            queued_bytes: self.queue.queued_bytes() as u64,
-            allocated_bytes: self.queue.allocated_bytes() as u64,
+            queued_bytes: self.socket.queue.queued_bytes() as u64,
+            allocated_bytes: self.socket.queue.allocated_bytes() as u64,
         }
     }
 }
@@ -150,6 +95,11 @@ fn split(bytes: &[u8], is_known: bool, into: &mut Vec<Result<Message, Damage>>) 
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::net::TcpStream;
+
+    use bytes::Bytes;
+
     use super::*;
     use crate::base::hex::HexId;
     use crate::base::slot::SlotSet;
@@ -183,7 +133,7 @@ mod tests {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (peer, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
-        (BusSocket::new(LinkId(1), stream), peer)
+        (BusSocket::new(LinkId(1), PeerSocket::adopt(stream, super::super::polls_of(LinkId(1)), &mut Vec::new())), peer)
     }
 
     fn bodies(messages: &[Result<Message, Damage>]) -> Vec<Bytes> {
@@ -247,17 +197,18 @@ mod tests {
         for number in 0..200u32 {
             let packet = vec![number as u8; 40_000];
             sent.extend_from_slice(&packet);
-            link.push(Bytes::from(packet));
+            link.socket.queue.push(Bytes::from(packet));
         }
         assert_eq!(link.buffers().queued_bytes, 8_000_000);
-        assert!(!link.flush().unwrap(), "a socket takes no 8 MB");
+        assert!(link.socket.flush_without_ring().unwrap() < 8_000_000, "a socket takes no 8 MB");
         assert!(link.buffers().queued_bytes < 8_000_000);
         let reader = std::thread::spawn(move || {
             let mut received = vec![0; 8_000_000];
             peer.read_exact(&mut received).unwrap();
             received
         });
-        while !link.flush().unwrap() {
+        while !link.socket.queue.is_empty() {
+            link.socket.flush_without_ring().unwrap();
             std::thread::yield_now();
         }
         assert_eq!(reader.join().unwrap(), sent);

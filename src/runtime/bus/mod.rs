@@ -12,12 +12,10 @@
 //! that is `cluster::machine`'s, which also gives each link its number. Called by `requests::bus` only.
 
 mod link;
-pub mod socket;
 
 use std::io::{self, ErrorKind};
-use std::net::{TcpListener, TcpStream};
-use std::os::fd::{AsRawFd, RawFd};
-use std::time::Duration;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -26,7 +24,9 @@ use link::{BusSocket, Taken};
 
 use super::arrivals::Arrivals;
 use super::listen::Listener;
-use super::ring::{ClientRing, Operation};
+use super::peer_socket::RingOrder;
+use super::peer_socket::{self, PeerSocket, Polls};
+use super::ring::Operation;
 use crate::cluster::machine::{Ends, LinkId};
 use crate::cluster::message::{Damage, Message};
 use crate::config::Config;
@@ -38,29 +38,6 @@ const READ_BYTES: usize = 64 << 10;
 const READS_MAX: usize = 4;
 /// Connections accepted from one listener before other work has its turn.
 const ACCEPTS_MAX: usize = 64;
-
-/// What the ring is to do for the bus.
-pub enum RingOrder {
-    /// Say once when this can be read from.
-    AwaitInput(Operation, RawFd),
-    /// Say once when this can be written to.
-    AwaitRoom(Operation, RawFd),
-    /// What was asked for under this name is of no use any more.
-    Cancel(Operation),
-    /// Say when so much time has passed.
-    Tick(Duration),
-}
-
-impl RingOrder {
-    pub fn give_to(self, ring: &mut ClientRing) {
-        match self {
-            RingOrder::AwaitInput(operation, descriptor) => ring.await_input(operation, descriptor),
-            RingOrder::AwaitRoom(operation, descriptor) => ring.await_room(operation, descriptor),
-            RingOrder::Cancel(operation) => ring.cancel(operation),
-            RingOrder::Tick(delay) => ring.bus_tick_after(delay),
-        }
-    }
-}
 
 /// What a read has come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,7 +103,7 @@ impl Bus {
             for _ in 0..ACCEPTS_MAX {
                 match listener.accept() {
                     Ok((stream, _)) => {
-                        if socket::prepare(&stream, config.tcp_keepalive).is_ok() {
+                        if peer_socket::prepare(&stream, config.tcp_keepalive).is_ok() {
                             accepted.push(stream);
                         }
                     }
@@ -152,52 +129,42 @@ impl Bus {
 
     /// Takes an open connection up under its number.
     pub fn adopt(&mut self, id: LinkId, stream: TcpStream) {
-        let mut link = BusSocket::new(id, stream);
-        link.is_open = true;
-        self.orders.push(RingOrder::AwaitInput(read_of(id), link.descriptor()));
-        self.links.insert(number_of(id), link);
+        let socket = PeerSocket::adopt(stream, polls_of(id), &mut self.orders);
+        self.links.insert(number_of(id), BusSocket::new(id, socket));
     }
 
-    /// Begins to connect; [`Bus::connected`] tells the outcome once the ring has said that there is one.
+    /// Begins to connect; [`Bus::writable`] tells the outcome once the ring has said that there is one.
     ///
     /// # Errors
     /// When that is known already: it cannot be reached.
     pub fn connect(&mut self, id: LinkId, ip: &str, port: u16, config: &Config) -> io::Result<()> {
-        let stream = socket::connect(ip, port, &config.bind_source_addr, config.tcp_keepalive)?;
-        let link = BusSocket::new(id, stream);
-        self.orders.push(RingOrder::AwaitRoom(write_of(id), link.descriptor()));
-        self.links.insert(number_of(id), link);
+        let address = SocketAddr::new(ip.parse().map_err(|_| ErrorKind::InvalidInput)?, port);
+        let (source, keepalive_s) = (&config.bind_source_addr, config.tcp_keepalive);
+        let socket = PeerSocket::dial(address, source, keepalive_s, polls_of(id), &mut self.orders)?;
+        self.links.insert(number_of(id), BusSocket::new(id, socket));
         Ok(())
     }
 
     /// The socket can be written to: of one that was connecting, what that has come to; else what waits is sent on.
     pub fn writable(&mut self, id: LinkId) -> Option<io::Result<Ends>> {
         let link = self.links.get_mut(&number_of(id))?;
-        link.awaits_room = false;
-        if link.is_open {
+        let Some(outcome) = link.socket.writable(&mut self.orders) else {
             self.mark_dirty(id);
             return None;
-        }
-        let outcome = link.take_error().and_then(|()| Bus::ends(link.stream()));
-        if outcome.is_ok() {
-            link.is_open = true;
-            self.orders.push(RingOrder::AwaitInput(read_of(id), link.descriptor()));
-        }
-        Some(outcome)
+        };
+        Some(outcome.and_then(|()| Bus::ends(link.socket.stream())))
     }
 
     /// Closes a connection and forgets it.
     pub fn close(&mut self, id: LinkId) {
         let Some(link) = self.links.remove(&number_of(id)) else { return };
-        // A poll under way holds the socket open: the other side is told now.
-        link.shut_down();
-        self.orders.extend([RingOrder::Cancel(read_of(id)), RingOrder::Cancel(write_of(id))]);
+        link.socket.close(&mut self.orders);
     }
 
     /// Puts a packet behind those that are on their way.
     pub fn send(&mut self, id: LinkId, packet: Bytes) {
         let Some(link) = self.links.get_mut(&number_of(id)) else { return };
-        link.push(packet);
+        link.socket.queue.push(packet);
         self.mark_dirty(id);
     }
 
@@ -222,17 +189,8 @@ impl Bus {
         for id in self.dirty.drain(..) {
             let Some(link) = self.links.get_mut(&number_of(id)) else { continue };
             link.is_dirty = false;
-            if !link.is_open || link.is_broken || link.awaits_room {
-                tell(id, link.buffers());
-                continue;
-            }
-            match link.flush() {
-                Ok(true) => {}
-                Ok(false) => {
-                    link.awaits_room = true;
-                    self.orders.push(RingOrder::AwaitRoom(write_of(id), link.descriptor()));
-                }
-                Err(_) => broken.push(id),
+            if !link.is_broken && link.socket.flush(&mut self.orders).is_err() {
+                broken.push(id);
             }
             tell(id, link.buffers());
         }
@@ -241,7 +199,7 @@ impl Bus {
 
     /// Sends what the sockets take, without the ring. The next `flush` or read finds the links that are broken.
     pub fn flush_all(&mut self) {
-        self.links.values_mut().filter(|link| link.is_open && !link.is_broken).for_each(|link| _ = link.flush());
+        self.links.values_mut().filter(|link| !link.is_broken).for_each(|link| _ = link.socket.flush_without_ring());
     }
 
     /// Reads what has come over a link, and puts the messages into `into`, those that cannot be read among them. A stranger, who is
@@ -249,7 +207,7 @@ impl Bus {
     pub fn receive(&mut self, id: LinkId, is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> Flow {
         let Some(link) = self.links.get_mut(&number_of(id)) else { return Flow::GoesOn };
         for _ in 0..READS_MAX {
-            let count = match link.read(&mut self.scratch) {
+            let count = match link.socket.read(&mut self.scratch) {
                 Ok(0) => return Flow::Ended,
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -265,7 +223,7 @@ impl Bus {
                 Taken::All => {}
             }
         }
-        self.orders.push(RingOrder::AwaitInput(read_of(id), link.descriptor()));
+        link.socket.await_input(&mut self.orders);
         Flow::GoesOn
     }
 
@@ -303,12 +261,8 @@ fn number_of(id: LinkId) -> u32 {
     id.0 as u32
 }
 
-fn read_of(id: LinkId) -> Operation {
-    Operation::BusRead(number_of(id))
-}
-
-fn write_of(id: LinkId) -> Operation {
-    Operation::BusWrite(number_of(id))
+fn polls_of(id: LinkId) -> Polls {
+    Polls { read: Operation::BusRead(number_of(id)), write: Operation::BusWrite(number_of(id)) }
 }
 
 /// The one that was to be accepted has gone already.

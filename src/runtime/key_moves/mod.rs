@@ -2,7 +2,7 @@
 //! that are kept for a while, since the next MIGRATE mostly goes to the same node.
 //!
 //! Nothing here waits. The ring is asked whether a socket is ready, as for the bus; what it is to do is left in `orders`. Names of hosts are
-//! looked up by a thread for each (`name`), for the resolver has no other way. Called by `requests::migrate` only, which knows what the
+//! looked up by a thread for each (`name`), for the resolver has no other way. Called by `requests::key_moves` only, which knows what the
 //! bytes mean.
 
 mod link;
@@ -16,7 +16,8 @@ use hashbrown::HashMap;
 
 use link::TargetSocket;
 
-use super::bus::RingOrder;
+use super::peer_socket::RingOrder;
+use super::peer_socket::{PeerSocket, Polls};
 use super::ring::Operation;
 
 pub use name::{Found, Search};
@@ -98,21 +99,16 @@ impl Links {
     /// # Errors
     /// When that is known at once: it cannot be reached.
     pub fn connect(&mut self, target: Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
-        let stream = super::bus::socket::connect(&address.ip().to_string(), address.port(), "", keepalive_s)?;
         let number = self.next_number;
-        self.next_number = self.next_number.wrapping_add(1);
-        let link = TargetSocket::new(target, stream);
-        self.orders.push(RingOrder::AwaitRoom(Operation::MoveWrite(number), link.descriptor()));
-        self.links.insert(number, link);
+        let socket = PeerSocket::dial(address, "", keepalive_s, polls_of(number), &mut self.orders)?;
+        self.next_number = number.wrapping_add(1);
+        self.links.insert(number, TargetSocket::new(target, socket));
         Ok(number)
     }
 
     pub fn close(&mut self, number: u32) {
         let Some(link) = self.links.remove(&number) else { return };
-        // A poll under way holds the socket open: the target is told now.
-        link.shut_down();
-        let polls = [Operation::MoveRead(number), Operation::MoveWrite(number)];
-        self.orders.extend(polls.map(RingOrder::Cancel));
+        link.socket.close(&mut self.orders);
     }
 
     /// Nobody uses the connection for now.
@@ -137,13 +133,13 @@ impl Links {
 
     /// Bytes that have still to leave.
     pub fn queued_bytes(&self, number: u32) -> usize {
-        self.links.get(&number).map_or(0, |link| link.queue.queued_bytes())
+        self.links.get(&number).map_or(0, |link| link.socket.queue.queued_bytes())
     }
 
     /// Puts bytes behind those that have still to leave.
     pub fn push(&mut self, number: u32, bytes: Bytes) {
         if let Some(link) = self.links.get_mut(&number) {
-            link.queue.push(bytes);
+            link.socket.queue.push(bytes);
         }
     }
 
@@ -152,30 +148,16 @@ impl Links {
     /// # Errors
     /// When the connection is broken.
     pub fn flush(&mut self, number: u32) -> io::Result<usize> {
-        let Some(link) = self.links.get_mut(&number).filter(|link| link.is_open && !link.awaits_room) else {
-            return Ok(0);
-        };
-        let sent = link.queue.flush(&mut link.stream)?;
-        if !link.queue.is_empty() {
-            link.awaits_room = true;
-            self.orders.push(RingOrder::AwaitRoom(Operation::MoveWrite(number), link.descriptor()));
-        }
-        Ok(sent)
+        self.links.get_mut(&number).map_or(Ok(0), |link| link.socket.flush(&mut self.orders))
     }
 
     /// The ring says that a connection can be written to, or has come about, or not. `None`: it is one no more.
     pub fn writable(&mut self, number: u32) -> Option<Event> {
-        let link = self.links.get_mut(&number)?;
-        link.awaits_room = false;
-        if link.is_open {
-            return Some(Event::Room);
-        }
-        if link.take_error().is_err() {
-            return Some(Event::Lost(Vec::new()));
-        }
-        link.is_open = true;
-        self.orders.push(RingOrder::AwaitInput(Operation::MoveRead(number), link.descriptor()));
-        Some(Event::Open)
+        Some(match self.links.get_mut(&number)?.socket.writable(&mut self.orders) {
+            None => Event::Room,
+            Some(Ok(())) => Event::Open,
+            Some(Err(_)) => Event::Lost(Vec::new()),
+        })
     }
 
     /// The ring says that a connection can be read from. `None`: it is one no more, or nothing is complete.
@@ -186,7 +168,7 @@ impl Links {
         let link = self.links.get_mut(&number)?;
         let mut lines = Vec::new();
         loop {
-            match link.read(&mut self.scratch) {
+            match link.socket.read(&mut self.scratch) {
                 Ok(0) => return Some(Event::Lost(lines)),
                 Ok(count) if link.take(&self.scratch[..count], &mut lines) => {
                     if count < self.scratch.len() {
@@ -199,7 +181,11 @@ impl Links {
                 Err(_) => return Some(Event::Lost(lines)),
             }
         }
-        self.orders.push(RingOrder::AwaitInput(Operation::MoveRead(number), link.descriptor()));
+        link.socket.await_input(&mut self.orders);
         (!lines.is_empty()).then_some(Event::Lines(lines))
     }
+}
+
+fn polls_of(number: u32) -> Polls {
+    Polls { read: Operation::MoveRead(number), write: Operation::MoveWrite(number) }
 }

@@ -32,7 +32,8 @@ use crate::engine::core::Publication;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
-use crate::runtime::bus::{Bus, Flow, RingOrder};
+use crate::runtime::bus::{Bus, Flow};
+use crate::runtime::peer_socket::RingOrder;
 
 pub(super) const FEATURE: Feature =
     Feature { attend: Requests::attend_bus, has_work: Requests::has_bus_work, ..Feature::IDLE };

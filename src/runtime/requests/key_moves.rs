@@ -17,8 +17,8 @@ use super::door::Work;
 use super::features::Feature;
 use crate::engine::key_moves::{self, Dialogue, Dumper, Outcome};
 use crate::runtime::batch::ReplyTarget;
-use crate::runtime::bus::RingOrder;
 use crate::runtime::key_moves::{Event, Found, LINKS_PER_TARGET_MAX, Links, Search, Target};
+use crate::runtime::peer_socket::RingOrder;
 use crate::runtime::persistence::pace::Pace;
 
 pub(super) const FEATURE: Feature = Feature {

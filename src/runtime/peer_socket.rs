@@ -1,0 +1,179 @@
+//! A connection to another node, for the cluster bus or for MIGRATE. It never waits.
+//!
+//! The ring is asked whether the socket is ready, not to move its bytes. What the ring is to do is added to a list of
+//! orders, which the turn loop hands over.
+
+use std::io::{self, Read};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
+use std::os::fd::{AsRawFd, RawFd};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
+
+use super::ring::{ClientRing, Operation};
+use super::send_queue::SendQueue;
+
+/// The operations by which the ring says that a socket can be read from, and written to.
+#[derive(Clone, Copy)]
+pub struct Polls {
+    pub read: Operation,
+    pub write: Operation,
+}
+
+/// A socket with what has still to leave.
+pub struct PeerSocket {
+    stream: TcpStream,
+    polls: Polls,
+    is_open: bool,
+    /// The ring is to say when there is room.
+    awaits_room: bool,
+    pub queue: SendQueue,
+}
+
+impl PeerSocket {
+    /// Begins to connect, from the address `source` unless that is empty. [`PeerSocket::writable`] tells the outcome.
+    ///
+    /// # Errors
+    /// It is known at once that the node cannot be reached.
+    pub fn dial(
+        address: SocketAddr,
+        source: &str,
+        keepalive_s: u32,
+        polls: Polls,
+        orders: &mut Vec<RingOrder>,
+    ) -> io::Result<PeerSocket> {
+        let stream = connect(address, source, keepalive_s)?;
+        orders.push(RingOrder::AwaitRoom(polls.write, stream.as_raw_fd()));
+        Ok(PeerSocket { stream, polls, is_open: false, awaits_room: true, queue: SendQueue::default() })
+    }
+
+    /// Takes a connection that is open, and has been through [`prepare`].
+    pub fn adopt(stream: TcpStream, polls: Polls, orders: &mut Vec<RingOrder>) -> PeerSocket {
+        let socket = PeerSocket { stream, polls, is_open: true, awaits_room: false, queue: SendQueue::default() };
+        socket.await_input(orders);
+        socket
+    }
+
+    pub fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// The ring says that the socket can be written to. If it was connecting, returns the outcome of that.
+    pub fn writable(&mut self, orders: &mut Vec<RingOrder>) -> Option<io::Result<()>> {
+        self.awaits_room = false;
+        if self.is_open {
+            return None;
+        }
+        let outcome = self.stream.take_error().and_then(|error| error.map_or(Ok(()), Err));
+        if outcome.is_ok() {
+            self.is_open = true;
+            self.await_input(orders);
+        }
+        Some(outcome)
+    }
+
+    /// Makes the ring say once when there is something to read.
+    pub fn await_input(&self, orders: &mut Vec<RingOrder>) {
+        orders.push(RingOrder::AwaitInput(self.polls.read, self.stream.as_raw_fd()));
+    }
+
+    pub fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.stream.read(into)
+    }
+
+    /// Sends what the socket takes, unless it is known to be full. Returns the number of bytes.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    pub fn flush(&mut self, orders: &mut Vec<RingOrder>) -> io::Result<usize> {
+        if self.awaits_room {
+            return Ok(0);
+        }
+        let sent = self.flush_without_ring()?;
+        if !self.queue.is_empty() {
+            self.awaits_room = true;
+            orders.push(RingOrder::AwaitRoom(self.polls.write, self.stream.as_raw_fd()));
+        }
+        Ok(sent)
+    }
+
+    /// Like [`PeerSocket::flush`], while the core does not hear from its ring.
+    ///
+    /// # Errors
+    /// The connection is broken.
+    pub fn flush_without_ring(&mut self) -> io::Result<usize> {
+        if self.is_open { self.queue.flush(&mut self.stream) } else { Ok(0) }
+    }
+
+    pub fn close(self, orders: &mut Vec<RingOrder>) {
+        // A poll under way holds the socket open, so the other side is told now.
+        _ = self.stream.shutdown(Shutdown::Both);
+        orders.extend([self.polls.read, self.polls.write].map(RingOrder::Cancel));
+    }
+}
+
+/// Begins to connect, from this address if one is given.
+///
+/// # Errors
+/// When it is known at once that this does not come about.
+fn connect(address: SocketAddr, source: &str, keepalive_s: u32) -> io::Result<TcpStream> {
+    let invalid = |_| io::Error::from(io::ErrorKind::InvalidInput);
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+    let descriptor = socket::socket(family, SockType::Stream, flags, None)?;
+    if !source.is_empty() {
+        let source: IpAddr = source.parse().map_err(invalid)?;
+        socket::bind(descriptor.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(source, 0)))?;
+    }
+    match socket::connect(descriptor.as_raw_fd(), &SockaddrStorage::from(address)) {
+        Ok(()) | Err(Errno::EINPROGRESS) => {}
+        Err(error) => return Err(error.into()),
+    }
+    let stream = TcpStream::from(descriptor);
+    prepare(&stream, keepalive_s)?;
+    Ok(stream)
+}
+
+/// Sets what every link has: it does not wait, neither for room nor for more to send, and finds out when the other side is gone.
+///
+/// # Errors
+/// When the socket is of no use.
+pub fn prepare(stream: &TcpStream, keepalive_s: u32) -> io::Result<()> {
+    stream.set_nonblocking(true)?;
+    stream.set_nodelay(true)?;
+    if keepalive_s > 0 {
+        socket::setsockopt(stream, sockopt::KeepAlive, &true)?;
+        socket::setsockopt(stream, sockopt::TcpKeepIdle, &keepalive_s)?;
+        socket::setsockopt(stream, sockopt::TcpKeepInterval, &(keepalive_s / 3).max(1))?;
+        socket::setsockopt(stream, sockopt::TcpKeepCount, &3)?;
+    }
+    Ok(())
+}
+
+/// What the ring is to do.
+pub enum RingOrder {
+    /// Say once when this can be read from.
+    AwaitInput(Operation, RawFd),
+    /// Say once when this can be written to.
+    AwaitRoom(Operation, RawFd),
+    /// What was asked for under this name is of no use any more.
+    Cancel(Operation),
+    /// Say when so much time has passed.
+    Tick(Duration),
+}
+
+impl RingOrder {
+    pub fn give_to(self, ring: &mut ClientRing) {
+        match self {
+            RingOrder::AwaitInput(operation, descriptor) => ring.await_input(operation, descriptor),
+            RingOrder::AwaitRoom(operation, descriptor) => ring.await_room(operation, descriptor),
+            RingOrder::Cancel(operation) => ring.cancel(operation),
+            RingOrder::Tick(delay) => ring.bus_tick_after(delay),
+        }
+    }
+}

@@ -300,10 +300,6 @@ impl<F, R> Recorder<F, R> {
     /// The next of the files that bytes wait for has come.
     fn file_came(&mut self) {
         self.switches.files_count += 1;
-        self.release_flushes();
-    }
-
-    fn release_flushes(&mut self) {
         let files_count = self.switches.files_count;
         let due: Vec<_> = self.at_flush.extract_if(.., |(switch, _)| *switch <= files_count).collect();
         for (_, waiting) in due {
@@ -320,7 +316,11 @@ impl<F, R> Recorder<F, R> {
         self.actions.push_back(Action::Reached(u64::MAX));
         self.switches.ends.clear();
         self.switches.files_count = self.switches.count;
-        self.release_flushes();
+        self.actions.extend(self.at_flush.drain(..).map(|(_, waiting)| match waiting {
+            AtFlush::Reply(reply) => Action::Release(reply),
+            // The files still have what was removed.
+            AtFlush::Question(_, asker) => Action::Tell { asker, is_durable: false },
+        }));
         self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
     }
 
@@ -356,6 +356,45 @@ impl<F, R> Recorder<F, R> {
         }
         while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= safe_position) {
             self.actions.push_back(Action::Release(reply));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A journal that has recorded nothing.
+    struct Empty;
+
+    impl Source for Empty {
+        fn is_empty(&self) -> bool {
+            true
+        }
+
+        fn position(&self) -> u64 {
+            0
+        }
+
+        fn take_into(&mut self, _: &mut Vec<u8>) {}
+    }
+
+    #[test]
+    fn a_flush_is_durable_only_if_its_file_has_come() {
+        let file = || Box::new(AppendFile { file: (), length_bytes: 0, before_bytes: 0 });
+        for (order, is_expected) in [(Order::File { file: file(), replaces: true }, true), (Order::End, false)] {
+            let mut recorder = Recorder::<(), ()>::default();
+            let end_turn = |recorder: &mut Recorder<(), ()>| -> Vec<bool> {
+                recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), false);
+                let told = |action| if let Action::Tell { is_durable, .. } = action { Some(is_durable) } else { None };
+                std::iter::from_fn(|| recorder.next_action()).filter_map(told).collect()
+            };
+            recorder.open(file(), 0);
+            recorder.switch(SwitchKind::Flush, &mut Empty);
+            recorder.ask(0, Asker { core: CoreId::FIRST, ticket: 0 });
+            assert!(end_turn(&mut recorder).is_empty());
+            recorder.take_order(0, order);
+            assert_eq!(end_turn(&mut recorder), [is_expected]);
         }
     }
 }

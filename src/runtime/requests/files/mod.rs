@@ -49,7 +49,10 @@ use crate::runtime::supervisor;
 pub(super) const FEATURE: Feature = Feature {
     attend: Requests::attend_files,
     has_work: |requests| {
-        requests.appending.recorder.has_orders() || requests.has_own_durable() || requests.files.have_ended()
+        requests.appending.recorder.has_orders()
+            || !requests.appending.faults.is_empty()
+            || requests.has_own_durable()
+            || requests.files.have_ended()
     },
     naps: |requests| requests.appending.recorder.writes_soon(),
     tick: |requests| {

@@ -339,9 +339,9 @@ impl Core {
     }
 
     /// As `Node::show_life`, on core 0.
-    pub fn show_life(&mut self) {
+    pub fn show_life(&mut self, began: Clock) {
         if let Some(node) = &mut self.node {
-            node.show_life(&self.clock);
+            node.show_life(&began);
         }
     }
 

@@ -75,8 +75,8 @@ impl Node {
         Ok(cluster)
     }
 
-    /// Tells the other nodes that this one is alive, five times per node timeout. Core 0 calls this while a script runs.
-    /// `turn` is the time at which its turn began. After `repl-timeout` it gives up, so that a replica takes over from a
+    /// Tells the other nodes that this one is alive, five times per node timeout. Core 0 calls this while a script runs,
+    /// and at the barrier. `turn` is the time at which it last had its turn. After `repl-timeout` it gives up, so that a replica takes over from a
     /// node whose script never ends.
     pub fn show_life(&mut self, turn: &Clock) {
         let (Some(lifeline), Some(cluster)) = (&mut self.lifeline, &mut self.cluster) else { return };

@@ -97,7 +97,7 @@ impl Script {
                         break Came::ThisFar;
                     }
                     _ => {
-                        core.show_life();
+                        core.show_life(core.clock);
                         Supply::GoOn
                     }
                 },

@@ -97,6 +97,8 @@ impl Requests {
         let barrier = self.mesh.barrier();
         // Until all have come, the others may send more.
         let mut heard: Option<News> = None;
+        self.set_clock(clock);
+        let began = self.core.clock;
         loop {
             let quiet = heard.filter(|news| !news.has_messages);
             if quiet.is_some_and(|news| !news.is_amid) {
@@ -123,8 +125,9 @@ impl Requests {
                 is_amid: self.at_barrier.amid.is_some(),
             };
             self.mesh.flush();
-            // Another core may be running a slow script of the transaction.
-            match barrier.meet(call, news, !self.core.pause.is_at_barrier, || self.core.show_life()) {
+            // A transaction may have many steps, or a slow script on another core.
+            self.core.show_life(began);
+            match barrier.meet(call, news, !self.core.pause.is_at_barrier, || self.core.show_life(began)) {
                 Met::All(news) => heard = Some(news),
                 end => return end,
             }

@@ -36,6 +36,12 @@ impl Requests {
         }
     }
 
+    /// Serves the clients that wait for keys which have changed, also at the barrier.
+    pub(super) fn serve_waiters(&mut self) {
+        blocking::serve(&mut self.core);
+        self.carry_out_effects();
+    }
+
     pub(super) fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Push { to, bytes } if to.core == self.core.id => self.push(to, &bytes),

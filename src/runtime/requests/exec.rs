@@ -198,7 +198,7 @@ impl Requests {
             connection.arrived(target.sequence, reply.len_bytes(), &mut reply);
         }
         if connection.has_arrived(target.sequence)
-            && self.at_barrier.amid.is_none()
+            && !self.has_pieces_of(target.client)
             && connection.end_await(target.sequence)
         {
             self.released.push(target.client.index);

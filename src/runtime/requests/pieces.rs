@@ -1,12 +1,13 @@
 //! Transactions with commands for several cores. They run at the barrier, so that nothing comes in between.
 //!
-//! The client's core sends each command on its own way, as a *piece*. Commands on keys follow each other at once.
+//! The client's core sends each command on its own way, as a *piece*. Commands for one core's keys follow each other at once.
 //! Any other piece waits until all cores are done with those before it, and the rest waits for it.
 
 use std::collections::VecDeque;
 
 use super::Requests;
 use super::at_barrier::Amid;
+use crate::base::client_ref::ClientRef;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
 use crate::engine::gate::{self, Place};
@@ -53,15 +54,13 @@ impl Requests {
             let now = self.core.clients[client.index as usize].caller(self.core.id);
             let caller = Caller { must_not_wait: true, asking, lacks_memory, ..now };
             let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-            let run = call.command.spec().run;
-            let place = match queued.slot.filter(|_| run.is_for_owner()) {
-                Some(slot) => Place::Core(self.core.owners.owner(slot)),
-                None => gate::place_without_keys(run),
-            };
+            let place = self.place_of(&queued);
             self.send_to_place(connection, &call, place, wants_reply);
-            let next_is_for_owner = pieces.queue.front().map(|next| next.command.spec().run.is_for_owner());
-            let waits =
-                next_is_for_owner.is_some_and(|next| place != Place::Connection && !(next && run.is_for_owner()));
+            let follows_at_once = |next: &Queued| {
+                let are_for_owner = [next, &queued].iter().all(|piece| piece.command.spec().run.is_for_owner());
+                place == Place::Connection || are_for_owner && self.place_of(next) == place
+            };
+            let waits = !pieces.queue.front().is_none_or(follows_at_once);
             if waits && self.core.pause.is_at_barrier {
                 self.at_barrier.amid = Some(Amid::Pieces(pieces));
                 return;
@@ -71,5 +70,18 @@ impl Requests {
         if connection.end_await(pieces.sequence) {
             self.released.push(client.index);
         }
+    }
+
+    fn place_of(&self, piece: &Queued) -> Place {
+        let run = piece.command.spec().run;
+        match piece.slot.filter(|_| run.is_for_owner()) {
+            Some(slot) => Place::Core(self.core.owners.owner(slot)),
+            None => gate::place_without_keys(run),
+        }
+    }
+
+    /// Whether pieces of this client's transaction are still to be sent.
+    pub(super) fn has_pieces_of(&self, client: ClientRef) -> bool {
+        matches!(&self.at_barrier.amid, Some(Amid::Pieces(pieces)) if pieces.caller.client == client)
     }
 }

@@ -1,5 +1,6 @@
 //! Transactions that have a command for all cores.
 
+use super::moving::slot_of;
 use super::nodes::{LIMIT, node};
 use super::script_keys::half_moved;
 use crate::cluster_one_node::own_all_slots;
@@ -99,5 +100,28 @@ fn no_key_expires_in_the_middle_of_a_transaction() {
     for mut client in clients {
         let lines = ["SET k v PX 1", "EVAL \"for _ = 1, 1000000 do end return 1\" 1 k", "DBSIZE", "GET k"];
         assert_eq!(exec(&mut client, &lines), "[+OK, :1, :1, 'v']");
+    }
+}
+
+#[test]
+fn a_script_without_keys_does_not_overtake_one_with_keys() {
+    let (_server, clients) = with_three_cores();
+    for (mut client, key) in clients.into_iter().zip(["b", "foo", "k"]) {
+        let digest = client.must("SCRIPT LOAD \"return 7\"").text();
+        let lines = ["SCRIPT FLUSH", &format!("EVAL \"return 7\" 1 {key}"), &format!("EVALSHA {digest} 0")];
+        assert_eq!(exec(&mut client, &lines), "[+OK, :7, :7]");
+    }
+}
+
+#[test]
+fn a_slot_changes_its_core_when_the_transaction_is_over() {
+    let (server, clients) = with_three_cores();
+    for (core, mut client) in clients.into_iter().enumerate() {
+        let mut waiter = server.connect();
+        waiter.send(b"BLPOP jobs 0\r\n");
+        assert!(holds_within(LIMIT, || client.info_number("blocked_clients") == 1));
+        let order = format!("DEBUG SLOT-CORE {} {core}", slot_of("jobs"));
+        assert_eq!(exec(&mut client, &["RPUSH jobs job", &order, "LLEN jobs"]), "[:1, +OK, :1]");
+        assert_eq!(waiter.read().to_string(), "['jobs', 'job']");
     }
 }

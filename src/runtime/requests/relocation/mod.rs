@@ -361,6 +361,7 @@ impl Requests {
         match () {
             () if !self.core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
             () if self.core.is_busy() => Some("a script runs"),
+            () if self.core.pause.is_at_barrier => Some("a request runs on all cores"),
             () if relocation::has_locked_keys(&self.core, slots) => Some("keys of it are on their way"),
             () if self.holds_requests_for(slots) => Some("requests wait for keys that are on their way"),
             () => None,

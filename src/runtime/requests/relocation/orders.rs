@@ -118,7 +118,9 @@ impl Requests {
 
     /// Begins with the next order, or with the next giver of the one at hand.
     fn begin_relocation(&mut self) {
+        // The pieces of a transaction at the barrier must find their keys where they are.
         while self.relocating.current.is_none()
+            && !self.core.pause.is_at_barrier
             && let Some(wanted) = self.relocating.wanted.front_mut()
         {
             let (owners, to) = (&self.core.owners, wanted.to);

@@ -273,7 +273,7 @@ impl Requests {
                 self.end_transactions();
             }
             if !is_open && self.core.blocked.has_ready() {
-                self.carry_out_effects();
+                self.serve_waiters();
             }
         }
     }
@@ -369,7 +369,7 @@ impl Requests {
                 self.core.journal.end_transaction();
             }
             if !is_open && self.core.blocked.has_ready() {
-                self.carry_out_effects();
+                self.serve_waiters();
             }
         }
         self.mesh.send(from, Message::Applied { place: batch.place, bytes: batch.bytes });

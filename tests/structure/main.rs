@@ -46,7 +46,7 @@ const UNSAFE_FILES: &[&str] = &[
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
     "runtime/allocator.rs",
-    "runtime/connection.rs",
+    "runtime/connection/mod.rs",
     "runtime/forbidden.rs",
     "runtime/listen.rs",
     "runtime/log.rs",

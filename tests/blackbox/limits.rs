@@ -249,3 +249,15 @@ fn sockets_that_fill_up_in_the_same_turn_stop_nobody() {
         }
     });
 }
+
+#[test]
+fn a_client_without_password_that_reads_no_replies_is_closed() {
+    let server = Server::slotcore(&["--requirepass", "secret"]);
+    let (mut stranger, requests) = (server.connect(), b"GET k\r\n".repeat(10_000));
+    // The replies are 70 MB, more than any socket takes.
+    let _ = (0..200).try_for_each(|_| stranger.try_send(&requests));
+    let mut client = server.connect();
+    client.must("AUTH secret");
+    let is_closed = || client.info_number("connected_clients") == 1;
+    assert!(holds_within(Duration::from_secs(20), is_closed));
+}

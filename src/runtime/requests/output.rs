@@ -6,6 +6,9 @@ use crate::base::clock::UnixMillis;
 use crate::config::OutputLimit;
 use crate::engine::client::CloseReason;
 
+/// A client that has not given its password is closed if more output than this waits for it.
+const UNAUTHENTICATED_BYTES_MAX: u64 = 256 << 10;
+
 impl Requests {
     /// Handles a send that has moved `count` bytes.
     pub fn sent(&mut self, index: u32, count: usize) {
@@ -63,6 +66,8 @@ impl Requests {
             && !client.is_upstream
             && client.migration.is_none()
             && is_over(limit, waiting, now, &mut client.output_soft_since);
+        let is_stranger = !client.authenticated && self.core.config.asks_password();
+        let overrun = overrun || is_stranger && waiting > UNAUTHENTICATED_BYTES_MAX;
         if !overrun || client.closing.is_some() {
             return true;
         }

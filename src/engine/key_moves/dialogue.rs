@@ -90,7 +90,8 @@ impl Dialogue {
     /// A reply has come: its line, without the end. False when nobody has asked for it.
     pub fn heard(&mut self, line: &[u8]) -> bool {
         let Some(awaited) = self.awaited.pop_front() else { return false };
-        let refusal = line.strip_prefix(b"-");
+        // Whatever else answers at the target's port does not have the key.
+        let refusal = (line != b"+OK").then(|| line.strip_prefix(b"-").unwrap_or(line));
         match awaited {
             Awaited::Auth | Awaited::Select => {
                 if let Some(refusal) = refusal {

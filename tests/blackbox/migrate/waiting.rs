@@ -485,3 +485,11 @@ fn a_transaction_for_all_cores_waits_only_if_it_writes_the_key() {
     assert_eq!(moving.end("+OK\r\n"), "+OK");
     assert_eq!(writer.read().to_string(), "[+OK, [:0], :3]");
 }
+
+#[test]
+fn a_key_stays_unless_the_target_says_ok() {
+    let mut moving = Moving::begin(&[]);
+    let reply = moving.end("HTTP/1.1 400 Bad Request\r\n");
+    assert_eq!(reply, "-ERR Target instance replied with error: HTTP/1.1 400 Bad Request");
+    assert_eq!(moving.mover.must("GET k").text(), "old");
+}

@@ -213,3 +213,15 @@ fn a_chain_with_redis_server_between_slotcores() {
 fn a_chain_of_slotcores() {
     chain([Kind::Slotcore; 3]);
 }
+
+#[test]
+fn the_limit_for_requests_of_clients_does_not_apply_to_the_primary() {
+    let primary = node(Kind::Slotcore, &[]);
+    let replica = node(Kind::Slotcore, &["--client-query-buffer-limit", "1mb"]);
+    follow(&replica, primary.port);
+    settle(&primary, &replica);
+    primary.connect().cmd(&["SET", "large", &"v".repeat(3 << 20)]);
+    settle(&primary, &replica);
+    assert_eq!(granted(&primary).0, 1);
+    assert_eq!(replica.connect().must("STRLEN large").integer(), 3 << 20);
+}

@@ -26,6 +26,8 @@ use crate::runtime::requests::Requests;
 use crate::runtime::requests::durable_waits::PRIMARY;
 use crate::runtime::requests::message::Message;
 
+/// So large a command or transaction of the primary is taken, even if `client-query-buffer-limit` is lower.
+const UNIT_BYTES_MAX: u64 = 2 << 30;
 /// Bytes of the stream that cores have been sent and not applied: from here on no more is received, and below half of it again.
 const UNAPPLIED_BYTES_MAX: u64 = 16 << 20;
 /// The primary hears at least so often how far this node is.
@@ -181,9 +183,9 @@ impl Requests {
                 None => Data::Chunk(chunk),
             });
         }
-        let limit = self.core.config.client_query_buffer_limit;
+        let limit = self.core.config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
         if stream.pending_bytes() as u64 > limit {
-            tracing::warn!("The master sends more than client-query-buffer-limit without an end: the link is given up");
+            tracing::warn!("The master sends more than {limit} bytes without an end: the link is given up");
             self.distrust_history();
             self.close(index, CloseReason::QueryBufferLimit);
         }

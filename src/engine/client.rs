@@ -137,6 +137,8 @@ pub struct Client {
     pub db: u16,
     pub resp: RespVersion,
     pub authenticated: bool,
+    /// It was authenticated before a RESET. Replies from that time may still wait.
+    pub was_authenticated: bool,
     /// It has come to the port of the core that serves it.
     pub is_on_core_port: bool,
     pub readonly: bool,
@@ -220,6 +222,7 @@ impl Client {
             db: 0,
             resp: RespVersion::V2,
             authenticated: false,
+            was_authenticated: false,
             readonly: false,
             is_on_core_port: false,
             asking: false,
@@ -382,6 +385,7 @@ impl Client {
         self.name.clear();
         self.db = 0;
         self.resp = RespVersion::V2;
+        self.was_authenticated |= self.authenticated;
         self.authenticated = authenticated;
         self.readonly = false;
         self.asking = false;

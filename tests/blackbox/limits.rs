@@ -261,3 +261,14 @@ fn a_client_without_password_that_reads_no_replies_is_closed() {
     let is_closed = || client.info_number("connected_clients") == 1;
     assert!(holds_within(Duration::from_secs(20), is_closed));
 }
+
+#[test]
+fn replies_from_before_a_reset_are_not_limited_like_a_strangers() {
+    on_both_with(&["--requirepass", "secret"], |server| {
+        let client = &mut server.connect();
+        client.must("AUTH secret");
+        client.must("SETRANGE large 999999 x");
+        let replies = client.pipeline(&["GET large", "RESET"]);
+        assert_eq!((replies[0].text().len(), replies[1].to_string()), (1_000_000, "+RESET".to_owned()));
+    });
+}

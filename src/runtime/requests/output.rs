@@ -6,7 +6,7 @@ use crate::base::clock::UnixMillis;
 use crate::config::OutputLimit;
 use crate::engine::client::CloseReason;
 
-/// A client that has not given its password is closed if more output than this waits for it.
+/// A client that has never given its password is closed if more output than this waits for it.
 const UNAUTHENTICATED_BYTES_MAX: u64 = 256 << 10;
 
 impl Requests {
@@ -61,13 +61,13 @@ impl Requests {
         let limits = &self.core.config.client_output_buffer_limit;
         let limit = if client.is_listening() { &limits.pubsub } else { &limits.normal };
         let now = self.core.clock.unix();
+        let is_stranger = !client.authenticated && !client.was_authenticated && self.core.config.asks_password();
         // Other code limits replicas (where they read the log) and the targets of migrations (in the migration's job).
         let overrun = !client.is_replica
             && !client.is_upstream
             && client.migration.is_none()
-            && is_over(limit, waiting, now, &mut client.output_soft_since);
-        let is_stranger = !client.authenticated && self.core.config.asks_password();
-        let overrun = overrun || is_stranger && waiting > UNAUTHENTICATED_BYTES_MAX;
+            && (is_over(limit, waiting, now, &mut client.output_soft_since)
+                || is_stranger && waiting > UNAUTHENTICATED_BYTES_MAX);
         if !overrun || client.closing.is_some() {
             return true;
         }

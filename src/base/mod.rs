@@ -17,4 +17,5 @@ pub mod number;
 pub mod random;
 pub mod slot;
 pub mod sparse;
+pub mod tally;
 pub mod words;

@@ -42,7 +42,7 @@ use crate::keyspace::{Key, Keyspace};
 use crate::persistence::append_only::books::AppendFigures;
 use crate::persistence::append_only::fault::DiskFault;
 use crate::persistence::loading::Reload;
-use crate::persistence::saving::{SaveFor, ShutdownOptions};
+use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::persistence::state::DiskView;
 use crate::replication::replicas::{ReplicaQuestion, SyncRequest};
 use crate::replication::state::ReplicationView;

@@ -1,6 +1,7 @@
-//! Snapshots and append-only files, without I/O: their state and their formats.
+//! Snapshots and append-only files, without I/O: their rules and their formats.
 //!
-//! - `state`: what core 0 keeps, which is `saving`, `append_only` and `loading`, and what every core must know of it
+//! - `snapshots`, `append_only`, `loading`: the state machines of these three features
+//! - `state`: what commands see of them, and what every core must know
 //! - `rdb`: the format of snapshots, full synchronisations and single values (DUMP)
 //! - `aof`: the format of append-only files
 //!
@@ -10,5 +11,5 @@ pub mod aof;
 pub mod append_only;
 pub mod loading;
 pub mod rdb;
-pub mod saving;
+pub mod snapshots;
 pub mod state;

@@ -2,7 +2,7 @@
 
 use super::append_only::books::AppendOnly;
 use super::loading::Loading;
-use super::saving::Saving;
+use super::snapshots::saving::Saving;
 use crate::config::Config;
 
 /// The node's state of persistence, owned by core 0.

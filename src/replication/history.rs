@@ -16,6 +16,15 @@ pub struct History {
     second: Option<(HexId, u64)>,
 }
 
+/// The place of a snapshot in a history: its AUX fields `repl-id`, `repl-offset` and `repl-stream-db`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HistoryFacts {
+    pub id: Option<HexId>,
+    pub place: Option<u64>,
+    /// The database that the stream has selected there.
+    pub db: Option<u16>,
+}
+
 impl History {
     /// A new one.
     pub fn new(random: &mut Random) -> History {

@@ -1,13 +1,14 @@
-//! Replication without I/O: its state and its formats.
+//! Replication without I/O: its rules, its state and its formats.
 //!
+//! - `machine`: the state machines that serve replicas, follow a primary, and hold writes
 //! - `state`: what core 0 keeps, and what every core must know of it. `figures`: what INFO shows of it
 //! - `replicas`, `upstream`, `failover`: this node's replicas, its primary, and the state of FAILOVER
-//! - `history`: the names of what a node has written, by which a replica is recognised
+//! - `history`: the names of what a node has written, by which a replica is recognised. `role`: when they change
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
 //!
-//! `commands::replication` has the commands. `runtime::requests::replication` serves the connections.
+//! `commands::replication` has the commands. `runtime::requests::features::replication` serves the connections.
 
 pub mod failover;
 pub mod figures;
@@ -15,7 +16,9 @@ pub mod handshake;
 pub mod history;
 pub mod intake;
 pub mod log;
+pub mod machine;
 pub mod payload;
 pub mod replicas;
+mod role;
 pub mod state;
 pub mod upstream;

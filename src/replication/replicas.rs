@@ -164,6 +164,8 @@ pub struct ReplicaWait {
 pub struct Replicas {
     pub list: Vec<Replica>,
     waits: Vec<ReplicaWait>,
+    /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
+    pub must_be_asked: bool,
     /// Since when there has been none.
     pub none_since: Option<UnixMillis>,
     /// Counters of INFO.
@@ -175,6 +177,10 @@ pub struct Replicas {
 impl Replicas {
     pub fn get_mut(&mut self, client_id: u64) -> Option<&mut Replica> {
         self.list.iter_mut().find(|replica| replica.client.id == client_id)
+    }
+
+    pub fn in_state(&self, state: ReplicaState) -> impl Iterator<Item = &Replica> {
+        self.list.iter().filter(move |replica| replica.state == state)
     }
 
     pub fn add(&mut self, replica: Replica) {

@@ -133,7 +133,12 @@ impl Replication {
         }
     }
 
-    /// The place behind all that has come from the cores so far, in the log or not. What replicas have up to there is all there is.
+    /// The place behind everything that has come so far, in the log or not.
+    pub fn place_of_all(&self) -> u64 {
+        self.log.end() + self.intake.held_bytes()
+    }
+
+    /// Like `place_of_all`, without this node's PINGs and questions at the end. A replica that is there has all data.
     pub fn place_of_data(&self) -> u64 {
         let held = self.intake.held_bytes();
         if held == 0 && self.log.end() == self.own_end { self.own_begin } else { self.log.end() + held }

@@ -68,7 +68,8 @@ use entrance::Entrance;
 use ledger::CoreLedger;
 use mesh::Mesh;
 use persistence::append_only::{Folder, Loaded};
-use persistence::loading::{Ends, Inbox, KeyRules, Part, Plan, Prepared, Underway};
+use persistence::loading::{Inbox, KeyRules, Plan, Prepared, Reading};
+use requests::features::{files, loading};
 use requests::message::Message;
 use ring::ClientRing;
 use worker::Worker;
@@ -89,7 +90,7 @@ use crate::engine::slowlog::SlowLog;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
 use crate::persistence::append_only::orders::AppendFile;
-use crate::persistence::saving::Saving;
+use crate::persistence::snapshots::saving::Saving;
 use crate::persistence::state::{DiskView, Persistence};
 use crate::replication::state::{Replication, ReplicationView, Role};
 use crate::replication::upstream::Upstream;
@@ -120,7 +121,7 @@ struct FirstCore {
     /// The folder of append-only files and each core's file. Set only with `appendonly yes` and if there is nothing to
     /// load.
     append_only: Option<(Folder, Vec<AppendFile>)>,
-    underway: Option<Box<Underway>>,
+    reading: Option<Reading>,
 }
 
 /// Runs the node until it is told to stop.
@@ -179,7 +180,7 @@ pub fn start(
         thread.spawn(companion).map_err(|error| format!("Can't start a thread: {error}"))?;
     }
     let entrance = Entrance::new(listeners, signals).map_err(no_entrance)?;
-    let first = FirstCore { membership, entrance, bus, append_only: None, underway: None };
+    let first = FirstCore { membership, entrance, bus, append_only: None, reading: None };
     let result = run(seed, first, crew, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
@@ -275,7 +276,7 @@ fn run_cores(
         let owners = slot_owners(&seed.config, cores_count);
         Prepared::new(plan, folder, &seed.config, owners, meshes[0].bells(), cores_count)
     });
-    first.underway = load.as_ref().map(|load| Box::new(load.underway(cores_count, Ends::Start)));
+    first.reading = load.as_ref().map(Prepared::reading);
     let mut parts = load.as_mut().map(Prepared::parts).into_iter().flatten();
     let mut first = Some(first);
     let mut work: Vec<Work> = Vec::with_capacity(cores_count);
@@ -298,27 +299,24 @@ fn run_core(
     part: Option<(Inbox, KeyRules)>,
     mesh: Mesh<Message>,
 ) -> Result<(), String> {
-    let (membership, entrance, bus, append_only, underway) = first.map_or((None, None, None, None, None), |first| {
-        (first.membership, Some(first.entrance), first.bus, first.append_only, first.underway)
+    let (membership, entrance, bus, append_only, reading) = first.map_or((None, None, None, None, None), |first| {
+        (first.membership, Some(first.entrance), first.bus, first.append_only, first.reading)
     });
     let entrance = entrance.map(|entrance| Rc::new(RefCell::new(entrance)));
     let core = new_core(id, seed, membership, entrance.as_ref());
-    let (folder, files) = append_only.map_or((None, Vec::new()), |(folder, files)| (Some(folder), files));
     let census = seed.census.clone();
     let is_first = entrance.is_some();
     let mut worker = Worker::new(ring, core, mesh, census, entrance);
-    worker.requests.folder = folder;
-    worker.requests.begin_append_only(files);
-    worker.requests.underway = underway;
+    let requests = &mut worker.requests;
+    if let Some((folder, files)) = append_only {
+        files::start(requests, folder, files);
+    }
     if let Some(bus) = bus {
-        worker.requests.join_bus(bus);
+        requests.join_bus(bus);
     }
-    if part.as_ref().is_some_and(|(_, rules)| rules.drops_expired) {
-        worker.requests.keep_log_from_start();
-    }
-    worker.requests.core.suspend_journal(part.is_some());
-    worker.requests.loading = part.map(|(inbox, rules)| Box::new(Part::new(inbox, rules, &worker.requests.core)));
-    if is_first && worker.requests.underway.is_none() {
+    if let Some((inbox, rules)) = part {
+        loading::start(requests, inbox, rules, reading);
+    } else if is_first {
         process::log_readiness(&worker.requests.core.config);
         supervisor::ready();
     }

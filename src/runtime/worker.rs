@@ -28,8 +28,8 @@ use super::connection::Outgoing;
 use super::entrance::Entrance;
 use super::mesh::Mesh;
 use super::persistence::disk::Disk;
-use super::process;
 use super::requests::Requests;
+use super::requests::features::{self, files, recording, replication, shutdown};
 use super::requests::message::Message;
 use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
@@ -37,7 +37,7 @@ use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::memory_limit;
-use crate::persistence::saving::ShutdownOptions;
+use crate::persistence::snapshots::saving::ShutdownOptions;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// an append-only file that is written to once per millisecond, and a send that found its socket full.
@@ -126,7 +126,7 @@ impl Worker {
             // The replies of this turn have been submitted, so background work does not delay them.
             let is_asked = self.is_asked();
             self.requests.pay_debts(is_asked);
-            self.requests.walk(is_asked);
+            features::work_between_turns(&mut self.requests, is_asked);
         }
     }
 
@@ -142,21 +142,19 @@ impl Worker {
         worked |= self.requests.take_messages();
         worked |= self.take_completions();
         worked |= self.requests.take_messages();
-        worked |= self.requests.attend_features();
+        worked |= features::attend(&mut self.requests);
         self.requests.settle();
         worked |= self.requests.tell_dropped(TOLD_PER_TURN);
         if worked || self.requests.is_easing() {
             worked = true;
             self.requests.keep_limits();
         }
-        self.requests.feed_log();
-        self.requests.feed_exports();
-        if self.requests.appends() {
+        features::end_turn(&mut self.requests);
+        if recording::is_active(&self.requests) {
             self.append();
         } else {
             self.requests.core.journal.discard();
         }
-        self.requests.feed_replicas();
         memory_limit::enter_spared(&mut self.requests.core);
         self.adopt_connections();
         self.close_connections();
@@ -182,7 +180,7 @@ impl Worker {
     fn enter(&mut self, busy: bool) -> io::Result<()> {
         self.arm_deadline();
         let sends = std::mem::take(&mut self.sends_submitted);
-        if !self.naps && (sends > 0 || self.requests.naps()) {
+        if !self.naps && (sends > 0 || features::naps(&self.requests)) {
             self.naps = true;
             self.ring.nap_after(NAP);
         }
@@ -246,13 +244,11 @@ impl Worker {
             }
             Operation::Signal => self.signalled(),
             Operation::DiskWrite => {
-                let Requests { appending, core, .. } = &mut self.requests;
-                appending.recorder.wrote(self.disk.write_ended(completion.result), &core.journal, &core.clock);
+                recording::wrote(&mut self.requests, self.disk.write_ended(completion.result));
                 self.use_disk();
             }
             Operation::DiskSync => {
-                let Requests { appending, core, .. } = &mut self.requests;
-                appending.recorder.synced(self.disk.sync_ended(completion.result), &core.journal, &core.clock);
+                recording::synced(&mut self.requests, self.disk.sync_ended(completion.result));
                 self.use_disk();
             }
             Operation::BusAccept => self.requests.bus_accepts(),
@@ -275,29 +271,29 @@ impl Worker {
         if !self.requests.core.journal.has_file() {
             self.requests.core.journal.discard();
         }
-        self.requests.end_unwanted_files();
-        for fault in self.requests.appending.faults.drain(..) {
+        files::end_unwanted(&mut self.requests);
+        for fault in recording::take_faults(&mut self.requests) {
             self.disk.inject(&mut self.ring, fault);
         }
-        self.requests.record_turn();
+        recording::record_turn(&mut self.requests);
         self.use_disk();
     }
 
     /// Begins what the recorder wants of the disk, and carries out its other actions.
     fn use_disk(&mut self) {
-        if let Some(operation) = self.requests.appending.recorder.next_operation() {
+        if let Some(operation) = recording::recorder(&mut self.requests).next_operation() {
             // SAFETY: the recorder keeps the bytes until it hears that the write has ended. `end_append_only` waits for that.
             unsafe { self.disk.begin(&mut self.ring, operation) };
         }
-        self.requests.follow_recorder();
+        recording::follow_recorder(&mut self.requests);
     }
 
     /// Writes everything that was recorded to the disk, and releases the replies that waited for it.
     fn end_append_only(&mut self) {
         self.disk.release(&mut self.ring);
-        self.requests.appending.recorder.begin_end();
+        recording::recorder(&mut self.requests).begin_end();
         self.append();
-        while self.requests.appending.recorder.delays_end() {
+        while recording::recorder(&mut self.requests).delays_end() {
             if !std::mem::replace(&mut self.naps, true) {
                 self.ring.nap_after(LAST_NAP);
             }
@@ -314,18 +310,18 @@ impl Worker {
                     _ => {}
                 }
             }
-            self.requests.record_turn();
+            recording::record_turn(&mut self.requests);
             self.use_disk();
         }
-        if let Some(reason) = self.requests.appending.recorder.failure() {
+        if let Some(reason) = recording::recorder(&mut self.requests).failure() {
             tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
         }
     }
 
-    /// Sets a timer for the next deadline of a blocked client or of a connection of MIGRATE.
+    /// Sets a timer for the next deadline of a blocked client or of a feature.
     fn arm_deadline(&mut self) {
         let core = &self.requests.core;
-        let next = core.blocked.next_deadline_ms().into_iter().chain(self.requests.next_target_deadline_ms()).min();
+        let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.requests)).min();
         let Some(next_ms) = next else { return };
         if self.deadline_ms.is_none_or(|armed_ms| next_ms < armed_ms) {
             let delay_ms = next_ms.saturating_sub(core.clock.monotonic_us() / 1000);
@@ -368,8 +364,8 @@ impl Worker {
             && !connection.receiving
             && !connection.is_paused
             && (is_blocked || connection.postponed.is_empty() || !connection.is_full())
-            && !self.requests.is_departing(index)
-            && !self.requests.is_upstream_paused(index)
+            && !replication::arrivals::is_departing(&self.requests, index)
+            && !replication::primary::is_paused(&self.requests, index)
         {
             let Some(connection) = self.requests.connection(index) else { return };
             connection.receiving = true;
@@ -511,24 +507,18 @@ impl Worker {
         let Some(entrance) = self.entrance.clone() else { return };
         let entrance = entrance.borrow();
         while let Ok(Some(signal)) = entrance.signals.read_signal() {
-            if self.requests.underway.is_some() {
-                // While data are loaded, there are no changes that must be saved.
-                tracing::warn!("Received shutdown signal during loading, exiting now.");
-                process::exit(0);
-            }
-            self.requests.signalled(signal.ssi_signo == libc::SIGINT as u32);
+            shutdown::signalled(&mut self.requests, signal.ssi_signo == libc::SIGINT as u32);
         }
     }
 
     /// Stops the core. The last replies are sent as far as the sockets take them at once.
     fn say_goodbye(&mut self) {
-        if self.requests.appends() {
+        if recording::is_active(&self.requests) {
             self.end_append_only();
         }
-        self.requests.abandon_link();
-        self.requests.on_bus = None;
-        // Other cores may still write, so the lock on their folder must hold until the process has ended.
-        std::mem::forget(self.requests.folder.take());
+        replication::primary::abandon(&mut self.requests);
+        self.requests.leave_bus();
+        files::keep_locked(&mut self.requests);
         // Short replies must not wait for more replies now.
         self.shares.turn_begins();
         self.flush_connections();

@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::persistence::saving::SaveFor;
+use crate::persistence::snapshots::saving::SaveFor;
 use crate::resp::Args;
 
 /// The rows of this family.

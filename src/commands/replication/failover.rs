@@ -1,4 +1,4 @@
-//! FAILOVER. The handler registers the failover, and `runtime::requests::replication::hand_over` drives it.
+//! FAILOVER. The handler registers the failover, and `replication::machine::hand_over` drives it.
 
 use crate::base::number::parse_i64;
 use crate::config::Primary;

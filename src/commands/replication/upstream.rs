@@ -7,53 +7,21 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect, Publication};
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::replication::history::History;
-use crate::replication::upstream::{FollowOrder, Upstream};
+use crate::replication::upstream::FollowOrder;
 use crate::resp::Args;
 
 /// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
 pub fn follow(core: &mut Core, primary: &Primary) {
     let now = core.clock.unix();
-    let node = core.node();
-    if node.replication.upstream.is_none() {
-        tracing::info!(
-            "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be able to \
-             synchronize with the new master with just a partial transfer."
-        );
-    }
-    let old = node.replication.upstream.as_ref();
-    // Where only some cores have dropped their keys, this node does not have what its log says.
-    let is_diverged = old.is_some_and(|old| old.is_diverged) || node.replication.intake.has_flushes();
-    let resumes = old.is_none_or(|old| old.resumes) && !is_diverged;
-    node.replication.intake.forget_flushes();
-    node.replication.term += 1;
-    let mut upstream = Upstream { resumes, is_diverged, ..Upstream::new(primary, now) };
-    upstream.applied = node.replication.log.end();
-    node.replication.upstream = Some(upstream);
+    core.node().replication.follow(primary, now);
     core.effects.push(Effect::Follow(FollowOrder::Begin));
     role_changed(core, Some(primary.clone()));
 }
 
-/// Makes this node a primary, with the data that it has. What follows is a history of its own, and the old one is remembered, so
-/// that those who had the same primary can go on with this node.
+/// Makes this node a primary, with the data that it has.
 pub fn lead(core: &mut Core) {
-    let Core { node, random, .. } = core;
-    let Some(node) = node.as_mut() else { return };
-    let is_diverged = node.replication.upstream.take().is_some_and(|upstream| upstream.is_diverged);
-    node.replication.term += 1;
-    // Those who had the same primary have their time to come.
-    node.replication.replicas.none_since = Some(core.clock.unix());
-    let place = node.replication.log.end();
-    match is_diverged {
-        false => node.replication.history.shift(place, random),
-        true => node.replication.history = History::new(random),
-    }
-    let (id, old) = (node.replication.history.id, node.replication.history.second());
-    tracing::warn!(
-        "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {id}",
-        old.0,
-        old.1
-    );
+    let Some(node) = &mut core.node else { return };
+    node.replication.lead(core.clock.unix(), &mut core.random);
     core.effects.push(Effect::Follow(FollowOrder::End));
     role_changed(core, None);
 }

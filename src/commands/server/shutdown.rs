@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::persistence::saving::ShutdownOptions;
+use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Args;
 
 const FLAGS: Flags = Flags::ADMIN

@@ -2,13 +2,16 @@
 //!
 //! Each core has a `recorder`: a state machine that takes the core's journal, says what is to be written and synced, and
 //! releases the replies that have waited for the disk. Its `writer` keeps the bytes in a `backlog` until they are safe.
-//! Core 0 keeps the `books`, and gives the recorders their files (`orders`).
+//! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
+//! `books`. `waits` are those who wait for all cores, as in WAITAOF.
 //!
 //! `runtime::persistence` has the disk and the folder. `tests/simulator/append_only` drives a recorder without them.
 
 mod backlog;
 pub mod books;
 pub mod fault;
+pub mod files;
 pub mod orders;
 pub mod recorder;
+pub mod waits;
 mod writer;

@@ -43,6 +43,25 @@ pub enum Order<F = File> {
     End,
 }
 
+/// What the recorder of a core is sent.
+pub enum RecorderMessage {
+    /// The node starts. The receiver records its changes in this file.
+    Open(Box<AppendFile>),
+    /// It counts only if the recorder began at the cut with this number.
+    Order {
+        begun_at: u64,
+        order: Order,
+    },
+    /// The receiver sends `Durable` when everything that it has recorded so far is on the disk.
+    AwaitDurable {
+        ticket: u32,
+    },
+    Durable {
+        ticket: u32,
+        has_files: bool,
+    },
+}
+
 /// What a core tells core 0 of its files.
 #[derive(Debug)]
 pub enum FileReport {
@@ -52,6 +71,8 @@ pub enum FileReport {
     IsSafe { number: u64 },
     /// Its file cannot be written, for this reason, or can be again.
     Failure(Option<String>),
+    /// The size of its file, now and at the last rewrite.
+    Size { size_bytes: u64, base_bytes: u64 },
     /// Its file may have lost bytes that were written with `appendfsync no`.
     HasDoubts,
     /// It records nothing any more, and has done what it could.

@@ -26,8 +26,8 @@ use super::barrier::Barrier;
 use super::batch::{ReplyBatch, RequestBatch};
 use super::bells::{BellPull, Bells};
 use super::heartbeat::Heartbeat;
-use super::persistence::snapshot::Cut;
 use crate::base::core_id::CoreId;
+use crate::persistence::snapshots::cut::Cut;
 
 /// Most envelopes in one queue. A turn sends one, so this is how many turns the sender may be ahead. If the queue is
 /// full, the envelope stays with the sender and keeps growing. Its size is limited by what clients have sent. Only
@@ -375,11 +375,11 @@ mod tests {
     fn an_envelope_waits_for_the_decrees_that_its_sender_has_applied() {
         let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
         [&mut first, &mut second].into_iter().for_each(Mesh::count_decree);
-        second.send(third.me, Message::Cut);
+        second.send(third.me, Message::FreeMemory);
         second.flush();
         assert!(third.take().is_none());
         assert!(third.begin_wait(), "core 0 wakes it");
-        first.send(third.me, Message::Cut);
+        first.send(third.me, Message::FreeMemory);
         first.flush();
         assert_eq!(third.bells.take_rings(third.me), 1);
         assert_eq!(third.take().map(|(from, _)| from), Some(first.me));

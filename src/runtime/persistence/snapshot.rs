@@ -1,16 +1,16 @@
 //! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
 //!
-//! `requests::snapshots` drives it: it begins the cut, gives the walk a slice after each turn and sends off what comes out.
+//! `requests::features::snapshots` drives it: it begins the cut, gives the walk a slice after each turn and sends off what comes out.
 //! [`Recorder`] is the keyspace's sink: it encodes what it is handed at once, so that nothing is held but bytes of the file.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::pace::Pace;
-use crate::config::{Config, MaxmemoryPolicy};
 use crate::engine::core::Core;
 use crate::keyspace::{SnapshotEntry, SnapshotSink, StoredAccess, Value};
 use crate::persistence::rdb::{Encoder, Parts, file};
+use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, KeptAccess};
 use crate::runtime::allocator::Uncounted;
 
 /// Encoded bytes that are sent off together.
@@ -23,102 +23,6 @@ pub const WINDOW_BYTES: usize = 2 << 20;
 const STEP_BYTES: usize = 8 << 10;
 /// How long the walk goes on at the end of a turn. Requests that come meanwhile wait for it.
 const SLICE_NS: u64 = 100_000;
-
-/// A cut through all cores. It goes with every envelope of the mesh: who hears of a number that is new to it begins it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Cut {
-    /// Of the first one 1.
-    pub number: u64,
-    pub plan: CutPlan,
-}
-
-/// What every core does at a cut.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CutPlan {
-    /// `rdbcompression`.
-    pub compress: bool,
-    /// What of the access word is kept.
-    pub access: KeptAccess,
-    /// What follows goes to other append-only files.
-    pub switches_files: bool,
-    /// What follows goes to append-only files, and nothing did before.
-    pub begins_files: bool,
-    /// What follows goes to the log of replicas, from a SELECT on.
-    pub feeds: bool,
-    /// Somebody waits for the end of the snapshot: it takes the time of others.
-    pub is_hurried: bool,
-}
-
-impl CutPlan {
-    pub fn of(config: &Config) -> CutPlan {
-        CutPlan {
-            compress: config.rdbcompression,
-            access: KeptAccess::of(config.maxmemory_policy),
-            switches_files: false,
-            begins_files: false,
-            feeds: false,
-            is_hurried: false,
-        }
-    }
-}
-
-/// What a file tells of a key's use, which is what the eviction policy goes by.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum KeptAccess {
-    #[default]
-    Nothing,
-    Idle,
-    Frequency,
-}
-
-impl KeptAccess {
-    fn of(policy: MaxmemoryPolicy) -> KeptAccess {
-        match policy {
-            MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::AllkeysLru => KeptAccess::Idle,
-            MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu => KeptAccess::Frequency,
-            _ => KeptAccess::Nothing,
-        }
-    }
-}
-
-/// What one core had at the cut.
-#[derive(Clone, Debug, Default)]
-pub struct AtCut {
-    /// Keys, and those with an expiry, by the number of the database.
-    pub sizes: Vec<(u64, u64)>,
-    /// Changes since the start of the core.
-    pub changes: u64,
-}
-
-impl AtCut {
-    fn of(core: &Core) -> AtCut {
-        let keyspace = &core.keyspace;
-        let sizes = (0..keyspace.databases()).map(|db| (keyspace.len(db), keyspace.volatile_len(db))).collect();
-        AtCut { sizes, changes: keyspace.stats.dirty }
-    }
-
-    /// Adds another core's.
-    pub fn add(&mut self, other: &AtCut) {
-        self.sizes.resize(self.sizes.len().max(other.sizes.len()), (0, 0));
-        for (sum, more) in self.sizes.iter_mut().zip(&other.sizes) {
-            *sum = (sum.0 + more.0, sum.1 + more.1);
-        }
-        self.changes += other.changes;
-    }
-}
-
-/// A piece of the file: entries, behind the numbers of their databases.
-#[derive(Debug, Default)]
-pub struct Chunk {
-    /// Of the cut.
-    pub number: u64,
-    pub bytes: Uncounted,
-    pub keys: u64,
-    /// It ends within an entry: the core's next piece follows before those of others.
-    pub is_open: bool,
-    /// The core has no more.
-    pub is_last: bool,
-}
 
 /// What the keyspace hands out, encoded.
 struct Recorder {
@@ -257,7 +161,7 @@ impl CoreWalk {
             access: cut.plan.access,
             parts: None,
         }));
-        AtCut::of(core)
+        AtCut::of(&core.keyspace)
     }
 
     pub fn is_under_way(&self) -> bool {
@@ -299,21 +203,21 @@ impl CoreWalk {
     }
 
     /// A tick: keys that `rdb-key-save-delay` has held back may come now, and what has come is shown.
-    pub fn tick(&mut self) -> Option<Chunk> {
+    pub fn tick(&mut self) -> Option<Chunk<Uncounted>> {
         self.is_delayed = false;
         (self.is_under_way && !self.output.borrow().piece.bytes.is_empty()).then(|| self.take_chunk(false))
     }
 
     /// What writes and evictions have handed out, if it is enough to send off. It does not wait for the walk, which may stand still
     /// until its reader has got on: whoever bounds what waits for that reader has to see it.
-    pub fn take_overflow(&mut self) -> Option<Chunk> {
+    pub fn take_overflow(&mut self) -> Option<Chunk<Uncounted>> {
         let is_full = self.is_under_way && self.output.borrow().piece.bytes.len() >= CHUNK_BYTES;
         is_full.then(|| self.take_chunk(false))
     }
 
     /// Walks for a slice, if there is time; what there is to send off. Requests that wait (`is_asked`) go first, as long as the
     /// walk does not fall behind.
-    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Option<Chunk> {
+    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Option<Chunk<Uncounted>> {
         let begun_ns = core.nanos.now_ns();
         self.pace.earn(begun_ns, core.stats.commands_processed);
         if !self.pace.has_time() || is_asked && !self.pace.is_behind() {
@@ -324,7 +228,7 @@ impl CoreWalk {
         chunk
     }
 
-    fn slice(&mut self, core: &mut Core, begun_ns: u64) -> Option<Chunk> {
+    fn slice(&mut self, core: &mut Core, begun_ns: u64) -> Option<Chunk<Uncounted>> {
         let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
         loop {
             if delay_us != 0 && self.keys_due(core, delay_us) == 0 {
@@ -355,7 +259,7 @@ impl CoreWalk {
         due.saturating_sub(self.keys + self.output.borrow().piece.keys)
     }
 
-    fn take_chunk(&mut self, is_last: bool) -> Chunk {
+    fn take_chunk(&mut self, is_last: bool) -> Chunk<Uncounted> {
         let bytes = if is_last { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
         let output = &mut *self.output.borrow_mut();
         let is_open = output.is_open;

@@ -19,6 +19,7 @@
 use std::collections::VecDeque;
 
 use super::Requests;
+use super::features::replication;
 use super::message::Message;
 use super::pieces::Pieces;
 use crate::base::clock::TurnClock;
@@ -76,7 +77,7 @@ impl Requests {
 
     #[inline]
     fn wants_barrier(&self) -> bool {
-        !self.at_barrier.clients.is_empty() || self.at_barrier.amid.is_some() || self.is_flush_of_primary_due()
+        !self.at_barrier.clients.is_empty() || self.at_barrier.amid.is_some() || replication::stream::is_flush_due(self)
     }
 
     /// Takes part in one call of the barrier. This is the only place where a core waits for other cores.
@@ -117,7 +118,7 @@ impl Requests {
             }
             self.settle_execs();
             self.take_messages();
-            self.feed_log();
+            replication::log::feed(self);
             let news = News {
                 has_messages: heard.is_none() || self.mesh.has_outgoing(),
                 has_locked_keys: self.core.key_moves.is_active(),
@@ -150,7 +151,9 @@ impl Requests {
         }
         // The wait may have been longer than this core may go without core 0.
         self.look_for_standstill();
-        let Some(index) = self.at_barrier.clients.pop_front() else { return self.apply_put_aside_with_flush() };
+        let Some(index) = self.at_barrier.clients.pop_front() else {
+            return replication::stream::apply_with_flush(self);
+        };
         let client = &self.core.clients[index as usize];
         match &client.transaction {
             _ if client.closing.is_some() => {}

@@ -20,23 +20,38 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Requests;
-use super::features::Feature;
+use super::features::{Feature, loading, replication};
 use super::message::Message as ToCore;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, standstill_ms};
+use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
 use crate::cluster::membership::Membership;
 use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
+use crate::cluster::state::SlotOrder;
 use crate::engine::core::Publication;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
+use crate::replication::state::Hold;
 use crate::runtime::bus::{Bus, Flow};
+use crate::runtime::log;
 use crate::runtime::peer_socket::RingOrder;
 
-pub(super) const FEATURE: Feature =
-    Feature { attend: Requests::attend_bus, has_work: Requests::has_bus_work, ..Feature::IDLE };
+#[derive(Default)]
+pub struct BusDriver(pub Option<Box<OnBus>>);
+
+impl Feature for BusDriver {
+    type Message = std::convert::Infallible;
+
+    fn attend(requests: &mut Requests) -> bool {
+        requests.attend_bus()
+    }
+
+    fn has_work(requests: &Requests) -> bool {
+        requests.has_bus_work()
+    }
+}
 
 /// The cluster's periodic work is done so often, whatever `hz` is.
 const TICK_MS: u64 = 100;
@@ -79,23 +94,27 @@ impl Requests {
             bus.flush_all();
         })));
         let (published, lost, lost_at_once, messages) = Default::default();
-        self.on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
+        self.features.bus.0 = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
+    }
+
+    pub fn leave_bus(&mut self) {
+        self.features.bus.0 = None;
     }
 
     /// What the ring is to do for the bus.
     pub fn bus_orders(&mut self) -> Vec<RingOrder> {
-        self.on_bus.as_mut().map_or(Vec::new(), |on_bus| std::mem::take(&mut on_bus.sockets().orders))
+        self.features.bus.0.as_mut().map_or(Vec::new(), |on_bus| std::mem::take(&mut on_bus.sockets().orders))
     }
 
     /// How many connections the bus has.
     pub fn bus_links_count(&self) -> u32 {
-        self.on_bus.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
+        self.features.bus.0.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
     }
 
     /// Lets the state machine take note of an event, and does what it decides.
     pub(super) fn cluster_step<T>(&mut self, event: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
         let clock = self.core.clock;
-        self.tell_cluster_of_data();
+        replication::cluster::tell_of_data(&mut self.core);
         let cluster = self.core.node.as_mut()?.cluster.as_deref_mut()?;
         let (outcome, step) = cluster.step(&clock, event);
         self.take_step(step);
@@ -158,13 +177,13 @@ impl Requests {
 
     /// The end of a turn: what has gathered becomes a step. True when there was anything.
     fn attend_bus(&mut self) -> bool {
-        let Some(on_bus) = &mut self.on_bus else { return false };
+        let Some(on_bus) = &mut self.features.bus.0 else { return false };
         if !on_bus.is_open {
             return self.open_bus_if_loaded();
         }
         let (published, lost) = (std::mem::take(&mut on_bus.published), std::mem::take(&mut on_bus.lost));
         let is_replica = self.core.node().replication.upstream.is_some();
-        let is_reached = is_replica && self.tell_cluster_of_data();
+        let is_reached = is_replica && replication::cluster::tell_of_data(&mut self.core);
         if published.is_empty() && lost.is_empty() && !is_reached {
             return false;
         }
@@ -181,10 +200,10 @@ impl Requests {
     }
 
     fn open_bus_if_loaded(&mut self) -> bool {
-        if self.core.disk.loading || self.underway.is_some() {
+        if self.core.disk.loading || loading::is_under_way(self) {
             return false;
         }
-        let Some(on_bus) = &mut self.on_bus else { return false };
+        let Some(on_bus) = &mut self.features.bus.0 else { return false };
         on_bus.is_open = true;
         on_bus.sockets().accept_from_now_on();
         self.bus_tick();
@@ -192,12 +211,16 @@ impl Requests {
     }
 
     fn has_bus_work(&self) -> bool {
-        self.on_bus.as_ref().is_some_and(|bus| bus.is_open && (!bus.published.is_empty() || !bus.lost.is_empty()))
+        self.features
+            .bus
+            .0
+            .as_ref()
+            .is_some_and(|bus| bus.is_open && (!bus.published.is_empty() || !bus.lost.is_empty()))
     }
 
     /// Tells the other cores that this one, core 0, speaks with the cluster, and whether a replica may take over when it does not.
     pub(super) fn beat(&mut self) {
-        if self.on_bus.is_none() {
+        if self.features.bus.0.is_none() {
             return;
         }
         let node = self.core.node();
@@ -210,7 +233,7 @@ impl Requests {
     /// The cluster's periodic work.
     pub fn bus_tick(&mut self) {
         self.beat();
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         on_bus.sockets().orders.push(RingOrder::Tick(Duration::from_millis(TICK_MS)));
         if self.core.paused_tick {
             return;
@@ -218,8 +241,8 @@ impl Requests {
         on_bus.sockets().retry_accepts();
         on_bus.lost.append(&mut on_bus.lost_at_once);
         self.close_overrun_links();
-        self.release_writes_if_late();
-        self.tell_cluster_of_data();
+        replication::holds::release_if_late(self);
+        replication::cluster::tell_of_data(&mut self.core);
         let clock = self.core.clock;
         self.core.tell_cluster_of_core_ports();
         if let Some(step) = self.core.node().tick(&clock) {
@@ -231,7 +254,7 @@ impl Requests {
     /// cluster-link-sendbuf-limit.
     fn close_overrun_links(&mut self) {
         let limit_bytes = self.core.config.cluster_link_sendbuf_limit;
-        let Some(on_bus) = &self.on_bus else { return };
+        let Some(on_bus) = &self.features.bus.0 else { return };
         if limit_bytes == 0 {
             return;
         }
@@ -257,14 +280,14 @@ impl Requests {
 
     /// Other nodes want to be let in.
     pub fn bus_accepts(&mut self) {
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         let accepted = on_bus.sockets().accept(&self.core.config);
         for stream in accepted {
             // One that has no addresses any more is gone.
             let Ok(ends) = Bus::ends(&stream) else { continue };
             self.make_room_for_link();
             let Some(id) = self.cluster_step(|machine, now| machine.accepted(now, ends)) else { return };
-            if let Some(on_bus) = &mut self.on_bus {
+            if let Some(on_bus) = &mut self.features.bus.0 {
                 on_bus.sockets().adopt(id, stream);
             }
             self.note_link(id);
@@ -289,13 +312,13 @@ impl Requests {
     /// A link can be read from, or is broken.
     pub fn bus_readable(&mut self, number: u32) {
         let Some((id, is_known)) = self.find_link(number) else { return };
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         let mut messages = std::mem::take(&mut on_bus.messages);
         let flow = on_bus.sockets().receive(id, is_known, &mut messages);
         if !messages.is_empty() {
             self.cluster_step(|machine, now| messages.drain(..).for_each(|message| hear(machine, now, id, message)));
         }
-        if let Some(on_bus) = &mut self.on_bus {
+        if let Some(on_bus) = &mut self.features.bus.0 {
             on_bus.messages = messages;
         }
         match flow {
@@ -308,7 +331,7 @@ impl Requests {
     /// A link can be written to, or has come to be, or not.
     pub fn bus_writable(&mut self, number: u32) {
         let Some((id, _)) = self.find_link(number) else { return };
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         let outcome = on_bus.sockets().writable(id);
         match outcome {
             None => {}
@@ -322,7 +345,7 @@ impl Requests {
 
     /// The link that has this number in the ring, and whether somebody known is at its other end.
     fn find_link(&self, number: u32) -> Option<(LinkId, bool)> {
-        let id = self.on_bus.as_ref()?.sockets().find(number)?;
+        let id = self.features.bus.0.as_ref()?.sockets().find(number)?;
         let machine = self.core.node.as_ref()?.cluster.as_deref()?.machine();
         machine.link(id).map(|link| (id, machine.knows(link)))
     }
@@ -333,13 +356,13 @@ impl Requests {
         let Some(cluster) = self.core.node.as_ref().and_then(|node| node.cluster.as_deref()) else { return };
         let Some(link) = cluster.machine().link(id) else { return };
         let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         on_bus.sockets().mark_broken(id);
         if is_young { on_bus.lost_at_once.push(id) } else { on_bus.lost.push(id) }
     }
 
     fn close_link(&mut self, id: LinkId) {
-        if let Some(on_bus) = &mut self.on_bus {
+        if let Some(on_bus) = &mut self.features.bus.0 {
             on_bus.sockets().close(id);
         }
         self.core.node().links.remove(&id);
@@ -347,7 +370,9 @@ impl Requests {
 
     /// Brings what INFO tells up to date.
     fn note_link(&mut self, id: LinkId) {
-        let Some(buffers) = self.on_bus.as_ref().and_then(|on_bus| on_bus.sockets().buffers(id)) else { return };
+        let Some(buffers) = self.features.bus.0.as_ref().and_then(|on_bus| on_bus.sockets().buffers(id)) else {
+            return;
+        };
         self.core.node().links.insert(id, buffers);
     }
 
@@ -355,7 +380,7 @@ impl Requests {
     /// enter, and with the mesh.
     #[inline]
     pub fn flush_bus(&mut self) {
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         if let Some(cluster) = self.core.node.as_mut().and_then(|node| node.cluster.as_deref_mut()) {
             cluster.write_noted(&self.core.clock);
         }
@@ -376,16 +401,16 @@ impl Requests {
                 Action::Connect { link, ip, port } => self.connect_link(link, &ip, port),
                 Action::Close(link) => self.close_link(link),
                 Action::Send { link, packet } => {
-                    if let Some(on_bus) = &mut self.on_bus {
+                    if let Some(on_bus) = &mut self.features.bus.0 {
                         on_bus.sockets().send(link, packet);
                     }
                 }
-                Action::Follow { ip, port, is_heir } => self.follow_in_cluster(ip, port, is_heir),
-                Action::Lead => self.lead_in_cluster(),
-                Action::HoldWrites { for_ms } => self.hold_writes_for_cluster(for_ms),
-                Action::ReleaseWrites => self.release_writes_for_cluster(),
+                Action::Follow { ip, port, is_heir } => replication::cluster::follow(self, ip, port, is_heir),
+                Action::Lead => replication::cluster::lead(self),
+                Action::HoldWrites { for_ms } => replication::holds::begin_for_cluster(self, for_ms),
+                Action::ReleaseWrites => replication::holds::release(self, Hold::Cluster),
                 Action::DropKeys(slots) => dropped = Some(slots),
-                Action::TellOpenSlots => self.tell_open_slots(),
+                Action::TellOpenSlots => replication::cluster::tell_open_slots(self),
                 Action::Publish { channel, message, is_sharded: false } => {
                     pubsub::publish(&mut self.core, &channel, &message);
                 }
@@ -403,7 +428,7 @@ impl Requests {
     }
 
     fn connect_link(&mut self, id: LinkId, ip: &str, port: u16) {
-        let Some(on_bus) = &mut self.on_bus else { return };
+        let Some(on_bus) = &mut self.features.bus.0 else { return };
         let outcome = on_bus.sockets().connect(id, ip, port, &self.core.config);
         if let Err(error) = outcome {
             tracing::debug!("Unable to connect to Cluster Node [{ip}]:{port} -> {error}");
@@ -418,11 +443,69 @@ impl Requests {
         self.carry_out_effects();
     }
 
+    /// Drops keys of slots that have gone to another node since the files were written.
+    pub(super) fn drop_strays(&mut self, with_keys: &SlotSet) {
+        let coming = self.core.node().migrations.hidden_slots();
+        self.cluster_step(|machine, _| machine.note_loaded(with_keys, &coming));
+    }
+
+    /// Keys of slots that nobody owns make this node responsible for them, and those of another node's slots are being imported, as
+    /// in Redis. What a replica has is its primary's affair, and slots that this node has given away are another matter.
+    pub(super) fn claim_slots(&mut self, with_keys: &SlotSet) -> Option<Publication> {
+        let clock = self.core.clock;
+        // Those that were on their way as a whole go.
+        let coming = self.core.node().migrations.hidden_slots();
+        let cluster = self.core.node().cluster.as_deref_mut()?;
+        let state = cluster.state();
+        if state.myself().is_replica() {
+            return None;
+        }
+        let (mut claimed, mut imported) = (SlotSet::new(), Vec::new());
+        for slot in with_keys.iter().filter(|slot| !coming.contains(*slot)) {
+            match state.owner(slot) {
+                None => {
+                    tracing::info!("I have keys for unassigned slot {slot}. Taking responsibility for it.");
+                    claimed.insert(slot);
+                }
+                Some(owner)
+                    if owner != NodeIndex::MYSELF && !state.is_importing(slot) && !state.was_given_away(slot) =>
+                {
+                    tracing::info!(
+                        "I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
+                    );
+                    imported.push((slot, state.node(owner).id));
+                }
+                Some(_) => {}
+            }
+        }
+        if claimed.is_empty() && imported.is_empty() {
+            return None;
+        }
+        let order = |machine: &mut Machine, now| {
+            machine.order_slots(SlotOrder::Assign, &claimed);
+            for (slot, owner) in imported {
+                if let Err(refusal) = machine.set_slot(now, slot, SetSlot::Importing(owner), true) {
+                    tracing::warn!("Slot {slot} is not being imported: {refusal:?}");
+                }
+            }
+        };
+        match cluster.order(&clock, order) {
+            // Nobody is told yet: the bus is not open before the data are loaded.
+            Ok(((), step)) => step.view.map(|view| Publication::Cluster(Box::new(view))),
+            Err(error) => {
+                let line = format!("Fatal: can't update cluster config file: {error}");
+                tracing::error!("{line}");
+                log::complain(&line);
+                std::process::exit(1);
+            }
+        }
+    }
+
     /// A client of any core has published (core 0).
     pub(super) fn broadcast(&mut self, channel: Bytes, message: Bytes, is_sharded: bool) {
         let cluster = self.core.node.as_ref().and_then(|node| node.cluster.as_deref());
         let has_others = cluster.is_some_and(|cluster| cluster.state().nodes().len() > 1);
-        if let Some(on_bus) = self.on_bus.as_mut().filter(|on_bus| has_others && on_bus.is_open) {
+        if let Some(on_bus) = self.features.bus.0.as_mut().filter(|on_bus| has_others && on_bus.is_open) {
             on_bus.published.push((channel, message, is_sharded));
         }
     }

@@ -1,6 +1,7 @@
 //! Requests and replies that cross between cores: batches, commands of every core, and all other messages.
 
 use super::door::{WatchingExec, Work};
+use super::features::{self, loading, recording, replication, snapshots};
 use super::message::Message;
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
@@ -18,7 +19,7 @@ use crate::runtime::mesh::Envelope;
 impl Requests {
     pub(super) fn gather(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
         if call.command.spec().name == "debug" && debug::loads_again(&call.args) {
-            return self.ask_to_reload(connection, call, wanted);
+            return loading::ask_to_reload(self, connection, call, wanted);
         }
         if call.command.spec().name == "debug" && debug::relocates(&call.args) {
             return self.ask_to_relocate(connection, call, wanted);
@@ -39,6 +40,28 @@ impl Requests {
             true => connection.hold_until(target.sequence),
         }
         self.gather_shares(call, target, own, before);
+    }
+
+    /// Runs a command of all cores on this one alone. If it leaves the effect that `is_meant`, returns that and where the
+    /// reply must go; the client's later requests wait until then. Otherwise it has been answered.
+    pub(super) fn run_for_effect(
+        &mut self,
+        connection: &mut Connection,
+        call: &Call<'_>,
+        wanted: bool,
+        is_meant: fn(&Effect) -> bool,
+    ) -> Option<(ReplyTarget, Effect)> {
+        let (sequence, mut reply) = (connection.await_reply(wanted), ReplyBuffer::new());
+        let shares = vec![self.run_part(call)];
+        execute::merge(&mut self.core, call, shares, &mut reply);
+        let Some(at) = self.core.effects.iter().position(is_meant) else {
+            connection.arrived(sequence, reply.len_bytes(), &mut reply);
+            return None;
+        };
+        connection.hold_until(sequence);
+        let client = &mut self.core.clients[call.caller.client.index as usize];
+        (client.blocked, client.has_footprint) = (true, true);
+        Some((ReplyTarget { client: call.caller.client, sequence }, self.core.effects.remove(at)))
     }
 
     /// Asks the other cores for their shares. The journal was at `before` when this core had not done its own.
@@ -62,12 +85,12 @@ impl Requests {
                 }
             }
         }
-        self.appending.has_flushed = false;
+        recording::begin_share(self);
         let share = execute::run_part(&mut self.core, call);
         // Before anything else is recorded.
         if let Some(at) = self.core.effects.iter().position(|effect| matches!(effect, Effect::Flushed)) {
             self.core.effects.remove(at);
-            self.core_flushed();
+            replication::log::core_flushed(self);
         }
         share
     }
@@ -98,6 +121,11 @@ impl Requests {
         self.carry_out_effects();
     }
 
+    pub(super) fn send_to_others(&mut self, message: impl Fn() -> Message) {
+        let others: Vec<CoreId> = self.mesh.others().collect();
+        others.into_iter().for_each(|core| self.mesh.send(core, message()));
+    }
+
     /// Handles what other cores have sent until now. Returns true if there was anything.
     pub fn take_messages(&mut self) -> bool {
         let mut worked = false;
@@ -112,7 +140,7 @@ impl Requests {
     pub(super) fn open(&mut self, from: CoreId, mut envelope: Envelope<Message>) {
         // What is in it may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
-            self.begin_cut(envelope.cut);
+            snapshots::begin_cut(self, envelope.cut);
         }
         envelope.replies.drain(|index, id, sequence, length, buffer| {
             self.reply_arrived(index, id, sequence, length, buffer);
@@ -164,29 +192,13 @@ impl Requests {
                     self.core.client_left(client);
                 }
                 Message::Slow { client, entry } => self.slow(client, *entry),
-                Message::AppendTo(file) => self.append_to(file),
-                Message::FileOrder { begun_at, order } => self.appending.recorder.take_order(begun_at, *order),
-                Message::FileReport(report) => self.file_reported(from, report),
-                Message::AppendSize { size_bytes, base_bytes } => self.append_size(from, size_bytes, base_bytes),
-                Message::AwaitDurable { ticket } => self.tell_when_durable(from, ticket),
-                Message::Durable { ticket, has_file } => self.core_is_durable(ticket, has_file),
-                Message::Reload { target, order } => self.reloads.push((target, order)),
-                Message::WriteJournal => self.awaits_journal = true,
-                Message::JournalWritten { is_written } => self.journal_written(is_written),
-                Message::Load(order) => self.take_order(*order),
-                Message::Loaded { slots } => self.part_loaded(slots),
                 Message::GatePaused { asker, gather } => self.gate_paused(asker, gather),
                 Message::Busy(error) => self.core.note_busy(from, error),
                 Message::ScriptStands(target) => self.await_script(target),
-                Message::Apply(batch) => self.apply_or_put_off(from, batch),
                 Message::DoPutOff => self.do_put_off(),
-                Message::Applied { place, bytes } => self.core_applied(from, place, bytes),
-                Message::Empty => self.empty(),
                 Message::Broadcast { channel, message, is_sharded } => self.broadcast(channel, message, is_sharded),
                 Message::StoodStill => self.publish_cluster(),
                 Message::DropSlots(slots) => self.drop_slots(&slots),
-                Message::Migration(message) => self.migration_message(from, *message),
-                Message::Relocation(message) => self.relocation_message(*message),
                 Message::Barrier => self.at_barrier.is_invited = true,
                 Message::AreKeysLocked(queue) => {
                     if self.core.key_moves.obstructs(&queue) {
@@ -194,25 +206,8 @@ impl Requests {
                     }
                 }
                 Message::KeysAreLocked => self.keys_are_locked(),
-                Message::FreeMemory | Message::Cut => {}
-                Message::Feed(bytes) => self.fed(from, &bytes),
-                Message::FlushPassed { term } => self.flush_passed(from, term),
-                Message::MarkLog(mark) => self.mark_log(mark),
-                Message::LogMarked(mark) => self.marked(mark),
-                Message::StopWrites(number) => self.stop_writes(number),
-                Message::WritesStopped(number) => self.writes_stopped_on_a_core(number),
-                Message::StandsStill(number) => self.core_stands_still(number),
-                Message::EndMoves { number, hold } => self.end_moves(number, hold),
-                Message::MovesEnded(number) => self.moves_ended_on_a_core(number),
-                Message::ReplicasHave { client_id, wait, count } => {
-                    blocking::replicas_have(&mut self.core, client_id, wait, count);
-                }
-                Message::ReplicaArrives(arrival) => self.arrive(*arrival),
-                Message::CutBegun { number, at_cut } => self.cut_begun(from, number, &at_cut),
-                Message::ReleaseOutput { number } => self.output_released(number),
-                Message::SnapshotChunk(chunk) => self.chunk_arrived(from, *chunk),
-                Message::ChunkWritten { number, buffer } => self.chunk_written(number, buffer),
-                Message::AbandonSnapshot { number } => self.abandon_snapshot(number),
+                Message::FreeMemory => {}
+                Message::Feature(message) => features::receive(self, from, *message),
                 Message::Connection(accepted) => self.adopt(*accepted),
                 Message::Stop => self.stopped = Some(None),
             }

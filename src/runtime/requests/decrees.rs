@@ -1,9 +1,11 @@
 //! Decrees: values that core 0 publishes to all cores, in one order (see `mesh`).
 
 use super::Requests;
+use super::features::replication;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
+use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 
@@ -46,6 +48,45 @@ impl Requests {
         }
     }
 
+    /// Like `publish`, with a reply that has recorded nothing. It is sent also if there are no other cores.
+    pub(super) fn publish_and_answer(
+        &mut self,
+        publications: Vec<Publication>,
+        to: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+    ) {
+        if self.mesh.others().next().is_some() {
+            return self.publish(publications, Some((self.core.journal.position(), to, reply)));
+        }
+        self.publish(publications, None);
+        self.answer(to, reply);
+    }
+
+    /// Publishes what work outside of a request has left as effects, and then carries out the other effects.
+    pub(super) fn publish_effects(&mut self) {
+        let publications = self.take_publications();
+        self.publish(publications, None);
+        self.carry_out_effects();
+    }
+
+    pub(super) fn publish_disk(&mut self, view: DiskView) {
+        self.publish(vec![Publication::Disk(view)], None);
+    }
+
+    /// Tells every core whether the disk refuses writes, if that has changed.
+    pub(super) fn publish_refusal(&mut self) {
+        let Some(node) = &self.core.node else { return };
+        let view = node.persistence.view(&node.config, &self.core.disk);
+        if view != self.core.disk {
+            self.publish_disk(view);
+        }
+    }
+
+    /// Whether some core has not applied all decrees yet.
+    pub(super) fn is_publishing(&self) -> bool {
+        !self.publishing.is_empty()
+    }
+
     /// Applies a decree: takes over a value that core 0 has published.
     pub(super) fn take_published(&mut self, publication: Publication) {
         if let Publication::Replication(view) = &publication {
@@ -56,7 +97,7 @@ impl Requests {
                 self.do_put_off();
             }
             // What this core has recorded in its old role belongs in the log, which may end for this core now.
-            self.feed_log();
+            replication::log::feed(self);
         }
         self.core.apply(publication);
         self.mesh.count_decree();

@@ -1,6 +1,7 @@
 //! Passes one request through the gate and to the core that runs it.
 
 use super::Requests;
+use super::features::replication;
 use super::message::Message;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, ReplyMode};
@@ -104,7 +105,7 @@ impl Requests {
                     self.core.effects.push(Effect::Deliver { to, delivery });
                 }
                 Effect::MonitorLine { to, line } if to == own && is_monitor => connection.push(&line),
-                Effect::Sync { client, request } => self.client_asks_to_sync(client, request, connection),
+                Effect::Sync { client, request } => replication::arrivals::asks(self, client, request, connection),
                 other => self.core.effects.push(other),
             }
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::Requests;
+use super::features::{files, recording, replication, shutdown, snapshots};
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -12,6 +13,8 @@ use crate::engine::core::Effect;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking::{self, Told};
+use crate::persistence::append_only::waits::Waiter;
+use crate::replication::state::Hold;
 use crate::resp::RespVersion;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -73,26 +76,26 @@ impl Requests {
             Effect::Slow { client, entry } if client.core == self.core.id => self.slow(client, *entry),
             Effect::Slow { client, entry } => self.mesh.send(client.core, Message::Slow { client, entry }),
             Effect::PauseChanged => self.pause_changed = true, // looked at when the turn settles
-            Effect::Shutdown(options) => self.shut_down(options, None),
+            Effect::Shutdown(options) => shutdown::begin(self, options, None),
             Effect::CallShutdownOff => {
                 tracing::info!("Shutdown manually aborted.");
-                self.call_shutdown_off();
+                shutdown::call_off(self);
             }
-            Effect::Save(purpose) => self.begin_save(purpose, None),
+            Effect::Save(purpose) => snapshots::ask(self, purpose, None),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
-            Effect::Flushed => self.core_flushed(),
-            Effect::Rewrite => self.begin_rewrite(),
+            Effect::Flushed => replication::log::core_flushed(self),
+            Effect::Rewrite => files::begin_rewrite(self),
             Effect::Sync { .. } => unreachable!("taken up where the client's connection is at hand"),
-            Effect::ReplicaAcked { client, has_snapshot } => self.replica_acked(client, has_snapshot),
-            Effect::AskReplicas(question) => self.ask_replicas(question),
-            Effect::HandOver => self.begin_hand_over(),
-            Effect::CallFailoverOff => self.call_hand_over_off("Failover manually aborted"),
-            Effect::ForReplicas(bytes) => self.feed_beside(bytes),
-            Effect::AwaitDurable(client) => self.await_durable(client),
-            Effect::DiskFault(fault) => self.appending.faults.push(fault),
+            Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
+            Effect::AskReplicas(question) => replication::replicas::ask(self, question),
+            Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
+            Effect::CallFailoverOff => replication::holds::call_failover_off(self),
+            Effect::ForReplicas(bytes) => replication::log::feed_beside(self, bytes),
+            Effect::AwaitDurable(client) => recording::await_durable(self, Waiter::Client(client.id)),
+            Effect::DiskFault(fault) => recording::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::allocator::purge(),
-            Effect::Follow(order) => self.follow(order),
+            Effect::Follow(order) => replication::primary::follow(self, order),
             Effect::Cluster(actions) => self.act_for_cluster(actions),
             Effect::Migration(order) => self.carry_migration_out(order),
             Effect::Relocate { slots, to } => self.hand_over(slots, to),

@@ -4,13 +4,15 @@
 //! request that has run goes through [`Requests::finish`].
 
 use super::Requests;
+use super::features::{recording, snapshots};
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::client::Caller;
+use crate::engine::error::CommandError;
 use crate::engine::execute::{Call, Share};
 use crate::engine::spec::Flags;
 use crate::engine::table::CommandId;
-use crate::resp::ReplyBuffer;
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 
@@ -20,7 +22,7 @@ impl Requests {
     #[inline]
     pub(super) fn replies_at_once(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
-        let awaits_disk = (spec.flags.has(Flags::WRITE) || call.caller.is_slot_open) && self.holds_replies();
+        let awaits_disk = (spec.flags.has(Flags::WRITE) || call.caller.is_slot_open) && recording::holds_replies(self);
         !(awaits_disk || spec.run.is_for_first_core() || spec.runs_script())
     }
 
@@ -32,8 +34,8 @@ impl Requests {
     #[inline]
     pub(super) fn before_call(&self, caller: &Caller) -> u64 {
         let position = self.core.journal.position();
-        let waits = caller.is_slot_open && self.holds_replies();
-        if waits { position.min(self.appending.recorder.durable_position()) } else { position }
+        let waits = caller.is_slot_open && recording::holds_replies(self);
+        if waits { position.min(recording::durable_position(self)) } else { position }
     }
 
     /// Releases a reply: at once, or when everything is durable that the journal has recorded since `before`.
@@ -45,8 +47,8 @@ impl Requests {
         mut reply: Box<ReplyBuffer>,
         connection: Option<&mut Connection>,
     ) {
-        if self.core.journal.position() != before && self.holds_replies() {
-            return self.hold_reply(target, reply);
+        if self.core.journal.position() != before && recording::holds_replies(self) {
+            return recording::hold_reply(self, target, reply);
         }
         match connection {
             Some(connection) => connection.arrived(target.sequence, reply.len_bytes(), &mut reply),
@@ -64,7 +66,7 @@ impl Requests {
         connection: Option<&mut Connection>,
     ) {
         let publications = self.take_publications();
-        let Some((target, reply)) = self.hold_for_save(target, reply) else {
+        let Some((target, reply)) = snapshots::hold_reply(self, target, reply) else {
             return self.publish(publications, None);
         };
         if !publications.is_empty() && self.mesh.others().next().is_some() {
@@ -76,8 +78,8 @@ impl Requests {
 
     /// Like [`Requests::finish`], for this core's share of a command of all cores. The core `to` gathers the shares.
     pub(super) fn finish_share(&mut self, before: u64, to: CoreId, gather: u32, command: CommandId, share: Share) {
-        match self.must_hold_share(before) {
-            true => self.hold_share(to, gather, share),
+        match recording::must_hold_share(self, before) {
+            true => recording::hold_share(self, to, gather, share),
             false => self.give_share(to, gather, command, share),
         }
     }
@@ -127,4 +129,11 @@ impl Requests {
             None => buffer.advance(length), // the client has gone
         }
     }
+}
+
+/// A reply that is this error.
+pub(super) fn error_reply(error: &CommandError) -> Box<ReplyBuffer> {
+    let mut reply = Box::new(ReplyBuffer::new());
+    Reply::new(&mut reply, RespVersion::V2).error(error.line());
+    reply
 }

@@ -101,7 +101,7 @@ impl Requests {
             Work::Exec { exec, .. } => Some(exec),
             _ => None,
         });
-        let standing = self.standing.iter_mut().map(|standing| &mut standing.exec);
+        let standing = self.features.slow_scripts.exec();
         held.chain(standing).filter(|exec| exec.caller.client.id == client.id).for_each(|exec| exec.client_has_left());
         self.forget_held_calls(client, |spec| !spec.may_write() || spec.flags.has(Flags::BLOCKING));
     }

@@ -1,6 +1,7 @@
 //! From received bytes to requests: parsing in place, reading ahead, and the cases in which a client's requests must
 //! wait.
 
+use super::features::replication;
 use super::message::Message;
 use super::{PREFETCH_MIN, Requests};
 use crate::base::client_ref::ClientRef;
@@ -43,7 +44,7 @@ impl Requests {
         client.last_interaction = now;
         client.traffic.received_bytes += bytes;
         if client.closing.is_none() {
-            self.upstream_input(index, chunk);
+            replication::stream::input(self, index, chunk);
         }
     }
 

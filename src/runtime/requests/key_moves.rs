@@ -21,12 +21,33 @@ use crate::runtime::key_moves::{Event, Found, LINKS_PER_TARGET_MAX, Links, Searc
 use crate::runtime::peer_socket::RingOrder;
 use crate::runtime::persistence::pace::Pace;
 
-pub(super) const FEATURE: Feature = Feature {
-    attend: Requests::attend_key_moves,
-    has_work: Requests::has_key_moves_work,
-    naps: Requests::is_dumping,
-    tick: Requests::tick_key_moves,
-};
+impl Feature for RunningMoves {
+    type Message = std::convert::Infallible;
+
+    fn tick(requests: &mut Requests) {
+        requests.tick_key_moves();
+    }
+
+    fn time_out(requests: &mut Requests) {
+        requests.time_out_targets();
+    }
+
+    fn attend(requests: &mut Requests) -> bool {
+        requests.attend_key_moves()
+    }
+
+    fn has_work(requests: &Requests) -> bool {
+        requests.has_key_moves_work()
+    }
+
+    fn naps(requests: &Requests) -> bool {
+        requests.is_dumping()
+    }
+
+    fn deadline_ms(requests: &Requests) -> Option<u64> {
+        requests.next_target_deadline_ms()
+    }
+}
 
 /// While so many bytes wait to leave, no more are made.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -93,7 +114,7 @@ impl Active {
 
 /// One core's part.
 #[derive(Default)]
-pub(super) struct RunningMoves {
+pub struct RunningMoves {
     links: Links,
     active: Vec<Active>,
     pace: Option<Pace>,
@@ -104,10 +125,8 @@ impl Requests {
 
     /// The end of a turn: takes up new jobs, goes on with those under way. True when there was anything to do.
     fn attend_key_moves(&mut self) -> bool {
-        // What the last turn answered has left.
-        self.tell_that_moves_have_ended();
         let has_restored = self.makes_values() && self.restore_slices();
-        if !self.core.key_moves.has_fresh() && self.running_moves.active.is_empty() {
+        if !self.core.key_moves.has_fresh() && self.features.key_moves.active.is_empty() {
             if has_restored {
                 self.carry_out_effects();
                 self.run_held(false);
@@ -122,20 +141,20 @@ impl Requests {
         if self.are_moves_called_off() {
             self.call_off_key_moves();
         }
-        for place in 0..self.running_moves.active.len() {
+        for place in 0..self.features.key_moves.active.len() {
             self.advance(place);
         }
         self.dump_slices();
-        for place in 0..self.running_moves.active.len() {
+        for place in 0..self.features.key_moves.active.len() {
             self.send_on(place);
         }
         let has_ended = self.end_key_moves();
-        self.core.key_moves.sockets_count = self.running_moves.links.len();
+        self.core.key_moves.sockets_count = self.features.key_moves.links.len();
         if has_ended || has_restored {
             self.carry_out_effects();
             self.run_held(false);
             // Their connections are free: others have waited for one.
-            self.running_moves.active.iter().any(|active| matches!(active.stage, Stage::InLine(_)))
+            self.features.key_moves.active.iter().any(|active| matches!(active.stage, Stage::InLine(_)))
         } else {
             false
         }
@@ -153,7 +172,7 @@ impl Requests {
 
     /// Whether keys of this core are on their way to other nodes.
     pub(super) fn moves_keys(&self) -> bool {
-        !self.running_moves.active.is_empty()
+        !self.features.key_moves.active.is_empty()
     }
 
     fn may_begin_moves(&self) -> bool {
@@ -170,21 +189,20 @@ impl Requests {
     /// Whether there is something to do at once.
     pub(super) fn has_key_moves_work(&self) -> bool {
         self.core.key_moves.has_fresh() && self.may_begin_moves()
-            || self.is_dumping() && self.running_moves.pace.is_none_or(|pace| pace.has_time())
-            || !self.running_moves.links.orders.is_empty()
-            || self.have_moves_ended()
+            || self.is_dumping() && self.features.key_moves.pace.is_none_or(|pace| pace.has_time())
+            || !self.features.key_moves.links.orders.is_empty()
     }
 
     /// Whether keys are to be dumped or made, now or when there is time for it.
     pub fn is_dumping(&self) -> bool {
-        self.makes_values() || self.running_moves.active.iter().any(|active| self.wants_slice(active))
+        self.makes_values() || self.features.key_moves.active.iter().any(|active| self.wants_slice(active))
     }
 
     fn wants_slice(&self, active: &Active) -> bool {
         match active.stage {
             Stage::Talking { link } => {
                 !active.dumper.is_done(self.core.key_moves.job(active.number))
-                    && self.running_moves.links.queued_bytes(link) < WINDOW_BYTES
+                    && self.features.key_moves.links.queued_bytes(link) < WINDOW_BYTES
             }
             _ => false,
         }
@@ -198,13 +216,13 @@ impl Requests {
         let stage = Stage::InLine(Vec::new());
         let mut active = Active { number, target, stage, dumper, dialogue, moved_ms, timeout_ms, has_retried: false };
         self.begin(&mut active);
-        self.running_moves.active.push(active);
+        self.features.key_moves.active.push(active);
     }
 
     /// Begins, once more: on a connection that is kept, or by finding out where the target is.
     fn begin(&mut self, active: &mut Active) {
         active.moved_ms = self.now_ms();
-        if let Some(link) = self.running_moves.links.take_kept(&active.target) {
+        if let Some(link) = self.features.key_moves.links.take_kept(&active.target) {
             return self.talk(active, link);
         }
         if let Some(address) = active.target.address() {
@@ -218,7 +236,7 @@ impl Requests {
 
     /// Connects to the first of these that can be connected to, when there may be one more connection.
     fn connect(&mut self, active: &mut Active, mut addresses: Vec<SocketAddr>) {
-        let links = &mut self.running_moves.links;
+        let links = &mut self.features.key_moves.links;
         if links.count_to(&active.target) >= LINKS_PER_TARGET_MAX || !links.make_room() {
             active.stage = Stage::InLine(addresses);
             return;
@@ -236,11 +254,11 @@ impl Requests {
     fn talk(&mut self, active: &mut Active, link: u32) {
         let order = &self.core.key_moves.job(active.number).order;
         let mut bytes = Vec::new();
-        active.dialogue = Dialogue::begin(order, self.running_moves.links.selected_db(link), &mut bytes);
+        active.dialogue = Dialogue::begin(order, self.features.key_moves.links.selected_db(link), &mut bytes);
         active.dumper.restart();
         active.moved_ms = self.core.clock.monotonic_us() / 1000;
         if !bytes.is_empty() {
-            self.running_moves.links.push(link, Bytes::from(bytes));
+            self.features.key_moves.links.push(link, Bytes::from(bytes));
         }
         active.stage = Stage::Talking { link };
     }
@@ -250,18 +268,18 @@ impl Requests {
         let now_ns = self.core.nanos.now_ns();
         let requests = self.core.stats.commands_processed;
         let share = Pace::share(false, self.core.facts.cores_count);
-        let mut pace = *self.running_moves.pace.get_or_insert_with(|| Pace::new(share, now_ns, requests));
+        let mut pace = *self.features.key_moves.pace.get_or_insert_with(|| Pace::new(share, now_ns, requests));
         pace.earn(now_ns, requests);
         (pace, now_ns)
     }
 
     /// Lets `work` have a job and everything else at the same time.
     fn with_active(&mut self, place: usize, work: impl FnOnce(&mut Requests, &mut Active)) {
-        let mut active = self.running_moves.active.swap_remove(place);
+        let mut active = self.features.key_moves.active.swap_remove(place);
         work(self, &mut active);
-        self.running_moves.active.push(active);
-        let last = self.running_moves.active.len() - 1;
-        self.running_moves.active.swap(place, last);
+        self.features.key_moves.active.push(active);
+        let last = self.features.key_moves.active.len() - 1;
+        self.features.key_moves.active.swap(place, last);
     }
 
     /// Goes on with a job that waits to be connected.
@@ -274,7 +292,7 @@ impl Requests {
             }
             Stage::InLine(addresses) => {
                 let addresses = std::mem::take(addresses);
-                match requests.running_moves.links.take_kept(&active.target) {
+                match requests.features.key_moves.links.take_kept(&active.target) {
                     Some(link) => requests.talk(active, link),
                     None => requests.connect(active, addresses),
                 }
@@ -285,12 +303,12 @@ impl Requests {
 
     /// Dumps keys of all jobs that have room for it, for a share of the core's time.
     fn dump_slices(&mut self) {
-        if !self.running_moves.active.iter().any(|active| self.wants_slice(active)) {
+        if !self.features.key_moves.active.iter().any(|active| self.wants_slice(active)) {
             return;
         }
         let (mut pace, begun_ns) = self.pace();
         let mut now_ns = begun_ns;
-        for place in 0..self.running_moves.active.len() {
+        for place in 0..self.features.key_moves.active.len() {
             let has_time = |now_ns: u64| now_ns.saturating_sub(begun_ns) < SLICE_NS;
             if !pace.has_time() || !has_time(now_ns) {
                 break;
@@ -303,7 +321,7 @@ impl Requests {
             });
         }
         pace.spend(now_ns.saturating_sub(begun_ns));
-        self.running_moves.pace = Some(pace);
+        self.features.key_moves.pace = Some(pace);
         // Keys may have been found to have expired.
         self.core.settle();
         self.core.journal.close_unit();
@@ -319,7 +337,7 @@ impl Requests {
             now_ns = self.core.nanos.now_ns();
         }
         pace.spend(now_ns.saturating_sub(begun_ns));
-        self.running_moves.pace = Some(pace);
+        self.features.key_moves.pace = Some(pace);
         let has_made = !made.is_empty();
         for restore in made {
             let sequence = restore.sequence;
@@ -335,7 +353,7 @@ impl Requests {
         let Stage::Talking { link } = active.stage else { return };
         active.dumper.go_on(&mut self.core, active.number, STEP_BYTES);
         let (pieces, complete) = active.dumper.take();
-        pieces.into_iter().for_each(|piece| self.running_moves.links.push(link, piece));
+        pieces.into_iter().for_each(|piece| self.features.key_moves.links.push(link, piece));
         complete.into_iter().for_each(|place| active.dialogue.expect_key(place));
         active.moved_ms = self.core.clock.monotonic_us() / 1000;
     }
@@ -344,17 +362,17 @@ impl Requests {
     fn send_on(&mut self, place: usize) {
         self.with_active(place, |requests, active| {
             let Stage::Talking { link } = active.stage else { return };
-            match requests.running_moves.links.flush(link) {
+            match requests.features.key_moves.links.flush(link) {
                 Ok(0) => {}
                 Ok(_) => active.moved_ms = requests.now_ms(),
                 Err(_) => return requests.lost(active, false),
             }
             let job = requests.core.key_moves.job(active.number);
-            let is_sent = active.dumper.is_done(job) && requests.running_moves.links.queued_bytes(link) == 0;
+            let is_sent = active.dumper.is_done(job) && requests.features.key_moves.links.queued_bytes(link) == 0;
             if is_sent && active.dialogue.is_answered() {
                 let selected_db = active.dialogue.has_selected().then_some(job.order.db);
                 let now_ms = requests.now_ms();
-                requests.running_moves.links.keep(link, selected_db, now_ms);
+                requests.features.key_moves.links.keep(link, selected_db, now_ms);
                 active.end(None);
             }
         });
@@ -364,7 +382,7 @@ impl Requests {
     fn lost(&mut self, active: &mut Active, is_late: bool) {
         match std::mem::replace(&mut active.stage, Stage::InLine(Vec::new())) {
             Stage::Connecting { link, others } => {
-                self.running_moves.links.close(link);
+                self.features.key_moves.links.close(link);
                 if is_late {
                     active.end(Some(Outcome::Unreachable));
                 } else if !others.is_empty() {
@@ -376,8 +394,8 @@ impl Requests {
             }
             Stage::Talking { link } => {
                 let is_dumped = active.dumper.is_done(self.core.key_moves.job(active.number));
-                let while_writing = !is_dumped || self.running_moves.links.queued_bytes(link) > 0;
-                self.running_moves.links.close(link);
+                let while_writing = !is_dumped || self.features.key_moves.links.queued_bytes(link) > 0;
+                self.features.key_moves.links.close(link);
                 let broken = Outcome::Broken { while_writing };
                 if is_late || active.dialogue.has_heard_of_keys() {
                     active.end(Some(broken));
@@ -401,10 +419,10 @@ impl Requests {
 
     /// No job goes on.
     fn call_off_key_moves(&mut self) {
-        for place in 0..self.running_moves.active.len() {
+        for place in 0..self.features.key_moves.active.len() {
             self.with_active(place, |requests, active| {
                 if let Some(link) = active.link() {
-                    requests.running_moves.links.close(link);
+                    requests.features.key_moves.links.close(link);
                 }
                 active.stage = Stage::Ended { moved: Vec::new(), outcome: Outcome::Broken { while_writing: false } };
             });
@@ -413,13 +431,13 @@ impl Requests {
 
     /// Answers those that have ended, unless writes are held. True when there were any.
     fn end_key_moves(&mut self) -> bool {
-        if !self.may_end_moves() || !self.running_moves.active.iter().any(Active::has_ended) {
+        if !self.may_end_moves() || !self.features.key_moves.active.iter().any(Active::has_ended) {
             return false;
         }
-        let active = std::mem::take(&mut self.running_moves.active);
+        let active = std::mem::take(&mut self.features.key_moves.active);
         for active in active {
             let Stage::Ended { moved, outcome } = active.stage else {
-                self.running_moves.active.push(active);
+                self.features.key_moves.active.push(active);
                 continue;
             };
             let before = self.core.journal.position();
@@ -434,24 +452,24 @@ impl Requests {
 
     /// What the ring is to do for connections to targets.
     pub fn target_orders(&mut self) -> Vec<RingOrder> {
-        std::mem::take(&mut self.running_moves.links.orders)
+        std::mem::take(&mut self.features.key_moves.links.orders)
     }
 
     pub fn target_readable(&mut self, link: u32) {
-        let event = self.running_moves.links.readable(link);
+        let event = self.features.key_moves.links.readable(link);
         self.target_event(link, event);
     }
 
     pub fn target_writable(&mut self, link: u32) {
-        let event = self.running_moves.links.writable(link);
+        let event = self.features.key_moves.links.writable(link);
         self.target_event(link, event);
     }
 
     fn target_event(&mut self, link: u32, event: Option<Event>) {
         let Some(event) = event else { return };
-        let Some(place) = self.running_moves.active.iter().position(|active| active.link() == Some(link)) else {
+        let Some(place) = self.features.key_moves.active.iter().position(|active| active.link() == Some(link)) else {
             // Nobody has asked for anything: it is of no use any more.
-            return self.running_moves.links.close(link);
+            return self.features.key_moves.links.close(link);
         };
         self.with_active(place, |requests, active| {
             active.moved_ms = requests.now_ms();
@@ -473,13 +491,13 @@ impl Requests {
 
     /// When the first of the jobs has waited long enough, in monotonic milliseconds.
     pub fn next_target_deadline_ms(&self) -> Option<u64> {
-        self.running_moves.active.iter().filter(|active| !active.has_ended()).map(Active::deadline_ms).min()
+        self.features.key_moves.active.iter().filter(|active| !active.has_ended()).map(Active::deadline_ms).min()
     }
 
     /// Ends jobs in which nothing has moved for too long.
     pub(super) fn time_out_targets(&mut self) {
         let now_ms = self.now_ms();
-        for place in 0..self.running_moves.active.len() {
+        for place in 0..self.features.key_moves.active.len() {
             self.with_active(place, |requests, active| {
                 if active.has_ended() || active.deadline_ms() > now_ms {
                     return;
@@ -496,7 +514,7 @@ impl Requests {
     /// Periodic work: connections that nobody has used for a while go.
     pub(super) fn tick_key_moves(&mut self) {
         let now_ms = self.now_ms();
-        self.running_moves.links.close_unused(now_ms);
-        self.core.key_moves.sockets_count = self.running_moves.links.len();
+        self.features.key_moves.links.close_unused(now_ms);
+        self.core.key_moves.sockets_count = self.features.key_moves.links.len();
     }
 }

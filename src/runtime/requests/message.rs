@@ -3,11 +3,7 @@
 use bytes::Bytes;
 
 use super::exec_state::SharedState;
-use super::migration::MigrationMessage;
-use super::relocation::RelocationMessage;
-use super::replication::LogMark;
-use super::replication::apply::ApplyBatch;
-use super::replication::arrivals::Arrival;
+use super::features::FeatureMessage;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
@@ -18,15 +14,9 @@ use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::transactions::{Exec, Queued};
-use crate::persistence::append_only::orders::{AppendFile, FileReport, Order};
-use crate::persistence::loading::Reload;
-use crate::replication::state::Hold;
-use crate::runtime::allocator::Uncounted;
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::listen::Accepted;
 use crate::runtime::mesh::Mail;
-use crate::runtime::persistence::loading::LoadOrder;
-use crate::runtime::persistence::snapshot::{AtCut, Chunk};
 
 /// Everything except replies, in order.
 pub enum Message {
@@ -142,112 +132,10 @@ pub enum Message {
         client: ClientRef,
         entry: Box<SlowEntry>,
     },
-    /// The append-only file that the receiver must write to from now on.
-    AppendTo(Box<AppendFile>),
-    /// An order for the writer of the receiver's append-only file. It counts only if the writer began at the cut with
-    /// this number.
-    FileOrder {
-        begun_at: u64,
-        order: Box<Order>,
-    },
-    /// A report about the sender's append-only file.
-    FileReport(FileReport),
-    /// The size of the sender's append-only file, now and at the last rewrite.
-    AppendSize {
-        size_bytes: u64,
-        base_bytes: u64,
-    },
-    /// The receiver sends `Durable` when everything that it has recorded so far is on the disk.
-    AwaitDurable {
-        ticket: u32,
-    },
-    Durable {
-        ticket: u32,
-        has_file: bool,
-    },
-    /// A client of the sender waits until the data are loaded again.
-    Reload {
-        target: ReplyTarget,
-        order: Reload,
-    },
-    /// The receiver sends `JournalWritten` when its journal is written, or cannot be written.
-    WriteJournal,
-    JournalWritten {
-        is_written: bool,
-    },
-    /// The receiver must load its part of the data files.
-    Load(Box<LoadOrder>),
-    /// The sender has loaded its part. In cluster mode, `slots` are the slots that have keys.
-    Loaded {
-        slots: Option<Box<SlotSet>>,
-    },
-    /// What the sender has recorded, for the log.
-    Feed(Uncounted),
-    /// The sender has removed all its keys. What it records from now on comes after the flush.
-    FlushPassed {
-        /// As the sender knew it.
-        term: u64,
-    },
-    /// The receiver sends what it has recorded, and then `LogMarked` with this mark.
-    MarkLog(LogMark),
-    LogMarked(LogMark),
-    /// The receiver sends `MovesEnded` as soon as MIGRATE moves no keys of it. The number is that of the hold on writes.
-    EndMoves {
-        number: u64,
-        hold: Hold,
-    },
-    MovesEnded(u64),
-    /// The receiver sends `WritesStopped` to every core: no more writes come from it. The number is that of the hold on
-    /// writes.
-    StopWrites(u64),
-    WritesStopped(u64),
-    /// No core sends writes to the sender any more, and the receiver has everything that the sender has recorded.
-    StandsStill(u64),
-    /// `count` replicas have everything that a client of the receiver had written when it began to wait. `wait` is the
-    /// number of that wait.
-    ReplicasHave {
-        client_id: u64,
-        wait: u64,
-        count: usize,
-    },
-    /// A client of the sender wants to become a replica and moves to the receiver.
-    ReplicaArrives(Box<Arrival>),
-    /// Makes the sender's envelope leave. The envelope says that the sender has begun a cut, and the receiver does the
-    /// same.
-    Cut,
-    /// The sender has begun the cut, too.
-    CutBegun {
-        number: u64,
-        at_cut: AtCut,
-    },
-    /// The receiver may send output to its clients again: all cores have begun this cut, or it was cancelled.
-    ReleaseOutput {
-        number: u64,
-    },
-    /// The next part of the sender's share of a snapshot.
-    SnapshotChunk(Box<Chunk>),
-    /// A part of the receiver's share has been written. This returns the buffer.
-    ChunkWritten {
-        number: u64,
-        buffer: Uncounted,
-    },
-    /// Nobody needs this snapshot any more. The receiver removes what it keeps for it.
-    AbandonSnapshot {
-        number: u64,
-    },
-    // On a replica.
-    /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
-    Apply(Box<ApplyBatch>),
     /// The node ends: the receiver does the shares of commands that it has put off, although a script stands still.
     DoPutOff,
-    /// The sender has applied everything that it was sent up to this offset of the replication history. This was
-    /// `bytes` bytes of the stream.
-    Applied {
-        place: u64,
-        bytes: u64,
-    },
-    /// The receiver must delete all its keys, because the data that were loaded are damaged on some core.
-    Empty,
+    /// About one of the `features`.
+    Feature(Box<FeatureMessage>),
     // In cluster mode.
     /// A client of the sender has published this message. The receiver sends it to the other nodes.
     Broadcast {
@@ -259,10 +147,6 @@ pub enum Message {
     StoodStill,
     /// These slots belong to another node. The receiver deletes their keys.
     DropSlots(Box<SlotSet>),
-    /// About a migration: slots that move to another node, or come from one.
-    Migration(Box<MigrationMessage>),
-    /// About a relocation: slots that move to another core.
-    Relocation(Box<RelocationMessage>),
     /// The sender has called the barrier. The receiver goes there before its next turn.
     Barrier,
     /// At the barrier: the receiver sends `KeysAreLocked` if this transaction would have to wait for MIGRATE there.

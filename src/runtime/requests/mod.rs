@@ -16,12 +16,10 @@
 //! - `at_barrier`: commands that run at one moment for all cores
 //! - `effects`: what handlers leave to the runtime
 //! - `bus`: other nodes
-//! - `finish`, `durable`: replies, and those that wait for the disk
-//! - `loading`: data files that are loaded
+//! - `finish`: replies
 //! - `output`: what clients are sent, and how much may wait for them
-//! - `features`: what works in the background
-//! - `limits` and `snapshots`: work at the end of a turn
-//! - `ending`: the end of the node
+//! - `limits`, `debts`: work at the end of a turn, and between turns
+//! - `features`: everything else that a node does, such as replication and snapshots
 
 mod at_barrier;
 mod bus;
@@ -30,20 +28,15 @@ mod debts;
 mod decrees;
 mod dispatch;
 mod door;
-mod durable;
-mod durable_waits;
 mod effects;
-mod ending;
 mod exec;
 mod exec_state;
-mod features;
-mod files;
+pub mod features;
 mod finish;
 mod held;
 mod input;
 mod key_moves;
 mod limits;
-mod loading;
 pub mod message;
 mod migration;
 mod output;
@@ -51,13 +44,10 @@ mod pausing;
 mod pieces;
 mod put_off;
 mod relocation;
-mod replication;
-mod save_queue;
-mod snapshot_header;
-mod snapshots;
 mod standing;
 
-use std::collections::VecDeque;
+use std::io;
+use std::net::TcpStream;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
@@ -66,47 +56,33 @@ use nix::sys::socket::{Shutdown, shutdown};
 use slab::Slab;
 
 use at_barrier::AtBarrier;
-use bus::OnBus;
 use decrees::Publishing;
-use durable::Appending;
-use durable_waits::DurableWaits;
-use ending::Ending;
 use exec::WatchedExec;
-use files::Files;
+use features::{Features, loading, snapshots};
 use held::HeldRequests;
-use key_moves::RunningMoves;
-use loading::NextReload;
 use message::Message;
 use pausing::Pauses;
 use put_off::PutOff;
-use replication::Replicating;
-use replication::upstream::Following;
-use save_queue::AskedSave;
-use snapshots::Save;
-use standing::BegunExec;
 
 use super::batch::{OwnedCall, ReplyTarget};
 use super::census::Census;
 use super::connection::Connection;
 use super::listen::Accepted;
 use super::mesh::Mesh;
-use super::persistence::append_only::Folder;
-use super::persistence::loading::{Part, Underway};
-use super::persistence::snapshot::CoreWalk;
 use super::persistence::snapshot_file::Retired;
 use super::upkeep::Upkeep;
+use crate::base::client_ref::ClientRef;
 use crate::base::clock::{TurnClock, thread_cpu_ns};
 use crate::base::core_id::CoreId;
 use crate::cluster::membership::Step;
 use crate::engine::blocking;
-use crate::engine::client::{Client, CloseReason};
+use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::engine::core::{Core, Effect, Publication};
 use crate::engine::execute::Share;
 use crate::engine::flush;
 use crate::engine::tracking;
 use crate::keyspace::ExpireRound;
-use crate::persistence::loading::Reload;
-use crate::persistence::saving::ShutdownOptions;
+use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Lookahead;
 
 /// Prefetching keys is worth it from this many requests on.
@@ -124,6 +100,7 @@ struct Gather {
 pub struct Requests {
     pub core: Core,
     pub mesh: Mesh<Message>,
+    features: Features,
     census: Arc<Census>,
     /// By the client's index in `core.clients`. `None` while the connection's input is being run.
     connections: Vec<Option<Box<Connection>>>,
@@ -135,14 +112,6 @@ pub struct Requests {
     own_watches_ended: Vec<(u32, bool)>,
     /// The number of the last transaction of this core's clients.
     last_exec: u64,
-    /// A transaction that stands still with a script.
-    standing: Option<Box<BegunExec>>,
-    /// Requests may have waited for the script that has ended.
-    has_held_behind_script: bool,
-    /// The script that stands still ends because this core gets other data.
-    is_giving_up: bool,
-    /// Since when a snapshot waits for a slow script, in monotonic milliseconds.
-    save_waits_since_ms: Option<u64>,
     /// Connections with output to send.
     pub dirty: Vec<u32>,
     /// New connections of this core, with their descriptors.
@@ -172,56 +141,21 @@ pub struct Requests {
     pause_changed: bool,
     /// Core 0 has been silent for too long, and speaks again.
     hears_first_again: bool,
-    /// This core's part of a snapshot.
-    walk: CoreWalk,
     /// No output leaves for clients, because some core has not begun the cut yet.
     pub output_held: bool,
-    /// The snapshot under way (core 0 only).
-    save: Option<Box<Save>>,
-    /// The shutdown under way, and what it waits for (core 0 only).
-    ending: Option<Ending>,
-    /// Snapshots that were requested and have not begun (core 0 only).
-    asked_saves: VecDeque<AskedSave>,
-    /// Threads that have written a file which is now complete or abandoned.
-    retired_writers: Vec<Retired>,
+    /// Threads of features whose work is done or cancelled. The tick joins them when they have ended.
+    retired_threads: Vec<Retired>,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
     pub stopped: Option<Option<ShutdownOptions>>,
     /// The pass through the keys with an expiry that is under way.
     expiring: Option<ExpireRound>,
     expiry_upkeep: Upkeep,
     garbage_upkeep: Upkeep,
-    /// This core's part in loading, while files are loaded.
-    pub loading: Option<Box<Part>>,
-    /// Clients that wait until the data are loaded again, and what they have asked for (core 0 only).
-    reloads: Vec<(ReplyTarget, Reload)>,
-    /// The reload that is about to begin.
-    next_reload: Option<NextReload>,
-    /// Core 0 waits to hear that this core's journal is written.
-    awaits_journal: bool,
-    /// The state of the loading under way (core 0 only).
-    pub underway: Option<Box<Underway>>,
-    /// The folder of append-only files (core 0 only). `None` while a thread works on it.
-    pub folder: Option<Folder>,
-    files: Files,
-    pub appending: Appending,
-    durable_waits: DurableWaits,
-    /// This core's part in migrations.
-    migrating: migration::Migrating,
-    /// This core's part in relocations.
-    relocating: relocation::Relocating,
-    /// This core's part in replication.
-    replicating: Replicating,
-    /// The link to this node's primary (core 0 only).
-    following: Following,
-    /// Keys of this core that MIGRATE sends to other nodes.
-    running_moves: RunningMoves,
     held_requests: HeldRequests,
     /// What waits for the end of a script that stands still.
     put_off: PutOff,
     pauses: Pauses,
     at_barrier: AtBarrier,
-    /// The cluster bus (core 0 only, in cluster mode).
-    pub on_bus: Option<Box<OnBus>>,
     /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
     ticked_ms: u64,
     /// The same; a standstill that the cluster has been told of changes nothing here.
@@ -238,6 +172,7 @@ impl Requests {
         Requests {
             core,
             mesh,
+            features: Features::default(),
             census,
             connections: Vec::new(),
             gathers: Slab::new(),
@@ -245,10 +180,6 @@ impl Requests {
             execs: Slab::new(),
             own_watches_ended: Vec::new(),
             last_exec,
-            standing: None,
-            has_held_behind_script: false,
-            is_giving_up: false,
-            save_waits_since_ms: None,
             dirty: Vec::new(),
             adopted: Vec::new(),
             resumed: Vec::new(),
@@ -263,35 +194,16 @@ impl Requests {
             clients_limit_bytes: None,
             pause_changed: false,
             hears_first_again: false,
-            walk: CoreWalk::default(),
             output_held: false,
-            save: None,
-            ending: None,
-            asked_saves: VecDeque::new(),
-            retired_writers: Vec::new(),
+            retired_threads: Vec::new(),
             stopped: None,
             expiring: None,
             expiry_upkeep: Upkeep::default(),
             garbage_upkeep: Upkeep::default(),
-            loading: None,
-            reloads: Vec::new(),
-            next_reload: None,
-            awaits_journal: false,
-            underway: None,
-            folder: None,
-            files: Files::default(),
-            appending: Appending::default(),
-            durable_waits: DurableWaits::default(),
-            migrating: migration::Migrating::default(),
-            relocating: relocation::Relocating::default(),
-            replicating: Replicating::default(),
-            following: Following::default(),
-            running_moves: RunningMoves::default(),
             held_requests: HeldRequests::default(),
             put_off: PutOff::default(),
             pauses: Pauses::default(),
             at_barrier: AtBarrier::default(),
-            on_bus: None,
             ticked_ms: 0,
             listened_ms: 0,
             ahead: Lookahead::default(),
@@ -304,6 +216,11 @@ impl Requests {
         let now_ns = self.core.nanos.now_ns();
         self.core.set_clock(clock.at(now_ns));
         self.core.stats.turn_begins(now_ns);
+    }
+
+    /// The time of this turn, in monotonic milliseconds.
+    fn now_ms(&self) -> u64 {
+        self.core.clock.monotonic_us() / 1000
     }
 
     pub fn connection(&mut self, index: u32) -> Option<&mut Connection> {
@@ -320,24 +237,42 @@ impl Requests {
     }
 
     fn adopt(&mut self, accepted: Accepted) {
-        let connection = Box::new(Connection::new(accepted.descriptor));
-        let descriptor = connection.descriptor();
-        let entry = self.core.clients.vacant_entry();
+        let (now, is_open) = (self.core.clock.unix(), !self.core.config.asks_password());
+        self.core.stats.connections_received += 1;
+        self.add_client(Connection::new(accepted.descriptor), |index, descriptor| {
+            let mut client = Client::new(accepted.id, index, descriptor, accepted.peer, accepted.local, now);
+            (client.authenticated, client.is_on_core_port) = (is_open, accepted.port_of.is_some());
+            client
+        });
+    }
+
+    /// Makes a socket that this node has connected a connection of this core. `prepare` says what it is for.
+    ///
+    /// # Errors
+    /// The socket is not connected any more.
+    fn add_link(&mut self, socket: TcpStream, prepare: impl FnOnce(&mut Client)) -> io::Result<ClientRef> {
+        let (peer, local) = (Endpoint::Tcp(socket.peer_addr()?), Endpoint::Tcp(socket.local_addr()?));
+        let (id, now) = (self.census.enter(self.core.id), self.core.clock.unix());
+        Ok(self.add_client(Connection::new(socket.into()), |index, descriptor| {
+            let mut client = Client::new(id, index, descriptor, peer, local, now);
+            client.authenticated = true;
+            prepare(&mut client);
+            client
+        }))
+    }
+
+    /// Begins to serve a connection. `client` gets its index and its descriptor.
+    fn add_client(&mut self, mut connection: Connection, client: impl FnOnce(u32, RawFd) -> Client) -> ClientRef {
+        let (entry, descriptor) = (self.core.clients.vacant_entry(), connection.descriptor());
         let index = entry.key() as u32;
-        let now = self.core.clock.unix();
-        let mut client = Client::new(accepted.id, index, descriptor, accepted.peer, accepted.local, now);
-        client.authenticated = !self.core.config.asks_password();
-        client.is_on_core_port = accepted.port_of.is_some();
-        entry.insert(client);
+        let id = entry.insert(client(index, descriptor)).id;
         if self.connections.len() <= index as usize {
             self.connections.resize_with(index as usize + 1, || None);
         }
-        self.connections[index as usize] = Some(connection);
-        self.core.stats.connections_received += 1;
+        connection.receiving = true;
+        self.connections[index as usize] = Some(Box::new(connection));
         self.adopted.push((index, descriptor));
-        if let Some(connection) = self.connection(index) {
-            connection.receiving = true;
-        }
+        ClientRef { core: self.core.id, index, id }
     }
 
     /// Marks a client to be closed at the end of the turn.
@@ -394,15 +329,7 @@ impl Requests {
             if client.has_footprint {
                 self.client_left(left);
             }
-            if client.is_upstream {
-                self.upstream_left(left.id);
-            }
-            if client.is_replica {
-                self.replica_left(left.id);
-            }
-            if client.migration.is_some() {
-                self.migration_end_left(left);
-            }
+            features::client_left(self, &client);
             self.released.retain(|released| *released != index);
             self.postponed.retain(|postponed| *postponed != index);
             self.at_barrier.forget_client(index);
@@ -412,26 +339,13 @@ impl Requests {
 
     /// Does what is due after the requests of a turn. For example, clients continue whose pause has ended.
     pub fn settle(&mut self) {
-        self.settle_loading();
-        self.settle_arrivals();
-        if self.has_own_counts() {
-            self.settle_counts();
-        }
-        if self.is_save_next() {
-            self.begin_asked_save();
-        }
+        features::settle(self);
         if self.core.tracking.has_news() {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();
         }
         self.settle_execs();
-        if self.has_held_behind_script && !self.core.is_busy() {
-            self.has_held_behind_script = self.core.holds_late_writes();
-            self.run_held(self.has_held_behind_script);
-        }
-        if self.has_own_durable() {
-            self.tell_own_durable();
-        }
+        self.run_held_behind_script();
         while let Some(index) = self.released.pop() {
             self.resume(index);
         }
@@ -472,7 +386,7 @@ impl Requests {
             || !self.own_watches_ended.is_empty()
             || self.easing
             || self.has_debts()
-            || self.have_features_work()
+            || features::has_work(self)
             || self.is_barrier_due()
     }
 
@@ -485,7 +399,7 @@ impl Requests {
     /// A thread that loads files rings the bell after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
     fn stays_waiting(&mut self) -> bool {
-        let stays = !self.has_more_to_load();
+        let stays = !loading::has_more_to_load(self);
         if !stays {
             self.mesh.end_wait();
         }
@@ -504,9 +418,7 @@ impl Requests {
         let own_bytes = self.core.allocated_bytes();
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
-        if let Some(chunk) = self.walk.tick() {
-            self.send_chunk(chunk);
-        }
+        snapshots::flush_walk(self);
         self.at_barrier.tick();
         if self.core.paused_tick {
             return;
@@ -541,7 +453,8 @@ impl Requests {
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
-        self.tick_features();
+        self.retired_threads.extract_if(.., |thread| thread.has_ended()).for_each(Retired::join);
+        features::tick(self);
         if self.core.id == CoreId::FIRST {
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
@@ -558,10 +471,10 @@ impl Requests {
         self.carry_out_effects();
     }
 
-    /// Replies to blocked clients whose timeout has passed, and ends connections of MIGRATE that have timed out.
+    /// Replies to blocked clients whose timeout has passed, and tells the features.
     pub fn time_out(&mut self) {
         blocking::time_out(&mut self.core);
-        self.time_out_targets();
+        features::time_out(self);
         self.carry_out_effects();
     }
 }

@@ -12,17 +12,14 @@
 
 use super::Requests;
 use super::door::Work;
+use super::features::replication;
 use super::message::Message;
-use super::replication::apply::ApplyBatch;
-use crate::base::core_id::CoreId;
 
 /// What waits on one core.
 #[derive(Default)]
 pub(super) struct PutOff {
     /// Its shares of commands of all cores.
     shares: Vec<Work>,
-    /// Parts of the primary's stream, and who has sent them.
-    batches: Vec<(CoreId, Box<ApplyBatch>)>,
 }
 
 impl Requests {
@@ -38,28 +35,16 @@ impl Requests {
         self.put_off.shares.push(share);
     }
 
-    /// Applies a part of the primary's stream, unless it has to wait for a script.
-    pub(super) fn apply_or_put_off(&mut self, from: CoreId, batch: Box<ApplyBatch>) {
-        match self.core.is_busy() {
-            true => self.put_off.batches.push((from, batch)),
-            false => self.apply_batch(from, &batch),
-        }
-    }
-
     /// The script of this core has ended.
     pub(super) fn script_has_ended(&mut self) {
         self.tell_whether_busy();
         self.do_put_off();
-        self.apply_put_aside_with_flush();
-        // Writes among them may have to wait on.
-        self.has_held_behind_script = true;
+        replication::stream::apply_with_flush(self);
     }
 
     /// Does now what was put off, whether a script stands still or not: this node is about to have another role or other data, or to end.
     pub(super) fn do_put_off(&mut self) {
-        for (from, batch) in std::mem::take(&mut self.put_off.batches) {
-            self.apply_batch(from, &batch);
-        }
+        replication::apply::do_put_off(self);
         for share in std::mem::take(&mut self.put_off.shares) {
             self.enter_without_waiting(share);
         }

@@ -12,11 +12,37 @@ use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 
-pub(super) const FEATURE: Feature = Feature {
-    attend: Requests::attend_script,
-    has_work: |requests| requests.core.has_script_to_go_on_with(),
-    ..Feature::IDLE
-};
+/// A slow script goes on in each turn, like the work of a feature.
+#[derive(Default)]
+pub struct SlowScripts {
+    /// A transaction that stands still with a script.
+    standing: Option<Box<BegunExec>>,
+    /// Requests may have waited for the script that has ended.
+    has_held: bool,
+    /// The script that stands still ends because this core gets other data.
+    is_giving_up: bool,
+}
+
+impl SlowScripts {
+    /// The transaction that stands still with a script.
+    pub(super) fn exec(&mut self) -> Option<&mut Box<Exec>> {
+        self.standing.as_mut().map(|standing| &mut standing.exec)
+    }
+}
+
+impl Feature for SlowScripts {
+    type Message = std::convert::Infallible;
+
+    #[inline]
+    fn attend(requests: &mut Requests) -> bool {
+        requests.attend_script()
+    }
+
+    #[inline]
+    fn has_work(requests: &Requests) -> bool {
+        requests.core.has_script_to_go_on_with()
+    }
+}
 
 /// A transaction that has begun to run on this core.
 pub(super) struct BegunExec {
@@ -46,7 +72,7 @@ impl Requests {
     pub(super) fn stand_still(&mut self, mut standing: BegunExec, connection: Option<&mut Connection>) {
         let target = standing.target;
         self.prepare_to_wait(target, &mut standing.exec, connection);
-        self.standing = Some(Box::new(standing));
+        self.features.slow_scripts.standing = Some(Box::new(standing));
         self.script_stands(target, None);
     }
 
@@ -81,7 +107,7 @@ impl Requests {
     /// This node becomes a replica. What a script has seen until now must not lead to a write later, when the node may lead again.
     pub(super) fn forbid_writes_of_script(&mut self) {
         self.core.forbid_parked_writes();
-        if let Some(standing) = &mut self.standing {
+        if let Some(standing) = &mut self.features.slow_scripts.standing {
             standing.is_stale = true;
         }
     }
@@ -91,7 +117,7 @@ impl Requests {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
-        match self.standing.take() {
+        match self.features.slow_scripts.standing.take() {
             Some(standing) => self.go_on_with_transaction(*standing),
             None => self.core.go_on_with_script(),
         }
@@ -99,8 +125,18 @@ impl Requests {
         self.carry_out_effects();
         if !self.core.is_busy() {
             self.script_has_ended();
+            self.features.slow_scripts.has_held = true;
         }
         true
+    }
+
+    /// Runs the requests that have waited for a script, once it has ended. Writes among them may have to wait on.
+    #[inline]
+    pub(super) fn run_held_behind_script(&mut self) {
+        if self.features.slow_scripts.has_held && !self.core.is_busy() {
+            self.features.slow_scripts.has_held = self.core.holds_late_writes();
+            self.run_held(self.features.slow_scripts.has_held);
+        }
     }
 
     /// This core is about to have other data: a script that stands still has read what does not hold any more.
@@ -109,9 +145,9 @@ impl Requests {
             return;
         }
         self.core.give_parked_script_up();
-        self.is_giving_up = true;
+        self.features.slow_scripts.is_giving_up = true;
         self.attend_script();
-        self.is_giving_up = false;
+        self.features.slow_scripts.is_giving_up = false;
     }
 
     fn go_on_with_transaction(&mut self, mut standing: BegunExec) {
@@ -122,7 +158,7 @@ impl Requests {
         standing.has_written |= self.core.keyspace.stats.dirty != dirty;
         if self.core.is_busy() {
             self.core.journal.end_transaction();
-            self.standing = Some(Box::new(standing));
+            self.features.slow_scripts.standing = Some(Box::new(standing));
             return;
         }
         let Some(Effect::Answer { reply: mut said, .. }) = self.core.effects.pop() else {
@@ -156,7 +192,7 @@ impl Requests {
 
     /// Judges what is left of a transaction that has stood still.
     fn judge_rest(&self, exec: &Exec, is_stale: bool) -> Result<(), CommandError> {
-        let must_not_write = is_stale || self.is_giving_up || self.core.is_handing_over();
+        let must_not_write = is_stale || self.features.slow_scripts.is_giving_up || self.core.is_handing_over();
         if must_not_write && exec.may_write() {
             return Err(CommandError::STATE_CHANGED);
         }

@@ -190,7 +190,8 @@ impl World {
                     self.switches.iter_mut().for_each(|switch| switch.is_safe |= switch.number == number);
                 }
                 Action::Report(FileReport::Failure(_)) | Action::Reached(_) | Action::Took { .. } => {}
-                Action::Report(FileReport::HasDoubts | FileReport::Closed) | Action::StopRecording => {
+                Action::Report(FileReport::HasDoubts | FileReport::Closed | FileReport::Size { .. })
+                | Action::StopRecording => {
                     panic!("{action:?} has no cause")
                 }
             }

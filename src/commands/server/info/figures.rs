@@ -12,7 +12,7 @@ use crate::engine::stats::CoreStats;
 use crate::keyspace::KeyspaceStats;
 use crate::persistence::append_only::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
-use crate::persistence::saving::SavingFigures;
+use crate::persistence::snapshots::saving::SavingFigures;
 use crate::replication::figures::ReplicationFigures;
 
 /// A key's share of its table, on average: pointer, tag and free places of a bucket, a place in the directory.

@@ -11,13 +11,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use super::FolderJob;
 use super::lock::FilesLock;
 use super::owner;
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::{self, FileEntry, Manifest};
+use crate::persistence::append_only::files::FolderJob;
 use crate::persistence::append_only::orders::AppendFile;
 
 /// Larger than any manifest that is one.

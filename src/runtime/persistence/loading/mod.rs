@@ -1,8 +1,8 @@
 //! Loading: files become data, at the start and for DEBUG RELOAD and DEBUG LOADAOF.
 //!
 //! `plan` says which files there are; `reader` is the thread that reads them, through a `window` that moves over each; `parcel`
-//! is how records and commands come to the cores, and `part` what a core does with them between its turns. Core 0 keeps the
-//! books ([`Underway`]) and tells everyone when all is there. Until then, clients are told `-LOADING`.
+//! is how records and commands come to the cores, and `part` what a core does with them between its turns. Core 0 watches the
+//! [`Reading`], and tells all cores when everything is there. Until then, clients are told `-LOADING`.
 //!
 //! At the start damage ends the process, with the file, the place and the reason; later it is the answer to the command.
 
@@ -19,17 +19,15 @@ use reader::{Failure, FileReader, ReaderSettings};
 
 use super::append_only::{Folder, Loaded};
 use crate::base::clock::UnixMillis;
-use crate::base::slot::SlotSet;
 use crate::cluster::view::SlotOwners;
 use crate::config::Config;
 use crate::engine::replay::Routes;
 use crate::persistence::loading::Progress;
-use crate::runtime::batch::ReplyTarget;
 use crate::runtime::bells::Bells;
 use crate::runtime::log;
 use crate::runtime::process;
 
-pub use parcel::{HistoryFacts, Inbox, Shared};
+pub use parcel::{Inbox, Shared};
 pub use part::{KeyRules, Part, Slice};
 pub use plan::{Plan, Source};
 
@@ -82,17 +80,9 @@ impl Prepared {
         thread.spawn(move || read(self.reader, at_start)).map(|_| ())
     }
 
-    /// Core 0's books.
-    pub fn underway(&self, cores_count: usize, ends: Ends) -> Underway {
-        Underway {
-            shared: self.shared.clone(),
-            source: self.source,
-            missing: cores_count,
-            slots: SlotSet::new(),
-            ends,
-            told_s: 0,
-            told_bytes: None,
-        }
+    /// Core 0's view of the thread.
+    pub fn reading(&self) -> Reading {
+        Reading { shared: self.shared.clone(), source: self.source, told_s: 0, told_bytes: None }
     }
 }
 
@@ -118,31 +108,16 @@ fn read(mut reader: FileReader, at_start: bool) {
     let _ = reader.dealer.end();
 }
 
-/// What is done when all is loaded.
-pub enum Ends {
-    /// The node is ready.
-    Start,
-    /// DEBUG RELOAD or LOADAOF: this client waits for the answer.
-    Command(ReplyTarget),
-    /// The stream of the primary, whose data they are, is to be applied.
-    Primary,
-}
-
-/// Loading under way: core 0's books.
-pub struct Underway {
+/// Core 0's view of the thread that reads.
+pub struct Reading {
     pub shared: Arc<Shared>,
     pub source: Source,
-    /// Cores that are not done.
-    pub missing: usize,
-    /// Slots that have keys.
-    pub slots: SlotSet,
-    pub ends: Ends,
     /// When the supervisor was told last how far it is, in Unix seconds, and how many bytes that were.
     pub told_s: i64,
     pub told_bytes: Option<u64>,
 }
 
-impl Underway {
+impl Reading {
     /// How far it is.
     pub fn progress(&self, started: UnixMillis) -> Progress {
         Progress {

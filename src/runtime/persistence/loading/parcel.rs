@@ -13,11 +13,11 @@ use rtrb::{Consumer, Producer, PushError, RingBuffer};
 
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
-use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::engine::table::CommandId;
 use crate::keyspace::StoredAccess;
 use crate::persistence::append_only::orders::AppendFile;
+use crate::replication::history::HistoryFacts;
 use crate::resp::Span;
 use crate::runtime::bells::Bells;
 use crate::runtime::persistence::append_only::Folder;
@@ -50,15 +50,6 @@ pub struct Shared {
     /// What the snapshot says of the history that it belongs to, left for core 0.
     history: Mutex<HistoryFacts>,
     reader: OnceLock<Thread>,
-}
-
-/// The place of a snapshot in a history: its AUX fields `repl-id`, `repl-offset` and `repl-stream-db`.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct HistoryFacts {
-    pub id: Option<HexId>,
-    pub place: Option<u64>,
-    /// The database that the stream has selected there.
-    pub db: Option<u16>,
 }
 
 impl Shared {

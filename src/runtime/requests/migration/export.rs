@@ -93,11 +93,12 @@ impl Requests {
     pub(super) fn begin_export(&mut self, job: HexId, slots: &SlotSet) {
         let own = slots.iter().filter(|slot| self.core.owners.owner(*slot) == self.core.id).collect();
         self.core.set_tap(job, true);
-        if self.migrating.exports.is_empty() {
+        if self.features.migration.exports.is_empty() {
             let share = Pace::share(false, self.core.facts.cores_count);
-            self.migrating.pace = Pace::new(share, self.core.nanos.now_ns(), self.core.stats.commands_processed);
+            self.features.migration.pace =
+                Pace::new(share, self.core.nanos.now_ns(), self.core.stats.commands_processed);
         }
-        self.migrating.exports.push(Exporter {
+        self.features.migration.exports.push(Exporter {
             job,
             slots: own,
             walk: None,
@@ -110,28 +111,28 @@ impl Requests {
     }
 
     pub(super) fn stop_export(&mut self, job: HexId) {
-        let Some(at) = self.migrating.exports.iter().position(|export| export.job == job) else { return };
-        let export = self.migrating.exports.remove(at);
+        let Some(at) = self.features.migration.exports.iter().position(|export| export.job == job) else { return };
+        let export = self.features.migration.exports.remove(at);
         if export.walk.is_some() {
             self.core.keyspace.note_touched_of(None);
         }
         self.core.set_tap(job, false);
-        self.migrating.marks.remove(&job);
+        self.features.migration.marks.remove(&job);
     }
 
     /// The export that walks: one after the other, since the keyspace notes what changes in one slot at a time.
     fn walking_export(&self) -> Option<usize> {
-        self.migrating.exports.iter().position(|export| export.walk.is_some() || !export.slots.is_empty())
+        self.features.migration.exports.iter().position(|export| export.walk.is_some() || !export.slots.is_empty())
     }
 
     /// Whether a walk would get on, now or when there is time for it.
     pub(in crate::runtime::requests) fn exports_have_work(&self) -> bool {
-        self.walking_export().is_some_and(|at| self.migrating.exports[at].has_work())
+        self.walking_export().is_some_and(|at| self.features.migration.exports[at].has_work())
     }
 
     /// Whether there is time for it now.
     pub(in crate::runtime::requests) fn is_export_due(&self) -> bool {
-        self.exports_have_work() && self.migrating.pace.has_time()
+        self.exports_have_work() && self.features.migration.pace.has_time()
     }
 
     /// Goes on with the walk for a slice, as the walk of a snapshot does.
@@ -140,7 +141,7 @@ impl Requests {
             return;
         }
         let begun_ns = self.core.nanos.now_ns();
-        let pace = &mut self.migrating.pace;
+        let pace = &mut self.features.migration.pace;
         pace.earn(begun_ns, self.core.stats.commands_processed);
         if !pace.has_time() || is_asked && !pace.is_behind() {
             return;
@@ -148,30 +149,30 @@ impl Requests {
         while let Some(at) = self.walking_export()
             && self.core.nanos.now_ns().saturating_sub(begun_ns) < SLICE_NS
         {
-            let export = &mut self.migrating.exports[at];
+            let export = &mut self.features.migration.exports[at];
             let unfed = self.core.journal.tap_of(&export.job).map_or(0, |tap| tap.bytes.len());
             if export.unsent_bytes + unfed >= WINDOW_BYTES {
                 break;
             }
             export.step(&mut self.core);
         }
-        self.migrating.pace.spend(self.core.nanos.now_ns().saturating_sub(begun_ns));
+        self.features.migration.pace.spend(self.core.nanos.now_ns().saturating_sub(begun_ns));
     }
 
     /// The end of a turn: what is for targets goes to core 0, which looks how much waits for them.
     #[inline]
     pub fn feed_exports(&mut self) {
-        if !self.migrating.exports.is_empty() {
+        if !self.features.migration.exports.is_empty() {
             self.feed_exports_now();
         }
-        if !self.migrating.targets.is_empty() {
+        if !self.features.migration.targets.is_empty() {
             self.note_unread();
         }
     }
 
     fn feed_exports_now(&mut self) {
         let mut told = Vec::new();
-        for export in &mut self.migrating.exports {
+        for export in &mut self.features.migration.exports {
             let job = export.job;
             let Some(tap) = self.core.journal.tap_of(&job) else { continue };
             if !tap.bytes.is_empty() {
@@ -190,14 +191,14 @@ impl Requests {
     }
 
     pub(super) fn export_sent(&mut self, job: HexId, bytes: usize) {
-        if let Some(export) = self.migrating.exports.iter_mut().find(|export| export.job == job) {
+        if let Some(export) = self.features.migration.exports.iter_mut().find(|export| export.job == job) {
             export.unsent_bytes = export.unsent_bytes.saturating_sub(bytes);
         }
     }
 
     /// Writes are held by this core's gate. What it has sent to others before may still be on its way to them.
     pub(super) fn quiesce(&mut self, job: HexId) {
-        if let Some(export) = self.migrating.exports.iter_mut().find(|export| export.job == job) {
+        if let Some(export) = self.features.migration.exports.iter_mut().find(|export| export.job == job) {
             export.is_quieting = true;
         }
         self.tell_all(|| MigrationMessage::Mark(job));
@@ -205,13 +206,13 @@ impl Requests {
 
     /// A core sends no more writes for the slots of a job. When none does, this one has all that there will be.
     pub(super) fn marked_for(&mut self, job: HexId) {
-        let marks = self.migrating.marks.entry(job).or_default();
+        let marks = self.features.migration.marks.entry(job).or_default();
         *marks += 1;
         if *marks < self.core.facts.cores_count {
             return;
         }
-        self.migrating.marks.remove(&job);
-        let Some(export) = self.migrating.exports.iter().find(|export| export.job == job) else { return };
+        self.features.migration.marks.remove(&job);
+        let Some(export) = self.features.migration.exports.iter().find(|export| export.job == job) else { return };
         assert!(export.is_quieting, "a core marks itself when it has been told");
         self.feed_exports_now();
         if let Some(tap) = self.core.journal.tap_of(&job) {
@@ -225,7 +226,7 @@ impl Requests {
 
     /// Slots that change their core are on neither of two for a moment: a walk begins when they are there.
     pub(in crate::runtime::requests) fn begin_walks_that_waited(&mut self) {
-        for job in std::mem::take(&mut self.migrating.waiting_walks) {
+        for job in std::mem::take(&mut self.features.migration.waiting_walks) {
             if self.job(&job).is_some_and(|job| job.state == State::Snapshotting) {
                 self.begin_walk(job);
             }
@@ -234,19 +235,19 @@ impl Requests {
 
     pub(super) fn begin_walk(&mut self, job: HexId) {
         if self.is_relocating() {
-            return self.migrating.waiting_walks.push(job);
+            return self.features.migration.waiting_walks.push(job);
         }
         let Some(slots) = self.job(&job).map(|job| job.slots.clone()) else { return };
         let cores_count = self.core.facts.cores_count;
         let (unsent, put_bytes, sent_bytes) = Default::default();
         let books = Books { to_walk: cores_count, to_be_quiet: cores_count, unsent, put_bytes, sent_bytes };
-        self.migrating.books.insert(job, books);
+        self.features.migration.books.insert(job, books);
         self.tell_all(|| MigrationMessage::Walk { job, slots: slots.clone() });
     }
 
     pub(super) fn export_chunk(&mut self, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
         self.core.node().migrations.note_sent(&job, keys, bytes.len() as u64);
-        let Some(books) = self.migrating.books.get_mut(&job) else { return };
+        let Some(books) = self.features.migration.books.get_mut(&job) else { return };
         books.unsent.push_back((from, bytes.len()));
         books.put_bytes += bytes.len() as u64;
         if let Some(end) = self.end_of(&job) {
@@ -257,11 +258,11 @@ impl Requests {
 
     /// Counts what waits in the connections to targets, until they are gone.
     fn note_unread(&mut self) {
-        let mut targets = std::mem::take(&mut self.migrating.targets);
+        let mut targets = std::mem::take(&mut self.features.migration.targets);
         targets.retain(|target| self.core.own_client(*target).is_some());
         let connections = targets.iter().filter_map(|target| self.connections.get(target.index as usize)?.as_ref());
         self.core.unread_bytes = connections.map(|connection| connection.output_memory_bytes() as u64).sum();
-        self.migrating.targets = targets;
+        self.features.migration.targets = targets;
     }
 
     /// How much may wait for a target: beyond the windows of the walks as much as for a replica.
@@ -274,7 +275,7 @@ impl Requests {
     }
 
     pub(super) fn export_walk_ends(&mut self, job: HexId) {
-        let Some(books) = self.migrating.books.get_mut(&job) else { return };
+        let Some(books) = self.features.migration.books.get_mut(&job) else { return };
         books.to_walk -= 1;
         if books.to_walk == 0 {
             self.job_event(job, Event::SnapshotSent);
@@ -282,7 +283,7 @@ impl Requests {
     }
 
     pub(super) fn export_is_quiet(&mut self, job: HexId) {
-        let Some(books) = self.migrating.books.get_mut(&job) else { return };
+        let Some(books) = self.features.migration.books.get_mut(&job) else { return };
         books.to_be_quiet -= 1;
         if books.to_be_quiet == 0 {
             self.job_event(job, Event::Quiet);
@@ -302,7 +303,7 @@ impl Requests {
                 worked = true;
                 continue;
             }
-            let Some(books) = self.migrating.books.get_mut(&job) else { continue };
+            let Some(books) = self.features.migration.books.get_mut(&job) else { continue };
             let gone = books.put_bytes.saturating_sub(queued.saturating_sub(QUEUED_BYTES_MAX) as u64);
             let mut sent = Vec::new();
             while let Some((core, bytes)) = books.unsent.front().copied()

@@ -10,8 +10,9 @@ use crate::cluster::migration::{End, Event, State, Word};
 use crate::commands::cluster::migration as words;
 use crate::config::AppendFsync;
 use crate::engine::client::{MigrationEnd, ReplyMode};
+use crate::persistence::append_only::waits::Waiter;
 use crate::resp::Args;
-use crate::runtime::requests::durable_waits::MIGRATIONS;
+use crate::runtime::requests::features::{recording, replication};
 
 impl Requests {
     // ---- core 0 ---------------------------------------------------------------------------------------------------
@@ -25,22 +26,22 @@ impl Requests {
                 return self.answer_word(client, &line);
             }
         };
-        self.migrating.ends.push((job, client));
-        self.migrating.came_by.insert(job, client.core);
+        self.features.migration.ends.push((job, client));
+        self.features.migration.came_by.insert(job, client.core);
         // Before anything of the slots is.
         self.record(&args.iter().collect::<Vec<_>>());
         self.publish_migrations();
-        self.migrating.preparing.insert(job, self.core.facts.cores_count);
+        self.features.migration.preparing.insert(job, self.core.facts.cores_count);
         self.tell_all(|| MigrationMessage::Prepare { job, slots: slots.clone() });
     }
 
     pub(super) fn import_prepared(&mut self, job: HexId) {
-        let Some(missing) = self.migrating.preparing.get_mut(&job) else { return };
+        let Some(missing) = self.features.migration.preparing.get_mut(&job) else { return };
         *missing -= 1;
         if *missing > 0 {
             return;
         }
-        self.migrating.preparing.remove(&job);
+        self.features.migration.preparing.remove(&job);
         let waits = self.job(&job).filter(|job| job.state == State::WaitingForAck).map(|job| job.slots.clone());
         if let (Some(slots), Some(client)) = (waits, self.end_of(&job)) {
             self.tell_core(client.core, MigrationMessage::Begin { client, job, slots });
@@ -64,16 +65,23 @@ impl Requests {
 
     /// The source has said PAUSED: it is heard when all that came before is on the disk.
     pub(super) fn await_durable_import(&mut self, job: HexId) {
-        let migrating = &mut self.migrating;
-        migrating.durable_last = migrating.durable_last.max(MIGRATIONS) + 1;
-        let id = migrating.durable_last;
-        migrating.durable.push((id, job));
-        self.await_durable(ClientRef { core: self.core.id, index: 0, id });
+        recording::await_durable(self, Waiter::Import(job));
     }
 
-    pub(in crate::runtime::requests) fn import_is_durable(&mut self, id: u64) {
-        let Some(at) = self.migrating.durable.iter().position(|(number, _)| *number == id) else { return };
-        let (_, job) = self.migrating.durable.swap_remove(at);
+    /// Slots that were on their way when the loaded files were written. On a replica they still are. On a primary their keys go.
+    pub(in crate::runtime::requests) fn take_imports_up(&mut self, facts: &[String], is_primarys: bool) {
+        let now = self.moment();
+        let jobs = &mut self.core.node().migrations;
+        if is_primarys {
+            jobs.forget_known();
+        }
+        facts.iter().for_each(|fact| jobs.note_fact(now, fact));
+        // The files of a long time may tell of many.
+        self.core.node().trim_migrations();
+        self.publish_migrations();
+    }
+
+    pub(in crate::runtime::requests) fn import_is_durable(&mut self, job: HexId) {
         self.job_event(job, Event::Heard(Word::Paused));
     }
 
@@ -81,7 +89,7 @@ impl Requests {
     pub(super) fn claim(&mut self, job: HexId) {
         let Some((slots, Some(source))) = self.job(&job).map(|job| (job.slots.clone(), job.source)) else { return };
         let clock = self.core.clock;
-        self.tell_cluster_of_data();
+        replication::cluster::tell_of_data(&mut self.core);
         if self.is_handing_over() {
             // Whoever takes over has been told up to where there is something to have.
             return self.job_event(job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
@@ -104,7 +112,7 @@ impl Requests {
     /// The slots of a target that has failed stay this node's, if that can be written down. Else it is tried again.
     pub(super) fn reclaim(&mut self, job: HexId) {
         let clock = self.core.clock;
-        self.tell_cluster_of_data();
+        replication::cluster::tell_of_data(&mut self.core);
         let Some(cluster) = self.core.node().cluster.as_deref_mut() else { return };
         let claimed = match cluster.order(&clock, |machine, _| machine.reclaim_slots()) {
             Ok(((), step)) => {
@@ -123,24 +131,24 @@ impl Requests {
             let own = cluster.state().myself().slots();
             own.into_iter().flat_map(|own| own.iter()).for_each(|slot| _ = slots.remove(slot));
         }
-        self.migrating.preparing.remove(&job);
-        self.migrating.dropping.insert(job, self.core.facts.cores_count);
-        let by = self.migrating.came_by.get(&job).copied().unwrap_or(CoreId::FIRST);
+        self.features.migration.preparing.remove(&job);
+        self.features.migration.dropping.insert(job, self.core.facts.cores_count);
+        let by = self.features.migration.came_by.get(&job).copied().unwrap_or(CoreId::FIRST);
         self.tell_core(by, MigrationMessage::Undo { job, slots });
     }
 
     pub(super) fn import_dropped(&mut self, job: HexId) {
-        let Some(missing) = self.migrating.dropping.get_mut(&job) else { return };
+        let Some(missing) = self.features.migration.dropping.get_mut(&job) else { return };
         *missing -= 1;
         if *missing == 0 {
-            self.migrating.dropping.remove(&job);
+            self.features.migration.dropping.remove(&job);
             self.job_event(job, Event::Dropped);
         }
     }
 
     /// Replicas and files hear how it ended.
     pub(super) fn tell_end(&mut self, job: HexId) {
-        self.migrating.came_by.remove(&job);
+        self.features.migration.came_by.remove(&job);
         let Some(ended) = self.job(&job) else { return };
         let succeeded = matches!(ended.state, State::Success);
         let (name, message) = (ended.name, ended.message.clone());
@@ -185,16 +193,16 @@ impl Requests {
     pub(super) fn drop_import(&mut self, job: HexId, slots: &SlotSet) {
         self.drop_held_imports(slots);
         drop_here(self, slots);
-        self.migrating.dropped.push(job);
+        self.features.migration.dropped.push(job);
         self.report_dropped();
     }
 
     /// Keys that had come are gone, and their removals are told. True when a job was waiting for that.
     pub(in crate::runtime::requests) fn report_dropped(&mut self) -> bool {
-        if self.migrating.dropped.is_empty() || self.core.keyspace.leaving_slots().next().is_some() {
+        if self.features.migration.dropped.is_empty() || self.core.keyspace.leaving_slots().next().is_some() {
             return false;
         }
-        let jobs = std::mem::take(&mut self.migrating.dropped);
+        let jobs = std::mem::take(&mut self.features.migration.dropped);
         jobs.into_iter().for_each(|job| self.tell_first(MigrationMessage::Dropped(job)));
         true
     }

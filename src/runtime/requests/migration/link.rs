@@ -189,7 +189,7 @@ impl Requests {
         let outcome =
             self.link_settings(&job).and_then(|settings| TargetAttempt::begin(settings, self.mesh.bell_pull()));
         match outcome {
-            Ok(link) => self.migrating.links.push((job, link)),
+            Ok(link) => self.features.migration.links.push((job, link)),
             Err(why) => self.job_event(job, Event::Refused(format!("Unable to connect to target node: {why}"))),
         }
     }
@@ -230,7 +230,8 @@ impl Requests {
     /// What attempts report. True when there was anything.
     pub(super) fn attend_links(&mut self) -> bool {
         let reported: Vec<(HexId, Report)> = self
-            .migrating
+            .features
+            .migration
             .links
             .iter()
             .flat_map(|(job, link)| link.reports.try_iter().map(|report| (*job, report)))
@@ -238,10 +239,10 @@ impl Requests {
         let worked = !reported.is_empty();
         for (job, report) in reported {
             if !matches!(report, Report::Connected)
-                && let Some(at) = self.migrating.links.iter().position(|(name, _)| *name == job)
+                && let Some(at) = self.features.migration.links.iter().position(|(name, _)| *name == job)
             {
-                let (_, link) = self.migrating.links.remove(at);
-                self.retired_writers.push(link.retire());
+                let (_, link) = self.features.migration.links.remove(at);
+                self.retired_threads.push(link.retire());
             }
             match report {
                 Report::Connected => self.job_event(job, Event::Connected),
@@ -258,8 +259,8 @@ impl Requests {
         }
         match self.adopt_target(job, socket) {
             Ok(client) => {
-                self.migrating.ends.push((job, client));
-                self.migrating.targets.push(client);
+                self.features.migration.ends.push((job, client));
+                self.features.migration.targets.push(client);
                 self.job_event(job, Event::Established);
                 if !rest.is_empty() {
                     self.input(client.index, rest);

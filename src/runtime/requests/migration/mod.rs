@@ -25,8 +25,7 @@ use export::{Books, Exporter};
 use link::TargetAttempt;
 
 use super::Requests;
-use super::features::Feature;
-use super::message::Message;
+use super::features::{Feature, Tell};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -43,8 +42,39 @@ use crate::engine::transactions::Queued;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::allocator::Uncounted;
 
-pub(super) const FEATURE: Feature =
-    Feature { attend: Requests::attend_migrations, has_work: Requests::is_export_due, ..Feature::IDLE };
+impl Feature for Migrating {
+    type Message = MigrationMessage;
+
+    fn receive(requests: &mut Requests, from: CoreId, message: MigrationMessage) {
+        requests.migration_message(from, message);
+    }
+
+    fn attend(requests: &mut Requests) -> bool {
+        requests.attend_migrations()
+    }
+
+    fn end_turn(requests: &mut Requests) {
+        requests.feed_exports();
+    }
+
+    fn client_left(requests: &mut Requests, client: &crate::engine::client::Client) {
+        if client.migration.is_some() {
+            requests.migration_end_left(client.caller(requests.core.id).client);
+        }
+    }
+
+    fn has_work(requests: &Requests) -> bool {
+        requests.is_export_due()
+    }
+
+    fn naps(requests: &Requests) -> bool {
+        requests.exports_have_work()
+    }
+
+    fn work_between_turns(requests: &mut Requests, is_asked: bool) {
+        requests.walk_exports(is_asked);
+    }
+}
 
 /// Jobs are looked after so often.
 const TICK_MS: u64 = 100;
@@ -122,7 +152,7 @@ pub enum MigrationMessage {
 
 /// One core's part in migrations, and core 0's books of their connections.
 #[derive(Default)]
-pub(super) struct Migrating {
+pub struct Migrating {
     exports: Vec<Exporter>,
     pace: crate::runtime::persistence::pace::Pace,
     /// Cores that have said `Mark`, by job.
@@ -145,9 +175,6 @@ pub(super) struct Migrating {
     /// Cores that have still to answer `Prepare` or `Undo`.
     /// Jobs whose target has asked for the grant and does not know this node's epoch yet.
     asking: Vec<HexId>,
-    /// Jobs that wait for the disk, each with the number by which it is asked.
-    durable: Vec<(u64, HexId)>,
-    durable_last: u64,
     preparing: HashMap<HexId, usize>,
     dropping: HashMap<HexId, usize>,
     ticked_ms: u64,
@@ -163,14 +190,14 @@ impl Requests {
     fn tell_first(&mut self, message: MigrationMessage) {
         match self.core.id {
             CoreId::FIRST => self.migration_message(CoreId::FIRST, message),
-            _ => self.mesh.send(CoreId::FIRST, Message::Migration(Box::new(message))),
+            _ => Migrating::tell(self, CoreId::FIRST, message),
         }
     }
 
     fn tell_core(&mut self, core: CoreId, message: MigrationMessage) {
         match core == self.core.id {
             true => self.migration_message(core, message),
-            false => self.mesh.send(core, Message::Migration(Box::new(message))),
+            false => Migrating::tell(self, core, message),
         }
     }
 
@@ -246,11 +273,11 @@ impl Requests {
 
     /// The job at whose other end a client is (core 0).
     fn job_of(&self, client: ClientRef) -> Option<HexId> {
-        self.migrating.ends.iter().find(|(_, end)| *end == client).map(|(job, _)| *job)
+        self.features.migration.ends.iter().find(|(_, end)| *end == client).map(|(job, _)| *job)
     }
 
     fn end_of(&self, job: &HexId) -> Option<ClientRef> {
-        self.migrating.ends.iter().find(|(name, _)| name == job).map(|(_, end)| *end)
+        self.features.migration.ends.iter().find(|(name, _)| name == job).map(|(_, end)| *end)
     }
 
     /// A client has said CLUSTER SYNCSLOTS (core 0).
@@ -261,7 +288,7 @@ impl Requests {
         let refusal = match (job, Word::parse(said)) {
             (Some(job), Some(Word::Paused)) if self.must_be_durable() => return self.await_durable_import(job),
             (Some(job), Some(Word::RequestFailover)) => {
-                self.migrating.asking.push(job);
+                self.features.migration.asking.push(job);
                 self.grant_to_informed();
                 return;
             }
@@ -295,7 +322,7 @@ impl Requests {
 
     fn end_has_left(&mut self, client: ClientRef) {
         let Some(job) = self.job_of(client) else { return };
-        self.migrating.ends.retain(|(_, end)| *end != client);
+        self.features.migration.ends.retain(|(_, end)| *end != client);
         self.job_event(job, Event::Lost);
     }
 
@@ -369,7 +396,7 @@ impl Requests {
     /// Targets that have asked are granted their slots once they know this node's epoch: they claim with a later one. True when one was.
     fn grant_to_informed(&mut self) -> bool {
         let mut has_granted = false;
-        for job in std::mem::take(&mut self.migrating.asking) {
+        for job in std::mem::take(&mut self.features.migration.asking) {
             if self.is_handing_over() {
                 self.job_event(job, Event::Broken("A failover of the source is under way".to_owned()));
                 continue;
@@ -389,7 +416,7 @@ impl Requests {
                 is_informed
             });
             match is_informed {
-                Some(false) => self.migrating.asking.push(job),
+                Some(false) => self.features.migration.asking.push(job),
                 _ => {
                     self.job_event(job, Event::Heard(Word::RequestFailover));
                     has_granted = true;
@@ -401,15 +428,15 @@ impl Requests {
 
     /// Ends whatever leads to the other node.
     fn close_end(&mut self, job: HexId) {
-        if let Some(at) = self.migrating.links.iter().position(|(name, _)| *name == job) {
-            let (_, link) = self.migrating.links.remove(at);
-            self.retired_writers.push(link.cancel());
+        if let Some(at) = self.features.migration.links.iter().position(|(name, _)| *name == job) {
+            let (_, link) = self.features.migration.links.remove(at);
+            self.retired_threads.push(link.cancel());
         }
-        if self.migrating.books.remove(&job).is_some() {
+        if self.features.migration.books.remove(&job).is_some() {
             self.tell_all(|| MigrationMessage::Stop(job));
         }
         if let Some(client) = self.end_of(&job) {
-            self.migrating.ends.retain(|(name, _)| *name != job);
+            self.features.migration.ends.retain(|(name, _)| *name != job);
             self.tell_core(client.core, MigrationMessage::Close(client));
         }
     }
@@ -443,16 +470,16 @@ impl Requests {
         }
         let mut worked = self.attend_links();
         worked |= self.attend_exports();
-        worked |= !self.migrating.asking.is_empty() && self.grant_to_informed();
+        worked |= !self.features.migration.asking.is_empty() && self.grant_to_informed();
         let now_ms = self.core.clock.monotonic_us() / 1000;
-        let is_due = now_ms.saturating_sub(self.migrating.ticked_ms) >= TICK_MS;
+        let is_due = now_ms.saturating_sub(self.features.migration.ticked_ms) >= TICK_MS;
         let generation = self.core.node().cluster.as_deref().map_or(0, |cluster| cluster.generation());
-        if is_due || generation != self.migrating.generation {
-            self.migrating.generation = generation;
+        if is_due || generation != self.features.migration.generation {
+            self.features.migration.generation = generation;
             self.review_jobs();
         }
         if is_due && !self.core.paused_tick {
-            self.migrating.ticked_ms = now_ms;
+            self.features.migration.ticked_ms = now_ms;
             self.tick_jobs();
         }
         worked

@@ -62,7 +62,7 @@ impl Requests {
         let config = &self.core.config;
         let is_wanted = config.slots_rebalance && config.cluster_enabled && cores_count > 1;
         let is_wanted = is_wanted && !self.core.replication.role.is_replica();
-        let balance = &mut self.relocating.balance;
+        let balance = &mut self.features.relocation.balance;
         if !is_wanted {
             if balance.last.is_some() || !balance.answers.is_empty() {
                 *balance = Balance::default();
@@ -87,7 +87,7 @@ impl Requests {
     }
 
     pub(super) fn load_came(&mut self, load: CoreLoad) {
-        let balance = &mut self.relocating.balance;
+        let balance = &mut self.features.relocation.balance;
         let Some(answer) = balance.answers.get_mut(load.core.index()) else { return }; // switched off meanwhile
         *answer = Some(load);
         if balance.answers.iter().any(Option::is_none) {
@@ -98,7 +98,7 @@ impl Requests {
         balance.last = Some(reading);
         // Orders of the last period that still wait would be counted twice.
         if let Some(period) = period.filter(|_| !self.has_hand_overs()) {
-            let moves = self.relocating.balance.balancer.decide(&period.busy, &period.slots);
+            let moves = self.features.relocation.balance.balancer.decide(&period.busy, &period.slots);
             self.order_moves(&moves);
         }
     }

@@ -50,7 +50,7 @@ use balance::{Balance, CoreLoad};
 use outstanding::Outstanding;
 
 use super::Requests;
-use super::features::Feature;
+use super::features::{Feature, Tell, recording, replication};
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -61,16 +61,27 @@ use crate::engine::tracking;
 use crate::persistence::append_only::orders::SwitchKind;
 use crate::runtime::batch::ReplyTarget;
 
-pub(super) const FEATURE: Feature = Feature {
-    attend: Requests::attend_relocations,
-    naps: Requests::awaits_relocation,
-    tick: |requests| {
+impl Feature for Relocating {
+    type Message = RelocationMessage;
+
+    fn receive(requests: &mut Requests, _: CoreId, message: RelocationMessage) {
+        requests.relocation_message(message);
+    }
+
+    fn tick(requests: &mut Requests) {
         if requests.core.id == CoreId::FIRST {
             requests.tick_rebalancing();
         }
-    },
-    ..Feature::IDLE
-};
+    }
+
+    fn attend(requests: &mut Requests) -> bool {
+        requests.attend_relocations()
+    }
+
+    fn naps(requests: &Requests) -> bool {
+        requests.awaits_relocation()
+    }
+}
 
 /// An order that could not be carried out for so long is given up.
 const PATIENCE_MS: u64 = 10_000;
@@ -165,7 +176,7 @@ struct Current {
 
 /// One core's part, and core 0's books.
 #[derive(Default)]
-pub(super) struct Relocating {
+pub struct Relocating {
     /// The giver: slots that a walk is to go through.
     preparing: Option<(u64, Box<SlotSet>)>,
     has_marked: bool,
@@ -196,7 +207,7 @@ impl Requests {
     fn tell(&mut self, core: CoreId, message: RelocationMessage) {
         match core == self.core.id {
             true => self.relocation_message(message),
-            false => self.mesh.send(core, Message::Relocation(Box::new(message))),
+            false => <Relocating as Tell>::tell(self, core, message),
         }
     }
 
@@ -221,7 +232,7 @@ impl Requests {
             Said::AskLoad => self.say_load(),
             Said::Load(load) => self.load_came(*load),
             Said::Prepare { number, slots } => {
-                self.relocating.preparing = Some((number, slots));
+                self.features.relocation.preparing = Some((number, slots));
                 self.go_on_preparing();
             }
             Said::Hold(relocation) => self.hold_for(relocation),
@@ -229,7 +240,7 @@ impl Requests {
             Said::Install { number, moved } => {
                 let is_this = self.core.relocation.as_ref().is_some_and(|relocation| relocation.number == number);
                 assert!(is_this, "slots come while requests for them are held back");
-                self.relocating.arrived = Some(moved);
+                self.features.relocation.arrived = Some(moved);
                 self.install_if_marked();
             }
             Said::Release { number, has_moved } => self.release(number, has_moved),
@@ -249,16 +260,16 @@ impl Requests {
     /// Whether something is to be looked at again in a moment.
     #[inline]
     pub fn awaits_relocation(&self) -> bool {
-        self.is_relocating() || self.relocating.preparing.is_some() || self.has_hand_overs()
+        self.is_relocating() || self.features.relocation.preparing.is_some() || self.has_hand_overs()
     }
 
     /// Goes on with what waits for something, each turn. True when there was something to do.
     fn attend_relocations(&mut self) -> bool {
         let mut worked = false;
-        if self.relocating.preparing.is_some() {
+        if self.features.relocation.preparing.is_some() {
             worked |= self.go_on_preparing();
         }
-        if self.is_relocating() && !self.relocating.has_marked {
+        if self.is_relocating() && !self.features.relocation.has_marked {
             worked |= self.mark_if_possible();
         }
         if self.core.id == CoreId::FIRST && self.has_hand_overs() {
@@ -268,9 +279,9 @@ impl Requests {
     }
 
     fn go_on_preparing(&mut self) -> bool {
-        let Some((number, slots)) = self.relocating.preparing.take() else { return false };
+        let Some((number, slots)) = self.features.relocation.preparing.take() else { return false };
         if !self.core.keyspace.walk_first(&slots) {
-            self.relocating.preparing = Some((number, slots));
+            self.features.relocation.preparing = Some((number, slots));
             return false;
         }
         self.tell(CoreId::FIRST, RelocationMessage::Ready(number));
@@ -279,7 +290,7 @@ impl Requests {
 
     fn hold_for(&mut self, relocation: Box<Relocation>) {
         assert!(self.core.relocation.is_none(), "one relocation at a time");
-        let relocating = &mut self.relocating;
+        let relocating = &mut self.features.relocation;
         (relocating.has_marked, relocating.has_given) = (false, false);
         relocating.dropped.clear();
         self.core.relocation = Some(relocation);
@@ -294,17 +305,22 @@ impl Requests {
             return false;
         }
         let waits_for_others = self.core.id == CoreId::FIRST
-            && self.relocating.current.as_ref().is_some_and(|current| !current.outstanding.only_one_mark_is_missing());
+            && self
+                .features
+                .relocation
+                .current
+                .as_ref()
+                .is_some_and(|current| !current.outstanding.only_one_mark_is_missing());
         !waits_for_others && !self.execs.iter().any(|(_, exec)| exec.concerns(relocation, self.core.id))
     }
 
     fn mark_if_possible(&mut self) -> bool {
-        if self.relocating.has_marked || !self.may_mark() {
+        if self.features.relocation.has_marked || !self.may_mark() {
             return false;
         }
         let Some(relocation) = &self.core.relocation else { return false };
         let (number, from, to) = (relocation.number, relocation.from, relocation.to);
-        self.relocating.has_marked = true;
+        self.features.relocation.has_marked = true;
         self.tell(from, RelocationMessage::Mark(number));
         self.tell(to, RelocationMessage::Mark(number));
         self.tell(CoreId::FIRST, RelocationMessage::Marked(number));
@@ -313,26 +329,26 @@ impl Requests {
 
     fn marked_by_core(&mut self, number: u64) {
         // Behind the end of one that was called off.
-        if number > self.relocating.last {
-            *self.relocating.marks.entry(number).or_default() += 1;
+        if number > self.features.relocation.last {
+            *self.features.relocation.marks.entry(number).or_default() += 1;
             self.give_if_marked();
             self.install_if_marked();
         }
     }
 
     fn have_all_marked(&self, number: u64) -> bool {
-        self.relocating.marks.get(&number).is_some_and(|marks| *marks == self.core.facts.cores_count)
+        self.features.relocation.marks.get(&number).is_some_and(|marks| *marks == self.core.facts.cores_count)
     }
 
     /// The giver: gives, once nothing more about the slots can come.
     fn give_if_marked(&mut self) {
         let Some(relocation) = &self.core.relocation else { return };
         let (number, to) = (relocation.number, relocation.to);
-        if relocation.from != self.core.id || self.relocating.has_given || !self.have_all_marked(number) {
+        if relocation.from != self.core.id || self.features.relocation.has_given || !self.have_all_marked(number) {
             return;
         }
         let slots = relocation.slots.clone();
-        self.relocating.has_given = true;
+        self.features.relocation.has_given = true;
         if let Some(why) = self.obstacle_here(&slots) {
             return self.tell(CoreId::FIRST, RelocationMessage::Refused { number, why });
         }
@@ -341,7 +357,7 @@ impl Requests {
             tracking::broadcast(&mut self.core);
         }
         self.carry_out_effects();
-        self.feed_log();
+        replication::log::feed(self);
         let moved = Box::new(relocation::take(&mut self.core, &slots, to));
         let others: Vec<CoreId> = self.mesh.others().collect();
         others.into_iter().for_each(|core| self.tell(core, RelocationMessage::Behind(number)));
@@ -349,8 +365,8 @@ impl Requests {
         match self.core.journal.is_for(JournalReader::File) {
             true => {
                 let position = self.core.journal.position();
-                self.relocating.given.push_back((position, number));
-                self.appending.recorder.sync_until(position);
+                self.features.relocation.given.push_back((position, number));
+                recording::recorder(self).sync_until(position);
             }
             false => self.tell(CoreId::FIRST, RelocationMessage::Safe(number)),
         }
@@ -371,7 +387,7 @@ impl Requests {
     /// The giver has not given yet: it does not any more.
     fn call_off(&mut self, number: u64) {
         let is_this = self.core.relocation.as_ref().is_some_and(|relocation| relocation.number == number);
-        if is_this && !std::mem::replace(&mut self.relocating.has_given, true) {
+        if is_this && !std::mem::replace(&mut self.features.relocation.has_given, true) {
             let why = "a core does not come to it";
             self.tell(CoreId::FIRST, RelocationMessage::Refused { number, why });
         }
@@ -384,13 +400,13 @@ impl Requests {
         if relocation.to != self.core.id || !self.have_all_marked(number) {
             return;
         }
-        let Some(moved) = self.relocating.arrived.take() else { return };
+        let Some(moved) = self.features.relocation.arrived.take() else { return };
         let slots = relocation.slots.clone();
         if self.core.journal.is_for(JournalReader::File) {
-            self.switch_file(SwitchKind::HandOver(number));
+            recording::switch_file(self, SwitchKind::HandOver(number));
         }
         relocation::put(&mut self.core, &slots, *moved);
-        let dropped = std::mem::take(&mut self.relocating.dropped);
+        let dropped = std::mem::take(&mut self.features.relocation.dropped);
         if !dropped.is_empty() {
             self.drop_slots(&dropped);
         }
@@ -402,14 +418,14 @@ impl Requests {
     pub(super) fn drop_on_arrival(&mut self, slots: &SlotSet) {
         let Some(relocation) = &self.core.relocation else { return };
         if relocation.to == self.core.id && relocation.slots.overlaps(slots) {
-            self.relocating.dropped.extend(slots.iter().filter(|slot| relocation.slots.contains(*slot)));
+            self.features.relocation.dropped.extend(slots.iter().filter(|slot| relocation.slots.contains(*slot)));
         }
     }
 
     /// A client of this core has gone, or its peer says nothing more, and all cores are told: the taker may be told too early.
     pub(super) fn tell_again_that_it_left(&mut self, client: ClientRef) {
         if self.is_relocating() {
-            self.relocating.left.push(client);
+            self.features.relocation.left.push(client);
         }
     }
 
@@ -422,7 +438,7 @@ impl Requests {
             self.core.stats.slots_relocated += count as u64;
         }
         relocation::end(&mut self.core, has_moved);
-        for client in std::mem::take(&mut self.relocating.left) {
+        for client in std::mem::take(&mut self.features.relocation.left) {
             let is_here = self.core.own_client(client).is_some();
             match (is_here, to == self.core.id) {
                 (true, true) => self.end_wait(client),
@@ -431,16 +447,16 @@ impl Requests {
                 (false, false) => self.mesh.send(to, Message::ClientLeft(client)),
             }
         }
-        assert!(self.relocating.arrived.is_none(), "what has come is put in before the end");
-        self.relocating.marks.remove(&number);
-        self.relocating.last = number;
+        assert!(self.features.relocation.arrived.is_none(), "what has come is put in before the end");
+        self.features.relocation.marks.remove(&number);
+        self.features.relocation.last = number;
         self.pause_changed = true;
     }
 
     /// The append-only file of this core is safe up to a position: so may be what it had recorded when it gave slots away.
     #[inline]
     pub(super) fn tell_what_is_safe(&mut self, position: u64) {
-        while let Some((_, number)) = self.relocating.given.pop_front_if(|(wanted, _)| *wanted <= position) {
+        while let Some((_, number)) = self.features.relocation.given.pop_front_if(|(wanted, _)| *wanted <= position) {
             self.tell(CoreId::FIRST, RelocationMessage::Safe(number));
         }
     }

@@ -16,6 +16,7 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::features::{files, loading, replication, shutdown, snapshots};
 
 impl Requests {
     /// Has these slots of this node change to a core, those of each other core together (core 0). What cannot be done for a while is
@@ -26,13 +27,13 @@ impl Requests {
 
     /// Whether slots are changing their core, or are about to (core 0).
     pub fn has_hand_overs(&self) -> bool {
-        self.relocating.current.is_some() || !self.relocating.wanted.is_empty()
+        self.features.relocation.current.is_some() || !self.features.relocation.wanted.is_empty()
     }
 
     pub(super) fn want(&mut self, slots: Box<SlotSet>, to: CoreId, target: Option<ReplyTarget>) {
         assert!(self.core.id == CoreId::FIRST, "core 0 has the orders");
         let deadline_ms = self.now_ms() + PATIENCE_MS;
-        self.relocating.wanted.push_back(Wanted { slots, to, target, deadline_ms });
+        self.features.relocation.wanted.push_back(Wanted { slots, to, target, deadline_ms });
         self.begin_relocation();
     }
 
@@ -60,7 +61,7 @@ impl Requests {
             // Its connection is in use here: it is looked at when the turn ends.
             CoreId::FIRST => {
                 let deadline_ms = self.now_ms() + PATIENCE_MS;
-                self.relocating.wanted.push_back(Wanted { slots, to, target: Some(target), deadline_ms });
+                self.features.relocation.wanted.push_back(Wanted { slots, to, target: Some(target), deadline_ms });
             }
             _ => self.tell(CoreId::FIRST, RelocationMessage::Ask { slots, to, target }),
         }
@@ -68,14 +69,13 @@ impl Requests {
 
     /// What keeps slots from being relocated now; and whether that may pass.
     fn obstacle(&mut self, slots: &SlotSet) -> Option<(&'static str, bool)> {
-        let is_loading =
-            self.core.disk.loading || self.underway.is_some() || self.next_reload.is_some() || !self.reloads.is_empty();
-        let begins_snapshot = self.is_save_next() || self.is_cut_beginning();
-        let (ends, has_save) = (self.ending.is_some() || self.files.holds_node(), self.save.is_some());
-        let lacks_base = self.awaits_base();
-        let is_behind = !self.has_caught_up();
+        let is_loading = self.core.disk.loading || !loading::is_idle(self);
+        let begins_snapshot = snapshots::has_next(self) || snapshots::is_cut_beginning(self);
+        let (ends, has_save) = (shutdown::is_under_way(self), snapshots::current(self).is_some());
+        let lacks_base = self.core.awaits_base();
+        let is_behind = replication::primary::is_behind(self);
         // What a taker records waits in its memory meanwhile: one after the other.
-        let waits_for_file = self.files.has_hand_over();
+        let waits_for_file = files::does_taker_wait(self);
         let node = self.core.node();
         let jobs = &node.migrations;
         let moves_away = jobs.open(End::Export).chain(jobs.open(End::Import)).any(|job| job.slots.overlaps(slots));
@@ -98,8 +98,8 @@ impl Requests {
 
     pub(super) fn attend_orders(&mut self) -> bool {
         let now_ms = self.now_ms();
-        let is_over = self.relocating.wanted.front().is_some_and(|wanted| wanted.deadline_ms <= now_ms);
-        let Some(current) = &mut self.relocating.current else {
+        let is_over = self.features.relocation.wanted.front().is_some_and(|wanted| wanted.deadline_ms <= now_ms);
+        let Some(current) = &mut self.features.relocation.current else {
             self.begin_relocation();
             return true;
         };
@@ -119,20 +119,20 @@ impl Requests {
     /// Begins with the next order, or with the next giver of the one at hand.
     fn begin_relocation(&mut self) {
         // The pieces of a transaction at the barrier must find their keys where they are.
-        while self.relocating.current.is_none()
+        while self.features.relocation.current.is_none()
             && !self.core.pause.is_at_barrier
-            && let Some(wanted) = self.relocating.wanted.front_mut()
+            && let Some(wanted) = self.features.relocation.wanted.front_mut()
         {
             let (owners, to) = (&self.core.owners, wanted.to);
             let rest: SlotSet = wanted.slots.iter().filter(|slot| owners.owner(*slot) != to).collect();
             let Some(giver) = rest.iter().next().map(|slot| owners.owner(slot)) else {
-                let target = self.relocating.wanted.pop_front().and_then(|wanted| wanted.target);
+                let target = self.features.relocation.wanted.pop_front().and_then(|wanted| wanted.target);
                 self.answer_order(target, None);
                 continue;
             };
             let slots = Box::new(rest.iter().filter(|slot| owners.owner(*slot) == giver).collect());
             *wanted.slots = rest;
-            self.relocating.current = Some(Box::new(Current {
+            self.features.relocation.current = Some(Box::new(Current {
                 relocation: Relocation { number: 0, slots, from: giver, to },
                 stage: Stage::Prepares,
                 held_ns: 0,
@@ -145,14 +145,14 @@ impl Requests {
     }
 
     fn prepare(&mut self) {
-        let Some(current) = &self.relocating.current else { return };
+        let Some(current) = &self.features.relocation.current else { return };
         let slots = current.relocation.slots.clone();
         if let Some((why, passes)) = self.obstacle(&slots) {
             return self.is_in_the_way(why, passes);
         }
-        self.relocating.numbers += 1;
-        let number = self.relocating.numbers;
-        let Some(current) = &mut self.relocating.current else { return };
+        self.features.relocation.numbers += 1;
+        let number = self.features.relocation.numbers;
+        let Some(current) = &mut self.features.relocation.current else { return };
         (current.relocation.number, current.stage) = (number, Stage::Prepares);
         let giver = current.relocation.from;
         self.tell(giver, RelocationMessage::Prepare { number, slots });
@@ -160,7 +160,7 @@ impl Requests {
 
     fn is_in_the_way(&mut self, why: &'static str, passes: bool) {
         let now_ms = self.now_ms();
-        let Some(current) = &mut self.relocating.current else { return };
+        let Some(current) = &mut self.features.relocation.current else { return };
         current.failures += u32::from(matches!(current.stage, Stage::Holds { .. }));
         let at_ms = now_ms + (RETRY_AFTER_MS << current.failures.min(RETRY_DOUBLINGS_MAX));
         (current.stage, current.why) = (Stage::Retries { at_ms }, why);
@@ -170,11 +170,11 @@ impl Requests {
     }
 
     fn give_order_up(&mut self) {
-        let Some(current) = self.relocating.current.take() else { return };
+        let Some(current) = self.features.relocation.current.take() else { return };
         let Current { relocation: Relocation { slots, from, to, .. }, why, .. } = *current;
         let (count, from, to) = (slots.count(), from.index(), to.index());
         tracing::debug!("{count} slots stay on core {from} and do not go to core {to}: {why}");
-        let target = self.relocating.wanted.pop_front().and_then(|wanted| wanted.target);
+        let target = self.features.relocation.wanted.pop_front().and_then(|wanted| wanted.target);
         self.answer_order(target, Some(why));
         // The next one in the next turn: this may have been called from anywhere.
     }
@@ -193,7 +193,7 @@ impl Requests {
     }
 
     fn current(&mut self, number: u64) -> Option<&mut Current> {
-        self.relocating.current.as_deref_mut().filter(|current| current.relocation.number == number)
+        self.features.relocation.current.as_deref_mut().filter(|current| current.relocation.number == number)
     }
 
     pub(super) fn giver_is_ready(&mut self, number: u64) {
@@ -239,7 +239,7 @@ impl Requests {
     }
 
     fn end_relocation(&mut self) {
-        let Some(current) = self.relocating.current.take() else { return };
+        let Some(current) = self.features.relocation.current.take() else { return };
         let Current { relocation: Relocation { number, slots, from, to }, held_ns, .. } = *current;
         self.tell_every_core(|| RelocationMessage::Release { number, has_moved: true });
         let us = self.core.nanos.now_ns().saturating_sub(held_ns) / 1000;
@@ -256,7 +256,6 @@ impl Requests {
 
     /// The giver's changes are safe: the taker may have its file.
     pub(super) fn giver_is_safe(&mut self, number: u64) {
-        self.files.givers_are_safe.insert(number);
-        self.advance_files();
+        files::giver_is_safe(self, number);
     }
 }

@@ -1,4 +1,6 @@
-//! Loading: how far it is, and what was read.
+//! Loading, without I/O: how far it is, and what was read. `machine` says what happens in which order.
+
+pub mod machine;
 
 use crate::base::clock::UnixMillis;
 

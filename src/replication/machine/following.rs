@@ -1,0 +1,345 @@
+//! This node as a replica: the link to its primary, from the first attempt to its loss.
+//!
+//! ```text
+//! Down        an attempt begins at once after REPLICAOF or a loss, and a second after one that has failed
+//! Connecting  the `handshake`
+//! Syncing     the primary's data are received. Then all cores load them, in place of what they had
+//! Up          the stream is applied, and acknowledged
+//! ```
+//!
+//! When the link is lost, the history and the place in it stay, and the primary is asked for what follows. Once it has
+//! said that all data will come instead, they are of no use. The old data are served until the new ones are loaded.
+
+use super::applying::Applying;
+use super::{Action, Closing, Context, hand_over};
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::UnixMillis;
+use crate::base::hex::HexId;
+use crate::replication::history::{History, HistoryFacts};
+use crate::replication::upstream::{FollowOrder, LinkState, Transfer};
+use crate::resp::write_request;
+
+/// After an attempt that has failed, the next one waits so long.
+const RETRY_AFTER_MS: u64 = 1000;
+/// The primary hears at least so often how far this node is.
+const ACKNOWLEDGE_AFTER_MS: u64 = 1000;
+
+/// The data of a full synchronisation stand at this place of this history.
+#[derive(Clone, Copy, Debug)]
+pub struct FullSync {
+    pub id: HexId,
+    pub place: u64,
+}
+
+/// How far the link is.
+#[derive(Clone, Copy, Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    /// An attempt must begin, not before this time in monotonic milliseconds.
+    Due(u64),
+    Attempting,
+    /// The primary's data have come, and their link waits.
+    HasData,
+    /// The stream comes over this connection.
+    Linked(ClientRef),
+}
+
+/// What the primary is told.
+#[derive(Default)]
+struct Acks {
+    /// The primary wants to know when everything up to here is applied.
+    wanted: Option<u64>,
+    /// When it was last told, in monotonic milliseconds.
+    told_ms: u64,
+    /// Up to where the append-only files have the stream on the disk, and up to where the cores were asked about that.
+    durable: Option<u64>,
+    asked: Option<u64>,
+}
+
+/// The state of the machine, beside `Upstream` in the books.
+#[derive(Default)]
+pub struct Following {
+    stage: Stage,
+    /// Data that have come and are not loaded. If their loading has begun, they stay when the link is given up.
+    data: Option<FullSync>,
+    is_loading: bool,
+    pub applying: Applying,
+    acks: Acks,
+}
+
+impl Following {
+    // ---- attempts ----------------------------------------------------------------------------------------------------
+
+    /// The node has another primary, or none any more.
+    pub fn follow(&mut self, cx: &mut Context<'_>, order: FollowOrder) {
+        self.drop_link(cx);
+        match order {
+            FollowOrder::Begin => self.stage = Stage::Due(0),
+            FollowOrder::End => cx.close_replicas(),
+        }
+    }
+
+    /// Gives up whatever there is of a link.
+    pub fn drop_link(&mut self, cx: &mut Context<'_>) {
+        match std::mem::take(&mut self.stage) {
+            Stage::Attempting => cx.actions.push(Action::CancelAttempt),
+            Stage::HasData if !self.is_loading => {
+                self.data = None;
+                cx.actions.push(Action::DiscardData);
+            }
+            Stage::Linked(client) => cx.actions.push(Action::Close(client, Closing::Obsolete)),
+            Stage::Idle | Stage::Due(_) | Stage::HasData => {}
+        }
+        cx.actions.push(Action::CutStreamOff);
+    }
+
+    /// Whether an attempt waits for [`Following::begin_if_due`].
+    #[inline]
+    pub fn awaits_attempt(&self) -> bool {
+        matches!(self.stage, Stage::Due(_))
+    }
+
+    /// Begins an attempt if it is time. No data must be loading, and the log must have everything that the cores have
+    /// recorded as those of a primary.
+    pub fn begin_if_due(&mut self, cx: &mut Context<'_>) {
+        let (place, id) = (cx.books.place_of_all(), cx.books.history.id);
+        let is_due = matches!(self.stage, Stage::Due(due_ms) if due_ms <= cx.now_ms());
+        let Some(upstream) = cx.books.upstream.as_mut().filter(|_| is_due) else { return };
+        self.stage = Stage::Attempting;
+        (upstream.link, upstream.transfer) = (LinkState::Connecting, Transfer::default());
+        tracing::info!("Connecting to MASTER {}:{}", upstream.host, upstream.port);
+        tracing::info!("MASTER <-> REPLICA sync started");
+        cx.actions.push(Action::Connect { known: upstream.resumes.then_some((id, place)) });
+    }
+
+    /// The attempt has failed, or its socket. This is a line for the log.
+    pub fn failed(&mut self, cx: &mut Context<'_>, line: &str) {
+        tracing::warn!("{line}");
+        self.link_is_down(cx, cx.now_ms() + RETRY_AFTER_MS);
+    }
+
+    /// The primary does not want this node now. This is a line for the log.
+    pub fn refused(&mut self, cx: &mut Context<'_>, line: &str) {
+        self.failed(cx, line);
+        hand_over::refused(cx);
+    }
+
+    /// The stream goes on where this node is. `id` is the primary's name for the history. Call [`Following::linked`] next.
+    pub fn continues(&mut self, cx: &mut Context<'_>, id: Option<HexId>) {
+        hand_over::accepted(cx);
+        tracing::info!("Successful partial resynchronization with master.");
+        if let Some(id) = id.filter(|id| *id != cx.books.history.id) {
+            let place = cx.books.place_of_all();
+            cx.books.history.follow(id, place);
+            tracing::info!("Master replication ID changed to {id}");
+            cx.close_replicas();
+        }
+        tracing::info!("MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization.");
+    }
+
+    // ---- full synchronisation ----------------------------------------------------------------------------------------
+
+    /// All data will come, so this node's place in its history is of no use any more.
+    pub fn full_sync_begins(&mut self, cx: &mut Context<'_>) {
+        hand_over::accepted(cx);
+        let Some(upstream) = &mut cx.books.upstream else { return };
+        upstream.link = LinkState::Syncing;
+        if std::mem::take(&mut upstream.resumes) {
+            tracing::info!("Discarding previously cached master state.");
+        }
+        cx.actions.push(Action::CutStreamOff);
+    }
+
+    /// All data have come.
+    pub fn received(&mut self, data: FullSync) {
+        (self.stage, self.data) = (Stage::HasData, Some(data));
+    }
+
+    /// Whether data have come that wait to be loaded, or are being loaded.
+    #[inline]
+    pub fn has_data(&self) -> bool {
+        self.data.is_some()
+    }
+
+    /// Whether data have come that wait to be loaded.
+    #[inline]
+    pub fn awaits_loading(&self) -> bool {
+        self.has_data() && !self.is_loading
+    }
+
+    /// The data are about to be loaded, so this node's replicas need others.
+    pub fn announce_loading(&mut self, cx: &mut Context<'_>) {
+        cx.close_replicas();
+    }
+
+    /// The cores begin to load the data.
+    pub fn begin_loading(&mut self, cx: &mut Context<'_>) {
+        self.is_loading = true;
+        if let Some(upstream) = &mut cx.books.upstream {
+            upstream.transfer.is_loading = true;
+        }
+    }
+
+    /// The cores have loaded the data, which say this about themselves. Returns true if their link is still wanted. Call
+    /// [`Following::linked`] then.
+    pub fn loaded(&mut self, cx: &mut Context<'_>, facts: HistoryFacts) -> bool {
+        self.is_loading = false;
+        let Some(FullSync { id, place }) = self.data.take() else { return false };
+        let is_wanted = matches!(self.stage, Stage::HasData);
+        let books = &mut *cx.books;
+        books.history = History::with_id(id);
+        books.log.restart_at(place);
+        books.stream_db = facts.db.unwrap_or(0);
+        tracing::info!("MASTER <-> REPLICA sync: Finished with success");
+        // The stream goes on from here, perhaps that of another primary. Without one, this node's own history does.
+        match &mut books.upstream {
+            Some(upstream) => {
+                (upstream.resumes, upstream.is_diverged) = (true, false);
+                (upstream.has_synced, upstream.applied) = (is_wanted, place);
+            }
+            None => books.history.shift(place, cx.random),
+        }
+        is_wanted
+    }
+
+    /// The data were damaged, and the cores have deleted all keys.
+    pub fn not_loaded(&mut self, cx: &mut Context<'_>) {
+        (self.is_loading, self.data) = (false, None);
+        cx.books.history.replace(cx.random);
+        self.failed(cx, "The data of the master are given up");
+    }
+
+    // ---- the stream --------------------------------------------------------------------------------------------------
+
+    /// The stream comes over this connection from now on. With `awaits_ack`, the primary sends nothing before it hears
+    /// that its data have come.
+    pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
+        cx.books.log.keep();
+        self.stage = Stage::Linked(client);
+        self.applying.begin(cx.cores_count, cx.books.place_of_all());
+        self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
+        let applied = self.applying.place(cx.books.place_of_all());
+        if let Some(upstream) = &mut cx.books.upstream {
+            (upstream.link, upstream.down_since, upstream.last_io) = (LinkState::Up, None, cx.clock.unix());
+            (upstream.resumes, upstream.has_synced, upstream.is_diverged) = (true, true, false);
+            (upstream.transfer, upstream.applied) = (Transfer::default(), applied);
+        }
+        cx.actions.push(Action::PublishRole);
+        if awaits_ack {
+            self.acknowledge(cx, u64::MAX);
+        }
+    }
+
+    /// The connection over which the stream comes.
+    #[inline]
+    pub fn client(&self) -> Option<ClientRef> {
+        if let Stage::Linked(client) = self.stage { Some(client) } else { None }
+    }
+
+    /// That connection is gone.
+    pub fn left(&mut self, cx: &mut Context<'_>) {
+        cx.actions.push(Action::CutStreamOff);
+        tracing::warn!("Connection with master lost.");
+        tracing::info!("Caching the disconnected master state.");
+        self.link_is_down(cx, 0);
+        if let Some(upstream) = &cx.books.upstream {
+            tracing::info!("Reconnecting to MASTER {}:{}", upstream.host, upstream.port);
+        }
+    }
+
+    /// This node does not have what its history says. It asks for all data again, or its replicas do.
+    pub fn begin_anew(&mut self, cx: &mut Context<'_>) {
+        let Some(upstream) = &mut cx.books.upstream else {
+            cx.books.history.replace(cx.random);
+            return cx.close_replicas();
+        };
+        upstream.is_diverged = true;
+        if std::mem::take(&mut upstream.resumes) {
+            self.follow(cx, FollowOrder::Begin);
+        }
+    }
+
+    /// Does the periodic work. `heard` is when the last byte of the stream has come.
+    pub fn tick(&mut self, cx: &mut Context<'_>, heard: UnixMillis) {
+        let Some(upstream) = &mut cx.books.upstream else { return };
+        match self.stage {
+            Stage::Idle => self.stage = Stage::Due(0),
+            Stage::Linked(client) => {
+                upstream.last_io = heard;
+                if cx.clock.unix().since(heard) > i64::from(cx.config.repl_timeout) * 1000 {
+                    tracing::warn!("MASTER timeout: no data nor PING received...");
+                    cx.actions.push(Action::Close(client, Closing::Silent));
+                }
+                if cx.now_ms().saturating_sub(self.acks.told_ms) >= ACKNOWLEDGE_AFTER_MS {
+                    self.acknowledge(cx, u64::MAX);
+                }
+            }
+            Stage::Due(_) | Stage::Attempting | Stage::HasData => {}
+        }
+    }
+
+    // ---- acknowledgements --------------------------------------------------------------------------------------------
+
+    /// The stream asks for an acknowledgement at this place.
+    pub fn ack_is_wanted(&mut self, place: u64) {
+        self.acks.wanted = Some(place);
+    }
+
+    /// Whether an acknowledgement waits for [`Following::acknowledge_if_applied`].
+    #[inline]
+    pub fn owes_ack(&self) -> bool {
+        self.acks.wanted.is_some()
+    }
+
+    /// Sends the acknowledgement that the stream has asked for, if all cores have come to its place.
+    pub fn acknowledge_if_applied(&mut self, cx: &mut Context<'_>) {
+        let applied = self.applying.place(cx.books.place_of_all());
+        if let Some(wanted) = self.acks.wanted.take_if(|wanted| applied >= *wanted) {
+            self.acknowledge(cx, wanted);
+        }
+    }
+
+    /// What the cores were asked about is on the disk, or there are no files.
+    pub fn is_durable(&mut self, cx: &mut Context<'_>, has_files: bool) {
+        let Some(asked) = self.acks.asked.take() else { return };
+        self.acks.durable = has_files.then_some(asked);
+        if has_files {
+            // A client of the primary may wait for it.
+            self.send_ack(cx, u64::MAX);
+        }
+    }
+
+    /// Tells the primary what this node has up to a place, and asks the cores what is on the disk.
+    fn acknowledge(&mut self, cx: &mut Context<'_>, up_to: u64) {
+        self.send_ack(cx, up_to);
+        let applied = Some(self.applying.place(cx.books.place_of_all()));
+        if cx.has_files && self.acks.asked.is_none() && self.acks.durable != applied {
+            self.acks.asked = applied;
+            cx.actions.push(Action::AwaitDurable);
+        }
+    }
+
+    fn send_ack(&mut self, cx: &mut Context<'_>, up_to: u64) {
+        let Some(client) = self.client().filter(|_| !cx.holds_acks) else { return };
+        self.acks.told_ms = cx.now_ms();
+        let place = self.applying.place(cx.books.place_of_all()).min(up_to);
+        let (durable, place) = (self.acks.durable.map(|durable| durable.min(place).to_string()), place.to_string());
+        let mut words: Vec<&[u8]> = vec![b"REPLCONF", b"ACK", place.as_bytes()];
+        words.extend(durable.iter().flat_map(|durable| [&b"FACK"[..], durable.as_bytes()]));
+        let mut bytes = Vec::new();
+        write_request(&mut bytes, words.into_iter());
+        cx.actions.push(Action::Send(client, bytes));
+    }
+
+    /// There is no link and no attempt any more. The next one is due at this time.
+    fn link_is_down(&mut self, cx: &mut Context<'_>, due_ms: u64) {
+        self.stage = Stage::Idle;
+        let Some(upstream) = &mut cx.books.upstream else { return };
+        if upstream.link == LinkState::Up {
+            upstream.down_since = Some(cx.clock.unix());
+        }
+        (upstream.link, upstream.transfer, self.stage) = (LinkState::Down, Transfer::default(), Stage::Due(due_ms));
+        cx.actions.push(Action::PublishRole);
+    }
+}

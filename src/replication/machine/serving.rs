@@ -1,0 +1,381 @@
+//! This node's replicas, from their PSYNC to the log.
+//!
+//! A replica that misses no more than the log has gets `+CONTINUE`, and reads on at once. The others wait for a snapshot.
+//! They wait for `repl-diskless-sync-delay`, so that several share one. From its cut on, the log is kept for them.
+
+use hashbrown::HashSet;
+
+use super::{Action, Closing, Context};
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::UnixMillis;
+use crate::base::hex::HexId;
+use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::state::{Hold, Replication, Role};
+use crate::resp::write_request;
+
+/// How much of the log a replica's connection holds at most. This is enough to keep its socket busy.
+const WINDOW_BYTES: usize = 256 << 10;
+
+/// How a snapshot gets to replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// It goes to their sockets while it is made. A replica acknowledges it before it gets the log.
+    Stream,
+    /// It goes to the file first: `repl-diskless-sync` is no, or one of them cannot find the end of a stream.
+    File,
+}
+
+/// The connections of replicas.
+pub trait Outputs {
+    /// The bytes that have not been sent to a replica. `None` if its connection is being closed.
+    fn unsent_bytes(&self, replica: ClientRef) -> Option<usize>;
+
+    fn push(&mut self, replica: ClientRef, bytes: &[u8]);
+
+    /// So many bytes wait for this replica, in its connection and in the log.
+    fn note_waiting(&mut self, replica: &Replica, bytes: u64);
+}
+
+/// The state of the machine, beside the list of replicas in the books.
+#[derive(Default)]
+pub struct Serving {
+    /// What stands behind the snapshot that is streamed.
+    mark: Option<HexId>,
+    /// The replicas that have acknowledged this snapshot before its end was reported.
+    confirmed: HashSet<u64>,
+    /// The snapshot is in its file. It is sent when nothing else is on its way to those who wait for it.
+    is_file_ready: bool,
+    /// When the replicas that wait last got an empty line, in seconds.
+    comforted_s: i64,
+    /// When the log last got a PING, in monotonic milliseconds.
+    pinged_ms: u64,
+}
+
+impl Serving {
+    // ---- replicas come and go ----------------------------------------------------------------------------------------
+
+    /// A client asks to be a replica, in its request with this sequence number.
+    pub fn asks(&mut self, cx: &mut Context<'_>, mut replica: Replica, sequence: u32, request: &SyncRequest) {
+        let client = replica.client;
+        let answer = |line: &str| Action::Answer { client, sequence, bytes: line.into() };
+        if cx.books.failover.is_some() {
+            return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while failing over\r\n"));
+        }
+        if cx.books.role() == (Role::Replica { is_linked: false }) {
+            return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while not connected with my master\r\n"));
+        }
+        tracing::info!("Replica {} asks for synchronization", replica.name());
+        replica.is_old = *request == SyncRequest::Sync;
+        cx.actions.push(Action::AdoptReplica(client));
+        let Some(place) = place_to_continue(cx.books, &replica, request) else {
+            let replicas = &mut cx.books.replicas;
+            replicas.syncs_full += 1;
+            let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
+            replicas.syncs_partial_refused += u64::from(is_refused);
+            replicas.add(replica);
+            return cx.actions.push(answer(""));
+        };
+        let id = if replica.facts.psync2 { format!(" {}", cx.books.history.id) } else { String::new() };
+        (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, place);
+        cx.books.replicas.syncs_partial += 1;
+        cx.books.replicas.add(replica);
+        cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));
+        replicas_changed(cx);
+        cx.actions.push(Action::TellOpenSlots);
+    }
+
+    /// A replica has acknowledged a place, which the books have already. `has_snapshot` is true if it has waited for the
+    /// log since its snapshot. `is_stream_at_end` is true if replicas may have all of the snapshot that is streamed.
+    pub fn acked(&mut self, cx: &mut Context<'_>, client_id: u64, has_snapshot: bool, is_stream_at_end: bool) {
+        if has_snapshot && let Some(replica) = cx.books.replicas.get_mut(client_id) {
+            go_online(replica);
+            cx.actions.push(Action::TellOpenSlots);
+        } else if is_stream_at_end {
+            // Only from here on, because some tools send acknowledgements all the time.
+            self.confirmed.insert(client_id);
+        }
+        cx.tell_counts();
+    }
+
+    /// The connection of a replica is gone.
+    pub fn left(&mut self, cx: &mut Context<'_>, client_id: u64) {
+        if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.unix()) {
+            tracing::info!("Connection with replica {} lost.", replica.name());
+        }
+        replicas_changed(cx);
+    }
+
+    /// This primary is about to have other data than its replicas, so they need all of them.
+    pub fn begin_history_anew(&mut self, cx: &mut Context<'_>) {
+        if cx.books.upstream.is_none() {
+            cx.books.history.replace(cx.random);
+            cx.close_replicas();
+        }
+    }
+
+    // ---- snapshots ---------------------------------------------------------------------------------------------------
+
+    /// Returns how the next snapshot must be delivered, if replicas have waited long enough for others to join.
+    pub fn due_snapshot(&self, cx: &Context<'_>) -> Option<Delivery> {
+        let waiting: Vec<&Replica> = next_group(cx.books).collect();
+        let longest_ms = waiting.iter().map(|replica| cx.clock.unix().since(replica.asked)).max()?;
+        let config = cx.config;
+        let has_all = (1..=waiting.len()).contains(&(config.repl_diskless_sync_max_replicas as usize));
+        let has_waited = longest_ms >= i64::from(config.repl_diskless_sync_delay) * 1000;
+        let is_due = !self.is_file_ready && (!config.repl_diskless_sync || has_all || has_waited);
+        let is_streamed = config.repl_diskless_sync && waiting.iter().all(|replica| replica.facts.eof);
+        is_due.then_some(if is_streamed { Delivery::Stream } else { Delivery::File })
+    }
+
+    /// A snapshot is asked for. From its cut on there is a log.
+    pub fn begin_snapshot(&mut self, cx: &mut Context<'_>, delivery: Delivery) {
+        let target = if delivery == Delivery::Stream { "replicas sockets" } else { "disk" };
+        tracing::info!("Starting BGSAVE for SYNC with target: {target}");
+        if !cx.books.log.is_kept() && cx.books.upstream.is_none() {
+            // Nobody has read what came before, so it needs no name.
+            cx.books.history.replace(cx.random);
+            let (id, second) = (cx.books.history.id, HexId::ZEROS);
+            tracing::info!("Replication backlog created, my new replication IDs are '{id}' and '{second}'");
+        }
+        cx.books.log.keep();
+    }
+
+    /// The snapshot that is streamed begins. Returns the replicas that receive it, and the mark of its end.
+    pub fn begin_stream(&mut self, cx: &mut Context<'_>) -> (Vec<ClientRef>, HexId) {
+        let clients: Vec<ClientRef> = next_group(cx.books).map(|replica| replica.client).collect();
+        // The cut will say where they stand, but it is not before this.
+        let place = cx.books.log.end();
+        for replica in cx.books.replicas.list.iter_mut().filter(|replica| clients.contains(&replica.client)) {
+            (replica.state, replica.place) = (ReplicaState::Receives, place);
+        }
+        self.confirmed.clear();
+        (clients, *self.mark.insert(HexId::random(cx.random)))
+    }
+
+    /// The cut of the snapshot is at `place`. Returns what a stream must begin with.
+    pub fn cut(&mut self, cx: &mut Context<'_>, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
+        let line = format!("+FULLRESYNC {} {place}\r\n", cx.books.history.id);
+        let mut is_old = false;
+        for replica in &mut cx.books.replicas.list {
+            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot {
+                replica.state = ReplicaState::WaitsForFile;
+                cx.actions.extend((!replica.is_old).then(|| Action::Send(replica.client, line.clone().into())));
+            }
+            if replica.state == state_during(delivery) {
+                (replica.place, replica.acked, is_old) = (place, 0, replica.is_old);
+            }
+        }
+        let mark = self.mark.filter(|_| delivery == Delivery::Stream)?;
+        Some(format!("{}$EOF:{mark}\r\n", if is_old { "" } else { &line }).into())
+    }
+
+    /// The snapshot has been streamed, or is in its file, or never will be.
+    pub fn saved(&mut self, cx: &mut Context<'_>, delivery: Delivery, is_saved: bool) {
+        match delivery {
+            _ if !is_saved => {
+                tracing::warn!("BGSAVE for replication failed");
+                let failed = cx.books.replicas.in_state(state_during(delivery));
+                cx.actions.extend(failed.map(|replica| Action::Close(replica.client, Closing::Failed)));
+            }
+            Delivery::Stream => self.stream_is_sent(cx),
+            Delivery::File => self.is_file_ready = true,
+        }
+    }
+
+    /// The file is sent off. Returns the replicas that receive it.
+    pub fn begin_file(&mut self, cx: &mut Context<'_>) -> Vec<ClientRef> {
+        self.is_file_ready = false;
+        let mut clients = Vec::new();
+        for replica in cx.books.replicas.list.iter_mut().filter(|replica| replica.state == ReplicaState::WaitsForFile) {
+            replica.state = ReplicaState::ReceivesFile;
+            clients.push(replica.client);
+        }
+        clients
+    }
+
+    /// A replica was sent the whole file. It reads the log from now on, whatever the others do.
+    pub fn file_is_sent(&mut self, cx: &mut Context<'_>, client_id: u64) {
+        let Some(replica) = cx.books.replicas.get_mut(client_id) else { return };
+        replica.heard = cx.clock.unix();
+        go_online(replica);
+        cx.actions.push(Action::TellOpenSlots);
+        replicas_changed(cx);
+    }
+
+    /// A replica does not take its snapshot.
+    pub fn lost_during_snapshot(&mut self, cx: &mut Context<'_>, client_id: u64) {
+        if let Some(replica) = cx.books.replicas.get_mut(client_id) {
+            tracing::warn!("Connection with replica {} lost during its snapshot.", replica.name());
+            cx.actions.push(Action::Close(replica.client, Closing::Failed));
+        }
+    }
+
+    // ---- time --------------------------------------------------------------------------------------------------------
+
+    /// Does the periodic work. The log must have everything that core 0 has recorded. `heard` says when the last byte of
+    /// a replica has come.
+    pub fn tick(&mut self, cx: &mut Context<'_>, heard: impl Fn(ClientRef) -> Option<UnixMillis>) {
+        let (now, timeout_s) = (cx.clock.unix(), i64::from(cx.config.repl_timeout));
+        for replica in &cx.books.replicas.list {
+            if heard(replica.client).is_none_or(|heard| replica.is_late(now, heard, timeout_s)) {
+                tracing::warn!("Disconnecting timedout replica (streaming sync): {}", replica.name());
+                cx.actions.push(Action::Close(replica.client, Closing::Silent));
+            }
+        }
+        if cx.books.upstream.is_none() {
+            self.ping_if_due(cx);
+            give_unwanted_log_up(cx);
+        }
+        // Without an empty line each second, a replica that waits would take the silence for a broken link.
+        if std::mem::replace(&mut self.comforted_s, now.seconds()) != now.seconds() && !self.is_file_ready {
+            let replicas = &cx.books.replicas;
+            let waiting =
+                replicas.in_state(ReplicaState::WaitsForSnapshot).chain(replicas.in_state(ReplicaState::WaitsForFile));
+            cx.actions.extend(waiting.map(|replica| Action::Send(replica.client, b"\n".into())));
+        }
+        cx.actions.push(Action::PublishRole);
+    }
+
+    fn ping_if_due(&mut self, cx: &mut Context<'_>) {
+        let period_ms = u64::from(cx.config.repl_ping_replica_period) * 1000;
+        // While a replica must get everything, nothing is added but the question whether it has.
+        let is_wanted = !cx.books.replicas.list.is_empty() && !cx.books.are_writes_held();
+        if is_wanted && cx.now_ms().saturating_sub(self.pinged_ms) >= period_ms {
+            self.pinged_ms = cx.now_ms();
+            say(cx.books, &[b"PING"]);
+        }
+    }
+
+    fn stream_is_sent(&mut self, cx: &mut Context<'_>) {
+        let confirmed = std::mem::take(&mut self.confirmed);
+        for replica in cx.books.replicas.list.iter_mut().filter(|replica| replica.state == ReplicaState::Receives) {
+            (replica.state, replica.heard) = (ReplicaState::HasSnapshot, cx.clock.unix());
+            if !replica.is_old {
+                tracing::info!(
+                    "Streamed replica with replica {} (socket). Waiting for REPLCONF ACK from replica to enable streaming",
+                    replica.name()
+                );
+            }
+            // An old one never acknowledges anything.
+            if replica.is_old || confirmed.contains(&replica.client.id) {
+                go_online(replica);
+            }
+        }
+        cx.actions.extend((!confirmed.is_empty()).then_some(Action::TellOpenSlots));
+        replicas_changed(cx);
+    }
+}
+
+/// A turn ends: gives the replicas what is new in the log, as far as they take it. The log must have everything that
+/// core 0 has recorded. It keeps `backlog_bytes` beyond what they need.
+pub fn feed(books: &mut Replication, backlog_bytes: u64, outputs: &mut impl Outputs) {
+    if books.replicas.must_be_asked {
+        let is_wanted = books.leaves_by.is_some() || books.failover.is_some() || books.replicas.is_awaited();
+        books.replicas.must_be_asked = is_wanted && !say(books, &[b"REPLCONF", b"GETACK", b"*"]);
+    }
+    let Replication { log, replicas, .. } = books;
+    for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
+        let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
+        if replica.state == ReplicaState::Online && !replica.facts.rdb_only {
+            for piece in log.pieces_from(replica.place) {
+                let piece = piece.get(..WINDOW_BYTES.saturating_sub(unsent_bytes)).unwrap_or(piece);
+                if piece.is_empty() {
+                    break;
+                }
+                outputs.push(replica.client, piece);
+                replica.place += piece.len() as u64;
+                unsent_bytes += piece.len();
+            }
+        }
+        outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
+    }
+    log.trim(backlog_bytes, replicas.least_place());
+}
+
+/// Appends a command of this node to the log. Returns false if the log must not grow: a replica's log is its primary's,
+/// and a replica that takes over in the cluster has been told where this one ends.
+fn say(books: &mut Replication, words: &[&[u8]]) -> bool {
+    if books.role().is_replica() || books.are_writes_held_for(Hold::Cluster) {
+        return false;
+    }
+    let mut bytes = Vec::new();
+    write_request(&mut bytes, words.iter().copied());
+    books.say(0, &bytes);
+    true
+}
+
+/// Returns where a replica can go on without a snapshot.
+fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncRequest) -> Option<u64> {
+    let SyncRequest::Psync { id, id_text, place, .. } = request else { return None };
+    let (name, asked) = (replica.name(), place.map_or(-1, |place| place as i64 + 1));
+    let (history, log) = (&books.history, &books.log);
+    let (second, second_end) = history.second();
+    match (id, *place) {
+        _ if id_text == b"?" => tracing::info!("Full resync requested by replica {name}"),
+        (Some(id), Some(place)) if history.knows(id, place) && log.reaches_back_to(place) => {
+            tracing::info!(
+                "Partial resynchronization request from {name} accepted. Sending {} bytes of backlog starting from offset \
+                 {asked}.",
+                log.end() - place
+            );
+            return Some(place);
+        }
+        (Some(id), Some(place)) if history.knows(id, place) => {
+            tracing::info!(
+                "Unable to partial resync with replica {name} for lack of backlog (Replica request was: {asked})."
+            );
+            if place > log.end() {
+                tracing::warn!(
+                    "Warning: replica {name} tried to PSYNC with an offset that is greater than the master replication \
+                     offset."
+                );
+            }
+        }
+        (Some(id), _) if *id == second => tracing::info!(
+            "Partial resynchronization not accepted: Requested offset for second ID was {asked}, but I can reply up to \
+             {second_end}"
+        ),
+        _ => tracing::info!(
+            "Partial resynchronization not accepted: Replication ID mismatch (Replica asked for '{}', my replication IDs \
+             are '{}' and '{second}')",
+            String::from_utf8_lossy(id_text),
+            history.id
+        ),
+    }
+    None
+}
+
+/// The replicas that can share the next snapshot. All that get one stream also get the same line before it.
+fn next_group(books: &Replication) -> impl Iterator<Item = &Replica> {
+    let waiting = || books.replicas.in_state(ReplicaState::WaitsForSnapshot);
+    let is_old = waiting().next().map(|first| first.is_old);
+    waiting().filter(move |replica| Some(replica.is_old) == is_old)
+}
+
+/// The state of replicas while their snapshot is being made.
+fn state_during(delivery: Delivery) -> ReplicaState {
+    if delivery == Delivery::Stream { ReplicaState::Receives } else { ReplicaState::WaitsForFile }
+}
+
+/// Frees the log if no replica has wanted it for `repl-backlog-ttl`.
+fn give_unwanted_log_up(cx: &mut Context<'_>) {
+    let ttl_s = cx.config.repl_backlog_ttl;
+    let alone_s = cx.books.replicas.none_since.map_or(0, |since| cx.clock.unix().seconds() - since.seconds());
+    if cx.books.log.is_kept() && ttl_s > 0 && u64::try_from(alone_s).is_ok_and(|alone_s| alone_s > ttl_s) {
+        // What replicas miss from now on is in no log, so they must not recognise the id.
+        cx.books.history.replace(cx.random);
+        cx.books.log.drop_kept();
+        tracing::info!("Replication backlog freed after {ttl_s} seconds without connected replicas.");
+    }
+}
+
+fn replicas_changed(cx: &mut Context<'_>) {
+    cx.tell_counts();
+    cx.actions.extend([Action::ReplicasChanged, Action::PublishRole]);
+}
+
+/// The replica reads the log from now on.
+fn go_online(replica: &mut Replica) {
+    replica.state = ReplicaState::Online;
+    tracing::info!("Synchronization with replica {} succeeded", replica.name());
+}

@@ -1,0 +1,59 @@
+//! What becomes of the history when the node starts, or changes its role.
+
+use super::history::{History, HistoryFacts};
+use super::state::Replication;
+use super::upstream::Upstream;
+use crate::base::clock::UnixMillis;
+use crate::base::random::Random;
+use crate::config::Primary;
+
+impl Replication {
+    /// Makes this node a replica of another one.
+    pub fn follow(&mut self, primary: &Primary, now: UnixMillis) {
+        let old = self.upstream.as_ref();
+        if old.is_none() {
+            tracing::info!(
+                "Before turning into a replica, using my own master parameters to synthesize a cached master: I may be \
+                 able to synchronize with the new master with just a partial transfer."
+            );
+        }
+        // If only some cores have flushed, this node does not have what its log says.
+        let is_diverged = old.is_some_and(|old| old.is_diverged) || self.intake.has_flushes();
+        let resumes = old.is_none_or(|old| old.resumes) && !is_diverged;
+        self.intake.forget_flushes();
+        self.term += 1;
+        self.upstream = Some(Upstream { resumes, is_diverged, applied: self.log.end(), ..Upstream::new(primary, now) });
+    }
+
+    /// Makes this node a primary, with the data that it has. What follows is a history of its own. The old one is
+    /// remembered, so that the other replicas of its primary can go on with this node.
+    pub fn lead(&mut self, now: UnixMillis, random: &mut Random) {
+        let is_diverged = self.upstream.take().is_some_and(|upstream| upstream.is_diverged);
+        self.term += 1;
+        // They have `repl-backlog-ttl` to come.
+        self.replicas.none_since = Some(now);
+        match is_diverged {
+            false => self.history.shift(self.log.end(), random),
+            true => self.history.replace(random),
+        }
+        let (id, (old, end)) = (self.history.id, self.history.second());
+        tracing::warn!(
+            "Setting secondary replication ID to {old}, valid up to offset: {end}. New replication ID is {id}"
+        );
+    }
+
+    /// The node has loaded its files at the start, and they say this about their history.
+    pub fn take_history_up(&mut self, facts: HistoryFacts, now: UnixMillis) {
+        let (Some(id), Some(place)) = (facts.id, facts.place) else { return self.log.drop_kept() };
+        if self.upstream.is_some() {
+            self.log.restart_at(place);
+            self.history = History::with_id(id);
+            self.stream_db = facts.db.unwrap_or(0);
+        } else {
+            // Replicas that have all of it can go on with what this node has recorded since it started.
+            self.log.put_behind(place);
+            self.history.remember(id, place);
+            self.replicas.none_since = Some(now);
+        }
+    }
+}

@@ -1,0 +1,414 @@
+//! The driver of loading (`persistence::loading`): every core's slices, and what core 0 does before and after them.
+//!
+//! `runtime::persistence::loading` reads the files.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use super::{Feature, Tell, files, replication, shutdown, snapshots};
+use crate::base::core_id::CoreId;
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::error::CommandError;
+use crate::engine::execute::Call;
+use crate::engine::scripting::libraries;
+use crate::engine::{flush, tracking};
+use crate::keyspace::Disposal;
+use crate::persistence::loading::Reload;
+use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::persistence::state::DiskView;
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use crate::runtime::batch::ReplyTarget;
+use crate::runtime::connection::Connection;
+use crate::runtime::persistence::append_only::Folder;
+use crate::runtime::persistence::loading::{Inbox, KeyRules, LoadOrder, Part, Plan, Prepared, Reading, Slice, Source};
+use crate::runtime::requests::Requests;
+use crate::runtime::requests::finish::error_reply;
+use crate::runtime::{log, process, supervisor};
+
+/// What the cores tell each other about loading.
+pub enum LoadingMessage {
+    /// A client of the sender waits until the data are loaded again.
+    Reload {
+        client: ReplyTarget,
+        order: Reload,
+    },
+    /// The receiver sends `JournalWritten` when its journal is written, or cannot be written.
+    WriteJournal,
+    JournalWritten {
+        is_written: bool,
+    },
+    /// The receiver must load its part of the files.
+    Load(LoadOrder),
+    /// The sender has loaded its part. In cluster mode, these slots have keys.
+    Loaded(Option<Box<SlotSet>>),
+    /// The receiver must delete all its keys, because the data were damaged on some core.
+    Empty,
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct LoadingDriver {
+    part: Option<Box<Part>>,
+    /// Core 0 waits to hear that this core's journal is written.
+    awaits_journal: bool,
+    /// Core 0 only.
+    loader: Loader<ReplyTarget>,
+    reading: Option<Reading>,
+}
+
+impl Feature for LoadingDriver {
+    type Message = LoadingMessage;
+
+    fn receive(requests: &mut Requests, _: CoreId, message: LoadingMessage) {
+        match message {
+            LoadingMessage::Reload { client, order } => state(requests).loader.ask(client, order),
+            LoadingMessage::WriteJournal => state(requests).awaits_journal = true,
+            LoadingMessage::JournalWritten { is_written } => {
+                step(requests, |loader| loader.journal_written(is_written))
+            }
+            LoadingMessage::Load(order) => take_order(requests, order),
+            LoadingMessage::Loaded(slots) => step(requests, |loader| loader.part_loaded(slots.as_deref())),
+            LoadingMessage::Empty => {
+                tracking::flushed(&mut requests.core);
+                requests.core.keyspace.flush(None, Disposal::Background);
+                requests.core.settle();
+            }
+        }
+    }
+
+    #[inline]
+    fn attend(requests: &mut Requests) -> bool {
+        state(requests).part.take().is_some_and(|part| load_slice(requests, part))
+    }
+
+    #[inline]
+    fn settle(requests: &mut Requests) {
+        if is_reload_due(requests) {
+            judge_reloads(requests);
+        }
+        if requests.core.disk.loading && requests.core.id == CoreId::FIRST {
+            end_vain_loading(requests);
+        }
+        if state(requests).awaits_journal {
+            tell_of_journal(requests);
+        }
+    }
+
+    #[inline]
+    fn has_work(requests: &Requests) -> bool {
+        has_more_to_load(requests) || is_reload_due(requests)
+    }
+}
+
+fn state(requests: &mut Requests) -> &mut LoadingDriver {
+    &mut requests.features.loading
+}
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// The node starts, and this core loads its part of the files. Core 0 has the `reading`.
+pub fn start(requests: &mut Requests, inbox: Inbox, rules: KeyRules, reading: Option<Reading>) {
+    if rules.drops_expired {
+        replication::log::keep_from_start(requests);
+    }
+    requests.core.suspend_journal(true);
+    let (part, cores_count) = (Part::new(inbox, rules, &requests.core), requests.core.facts.cores_count);
+    let own = state(requests);
+    if reading.is_some() {
+        own.loader.begin(LoadFor::Start, cores_count);
+    }
+    (own.part, own.reading) = (Some(Box::new(part)), reading);
+}
+
+/// Whether this core has something to load at once.
+#[inline]
+pub fn has_more_to_load(requests: &Requests) -> bool {
+    requests.features.loading.part.as_ref().is_some_and(|part| part.has_more())
+}
+
+/// DEBUG RELOAD or DEBUG LOADAOF. No later request of the client runs before everything is loaded.
+#[cold]
+pub fn ask_to_reload(requests: &mut Requests, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
+    let is_reload = |effect: &Effect| matches!(effect, Effect::Reload(_));
+    if let Some((client, Effect::Reload(order))) = requests.run_for_effect(connection, call, wanted, is_reload) {
+        LoadingDriver::tell(requests, CoreId::FIRST, LoadingMessage::Reload { client, order });
+    }
+}
+
+fn take_order(requests: &mut Requests, order: LoadOrder) {
+    if order.empties {
+        requests.give_script_up();
+    }
+    requests.do_put_off();
+    let core = &mut requests.core;
+    let dirty = core.keyspace.stats.dirty;
+    if order.empties {
+        tracking::flushed(core);
+        if core.id == CoreId::FIRST {
+            libraries::forget_all(core);
+        }
+        let in_background = order.is_primarys && core.config.replica_lazy_flush;
+        core.keyspace.flush(None, if in_background { Disposal::Background } else { Disposal::Now });
+    }
+    core.settle();
+    replication::log::feed(requests);
+    // What is loaded is in a file already.
+    requests.core.suspend_journal(true);
+    requests.core.keyspace.stats.dirty = dirty;
+    state(requests).part = Some(Box::new(Part::new(order.inbox, order.rules, &requests.core)));
+}
+
+/// Returns true if there was something to load.
+fn load_slice(requests: &mut Requests, mut part: Box<Part>) -> bool {
+    let dirty = requests.core.keyspace.stats.dirty;
+    let came_to = part.slice(&mut requests.core);
+    // What was loaded is no change.
+    requests.core.keyspace.stats.dirty = dirty;
+    note_progress(requests);
+    if came_to == Slice::Ended {
+        requests.core.suspend_journal(false);
+        let slots = requests.core.cluster.enabled.then(|| Box::new(slots_with_keys(&requests.core)));
+        LoadingDriver::tell(requests, CoreId::FIRST, LoadingMessage::Loaded(slots));
+    } else {
+        state(requests).part = Some(part);
+    }
+    requests.core.settle();
+    requests.carry_out_effects();
+    came_to != Slice::Idle
+}
+
+/// Tells core 0 that this core's journal is written, or cannot be written now.
+#[cold]
+fn tell_of_journal(requests: &mut Requests) {
+    // A slow script, or a flush under way, would change data later. The files would lack that.
+    requests.give_script_up();
+    let is_flushing = requests.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec()));
+    let figures = requests.core.append_figures;
+    let is_written = !is_flushing && requests.core.journal.is_empty() && figures.buffer_bytes == 0;
+    if is_written || figures.is_failing {
+        state(requests).awaits_journal = false;
+        LoadingDriver::tell(requests, CoreId::FIRST, LoadingMessage::JournalWritten { is_written });
+    }
+}
+
+fn slots_with_keys(core: &Core) -> SlotSet {
+    (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect()
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// Whether the cores are loading.
+pub fn is_under_way(requests: &Requests) -> bool {
+    requests.features.loading.reading.is_some()
+}
+
+/// Whether a reload has been accepted, and does not load yet.
+pub fn is_preparing(requests: &Requests) -> bool {
+    requests.features.loading.loader.is_preparing()
+}
+
+/// Whether nothing is loaded, and no client has asked for it.
+pub fn is_idle(requests: &Requests) -> bool {
+    !is_under_way(requests) && !is_preparing(requests) && !requests.features.loading.loader.is_asked()
+}
+
+/// The snapshot of a reload has been written, or will not be.
+pub fn saved_to_reload(requests: &mut Requests, is_saved: bool) {
+    step(requests, |loader| loader.saved(is_saved));
+}
+
+/// Has all cores load a primary's data in place of their own.
+pub fn load_primarys(requests: &mut Requests, plan: Plan) {
+    // On a replica that takes writes, what clients have sent before may still come.
+    let replaces = !requests.core.config.replica_read_only;
+    begin(requests, plan, LoadFor::Primary, true, replaces);
+}
+
+/// Has all cores delete their keys.
+pub fn empty_all(requests: &mut Requests) {
+    LoadingDriver::tell_all(requests, || LoadingMessage::Empty);
+}
+
+/// Whether a client wants a reload, and nothing is in its way. A rewrite ends first, because both make snapshots.
+#[inline]
+fn is_reload_due(requests: &Requests) -> bool {
+    requests.features.loading.loader.is_asked()
+        && !files::are_pending(requests)
+        && files::rewrite(requests).is_none()
+        && !shutdown::is_under_way(requests)
+}
+
+fn judge_reloads(requests: &mut Requests) {
+    let (cores_count, is_loading) = (requests.core.facts.cores_count, requests.core.disk.loading);
+    let node = requests.core.node();
+    let has_migrations = node.migrations.iter().any(|job| !job.state.is_over());
+    let facts = Facts { cores_count, is_loading, is_saving: node.persistence.saving.is_under_way(), has_migrations };
+    step(requests, |loader| loader.judge_asked(facts));
+}
+
+/// The cores were told that data are about to be loaded. Meanwhile the node has another primary, or none.
+#[cold]
+fn end_vain_loading(requests: &mut Requests) {
+    if is_under_way(requests) || is_preparing(requests) || replication::primary::has_received_data(requests) {
+        return;
+    }
+    // The data stay, and so does what the files must have.
+    let replaces_files =
+        requests.core.node().replication.upstream.is_some() && replication::primary::lacked_data(requests);
+    requests.publish_disk(DiskView { loading: false, replaces_files, ..requests.core.disk.clone() });
+}
+
+/// Gives the machine an event, and carries out its actions.
+fn step(requests: &mut Requests, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Vec<Action<ReplyTarget>>) {
+    for action in event(&mut state(requests).loader) {
+        match action {
+            Action::Refuse(client, refusal) => requests.answer(client, error_reply(&error_of(refusal))),
+            Action::PublishLoading(loading) => {
+                requests.publish_disk(DiskView { loading, ..requests.core.disk.clone() })
+            }
+            Action::WriteJournals => LoadingDriver::tell_all(requests, || LoadingMessage::WriteJournal),
+            Action::Save => snapshots::register_and_ask(requests, SaveFor::Reload),
+            Action::Load(client, order) => reload(requests, client, order),
+            Action::Finish(purpose, slots) => finish(requests, purpose, &slots),
+        }
+    }
+}
+
+fn reload(requests: &mut Requests, client: ReplyTarget, order: Reload) {
+    let Ok(plan) = plan_of(requests, order).inspect_err(|line| tracing::error!("{line}")) else {
+        return step(requests, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
+    };
+    let are_the_same = order.saves || order.append_only && requests.core.journal.has_file();
+    if !are_the_same {
+        replication::replicas::begin_history_anew(requests);
+    }
+    begin(requests, plan, LoadFor::Command(client), order.empties, order.replaces);
+}
+
+fn plan_of(requests: &Requests, order: Reload) -> Result<Plan, String> {
+    let config = &requests.core.config;
+    let plan = match (order.append_only, files::open_folder(requests)) {
+        (false, _) => Plan::snapshot(config)?,
+        (true, Some(folder)) => Plan::append_only(folder)?,
+        (true, None) if !Path::new(&config.appenddirname).is_dir() => None,
+        (true, None) => Plan::append_only(&Folder::open(config)?)?,
+    };
+    plan.ok_or_else(|| "There is no file to load".to_owned())
+}
+
+/// Has all cores load. With `empties` their keys go first. With `replaces`, a key that is there already is replaced.
+fn begin(requests: &mut Requests, plan: Plan, purpose: LoadFor<ReplyTarget>, empties: bool, replaces: bool) {
+    let (core, is_primarys) = (&requests.core, matches!(purpose, LoadFor::Primary));
+    let cores_count = core.facts.cores_count;
+    let mut prepared = Prepared::new(plan, None, &core.config, core.owners.clone(), requests.mesh.bells(), cores_count);
+    prepared.rules.replaces = replaces;
+    state(requests).loader.begin(purpose, cores_count);
+    state(requests).reading = Some(prepared.reading());
+    for (index, (inbox, rules)) in prepared.parts().into_iter().enumerate() {
+        let order = LoadOrder { inbox, rules, empties, is_primarys };
+        LoadingDriver::tell(requests, CoreId::new(index), LoadingMessage::Load(order));
+    }
+    note_progress(requests);
+    if let Err(error) = prepared.begin(false) {
+        // The cores have begun, and nobody reads for them.
+        log::complain(&format!("Can't start a thread: {error}"));
+        process::exit(1);
+    }
+}
+
+/// Brings INFO and the supervisor up to date, and tells the reader what CONFIG SET has changed.
+fn note_progress(requests: &mut Requests) {
+    let LoadingDriver { reading: Some(reading), loader, .. } = &mut requests.features.loading else { return };
+    reading.shared.key_delay_us.store(requests.core.config.key_load_delay, Ordering::Relaxed);
+    let now = requests.core.clock.unix();
+    let loading = &mut requests.core.node().persistence.loading;
+    let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
+    loading.progress = Some(progress);
+    let (now_s, loaded_bytes) = (now.seconds(), Some(progress.loaded_bytes));
+    if matches!(loader.purpose(), Some(LoadFor::Start)) && reading.told_s != now_s && reading.told_bytes != loaded_bytes
+    {
+        (reading.told_s, reading.told_bytes) = (now_s, loaded_bytes);
+        supervisor::loading(&progress);
+    }
+}
+
+/// All cores are done. In cluster mode, these slots have keys.
+fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
+    let Some(reading) = state(requests).reading.take() else { return };
+    let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
+    let failure = shared.failure();
+    requests.take_imports_up(&shared.take_imports(), is_primarys);
+    let node = requests.core.node();
+    let loading = &mut node.persistence.loading;
+    loading.progress = None;
+    loading.last_keys_loaded = shared.keys_loaded.load(Ordering::Relaxed);
+    loading.last_keys_expired = shared.keys_expired.load(Ordering::Relaxed);
+    node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
+    // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
+    let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
+    let view = DiskView { loading: false, replaces_files, ..requests.core.disk.clone() };
+    match purpose {
+        LoadFor::Start => finish_start(requests, &reading, slots, view),
+        LoadFor::Primary => {
+            requests.publish_disk(view);
+            replication::primary::loaded(requests, failure.map_or(Ok(shared.history()), Err));
+        }
+        LoadFor::Command(client) => {
+            let reply = reload_reply(&mut requests.core, reading.source, failure);
+            requests.drop_strays(slots);
+            requests.publish_and_answer(vec![Publication::Disk(view)], client, reply);
+        }
+    }
+}
+
+fn finish_start(requests: &mut Requests, reading: &Reading, slots: &SlotSet, view: DiskView) {
+    replication::take_history_up(requests, reading.shared.history());
+    if let Some((folder, files)) = reading.shared.take_folder() {
+        files::start(requests, folder, files);
+    }
+    let publications = [Publication::Disk(view)].into_iter().chain(requests.claim_slots(slots));
+    requests.publish(publications.collect(), None);
+    requests.drop_strays(slots);
+    // A node without files starts empty each time.
+    let has_files = requests.core.config.appendonly || !requests.core.config.save.is_empty();
+    if has_files && slots.is_empty() {
+        requests.cluster_step(|machine, _| machine.note_empty_start());
+    }
+    requests.end_imports_of_before();
+    process::log_readiness(&requests.core.config);
+    supervisor::ready();
+}
+
+fn reload_reply(core: &mut Core, source: Source, failure: Option<String>) -> Box<ReplyBuffer> {
+    match (source, &failure) {
+        (Source::Snapshot, _) => tracing::warn!("DB reloaded by DEBUG RELOAD"),
+        (Source::AppendOnly, None) => {
+            tracing::warn!("Append Only File loaded by DEBUG LOADAOF");
+            let changes = core.ledger.changes();
+            core.node().persistence.saving.forget_changes(changes);
+        }
+        // The node cannot go on with half of the append-only files.
+        (Source::AppendOnly, Some(line)) => {
+            log::complain(line);
+            process::exit(1);
+        }
+    }
+    if failure.is_some() {
+        return error_reply(&error_of(ReloadRefusal::NotLoaded));
+    }
+    let mut reply = Box::new(ReplyBuffer::new());
+    Reply::new(&mut reply, RespVersion::V2).ok();
+    reply
+}
+
+fn error_of(refusal: ReloadRefusal) -> CommandError {
+    CommandError::text_static(match refusal {
+        ReloadRefusal::Loading => return CommandError::Loading,
+        ReloadRefusal::Saving => "ERR Background save already in progress",
+        ReloadRefusal::Migrating => "ERR Slots are being migrated",
+        ReloadRefusal::NotSaved => "ERR",
+        ReloadRefusal::NotLoaded => "ERR Error trying to load the RDB dump, check server logs.",
+    })
+}

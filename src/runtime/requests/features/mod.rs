@@ -1,0 +1,182 @@
+//! The features that work beside the requests, and what the turn loop knows about them.
+//!
+//! A feature has two parts. Its *machine* decides. It lives in the feature's folder below `runtime`, and has no socket,
+//! thread, file or clock. Its *driver* is here. The driver gives the machine events and facts, and carries out its
+//! actions.
+//!
+//! Machines do not know each other. Drivers call each other's public functions, and never see each other's state.
+//!
+//! A new feature needs a driver that implements [`Feature`], and one line in the table at the end of this file.
+
+pub mod files;
+pub mod loading;
+pub mod recording;
+pub mod replication;
+pub mod shutdown;
+mod snapshot_header;
+pub mod snapshots;
+
+use super::Requests;
+use super::message::Message;
+use crate::base::core_id::CoreId;
+use crate::engine::client::Client;
+
+/// One core's state of a feature, and what the core does for it. The functions are called in this order.
+pub trait Feature: Default {
+    /// What the cores tell each other about the feature.
+    type Message;
+
+    /// Handles a message of a core, which may be this one.
+    fn receive(_: &mut Requests, _from: CoreId, _: Self::Message) {}
+
+    /// Does the periodic work, `hz` times a second.
+    fn tick(_: &mut Requests) {}
+
+    /// The time that `deadline_ms` has named may have come.
+    fn time_out(_: &mut Requests) {}
+
+    /// Does what has come and what is due, after the requests of a turn. Returns true if there was anything.
+    fn attend(_: &mut Requests) -> bool {
+        false
+    }
+
+    /// Does what must follow the work of all features.
+    fn settle(_: &mut Requests) {}
+
+    /// Reads the journal of this turn, which is emptied afterwards.
+    fn end_turn(_: &mut Requests) {}
+
+    /// A client of this core has gone.
+    fn client_left(_: &mut Requests, _: &Client) {}
+
+    /// Whether the next turn must follow at once.
+    fn has_work(_: &Requests) -> bool {
+        false
+    }
+
+    /// Whether the next turn must follow within a millisecond, even if nothing happens.
+    fn naps(_: &Requests) -> bool {
+        false
+    }
+
+    /// When `time_out` must be called, in monotonic milliseconds.
+    fn deadline_ms(_: &Requests) -> Option<u64> {
+        None
+    }
+
+    /// Does a slice of long work, after the replies of a turn have left. `is_asked` is true if new requests wait.
+    fn work_between_turns(_: &mut Requests, _is_asked: bool) {}
+}
+
+/// Sends the messages of a feature. A message to the own core is handled at once.
+pub(super) trait Tell: Feature {
+    fn wrap(message: Self::Message) -> FeatureMessage;
+
+    fn tell(requests: &mut Requests, to: CoreId, message: Self::Message) {
+        match to == requests.core.id {
+            true => Self::receive(requests, to, message),
+            false => requests.mesh.send(to, Message::Feature(Box::new(Self::wrap(message)))),
+        }
+    }
+
+    fn tell_others(requests: &mut Requests, message: impl Fn() -> Self::Message) {
+        requests.send_to_others(|| Message::Feature(Box::new(Self::wrap(message()))));
+    }
+
+    /// Tells the other cores first, and then this one.
+    fn tell_all(requests: &mut Requests, message: impl Fn() -> Self::Message) {
+        Self::tell_others(requests, &message);
+        Self::receive(requests, requests.core.id, message());
+    }
+}
+
+/// Makes the state and the messages of all features, and for each function of [`Feature`] one that calls them all.
+macro_rules! features {
+    ($($name:ident: $feature:ty,)*) => {
+        /// One core's state of all features.
+        #[derive(Default)]
+        pub struct Features {
+            $(pub(super) $name: $feature,)*
+        }
+
+        /// A message about one feature.
+        #[expect(non_camel_case_types, reason = "a variant has the name of its feature")]
+        pub enum FeatureMessage {
+            $($name(<$feature as Feature>::Message),)*
+        }
+
+        $(impl Tell for $feature {
+            fn wrap(message: Self::Message) -> FeatureMessage {
+                FeatureMessage::$name(message)
+            }
+        })*
+
+        pub fn receive(requests: &mut Requests, from: CoreId, message: FeatureMessage) {
+            match message {
+                $(FeatureMessage::$name(message) => <$feature>::receive(requests, from, message),)*
+            }
+        }
+
+        pub fn tick(requests: &mut Requests) {
+            $(<$feature>::tick(requests);)*
+        }
+
+        pub fn time_out(requests: &mut Requests) {
+            $(<$feature>::time_out(requests);)*
+        }
+
+        #[inline]
+        pub fn attend(requests: &mut Requests) -> bool {
+            $(<$feature>::attend(requests))|*
+        }
+
+        #[inline]
+        pub fn settle(requests: &mut Requests) {
+            $(<$feature>::settle(requests);)*
+        }
+
+        #[inline]
+        pub fn end_turn(requests: &mut Requests) {
+            $(<$feature>::end_turn(requests);)*
+        }
+
+        pub fn client_left(requests: &mut Requests, client: &Client) {
+            $(<$feature>::client_left(requests, client);)*
+        }
+
+        #[inline]
+        pub fn has_work(requests: &Requests) -> bool {
+            $(<$feature>::has_work(requests))||*
+        }
+
+        #[inline]
+        pub fn naps(requests: &Requests) -> bool {
+            $(<$feature>::naps(requests))||*
+        }
+
+        #[inline]
+        pub fn deadline_ms(requests: &Requests) -> Option<u64> {
+            [$(<$feature>::deadline_ms(requests),)*].into_iter().flatten().min()
+        }
+
+        #[inline]
+        pub fn work_between_turns(requests: &mut Requests, is_asked: bool) {
+            $(<$feature>::work_between_turns(requests, is_asked);)*
+        }
+    };
+}
+
+// In the order in which they have their turn.
+features! {
+    loading: loading::LoadingDriver,
+    slow_scripts: super::standing::SlowScripts,
+    snapshots: snapshots::SnapshotsDriver,
+    files: files::FilesDriver,
+    recording: recording::RecordingDriver,
+    shutdown: shutdown::ShutdownDriver,
+    replication: replication::ReplicationDriver,
+    bus: super::bus::BusDriver,
+    migration: super::migration::Migrating,
+    key_moves: super::key_moves::RunningMoves,
+    relocation: super::relocation::Relocating,
+}

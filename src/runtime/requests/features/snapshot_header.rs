@@ -1,0 +1,74 @@
+//! What stands in a snapshot before its keys. Core 0 writes it.
+
+use bytes::Bytes;
+
+use crate::cluster::migration::{End, Job};
+use crate::engine::core::Core;
+use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
+use crate::persistence::rdb::{Checksum, Encoder};
+use crate::persistence::snapshots::cut::AtCut;
+
+/// `redis-ver` in a file: whose formats these are, as in INFO.
+const REDIS_VERSION: &str = "7.2.4";
+
+/// What the header says of core 0 as it was at its cut. What changes until the other cores begin comes after the snapshot.
+#[derive(Default)]
+pub struct Front {
+    /// The database that the stream of this node's primary had selected.
+    stream_db: u16,
+    /// The code of all libraries.
+    functions: Vec<Bytes>,
+    slot_imports: Vec<String>,
+}
+
+impl Front {
+    pub fn of(core: &mut Core) -> Front {
+        Front {
+            stream_db: core.node().replication.stream_db,
+            functions: core.scripting.libraries().values().map(|library| library.code.clone()).collect(),
+            slot_imports: core.node().migrations.open(End::Import).map(Job::fact).collect(),
+        }
+    }
+
+    /// The header of a snapshot whose cut is at this place of the history. `is_base` is true for append-only files.
+    pub fn header(self, core: &mut Core, is_base: bool, place: u64, at_cut: &AtCut) -> Vec<u8> {
+        let replication = &core.node().replication;
+        let history = replication.history.id;
+        // Incremental files follow a base, so the data do not stay at its place.
+        let has_place = !is_base && (replication.log.is_kept() || replication.upstream.is_some());
+        let offset = i64::try_from(place).unwrap_or(0);
+        let facts = ReplicationFacts { stream_db: i64::from(self.stream_db), id: history.as_str(), offset };
+        let own_bytes = core.allocated_bytes();
+        let facts = FileFacts {
+            server_version: REDIS_VERSION,
+            created_s: core.clock.unix().seconds(),
+            used_memory: u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0),
+            replication: has_place.then_some(facts),
+            aof_base: is_base,
+            slot_imports: self.slot_imports,
+        };
+        let mut header = Vec::new();
+        file::header(&facts, &mut header);
+        let mut encoder = Encoder::new(core.config.rdbcompression);
+        for code in &self.functions {
+            file::function(code, &mut encoder, &mut header);
+        }
+        for (db, (keys, volatile)) in at_cut.sizes.iter().enumerate().filter(|(_, (keys, _))| *keys > 0) {
+            file::select_database(db, &mut header);
+            file::resize_database(*keys, *volatile, &mut header);
+        }
+        header
+    }
+}
+
+/// A base of append-only files, with everything that stays when all keys are removed.
+pub fn base_without_keys(core: &mut Core) -> Vec<u8> {
+    let mut base = Front::of(core).header(core, true, 0, &AtCut::default());
+    let checksum = core.config.rdbchecksum.then(|| {
+        let mut checksum = Checksum::new();
+        checksum.update(&base);
+        checksum
+    });
+    file::footer(checksum, &mut base);
+    base
+}

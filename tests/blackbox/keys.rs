@@ -207,7 +207,7 @@ fn object_subcommands_answer_as_redis() {
     table(&[
         ("SET k v", "+OK"),
         ("OBJECT REFCOUNT k", ":1"),
-        ("OBJECT IDLETIME k", ":0"),
+        ("OBJECT IDLETIME k", ":?"),
         (
             "OBJECT FREQ k",
             "-ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \

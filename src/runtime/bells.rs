@@ -82,6 +82,7 @@ impl Bells {
 }
 
 /// Rings the bell of one core from a thread that is not a core.
+#[derive(Clone)]
 pub struct BellPull {
     bells: Bells,
     core: CoreId,

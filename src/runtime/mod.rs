@@ -36,6 +36,7 @@ mod ledger;
 mod listen;
 pub mod log;
 mod mesh;
+mod migration_link;
 mod open_files;
 mod peer_socket;
 mod persistence;
@@ -69,7 +70,7 @@ use ledger::CoreLedger;
 use mesh::Mesh;
 use persistence::append_only::{Folder, Loaded};
 use persistence::loading::{Inbox, KeyRules, Plan, Prepared, Reading};
-use requests::features::{files, loading};
+use requests::features::{self, files, loading};
 use requests::message::Message;
 use ring::ClientRing;
 use worker::Worker;
@@ -312,7 +313,7 @@ fn run_core(
         files::start(requests, folder, files);
     }
     if let Some(bus) = bus {
-        requests.join_bus(bus);
+        features::bus::join(requests, bus);
     }
     if let Some((inbox, rules)) = part {
         loading::start(requests, inbox, rules, reading);

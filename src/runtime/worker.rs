@@ -29,7 +29,7 @@ use super::entrance::Entrance;
 use super::mesh::Mesh;
 use super::persistence::disk::Disk;
 use super::requests::Requests;
-use super::requests::features::{self, files, recording, replication, shutdown};
+use super::requests::features::{self, bus, files, key_moves, recording, replication, shutdown};
 use super::requests::message::Message;
 use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
@@ -137,7 +137,7 @@ impl Worker {
             self.requests.attend_barrier(&mut self.turn_clock);
         }
         self.set_clock();
-        self.requests.look_for_standstill();
+        bus::look_for_standstill(&mut self.requests);
         // What other cores had sent when these bytes arrived comes first (see `mesh`).
         worked |= self.requests.take_messages();
         worked |= self.take_completions();
@@ -251,12 +251,20 @@ impl Worker {
                 recording::synced(&mut self.requests, self.disk.sync_ended(completion.result));
                 self.use_disk();
             }
-            Operation::BusAccept => self.requests.bus_accepts(),
-            Operation::BusRead(link) if completion.result != -libc::ECANCELED => self.requests.bus_readable(link),
-            Operation::BusWrite(link) if completion.result != -libc::ECANCELED => self.requests.bus_writable(link),
-            Operation::BusTick => self.requests.bus_tick(),
-            Operation::MoveRead(link) if completion.result != -libc::ECANCELED => self.requests.target_readable(link),
-            Operation::MoveWrite(link) if completion.result != -libc::ECANCELED => self.requests.target_writable(link),
+            Operation::BusAccept => bus::accept(&mut self.requests),
+            Operation::BusRead(link) if completion.result != -libc::ECANCELED => {
+                bus::readable(&mut self.requests, link)
+            }
+            Operation::BusWrite(link) if completion.result != -libc::ECANCELED => {
+                bus::writable(&mut self.requests, link)
+            }
+            Operation::BusTick => bus::tick(&mut self.requests),
+            Operation::MoveRead(link) if completion.result != -libc::ECANCELED => {
+                key_moves::readable(&mut self.requests, link)
+            }
+            Operation::MoveWrite(link) if completion.result != -libc::ECANCELED => {
+                key_moves::writable(&mut self.requests, link)
+            }
             Operation::Nap
             | Operation::Cancel
             | Operation::BusRead(_)
@@ -390,7 +398,7 @@ impl Worker {
         let entry = entrance.let_in(|| self.census.next_id(), self.requests.core.config.tcp_keepalive);
         for accepted in entry.accepted {
             // `maxclients` limits descriptors, and the links to other nodes need some too.
-            let connections_count = self.census.clients_count() + self.requests.bus_links_count();
+            let connections_count = self.census.clients_count() + bus::links_count(&self.requests);
             if let Some(refusal) = super::admission::refusal(&self.requests.core.config, &accepted, connections_count) {
                 self.requests.core.stats.connections_rejected += 1;
                 super::admission::refuse(&accepted, refusal);
@@ -474,9 +482,9 @@ impl Worker {
     /// Sends what the cluster bus has collected in this turn, and registers with the ring what the bus and MIGRATE wait
     /// for.
     fn flush_bus(&mut self) {
-        self.requests.flush_bus();
-        self.requests.bus_orders().into_iter().for_each(|order| order.give_to(&mut self.ring));
-        self.requests.target_orders().into_iter().for_each(|order| order.give_to(&mut self.ring));
+        bus::flush(&mut self.requests);
+        bus::take_ring_orders(&mut self.requests).into_iter().for_each(|order| order.give_to(&mut self.ring));
+        key_moves::take_ring_orders(&mut self.requests).into_iter().for_each(|order| order.give_to(&mut self.ring));
     }
 
     /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
@@ -517,7 +525,7 @@ impl Worker {
             self.end_append_only();
         }
         replication::primary::abandon(&mut self.requests);
-        self.requests.leave_bus();
+        bus::leave(&mut self.requests);
         files::keep_locked(&mut self.requests);
         // Short replies must not wait for more replies now.
         self.shares.turn_begins();

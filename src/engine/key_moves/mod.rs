@@ -7,7 +7,7 @@
 //!   -> the keys     are *on their way* from now on, by their names, on the core that owns them (`KeyMoves`): reads go on; a request that
 //!                   writes one of them waits on this core, and so does everything behind it of the same client that comes to
 //!                   this core; all of them run, in their order, when the job has ended
-//!   -> a connection is taken from those that are kept for 10 s, or made (`runtime/key_moves`, `runtime/requests/key_moves`)
+//!   -> a connection is taken from those that are kept for 10 s, or made (`mover`)
 //!   -> RESTORE      for each key in turn, or RESTORE-ASKING in cluster mode, made in slices (`dump`); a large value is complete
 //!                   before its first byte leaves, since its length stands in front
 //!   -> the replies  are read as they come (`dialogue`)
@@ -37,9 +37,11 @@
 mod dialogue;
 mod dump;
 mod job;
+mod mover;
 mod restore;
 
 pub use dialogue::{Dialogue, Outcome};
 pub use dump::Dumper;
 pub use job::{Job, KeyMoves, Login, Order, end};
+pub use mover::{LinkEvent, Mover, Network, Target};
 pub use restore::{Restore, is_sliced, may_be_sliced};

@@ -1,6 +1,44 @@
-//! Slots that change their core within this node: what every core knows of them meanwhile, and what goes with their tables.
+//! Relocations: slots move to another core of this node. That takes the same time whatever is in them.
 //!
-//! `runtime/requests/relocation` has the way of it. While a relocation is under way the gate holds back whatever concerns its slots
+//! Core 0 has the `orders`, and makes one relocation at a time: some slots go from one core, the *giver*, to another, the
+//! *taker*. Every core has its `part`. Everything crosses the mesh, which keeps the order from one core to another:
+//!
+//! ```text
+//! core 0   Prepare     to the giver: a walk of a snapshot under way goes through the slots first, while they are served as ever
+//! giver    Ready       the walk has been through them
+//! core 0   Hold        to all: the gate holds back what concerns the slots, and what every core does its share of
+//! each     Mark        to giver and taker: nothing that I send you from now on is about the slots; to core 0 as well, which marks
+//!                      last, since what others have sent it before their marks makes it send more
+//! giver    Tables      to core 0, when all have marked: the slots with all that belongs to them, behind what it has recorded
+//!          Behind      to all: what I have sent you before is all that I had to say of them
+//! core 0   Install     to the taker, which puts them in when all have marked
+//! taker    Installed   to core 0; each says Passed when it has heard Behind
+//! core 0   Release     to all: the slots are the taker's, what was held back goes there
+//! ```
+//!
+//! Why it is this way:
+//! - *Requests stay in their order, each runs once.* What a core has sent the giver stands before its mark; what it sends the taker, behind
+//!   Release. A client whose request is held back is not read from.
+//! - *Commands of every core* (SCAN, FLUSHALL, DBSIZE) meet the slots on exactly one core: each core has done its share before the slots
+//!   leave the giver and come to the taker, or does it behind Release.
+//! - *The log of replicas*: tables go through core 0 behind the giver's last bytes for the log, and before the taker's first.
+//! - *Messages to clients* (keyspace events, invalidations): the giver's last stand before Behind, and no request runs at the taker before all
+//!   have heard that.
+//! - *Append-only files* are read one after another. The taker goes on in a new file, which stands behind the one that the giver's changes are
+//!   in, and which it does not get before these are safe there (as safe as `appendfsync` asks for): so what it changes is never
+//!   there without what the giver had changed. With `always` the answers to its writes wait for that.
+//! - *Snapshots*: no cut begins while the slots are held back, so that all cores have begun the same ones. A walk under way
+//!   has been through the slots before they go: no core's walk has to see them again (`keyspace::relocation`).
+//! - *Slots that are lost to another node meanwhile* are dropped by the taker when it has them.
+//! - *A client that goes meanwhile* may have been forgotten by the taker before the slots came: its core says so once more at Release.
+//!
+//! What delays a relocation (the driver looks, on core 0, on the giver and on each core): a snapshot that
+//! begins, data that are loaded, a migration of the slots to another node, keys that MIGRATE or RESTORE has locked, a script that takes
+//! too long, a transaction that waits to hear of its watches. Where one turns up when requests are held back already, they are let go and
+//! it is tried again; an order that has waited for ten seconds is given up. A replica does not relocate at all: it deals its primary's
+//! stream out by a table that stays.
+//!
+//! While a relocation is under way the gate holds back whatever concerns its slots
 //! ([`is_held`]). What the core that gives them up has of them is taken out in one piece ([`take`]) and put in on the other
 //! ([`put`]): the tables with expiries and access words, and those who care about keys in them: who waits for one (BLPOP), watches one
 //! (WATCH), keeps a copy of one (CLIENT TRACKING).
@@ -10,6 +48,12 @@
 //! What cannot go along at all, such as keys that are on their way to another node, delays the relocation.
 
 pub mod balance;
+pub mod load;
+pub mod orders;
+mod outstanding;
+pub mod part;
+
+use load::CoreLoad;
 
 use super::blocking::{self, MovedWaiters};
 use super::client::Client;
@@ -21,6 +65,54 @@ use super::watch::MovedWatches;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::keyspace::MovedTables;
+
+/// What cores say to one another about relocations; numbers are those of `Relocation`. `T` is a client that waits.
+pub enum RelocationMessage<T> {
+    // To core 0.
+    /// A client of mine wants this, and is answered late.
+    Ask {
+        slots: Box<SlotSet>,
+        to: CoreId,
+        client: T,
+    },
+    Ready(u64),
+    Marked(u64),
+    /// Something is in the way, on the giver.
+    Refused {
+        number: u64,
+        why: &'static str,
+    },
+    Tables {
+        number: u64,
+        moved: Box<Moved>,
+    },
+    Installed(u64),
+    Passed(u64),
+    /// What I had recorded when I gave the slots away is safe.
+    Safe(u64),
+    /// How busy I am, and with what.
+    Load(CoreLoad),
+    // From core 0.
+    AskLoad,
+    Prepare {
+        number: u64,
+        slots: Box<SlotSet>,
+    },
+    Hold(Box<Relocation>),
+    /// If you have not given the slots away, do not.
+    CallOff(u64),
+    Install {
+        number: u64,
+        moved: Box<Moved>,
+    },
+    Release {
+        number: u64,
+        has_moved: bool,
+    },
+    // From any core to any.
+    Mark(u64),
+    Behind(u64),
+}
 
 /// A relocation under way, as every core knows it while it holds requests back.
 #[derive(Clone, Debug)]

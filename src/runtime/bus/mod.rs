@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! in    ring: readable -> `receive`: read(2) into one buffer that serves all links -> whole packets, decoded where they lie
-//!       -> `requests::bus`: a step of the state machine, whose actions come back here
+//!       -> `features::bus`: a step of the state machine, whose actions come back here
 //! out   Action::Send -> `send`: into the link's queue -> end of the turn, `flush`: writev(2); what the socket does not take
 //!       goes on when the ring says that it can be written to
 //! ```
 //!
 //! The ring is asked whether a socket is ready, not to move its bytes: most links are silent most of the time, and none keeps a
 //! buffer while it is. What the ring is to do is left in `orders`, which the turn loop hands over. Knows no node and judges no message:
-//! that is `cluster::machine`'s, which also gives each link its number. Called by `requests::bus` only.
+//! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only.
 
 mod link;
 

@@ -1,6 +1,6 @@
 //! One connection to a target.
 
-use super::Target;
+use crate::engine::key_moves::Target;
 use crate::runtime::peer_socket::PeerSocket;
 
 /// A longer line is no reply to what MIGRATE asks.

@@ -2,8 +2,8 @@
 //! that are kept for a while, since the next MIGRATE mostly goes to the same node.
 //!
 //! Nothing here waits. The ring is asked whether a socket is ready, as for the bus; what it is to do is left in `orders`. Names of hosts are
-//! looked up by a thread for each (`name`), for the resolver has no other way. Called by `requests::key_moves` only, which knows what the
-//! bytes mean.
+//! looked up by a thread for each (`name`), for the resolver has no other way. This is the `Network` of `engine::key_moves`,
+//! which knows what the bytes mean.
 
 mod link;
 mod name;
@@ -15,107 +15,37 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 use link::TargetSocket;
+use name::Search;
 
-use super::peer_socket::RingOrder;
-use super::peer_socket::{PeerSocket, Polls};
+use super::bells::BellPull;
+use super::peer_socket::{PeerSocket, Polls, RingOrder};
 use super::ring::Operation;
-
-pub use name::{Found, Search};
+use crate::engine::key_moves::{LinkEvent, Network, Target};
 
 /// A connection that nobody has used for longer is closed, as in Redis.
 const KEPT_MS: u64 = 10_000;
 /// So many connections a core has at most, as in Redis.
-pub const LINKS_MAX: usize = 64;
+const LINKS_MAX: usize = 64;
 /// So many of them to one target.
-pub const LINKS_PER_TARGET_MAX: usize = 4;
+const LINKS_PER_TARGET_MAX: usize = 4;
 /// Bytes of one read: replies are short lines.
 const READ_BYTES: usize = 16 << 10;
 
-/// What to connect with, as clients name it.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Target {
-    pub host: Vec<u8>,
-    pub port: Vec<u8>,
-}
-
-/// What a socket that has become ready comes to.
-#[derive(Debug)]
-pub enum Event {
-    /// The connection has come about.
-    Open,
-    /// Lines of replies, without their ends.
-    Lines(Vec<Vec<u8>>),
-    /// More can be sent.
-    Room,
-    /// The connection is broken, or the target has closed it. What came before the end of it.
-    Lost(Vec<Vec<u8>>),
-}
-
 /// The connections of one core.
+#[derive(Default)]
 pub struct Links {
     links: HashMap<u32, TargetSocket>,
     next_number: u32,
     /// What the ring is to do, in this order.
     pub orders: Vec<RingOrder>,
+    /// The core's bell, which a thread rings when it has looked up a name.
+    pub bell: Option<BellPull>,
     scratch: Box<[u8]>,
-}
-
-impl Default for Links {
-    fn default() -> Links {
-        let scratch = Vec::new().into_boxed_slice();
-        Links { links: HashMap::new(), next_number: 0, orders: Vec::new(), scratch }
-    }
 }
 
 impl Links {
     pub fn len(&self) -> usize {
         self.links.len()
-    }
-
-    /// How many connections there are to a target.
-    pub fn count_to(&self, target: &Target) -> usize {
-        self.links.values().filter(|link| link.target == *target).count()
-    }
-
-    /// A connection to this target that nobody uses, taken into use.
-    pub fn take_kept(&mut self, target: &Target) -> Option<u32> {
-        let kept = self.links.iter_mut().find(|(_, link)| link.is_kept() && link.target == *target);
-        let (number, link) = kept?;
-        link.idle_since_ms = None;
-        Some(*number)
-    }
-
-    /// Makes room for one more by closing one that nobody uses. False when all are in use.
-    pub fn make_room(&mut self) -> bool {
-        if self.links.len() < LINKS_MAX {
-            return true;
-        }
-        let kept = self.links.iter().find(|(_, link)| link.is_kept()).map(|(number, _)| *number);
-        kept.inspect(|number| self.close(*number)).is_some()
-    }
-
-    /// Begins to connect; [`Event::Open`] or [`Event::Lost`] tells the outcome.
-    ///
-    /// # Errors
-    /// When that is known at once: it cannot be reached.
-    pub fn connect(&mut self, target: Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
-        let number = self.next_number;
-        let socket = PeerSocket::dial(address, "", keepalive_s, polls_of(number), &mut self.orders)?;
-        self.next_number = number.wrapping_add(1);
-        self.links.insert(number, TargetSocket::new(target, socket));
-        Ok(number)
-    }
-
-    pub fn close(&mut self, number: u32) {
-        let Some(link) = self.links.remove(&number) else { return };
-        link.socket.close(&mut self.orders);
-    }
-
-    /// Nobody uses the connection for now.
-    pub fn keep(&mut self, number: u32, selected_db: Option<i64>, now_ms: u64) {
-        if let Some(link) = self.links.get_mut(&number) {
-            (link.selected_db, link.idle_since_ms) = (selected_db, Some(now_ms));
-        }
     }
 
     /// Closes connections that nobody has used for too long.
@@ -126,42 +56,17 @@ impl Links {
         old.into_iter().for_each(|number| self.close(number));
     }
 
-    /// The database that is selected on a connection.
-    pub fn selected_db(&self, number: u32) -> Option<i64> {
-        self.links.get(&number)?.selected_db
-    }
-
-    /// Bytes that have still to leave.
-    pub fn queued_bytes(&self, number: u32) -> usize {
-        self.links.get(&number).map_or(0, |link| link.socket.queue.queued_bytes())
-    }
-
-    /// Puts bytes behind those that have still to leave.
-    pub fn push(&mut self, number: u32, bytes: Bytes) {
-        if let Some(link) = self.links.get_mut(&number) {
-            link.socket.queue.push(bytes);
-        }
-    }
-
-    /// Sends what the socket takes; how many bytes that were.
-    ///
-    /// # Errors
-    /// When the connection is broken.
-    pub fn flush(&mut self, number: u32) -> io::Result<usize> {
-        self.links.get_mut(&number).map_or(Ok(0), |link| link.socket.flush(&mut self.orders))
-    }
-
     /// The ring says that a connection can be written to, or has come about, or not. `None`: it is one no more.
-    pub fn writable(&mut self, number: u32) -> Option<Event> {
+    pub fn writable(&mut self, number: u32) -> Option<LinkEvent> {
         Some(match self.links.get_mut(&number)?.socket.writable(&mut self.orders) {
-            None => Event::Room,
-            Some(Ok(())) => Event::Open,
-            Some(Err(_)) => Event::Lost(Vec::new()),
+            None => LinkEvent::Room,
+            Some(Ok(())) => LinkEvent::Open,
+            Some(Err(_)) => LinkEvent::Lost(Vec::new()),
         })
     }
 
     /// The ring says that a connection can be read from. `None`: it is one no more, or nothing is complete.
-    pub fn readable(&mut self, number: u32) -> Option<Event> {
+    pub fn readable(&mut self, number: u32) -> Option<LinkEvent> {
         if self.scratch.is_empty() {
             self.scratch = vec![0; READ_BYTES].into_boxed_slice();
         }
@@ -169,20 +74,87 @@ impl Links {
         let mut lines = Vec::new();
         loop {
             match link.socket.read(&mut self.scratch) {
-                Ok(0) => return Some(Event::Lost(lines)),
+                Ok(0) => return Some(LinkEvent::Lost(lines)),
                 Ok(count) if link.take(&self.scratch[..count], &mut lines) => {
                     if count < self.scratch.len() {
                         break;
                     }
                 }
-                Ok(_) => return Some(Event::Lost(lines)),
+                Ok(_) => return Some(LinkEvent::Lost(lines)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Some(Event::Lost(lines)),
+                Err(_) => return Some(LinkEvent::Lost(lines)),
             }
         }
         link.socket.await_input(&mut self.orders);
-        (!lines.is_empty()).then_some(Event::Lines(lines))
+        (!lines.is_empty()).then_some(LinkEvent::Lines(lines))
+    }
+}
+
+impl Network for Links {
+    type Search = Search;
+
+    fn search(&mut self, target: &Target) -> Option<Search> {
+        Search::begin(target, self.bell.clone()?)
+    }
+
+    fn found(&self, search: &Search) -> Option<Vec<SocketAddr>> {
+        search.found()
+    }
+
+    fn take_kept(&mut self, target: &Target) -> Option<u32> {
+        let kept = self.links.iter_mut().find(|(_, link)| link.is_kept() && link.target == *target);
+        let (number, link) = kept?;
+        link.idle_since_ms = None;
+        Some(*number)
+    }
+
+    fn make_room(&mut self, target: &Target) -> bool {
+        if self.links.values().filter(|link| link.target == *target).count() >= LINKS_PER_TARGET_MAX {
+            return false;
+        }
+        if self.links.len() < LINKS_MAX {
+            return true;
+        }
+        let kept = self.links.iter().find(|(_, link)| link.is_kept()).map(|(number, _)| *number);
+        kept.inspect(|number| self.close(*number)).is_some()
+    }
+
+    fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
+        let number = self.next_number;
+        let socket = PeerSocket::dial(address, "", keepalive_s, polls_of(number), &mut self.orders)?;
+        self.next_number = number.wrapping_add(1);
+        self.links.insert(number, TargetSocket::new(target.clone(), socket));
+        Ok(number)
+    }
+
+    fn close(&mut self, number: u32) {
+        let Some(link) = self.links.remove(&number) else { return };
+        link.socket.close(&mut self.orders);
+    }
+
+    fn keep(&mut self, number: u32, selected_db: Option<i64>, now_ms: u64) {
+        if let Some(link) = self.links.get_mut(&number) {
+            (link.selected_db, link.idle_since_ms) = (selected_db, Some(now_ms));
+        }
+    }
+
+    fn selected_db(&self, number: u32) -> Option<i64> {
+        self.links.get(&number)?.selected_db
+    }
+
+    fn queued_bytes(&self, number: u32) -> usize {
+        self.links.get(&number).map_or(0, |link| link.socket.queue.queued_bytes())
+    }
+
+    fn push(&mut self, number: u32, bytes: Bytes) {
+        if let Some(link) = self.links.get_mut(&number) {
+            link.socket.queue.push(bytes);
+        }
+    }
+
+    fn flush(&mut self, number: u32) -> io::Result<usize> {
+        self.links.get_mut(&number).map_or(Ok(0), |link| link.socket.flush(&mut self.orders))
     }
 }
 

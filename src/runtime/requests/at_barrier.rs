@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 
 use super::Requests;
-use super::features::replication;
+use super::features::{bus, replication};
 use super::message::Message;
 use super::pieces::Pieces;
 use crate::base::clock::TurnClock;
@@ -150,7 +150,7 @@ impl Requests {
             None => {}
         }
         // The wait may have been longer than this core may go without core 0.
-        self.look_for_standstill();
+        bus::look_for_standstill(self);
         let Some(index) = self.at_barrier.clients.pop_front() else {
             return replication::stream::apply_with_flush(self);
         };

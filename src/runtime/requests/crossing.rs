@@ -1,7 +1,7 @@
 //! Requests and replies that cross between cores: batches, commands of every core, and all other messages.
 
 use super::door::{WatchingExec, Work};
-use super::features::{self, loading, recording, replication, snapshots};
+use super::features::{self, bus, loading, recording, relocation, replication, snapshots};
 use super::message::Message;
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
@@ -22,7 +22,7 @@ impl Requests {
             return loading::ask_to_reload(self, connection, call, wanted);
         }
         if call.command.spec().name == "debug" && debug::relocates(&call.args) {
-            return self.ask_to_relocate(connection, call, wanted);
+            return relocation::ask(self, connection, call, wanted);
         }
         let before = self.core.journal.position();
         let own = self.run_part(call);
@@ -196,9 +196,9 @@ impl Requests {
                 Message::Busy(error) => self.core.note_busy(from, error),
                 Message::ScriptStands(target) => self.await_script(target),
                 Message::DoPutOff => self.do_put_off(),
-                Message::Broadcast { channel, message, is_sharded } => self.broadcast(channel, message, is_sharded),
-                Message::StoodStill => self.publish_cluster(),
-                Message::DropSlots(slots) => self.drop_slots(&slots),
+                Message::Broadcast { channel, message, is_sharded } => {
+                    bus::broadcast(self, channel, message, is_sharded)
+                }
                 Message::Barrier => self.at_barrier.is_invited = true,
                 Message::AreKeysLocked(queue) => {
                     if self.core.key_moves.obstructs(&queue) {

@@ -1,7 +1,7 @@
 //! Passes one request through the gate and to the core that runs it.
 
 use super::Requests;
-use super::features::replication;
+use super::features::{migration, replication};
 use super::message::Message;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, ReplyMode};
@@ -24,7 +24,7 @@ impl Requests {
         let is_migration = self.core.clients[index as usize].migration.is_some();
         let verdict = match is_migration {
             false => gate::check(&mut self.core, index, args),
-            true => self.judge_migration(index, args),
+            true => migration::judge(self, index, args),
         };
         if connection.elsewhere_count() > 0 && is_about_own_writes(&verdict) && connection.hold_until_answered() {
             connection.postponed.push(ArgsBuf::from(args));

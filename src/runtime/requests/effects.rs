@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::Requests;
-use super::features::{files, recording, replication, shutdown, snapshots};
+use super::features::{bus, files, migration, recording, relocation, replication, shutdown, snapshots};
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -96,11 +96,11 @@ impl Requests {
             Effect::DiskFault(fault) => recording::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::allocator::purge(),
             Effect::Follow(order) => replication::primary::follow(self, order),
-            Effect::Cluster(actions) => self.act_for_cluster(actions),
-            Effect::Migration(order) => self.carry_migration_out(order),
-            Effect::Relocate { slots, to } => self.hand_over(slots, to),
+            Effect::Cluster(actions) => bus::act(self, actions),
+            Effect::Migration(order) => migration::carry_out(self, order),
+            Effect::Relocate { slots, to } => relocation::want(self, slots, to, None),
             Effect::Broadcast { channel, message, is_sharded } if self.core.id == CoreId::FIRST => {
-                self.broadcast(channel, message, is_sharded);
+                bus::broadcast(self, channel, message, is_sharded);
             }
             Effect::Broadcast { channel, message, is_sharded } => {
                 self.mesh.send(CoreId::FIRST, Message::Broadcast { channel, message, is_sharded });
@@ -196,7 +196,7 @@ impl Requests {
 
     /// Every core forgets a client.
     pub(super) fn client_left(&mut self, client: ClientRef) {
-        self.tell_again_that_it_left(client);
+        relocation::tell_again_that_it_left(self, client);
         self.forget_held(client);
         self.core.client_left(client);
         let others: Vec<CoreId> = self.mesh.others().collect();

@@ -318,4 +318,16 @@ impl Requests {
             }
         }
     }
+
+    /// Whether a transaction that has waited is to write while writes are paused, or to slots that are being handed over.
+    fn is_exec_held(&self, queue: &[Queued]) -> bool {
+        let is_paused = self.core.pause.holds_late(true, self.core.clock.unix());
+        let held = self.core.migration.held.as_deref();
+        if !is_paused && held.is_none() {
+            return false;
+        }
+        let is_held = |slot| is_paused || held.is_some_and(|held| held.contains(slot));
+        let writes = |queued: &Queued| queued.command.spec().may_write();
+        queue.iter().any(|queued| writes(queued) && queued.slot.is_none_or(is_held))
+    }
 }

@@ -137,3 +137,10 @@ pub(super) fn error_reply(error: &CommandError) -> Box<ReplyBuffer> {
     Reply::new(&mut reply, RespVersion::V2).error(error.line());
     reply
 }
+
+/// A reply that is OK.
+pub(super) fn ok_reply() -> Box<ReplyBuffer> {
+    let mut reply = Box::new(ReplyBuffer::new());
+    Reply::new(&mut reply, RespVersion::V2).ok();
+    reply
+}

@@ -1,7 +1,7 @@
 //! From received bytes to requests: parsing in place, reading ahead, and the cases in which a client's requests must
 //! wait.
 
-use super::features::replication;
+use super::features::{relocation, replication};
 use super::message::Message;
 use super::{PREFETCH_MIN, Requests};
 use crate::base::client_ref::ClientRef;
@@ -102,7 +102,7 @@ impl Requests {
         }
         // The request may wait for something that never happens. Only the core that runs it knows.
         if has_footprint {
-            self.tell_again_that_it_left(who);
+            relocation::tell_again_that_it_left(self, who);
             self.send_to_others(|| Message::PeerEnded(who));
         }
         self.end_wait(who);

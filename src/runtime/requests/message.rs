@@ -6,7 +6,6 @@ use super::exec_state::SharedState;
 use super::features::FeatureMessage;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::base::slot::SlotSet;
 use crate::engine::client::{Caller, Client};
 use crate::engine::core::Publication;
 use crate::engine::error::CommandError;
@@ -136,17 +135,12 @@ pub enum Message {
     DoPutOff,
     /// About one of the `features`.
     Feature(Box<FeatureMessage>),
-    // In cluster mode.
     /// A client of the sender has published this message. The receiver sends it to the other nodes.
     Broadcast {
         channel: Bytes,
         message: Bytes,
         is_sharded: bool,
     },
-    /// The sender was suspended for so long that its view of the cluster may be out of date. It needs a new one.
-    StoodStill,
-    /// These slots belong to another node. The receiver deletes their keys.
-    DropSlots(Box<SlotSet>),
     /// The sender has called the barrier. The receiver goes there before its next turn.
     Barrier,
     /// At the barrier: the receiver sends `KeysAreLocked` if this transaction would have to wait for MIGRATE there.

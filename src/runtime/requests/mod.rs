@@ -15,14 +15,12 @@
 //! - `decrees`: what core 0 publishes
 //! - `at_barrier`: commands that run at one moment for all cores
 //! - `effects`: what handlers leave to the runtime
-//! - `bus`: other nodes
 //! - `finish`: replies
 //! - `output`: what clients are sent, and how much may wait for them
 //! - `limits`, `debts`: work at the end of a turn, and between turns
 //! - `features`: everything else that a node does, such as replication and snapshots
 
 mod at_barrier;
-mod bus;
 mod crossing;
 mod debts;
 mod decrees;
@@ -35,15 +33,12 @@ pub mod features;
 mod finish;
 mod held;
 mod input;
-mod key_moves;
 mod limits;
 pub mod message;
-mod migration;
 mod output;
 mod pausing;
 mod pieces;
 mod put_off;
-mod relocation;
 mod standing;
 
 use std::io;
@@ -58,7 +53,7 @@ use slab::Slab;
 use at_barrier::AtBarrier;
 use decrees::Publishing;
 use exec::WatchedExec;
-use features::{Features, loading, snapshots};
+use features::{Features, loading, migration, snapshots};
 use held::HeldRequests;
 use message::Message;
 use pausing::Pauses;
@@ -74,10 +69,9 @@ use super::upkeep::Upkeep;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{TurnClock, thread_cpu_ns};
 use crate::base::core_id::CoreId;
-use crate::cluster::membership::Step;
 use crate::engine::blocking;
 use crate::engine::client::{Client, CloseReason, Endpoint};
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::Core;
 use crate::engine::execute::Share;
 use crate::engine::flush;
 use crate::engine::tracking;
@@ -139,8 +133,6 @@ pub struct Requests {
     clients_limit_bytes: Option<u64>,
     /// A pause has changed, so the gate must check the requests in `postponed` again.
     pause_changed: bool,
-    /// Core 0 has been silent for too long, and speaks again.
-    hears_first_again: bool,
     /// No output leaves for clients, because some core has not begun the cut yet.
     pub output_held: bool,
     /// Threads of features whose work is done or cancelled. The tick joins them when they have ended.
@@ -193,7 +185,6 @@ impl Requests {
             clients_bytes: 0,
             clients_limit_bytes: None,
             pause_changed: false,
-            hears_first_again: false,
             output_held: false,
             retired_threads: Vec::new(),
             stopped: None,
@@ -221,6 +212,12 @@ impl Requests {
     /// The time of this turn, in monotonic milliseconds.
     fn now_ms(&self) -> u64 {
         self.core.clock.monotonic_us() / 1000
+    }
+
+    /// Whether slots are held back for a relocation. Nothing may begin then that all cores do in their own time, such as a cut.
+    #[inline]
+    fn is_relocating(&self) -> bool {
+        self.core.relocation.is_some()
     }
 
     pub fn connection(&mut self, index: u32) -> Option<&mut Connection> {
@@ -349,10 +346,6 @@ impl Requests {
         while let Some(index) = self.released.pop() {
             self.resume(index);
         }
-        if std::mem::take(&mut self.hears_first_again) {
-            self.core.pause.cut_off(false);
-            self.pause_changed = true;
-        }
         if self.postponed.is_empty() {
             return;
         }
@@ -374,7 +367,7 @@ impl Requests {
         if worked {
             self.carry_out_effects();
         }
-        worked | self.report_dropped()
+        worked | migration::import::report_dropped(self)
     }
 
     pub fn has_more_to_do(&self) -> bool {
@@ -459,16 +452,6 @@ impl Requests {
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
-    }
-
-    /// Carries out what the cluster's state machine has decided outside of a request.
-    pub(super) fn take_step(&mut self, step: Step) {
-        if let Some(view) = step.view {
-            self.publish(vec![Publication::Cluster(Box::new(view))], None);
-        }
-        self.carry_out(Effect::Cluster(step.actions));
-        // The new view may have ended the wait of blocked clients. This sends their replies.
-        self.carry_out_effects();
     }
 
     /// Replies to blocked clients whose timeout has passed, and tells the features.

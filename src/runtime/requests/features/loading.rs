@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::{Feature, Tell, files, replication, shutdown, snapshots};
+use super::{Feature, Tell, bus, files, migration, replication, shutdown, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::engine::core::{Core, Effect, Publication};
@@ -18,13 +18,13 @@ use crate::persistence::loading::Reload;
 use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::persistence::state::DiskView;
-use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::loading::{Inbox, KeyRules, LoadOrder, Part, Plan, Prepared, Reading, Slice, Source};
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::finish::error_reply;
+use crate::runtime::requests::finish::{error_reply, ok_reply};
 use crate::runtime::{log, process, supervisor};
 
 /// What the cores tell each other about loading.
@@ -339,7 +339,7 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
     let Some(reading) = state(requests).reading.take() else { return };
     let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
     let failure = shared.failure();
-    requests.take_imports_up(&shared.take_imports(), is_primarys);
+    migration::import::note_loaded(requests, &shared.take_imports(), is_primarys);
     let node = requests.core.node();
     let loading = &mut node.persistence.loading;
     loading.progress = None;
@@ -357,7 +357,7 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
         }
         LoadFor::Command(client) => {
             let reply = reload_reply(&mut requests.core, reading.source, failure);
-            requests.drop_strays(slots);
+            bus::drop_strays(requests, slots);
             requests.publish_and_answer(vec![Publication::Disk(view)], client, reply);
         }
     }
@@ -368,15 +368,15 @@ fn finish_start(requests: &mut Requests, reading: &Reading, slots: &SlotSet, vie
     if let Some((folder, files)) = reading.shared.take_folder() {
         files::start(requests, folder, files);
     }
-    let publications = [Publication::Disk(view)].into_iter().chain(requests.claim_slots(slots));
+    let publications = [Publication::Disk(view)].into_iter().chain(bus::claim_slots(requests, slots));
     requests.publish(publications.collect(), None);
-    requests.drop_strays(slots);
+    bus::drop_strays(requests, slots);
     // A node without files starts empty each time.
     let has_files = requests.core.config.appendonly || !requests.core.config.save.is_empty();
     if has_files && slots.is_empty() {
-        requests.cluster_step(|machine, _| machine.note_empty_start());
+        bus::step(requests, |machine, _| machine.note_empty_start());
     }
-    requests.end_imports_of_before();
+    migration::import::end_those_of_before(requests);
     process::log_readiness(&requests.core.config);
     supervisor::ready();
 }
@@ -395,12 +395,7 @@ fn reload_reply(core: &mut Core, source: Source, failure: Option<String>) -> Box
             process::exit(1);
         }
     }
-    if failure.is_some() {
-        return error_reply(&error_of(ReloadRefusal::NotLoaded));
-    }
-    let mut reply = Box::new(ReplyBuffer::new());
-    Reply::new(&mut reply, RespVersion::V2).ok();
-    reply
+    if failure.is_some() { error_reply(&error_of(ReloadRefusal::NotLoaded)) } else { ok_reply() }
 }
 
 fn error_of(refusal: ReloadRefusal) -> CommandError {

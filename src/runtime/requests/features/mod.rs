@@ -8,9 +8,13 @@
 //!
 //! A new feature needs a driver that implements [`Feature`], and one line in the table at the end of this file.
 
+pub mod bus;
 pub mod files;
+pub mod key_moves;
 pub mod loading;
+pub mod migration;
 pub mod recording;
+pub mod relocation;
 pub mod replication;
 pub mod shutdown;
 mod snapshot_header;
@@ -69,7 +73,7 @@ pub trait Feature: Default {
 }
 
 /// Sends the messages of a feature. A message to the own core is handled at once.
-pub(super) trait Tell: Feature {
+trait Tell: Feature {
     fn wrap(message: Self::Message) -> FeatureMessage;
 
     fn tell(requests: &mut Requests, to: CoreId, message: Self::Message) {
@@ -175,8 +179,8 @@ features! {
     recording: recording::RecordingDriver,
     shutdown: shutdown::ShutdownDriver,
     replication: replication::ReplicationDriver,
-    bus: super::bus::BusDriver,
-    migration: super::migration::Migrating,
-    key_moves: super::key_moves::RunningMoves,
-    relocation: super::relocation::Relocating,
+    bus: bus::BusDriver,
+    migration: migration::MigrationDriver,
+    key_moves: key_moves::KeyMovesDriver,
+    relocation: relocation::RelocationDriver,
 }

@@ -6,7 +6,7 @@
 
 use std::fs::File;
 
-use super::{Feature, Tell, files, replication, snapshots};
+use super::{Feature, Tell, files, migration, relocation, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
 use crate::engine::execute::Share;
@@ -239,7 +239,7 @@ fn act(requests: &mut Requests) {
             Action::Release(Unreleased::Share { to, gather, share }) => requests.send_share(to, gather, share),
             Action::Tell { asker, is_durable } => tell_durable(requests, asker, is_durable),
             Action::Report(report) => files::report(requests, report),
-            Action::Reached(position) => requests.tell_what_is_safe(position),
+            Action::Reached(position) => relocation::journal_is_safe(requests, position),
             Action::StopRecording => {
                 requests.core.set_journal(JournalReader::File, false);
                 // There will be no base.
@@ -301,7 +301,7 @@ fn core_is_durable(requests: &mut Requests, ticket: u32, has_files: bool) {
     match state(requests).waits.answered(ticket, has_files) {
         Some(Waiter::Client(id)) => blocking::is_safe(&mut requests.core, id, has_files),
         Some(Waiter::Primary) => replication::primary::stream_is_durable(requests, has_files),
-        Some(Waiter::Import(job)) => requests.import_is_durable(job),
+        Some(Waiter::Import(job)) => migration::import::is_durable(requests, job),
         None => {}
     }
 }

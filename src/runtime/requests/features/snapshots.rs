@@ -1,7 +1,7 @@
 //! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target.
 
 use super::snapshot_header::Front;
-use super::{Feature, Tell, files, loading, recording, replication, shutdown};
+use super::{Feature, Tell, bus, files, loading, recording, replication, shutdown};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -352,7 +352,7 @@ fn open(requests: &mut Requests, purpose: SaveFor, waiting: Option<Waiting>) {
         _ => false,
     };
     if is_read_at_start {
-        requests.cluster_step(|machine, _| machine.begin_files());
+        bus::step(requests, |machine, _| machine.begin_files());
     }
     let cut = Cut { number: requests.mesh.cut().number + 1, plan: plan(requests, purpose) };
     let target = match purpose {
@@ -443,7 +443,7 @@ fn ended(requests: &mut Requests, purpose: SaveFor, outcome: Outcome, waiting: O
     match purpose {
         // With append-only files, a start reads those.
         SaveFor::Background | SaveFor::Foreground if is_saved && !requests.core.config.appendonly => {
-            requests.cluster_step(|machine, _| machine.end_files());
+            bus::step(requests, |machine, _| machine.end_files());
         }
         SaveFor::Background | SaveFor::Foreground => {}
         SaveFor::Reload => {

@@ -9,6 +9,7 @@ use crate::config::Primary;
 use crate::engine::core::Core;
 use crate::resp::Args;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::features::bus;
 
 /// Tells the cluster's machine how far this node's data are. Returns true if a manual failover has waited for them.
 pub fn tell_of_data(core: &mut Core) -> bool {
@@ -40,7 +41,7 @@ pub fn tell_of_data(core: &mut Core) -> bool {
 /// The primary's stream says that one of its slots was opened or closed.
 pub(super) fn follow_set_slot(requests: &mut Requests, args: &Args<'_>) {
     if let Some((slot, form)) = set_slot_of(args) {
-        requests.cluster_step(|machine, _| machine.follow_set_slot(slot, form));
+        bus::step(requests, |machine, _| machine.follow_set_slot(slot, form));
     }
 }
 

@@ -6,7 +6,7 @@ use crate::cluster::machine::Machine;
 use crate::replication::machine::{HoldMessage, hand_over};
 use crate::replication::state::Hold;
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::features::{Tell, shutdown};
+use crate::runtime::requests::features::{Tell, bus, key_moves, shutdown};
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
@@ -34,7 +34,7 @@ pub(super) fn receive(requests: &mut Requests, message: HoldMessage) {
 /// Whether core 0 must be told that this core moves no keys any more.
 #[inline]
 pub(super) fn have_moves_ended(requests: &Requests) -> bool {
-    requests.features.replication.core_holds.have_moves_ended(requests.moves_keys(), requests.core.is_busy())
+    requests.features.replication.core_holds.have_moves_ended(key_moves::moves_keys(requests), requests.core.is_busy())
 }
 
 #[inline]
@@ -93,7 +93,7 @@ pub fn call_failover_off(requests: &mut Requests) {
 pub(super) fn writes_have_stopped(requests: &mut Requests, hold: Hold) {
     match hold {
         Hold::HandOver => step(requests, |_, cx| hand_over::writes_have_stopped(cx)),
-        Hold::Cluster => _ = requests.cluster_step(Machine::writes_are_held),
+        Hold::Cluster => _ = bus::step(requests, Machine::writes_are_held),
         Hold::Leaving => shutdown::writes_have_stopped(requests),
     }
 }

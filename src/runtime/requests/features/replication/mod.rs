@@ -17,7 +17,7 @@ pub mod stream;
 
 use bytes::Bytes;
 
-use super::{Feature, Tell, recording};
+use super::{Feature, Tell, bus, recording};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
@@ -178,7 +178,7 @@ fn carry_out(requests: &mut Requests, action: Action) {
         Action::Close(client, Closing::Silent) => requests.close(client.index, CloseReason::Timeout),
         Action::PublishRole => publish_role(requests),
         Action::AdoptReplica(client) => replicas::adopt(requests, client),
-        Action::ReplicasChanged => requests.beat(),
+        Action::ReplicasChanged => bus::beat(requests),
         Action::TellOpenSlots => cluster::tell_open_slots(requests),
         Action::TellCount { client, wait, count } => replicas::tell_count(requests, client, wait, count),
         Action::Connect { known } => primary::connect(requests, known),

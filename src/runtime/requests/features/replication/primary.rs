@@ -18,7 +18,7 @@ use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::persistence::loading::Plan;
 use crate::runtime::replication::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::features::{files, loading, shutdown, snapshots};
+use crate::runtime::requests::features::{bus, files, loading, shutdown, snapshots};
 
 /// What there is of the link before it is a connection.
 #[derive(Default)]
@@ -160,7 +160,7 @@ fn reported(requests: &mut Requests, report: Report) {
     match report {
         Report::Full => {
             step(requests, |machines, cx| machines.following.full_sync_begins(cx));
-            requests.cluster_step(|machine, _| machine.forget_followed_slots());
+            bus::step(requests, |machine, _| machine.forget_followed_slots());
         }
         Report::Received(received) => {
             let own = state(requests);

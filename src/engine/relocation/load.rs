@@ -4,17 +4,16 @@
 //! ```text
 //! core 0   AskLoad   to all, a second after the last time
 //! each     Load      to core 0: what its thread and its slots have taken up to now, counted from wherever
-//! core 0             when all have answered: the differences to the last time go to `core_balance`, whose moves are orders as
+//! core 0             when all have answered: the differences to the last time go to `balance`, whose moves are orders as
 //!                    any other
 //! ```
 //!
-//! A slot's count goes with it to its next core (`engine::relocation`), so that differences are right whoever counted.
+//! A slot's count goes with it to its next core, so that differences are right whoever counted.
 
-use super::{RelocationMessage, Requests};
-use crate::base::clock::thread_cpu_ns;
+use super::balance::{Balancer, SlotLoad};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
-use crate::engine::relocation::balance::{Balancer, Move, SlotLoad};
+use crate::engine::core::Core;
 
 /// Between two looks.
 const PERIOD_MS: u64 = 1000;
@@ -23,7 +22,7 @@ const STALE_AFTER: u64 = 3;
 
 /// What a core and its slots have taken up to a moment.
 pub struct CoreLoad {
-    pub core: CoreId,
+    core: CoreId,
     at_ns: u64,
     busy_ns: u64,
     /// Slots that this core owns and that have cost anything, with nanoseconds in handlers.
@@ -32,7 +31,7 @@ pub struct CoreLoad {
 
 /// Core 0's books.
 #[derive(Default)]
-pub(super) struct Balance {
+pub struct Rebalancing {
     asked_ms: u64,
     /// By core; empty while nobody was asked.
     answers: Vec<Option<CoreLoad>>,
@@ -55,64 +54,48 @@ struct Period {
     slots: Vec<SlotLoad>,
 }
 
-impl Requests {
-    /// Asks all cores, if it is time (core 0, each tick).
-    pub(in crate::runtime::requests) fn tick_rebalancing(&mut self) {
-        let (now_ms, cores_count) = (self.now_ms(), self.core.facts.cores_count);
-        let config = &self.core.config;
-        let is_wanted = config.slots_rebalance && config.cluster_enabled && cores_count > 1;
-        let is_wanted = is_wanted && !self.core.replication.role.is_replica();
-        let balance = &mut self.features.relocation.balance;
-        if !is_wanted {
-            if balance.last.is_some() || !balance.answers.is_empty() {
-                *balance = Balance::default();
-            }
-            return;
-        }
-        // Who answers late is not asked again meanwhile.
-        if balance.answers.is_empty() && now_ms - balance.asked_ms >= PERIOD_MS {
-            balance.asked_ms = now_ms;
-            balance.answers.resize_with(cores_count, || None);
-            self.tell_every_core(|| RelocationMessage::AskLoad);
-        }
-    }
-
-    /// Each core.
-    pub(super) fn say_load(&mut self) {
-        let core = &self.core;
+impl CoreLoad {
+    /// What this core's slots have cost. Its thread has been busy for `busy_ns` up to the time `at_ns`.
+    pub fn of(core: &Core, at_ns: u64, busy_ns: u64) -> CoreLoad {
         let own = (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.owners.owner(*slot) == core.id);
         let costs = own.map(|slot| (slot, core.slot_usage.of(slot).cpu_ns)).filter(|(_, cost)| *cost > 0).collect();
-        let load = CoreLoad { core: core.id, at_ns: core.nanos.now_ns(), busy_ns: thread_cpu_ns(), costs };
-        self.tell(CoreId::FIRST, RelocationMessage::Load(Box::new(load)));
+        CoreLoad { core: core.id, at_ns, busy_ns, costs }
     }
+}
 
-    pub(super) fn load_came(&mut self, load: CoreLoad) {
-        let balance = &mut self.features.relocation.balance;
-        let Some(answer) = balance.answers.get_mut(load.core.index()) else { return }; // switched off meanwhile
-        *answer = Some(load);
-        if balance.answers.iter().any(Option::is_none) {
-            return;
-        }
-        let loads: Vec<CoreLoad> = std::mem::take(&mut balance.answers).into_iter().flatten().collect();
-        let (reading, period) = Reading::next(balance.last.take(), &loads);
-        balance.last = Some(reading);
-        // Orders of the last period that still wait would be counted twice.
-        if let Some(period) = period.filter(|_| !self.has_hand_overs()) {
-            let moves = self.features.relocation.balance.balancer.decide(&period.busy, &period.slots);
-            self.order_moves(&moves);
-        }
-    }
-
-    /// All slots that go to one core are one order.
-    fn order_moves(&mut self, moves: &[Move]) {
-        for core in 0..self.core.facts.cores_count {
-            let to = CoreId::new(core);
-            let slots: SlotSet = moves.iter().filter(|one| one.to == to).map(|one| one.slot).collect();
-            if !slots.is_empty() {
-                tracing::debug!("{} slots are to go to core {core}, which has less to do", slots.count());
-                self.hand_over(Box::new(slots), to);
+impl Rebalancing {
+    /// Returns true if all cores must be asked now. The time is in monotonic milliseconds.
+    pub fn tick(&mut self, is_wanted: bool, now_ms: u64, cores_count: usize) -> bool {
+        if !is_wanted || cores_count == 1 {
+            if self.last.is_some() || !self.answers.is_empty() {
+                *self = Rebalancing::default();
             }
+            return false;
         }
+        // A core that answers late is not asked again meanwhile.
+        let is_due = self.answers.is_empty() && now_ms - self.asked_ms >= PERIOD_MS;
+        if is_due {
+            self.asked_ms = now_ms;
+            self.answers.resize_with(cores_count, || None);
+        }
+        is_due
+    }
+
+    /// A core has answered. After the last answer, returns the slots that must go to each core. While earlier orders wait
+    /// (`has_orders`), there are none, because those would be counted twice.
+    pub fn load_came(&mut self, load: CoreLoad, has_orders: bool) -> Vec<(CoreId, Box<SlotSet>)> {
+        let Some(answer) = self.answers.get_mut(load.core.index()) else { return Vec::new() }; // switched off meanwhile
+        *answer = Some(load);
+        if self.answers.iter().any(Option::is_none) {
+            return Vec::new();
+        }
+        let loads: Vec<CoreLoad> = std::mem::take(&mut self.answers).into_iter().flatten().collect();
+        let (reading, period) = Reading::next(self.last.take(), &loads);
+        self.last = Some(reading);
+        let Some(period) = period.filter(|_| !has_orders) else { return Vec::new() };
+        let moves = self.balancer.decide(&period.busy, &period.slots);
+        let slots_for = |to| Box::new(moves.iter().filter(|one| one.to == to).map(|one| one.slot).collect::<SlotSet>());
+        loads.iter().map(|load| (load.core, slots_for(load.core))).filter(|(_, slots)| !slots.is_empty()).collect()
     }
 }
 

@@ -1,4 +1,9 @@
-//! What a core knows about migrations, and which requests wait for them.
+//! A core's part in migrations: what it knows about them, and which requests wait for them.
+//!
+//! `export` makes the bytes for a target, with a `walk` through each slot. `cluster::migration` has the jobs.
+
+pub mod export;
+mod walk;
 
 use super::client::Client;
 use super::core::{Core, Effect};
@@ -20,6 +25,77 @@ pub enum Order {
     Broken { client: ClientRef, why: String },
     /// The primary, or a file, has told of a job (core 0).
     Known,
+}
+
+/// What cores say to one another about migrations. `B` is a buffer.
+pub enum MigrationMessage<B> {
+    // To core 0.
+    /// A client has said this.
+    Word {
+        client: ClientRef,
+        words: ArgsBuf,
+    },
+    /// What a client that is the other end of a job has sent cannot be done.
+    Broken {
+        client: ClientRef,
+        why: String,
+    },
+    /// A client that was the other end of a job has gone.
+    Left(ClientRef),
+    /// The next bytes for the target, and how many keys the walk has come by in them.
+    Chunk {
+        job: HexId,
+        bytes: B,
+        keys: u64,
+    },
+    /// All my slots are through.
+    WalkEnds(HexId),
+    /// Nothing is written to the slots any more on my side, and all that was has come before this.
+    Quiet(HexId),
+    /// I have no keys of the slots.
+    Prepared(HexId),
+    Dropped(HexId),
+    // From core 0.
+    /// Walk through your slots of these.
+    Walk {
+        job: HexId,
+        slots: Box<SlotSet>,
+    },
+    /// So many of your bytes have been sent.
+    Sent {
+        job: HexId,
+        bytes: usize,
+    },
+    /// Writes are held, as you were told just now: tell the others, and be quiet when they are.
+    Quiesce(HexId),
+    /// Nothing more is wanted of this job.
+    Stop(HexId),
+    /// Drop what you have of these slots: they are about to come.
+    Prepare {
+        job: HexId,
+        slots: Box<SlotSet>,
+    },
+    /// Your client is the source of these slots from now on.
+    Begin {
+        client: ClientRef,
+        job: HexId,
+        slots: Box<SlotSet>,
+    },
+    /// Close your client.
+    Close(ClientRef),
+    /// The connection of this job was yours: have all cores drop these slots, behind what you have sent them.
+    Undo {
+        job: HexId,
+        slots: Box<SlotSet>,
+    },
+    // From any core to any.
+    /// Nothing that you get from me from now on writes to the slots that this job holds.
+    Mark(HexId),
+    /// What comes before this was the last for these slots: drop them.
+    Drop {
+        job: HexId,
+        slots: Box<SlotSet>,
+    },
 }
 
 /// What every core must know of migrations: a snapshot that core 0 publishes.

@@ -1,0 +1,35 @@
+//! What a change in the cluster means for the jobs: their slots may have another owner, or this node another role.
+
+use super::{End, Event, Job, Jobs, Owner};
+use crate::base::hex::HexId;
+use crate::cluster::state::ClusterState;
+
+impl Jobs {
+    /// Returns the events that follow from the state of the cluster, each with the name of its job.
+    pub fn review(&self, state: &ClusterState) -> Vec<(HexId, Event)> {
+        let is_replica = state.myself().is_replica();
+        let event = |job: &Job| match (job.is_only_known(), is_replica) {
+            (true, true) => None,
+            (true, false) => Some(Event::Promoted),
+            // A source that has given all its slots away may be its target's replica by now.
+            (false, true) if job.end == End::Export && owner(state, job) == Owner::Target => {
+                Some(Event::Owned(Owner::Target))
+            }
+            (false, true) => Some(Event::Demoted),
+            (false, false) => Some(Event::Owned(owner(state, job))),
+        };
+        self.iter().filter(|job| !job.state.is_over()).filter_map(|job| Some((job.name, event(job)?))).collect()
+    }
+}
+
+/// Who owns the slots of a job.
+fn owner(state: &ClusterState, job: &Job) -> Owner {
+    let mut owners = job.slots.iter().map(|slot| state.owner(slot));
+    let Some(first) = owners.next().flatten() else { return Owner::Other };
+    match Some(state.node(first).id) {
+        _ if owners.any(|owner| owner != Some(first)) => Owner::Other,
+        id if id == job.source => Owner::Source,
+        id if id == job.target => Owner::Target,
+        _ => Owner::Other,
+    }
+}

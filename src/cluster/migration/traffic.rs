@@ -1,0 +1,169 @@
+//! What core 0 knows about each job beside its state: its connection, what is on its way, and which cores have answered.
+
+use std::collections::VecDeque;
+
+use hashbrown::HashMap;
+
+use super::Event;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+
+/// So much may wait in the connection to a target before a core gets its window back.
+pub const QUEUED_BYTES_MAX: usize = 1 << 20;
+
+/// What is on its way to a target.
+#[derive(Default)]
+struct Outflow {
+    /// Cores that have not come to the end of their walk, and cores that are not quiet.
+    to_walk: usize,
+    to_be_quiet: usize,
+    /// The sizes of the chunks in the connection that do not count as sent, with their cores. And their sum.
+    unsent: VecDeque<(CoreId, usize)>,
+    unsent_bytes: usize,
+}
+
+/// What comes from a source.
+struct Inflow {
+    /// The core of its connection.
+    core: CoreId,
+    /// Cores that are not ready for the slots, and cores that have not dropped them again. 0 if they were not asked.
+    to_prepare: usize,
+    to_drop: usize,
+}
+
+/// The books, by the names of the jobs.
+#[derive(Default)]
+pub struct Traffic {
+    /// The connections to the other nodes.
+    ends: Vec<(HexId, ClientRef)>,
+    outflows: HashMap<HexId, Outflow>,
+    inflows: HashMap<HexId, Inflow>,
+}
+
+impl Traffic {
+    // ---- connections -------------------------------------------------------------------------------------------------
+
+    /// This client is the other node of the job.
+    pub fn connected(&mut self, job: HexId, client: ClientRef) {
+        self.ends.push((job, client));
+    }
+
+    /// Forgets the connection of a job, and returns it.
+    pub fn disconnect(&mut self, job: HexId) -> Option<ClientRef> {
+        self.ends.extract_if(.., |(name, _)| *name == job).last().map(|(_, client)| client)
+    }
+
+    pub fn job_of(&self, client: ClientRef) -> Option<HexId> {
+        self.ends.iter().find(|(_, end)| *end == client).map(|(job, _)| *job)
+    }
+
+    pub fn end_of(&self, job: HexId) -> Option<ClientRef> {
+        self.ends.iter().find(|(name, _)| *name == job).map(|(_, end)| *end)
+    }
+
+    // ---- the source's side -------------------------------------------------------------------------------------------
+
+    /// So many cores begin their walks.
+    pub fn begin_export(&mut self, job: HexId, cores_count: usize) {
+        self.outflows.insert(job, Outflow { to_walk: cores_count, to_be_quiet: cores_count, ..Outflow::default() });
+    }
+
+    /// Returns true if the cores had begun, and must be stopped.
+    pub fn end_export(&mut self, job: HexId) -> bool {
+        self.outflows.remove(&job).is_some()
+    }
+
+    /// A core's chunk goes into the connection. Returns false if the job is over.
+    pub fn put(&mut self, job: HexId, from: CoreId, bytes: usize) -> bool {
+        let Some(outflow) = self.outflows.get_mut(&job) else { return false };
+        outflow.unsent.push_back((from, bytes));
+        outflow.unsent_bytes += bytes;
+        true
+    }
+
+    /// So much waits in the connection. Returns the chunks that count as sent now. `None` if the walks have not begun.
+    pub fn take_sent(&mut self, job: HexId, queued_bytes: usize) -> Option<Vec<(CoreId, usize)>> {
+        let Outflow { unsent, unsent_bytes, .. } = self.outflows.get_mut(&job)?;
+        let (kept_bytes, mut sent) = (queued_bytes.saturating_sub(QUEUED_BYTES_MAX), Vec::new());
+        while let Some((core, bytes)) = unsent.pop_front_if(|(_, bytes)| *unsent_bytes - *bytes >= kept_bytes) {
+            *unsent_bytes -= bytes;
+            sent.push((core, bytes));
+        }
+        Some(sent)
+    }
+
+    /// A core is through its slots. Returns the job's event if it was the last.
+    pub fn walk_ended(&mut self, job: HexId) -> Option<Event> {
+        is_last(&mut self.outflows.get_mut(&job)?.to_walk).then_some(Event::SnapshotSent)
+    }
+
+    /// A core writes to the slots no more. Returns the job's event if it was the last.
+    pub fn is_quiet(&mut self, job: HexId) -> Option<Event> {
+        is_last(&mut self.outflows.get_mut(&job)?.to_be_quiet).then_some(Event::Quiet)
+    }
+
+    // ---- the target's side -------------------------------------------------------------------------------------------
+
+    /// This client wants to send slots, and so many cores are asked to prepare.
+    pub fn begin_import(&mut self, job: HexId, client: ClientRef, cores_count: usize) {
+        self.connected(job, client);
+        self.inflows.insert(job, Inflow { core: client.core, to_prepare: cores_count, to_drop: 0 });
+    }
+
+    /// A core has prepared. Returns true if it was the last.
+    pub fn prepared(&mut self, job: HexId) -> bool {
+        self.inflows.get_mut(&job).is_some_and(|inflow| is_last(&mut inflow.to_prepare))
+    }
+
+    /// So many cores are asked to drop the keys that have come. Returns the core that must tell them: that of the
+    /// connection, behind what it has sent them.
+    pub fn begin_undo(&mut self, job: HexId, cores_count: usize) -> CoreId {
+        let inflow = self.inflows.entry(job).or_insert(Inflow { core: CoreId::FIRST, to_prepare: 0, to_drop: 0 });
+        (inflow.to_prepare, inflow.to_drop) = (0, cores_count);
+        inflow.core
+    }
+
+    /// A core has dropped them. Returns the job's event if it was the last.
+    pub fn dropped(&mut self, job: HexId) -> Option<Event> {
+        is_last(&mut self.inflows.get_mut(&job)?.to_drop).then_some(Event::Dropped)
+    }
+
+    pub fn end_import(&mut self, job: HexId) {
+        self.inflows.remove(&job);
+    }
+}
+
+/// Counts an answer. Returns true if it was the last that is awaited.
+fn is_last(missing: &mut usize) -> bool {
+    let was_awaited = *missing > 0;
+    *missing = missing.saturating_sub(1);
+    was_awaited && *missing == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const JOB: HexId = HexId::ZEROS;
+
+    #[test]
+    fn a_core_gets_its_window_back_when_little_enough_waits() {
+        let (mut traffic, cores) = (Traffic::default(), [0, 1].map(CoreId::new));
+        traffic.begin_export(JOB, 2);
+        cores.into_iter().for_each(|core| assert!(traffic.put(JOB, core, QUEUED_BYTES_MAX)));
+        assert_eq!(traffic.take_sent(JOB, 2 * QUEUED_BYTES_MAX + 1), Some(vec![]));
+        assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX + 1), Some(vec![(cores[0], QUEUED_BYTES_MAX)]));
+        assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX), Some(vec![(cores[1], QUEUED_BYTES_MAX)]));
+    }
+
+    #[test]
+    fn an_import_that_is_undone_does_not_begin() {
+        let (mut traffic, core) = (Traffic::default(), CoreId::new(1));
+        traffic.begin_import(JOB, ClientRef { core, index: 0, id: 1 }, 2);
+        assert!(!traffic.prepared(JOB));
+        assert_eq!(traffic.begin_undo(JOB, 2), core);
+        assert!(!traffic.prepared(JOB));
+        assert!(matches!([(); 2].map(|()| traffic.dropped(JOB)), [None, Some(Event::Dropped)]));
+    }
+}

@@ -43,7 +43,7 @@ impl ReplicationFigures {
                 replica.host,
                 replica.facts.port,
                 replica.state.name(),
-                replica.acked,
+                replica.acked.unwrap_or(0),
             )
         };
         ReplicationFigures {

@@ -74,9 +74,10 @@ pub struct Replica {
     pub asked: UnixMillis,
     /// Up to where it has been sent the log.
     pub place: u64,
-    /// Up to where it says that it has applied it, and has it on its disk.
-    pub acked: u64,
-    pub acked_durable: u64,
+    /// Up to where it says that it has applied it, and has it on its disk. `None` until it has said so: its snapshot
+    /// may not have arrived, even if that stands at place 0.
+    pub acked: Option<u64>,
+    pub acked_durable: Option<u64>,
     /// When it last said so.
     pub heard: UnixMillis,
 }
@@ -96,8 +97,8 @@ impl Replica {
             state: ReplicaState::WaitsForSnapshot,
             asked: now,
             place: 0,
-            acked: 0,
-            acked_durable: 0,
+            acked: None,
+            acked_durable: None,
             heard: now,
         }
     }
@@ -127,6 +128,11 @@ impl Replica {
         }
     }
 
+    /// Whether it has everything up to `place`. Any replica that is online has everything up to `None`.
+    pub fn has(&self, having: Having, place: Option<u64>) -> bool {
+        self.state.is_online() && place <= if having == Having::Applied { self.acked } else { self.acked_durable }
+    }
+
     /// Whether it counts for `min-replicas-to-write`.
     fn is_good(&self, config: &Config, now: UnixMillis) -> bool {
         self.state.is_online() && self.lag_s(now) <= i64::from(config.min_replicas_max_lag)
@@ -153,8 +159,8 @@ pub struct ReplicaWait {
     pub having: Having,
     /// How many replicas are wanted.
     pub wanted: usize,
-    /// Up to where they must have the log.
-    pub place: u64,
+    /// Up to where they must have the log. `None` if the client has never written.
+    pub place: Option<u64>,
     /// How many the client knows of.
     pub told: Option<usize>,
 }
@@ -201,8 +207,8 @@ impl Replicas {
     /// A replica says what it has. True when it has been waiting for that before it reads on.
     pub fn acked(&mut self, client_id: u64, place: u64, durable: Option<u64>, now: UnixMillis) -> bool {
         let Some(replica) = self.get_mut(client_id) else { return false };
-        replica.acked = replica.acked.max(place);
-        replica.acked_durable = replica.acked_durable.max(durable.unwrap_or(0));
+        replica.acked = replica.acked.max(Some(place));
+        replica.acked_durable = replica.acked_durable.max(durable);
         replica.heard = now;
         replica.state == ReplicaState::HasSnapshot
     }
@@ -220,7 +226,7 @@ impl Replicas {
 
     /// Those that do not have all up to `place`. Some may still wait for their first copy.
     pub fn behind(&self, place: u64) -> impl Iterator<Item = &Replica> {
-        self.list.iter().filter(move |replica| !replica.state.is_online() || replica.acked < place)
+        self.list.iter().filter(move |replica| !replica.has(Having::Applied, Some(place)))
     }
 
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
@@ -244,13 +250,8 @@ impl Replicas {
     }
 
     /// How many replicas have all up to `place`.
-    pub fn count_having(&self, having: Having, place: u64) -> usize {
-        let has = |replica: &&Replica| match having {
-            _ if !replica.state.is_online() => false,
-            Having::Applied => replica.acked >= place,
-            Having::Durable => replica.acked_durable >= place,
-        };
-        self.list.iter().filter(has).count()
+    pub fn count_having(&self, having: Having, place: Option<u64>) -> usize {
+        self.list.iter().filter(|replica| replica.has(having, place)).count()
     }
 
     /// Those who wait and have to be told how many replicas there are for them now (`told`). Who has as many as it wants waits no more.
@@ -276,7 +277,7 @@ impl Replicas {
             reply.array(3);
             reply.bulk(replica.host.as_bytes());
             reply.bulk(replica.facts.port.to_string().as_bytes());
-            reply.bulk(replica.acked.to_string().as_bytes());
+            reply.bulk(replica.acked.unwrap_or(0).to_string().as_bytes());
         }
     }
 }
@@ -324,7 +325,7 @@ mod tests {
 
     /// Client 9 waits.
     fn wait(having: Having, wanted: usize, place: u64) -> ReplicaWait {
-        ReplicaWait { client: at(9), number: 1, deadline_ms: None, having, wanted, place, told: None }
+        ReplicaWait { client: at(9), number: 1, deadline_ms: None, having, wanted, place: Some(place), told: None }
     }
 
     fn news(replicas: &mut Replicas, now_ms: u64) -> Vec<(u64, usize)> {
@@ -359,6 +360,16 @@ mod tests {
         replicas.acked(2, 200, None, NOW);
         assert_eq!(news(&mut replicas, 0), [(9, 2)]);
         assert!(!replicas.is_awaited());
+    }
+
+    #[test]
+    fn a_replica_has_place_zero_only_when_it_says_so() {
+        let mut replicas = Replicas::default();
+        replicas.add(replica(1, ReplicaState::HasSnapshot));
+        assert_eq!([None, Some(0)].map(|place| replicas.count_having(Having::Applied, place)), [1, 0]);
+        assert_eq!(replicas.behind(0).count(), 1);
+        replicas.acked(1, 0, None, NOW);
+        assert_eq!([Having::Applied, Having::Durable].map(|having| replicas.count_having(having, Some(0))), [1, 0]);
     }
 
     #[test]

@@ -184,7 +184,7 @@ fn count_at_once(cx: &mut Context<'_>) -> usize {
     let Some(replication) = cx.core.node.as_ref().map(|node| &node.replication) else { return 0 };
     match has_written {
         true if is_unknown => 0,
-        true => replication.replicas.count_having(Having::Applied, replication.place_of_data()),
-        false => replication.replicas.count_having(Having::Applied, 0),
+        true => replication.replicas.count_having(Having::Applied, Some(replication.place_of_data())),
+        false => replication.replicas.count_having(Having::Applied, None),
     }
 }

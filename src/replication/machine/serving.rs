@@ -76,7 +76,7 @@ impl Serving {
             return cx.actions.push(answer(""));
         };
         let id = if replica.facts.psync2 { format!(" {}", cx.books.history.id) } else { String::new() };
-        (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, place);
+        (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, Some(place));
         cx.books.replicas.syncs_partial += 1;
         cx.books.replicas.add(replica);
         cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));
@@ -162,7 +162,8 @@ impl Serving {
                 cx.actions.extend((!replica.is_old).then(|| Action::Send(replica.client, line.clone().into())));
             }
             if replica.state == state_during(delivery) {
-                (replica.place, replica.acked, is_old) = (place, 0, replica.is_old);
+                // An old one never acknowledges anything.
+                (replica.place, replica.acked, is_old) = (place, replica.is_old.then_some(0), replica.is_old);
             }
         }
         let mark = self.mark.filter(|_| delivery == Delivery::Stream)?;
@@ -256,7 +257,6 @@ impl Serving {
                     replica.name()
                 );
             }
-            // An old one never acknowledges anything.
             if replica.is_old || confirmed.contains(&replica.client.id) {
                 go_online(replica);
             }

@@ -26,12 +26,12 @@ impl Waits {
     /// A core's mark has come. For a client that has never written, only one comes.
     pub fn marked(&mut self, cx: &mut Context<'_>, mark: LogMark) {
         let LogMark { question: ReplicaQuestion { client, having, wanted, of_nothing }, wait, deadline_ms } = mark;
-        let mut place = 0;
+        let mut place = None;
         if !of_nothing {
             if !self.0.is_last((client.id, wait), cx.cores_count) {
                 return;
             }
-            place = cx.books.place_of_data();
+            place = Some(cx.books.place_of_data());
             cx.books.replicas.must_be_asked = true;
         }
         cx.books.replicas.wait(ReplicaWait { client, number: wait, deadline_ms, having, wanted, place, told: None });

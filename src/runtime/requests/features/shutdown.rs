@@ -242,7 +242,7 @@ pub fn leave_if_replicas_follow(requests: &mut Requests) {
         return;
     }
     for replica in books.replicas.behind(place) {
-        let lag = place.saturating_sub(replica.acked);
+        let lag = place.saturating_sub(replica.acked.unwrap_or(0));
         tracing::warn!("Lagging replica {} reported offset {lag} behind master", replica.name());
     }
     if count > 0 {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
+use super::fake::Link;
 use super::nodes::{Info, SYNC_LIMIT, follow, follow_nobody, node, pair, pairs, settle, wait_for_replicas};
 use crate::support::client::encode;
 use crate::support::{Kind, check, holds_within, kinds};
@@ -45,6 +46,19 @@ fn wait_counts_the_replicas_that_have_it() {
         let refused = other.line("WAIT 1 0").to_string();
         assert!(refused.starts_with("-ERR WAIT cannot be used with replica instances."), "{refused}");
     }
+}
+
+/// The node has had no log, so the snapshot stands at offset 0 although it has the write.
+#[test]
+fn wait_counts_a_replica_only_when_it_has_acknowledged_its_snapshot() {
+    let primary = node(Kind::Slotcore, &[]);
+    let (mut client, mut link) = (primary.connect(), Link::to(&primary));
+    client.must("SET k v");
+    link.send(b"PSYNC ? -1\r\n");
+    wait_for_replicas(&primary, 1);
+    assert_eq!(client.must("WAIT 1 10").integer(), 0);
+    link.send(b"REPLCONF ACK 0\r\n");
+    assert_eq!(client.must("WAIT 1 0").integer(), 1);
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub struct HistoryFacts {
     pub place: Option<u64>,
     /// The database that the stream has selected there.
     pub db: Option<u16>,
+    /// The snapshot is the base of append-only files, so the data have gone on from its place.
+    pub is_base: bool,
 }
 
 impl History {

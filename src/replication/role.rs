@@ -44,7 +44,9 @@ impl Replication {
 
     /// The node has loaded its files at the start, and they say this about their history.
     pub fn take_history_up(&mut self, facts: HistoryFacts, now: UnixMillis) {
-        let (Some(id), Some(place)) = (facts.id, facts.place) else { return self.log.drop_kept() };
+        let (Some(id), Some(place), false) = (facts.id, facts.place, facts.is_base) else {
+            return self.log.drop_kept();
+        };
         if self.upstream.is_some() {
             self.log.restart_at(place);
             self.history = History::with_id(id);

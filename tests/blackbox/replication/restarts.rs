@@ -1,7 +1,8 @@
 //! A primary that starts again, and its replicas go on from where they were: what it does from its first moment on must reach them.
 
 use super::compare::{Sameness, assert_same};
-use super::nodes::{PAIRS, SYNC_LIMIT, fill, follow, granted, node, pair, settle, wait_for_replicas};
+use super::nodes::{PAIRS, SYNC_LIMIT, fill, follow, granted, node, node_with_file, pair, settle, wait_for_replicas};
+use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, holds_within};
 
 /// Ends the node with its data in a file.
@@ -37,6 +38,32 @@ fn the_first_writes_after_a_restart_reach_replicas_that_go_on() {
             assert_same(&primary, &[&replica], Sameness::All);
         }
     }
+}
+
+/// Valkey writes the replication offset into the base of append-only files. The incremental files have gone on from it.
+#[test]
+fn a_replica_does_not_ask_for_what_its_append_only_files_have() {
+    let (primary, mut replica) = (node(Kind::Slotcore, &[]), node_with_file(Kind::Slotcore, &["--appendonly", "yes"]));
+    follow(&replica, primary.port);
+    let (mut client, mut other) = (primary.connect(), replica.connect());
+    client.must("INCR n");
+    settle(&primary, &replica);
+    // The replica writes its own base first.
+    assert_eq!(client.must("WAITAOF 0 1 0").items()[1].integer(), 1);
+    other.must("SAVE");
+    other.must("CONFIG REWRITE");
+    client.must("INCR n");
+    settle(&primary, &replica);
+    other.send(b"SHUTDOWN NOSAVE\r\n");
+    replica.wait_for_exit();
+    let folder = replica.dir.join("appendonlydir");
+    std::fs::rename(replica.dir.join("dump.rdb"), folder.join("base.rdb")).unwrap();
+    std::fs::write(folder.join("incr.aof"), encode(&["INCR", "n"])).unwrap();
+    let manifest = "file base.rdb seq 9 type b\nfile incr.aof seq 9 type i\n";
+    std::fs::write(folder.join("appendonly.aof.manifest"), manifest).unwrap();
+    replica.restart();
+    settle(&primary, &replica);
+    assert_eq!(replica.connect().line("GET n").to_string(), "'2'");
 }
 
 /// Replicas keep a key until they are told that it has expired. A primary that leaves it out when it starts tells them.

@@ -18,6 +18,7 @@ use crate::persistence::loading::Reload;
 use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::persistence::state::DiskView;
+use crate::replication::history::HistoryFacts;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -364,7 +365,8 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
 }
 
 fn finish_start(requests: &mut Requests, reading: &Reading, slots: &SlotSet, view: DiskView) {
-    replication::take_history_up(requests, reading.shared.history());
+    let is_base = reading.source == Source::AppendOnly;
+    replication::take_history_up(requests, HistoryFacts { is_base, ..reading.shared.history() });
     if let Some((folder, files)) = reading.shared.take_folder() {
         files::start(requests, folder, files);
     }

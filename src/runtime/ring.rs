@@ -6,7 +6,9 @@
 //!
 //! `DEFER_TASKRUN`: the kernel does its part of a completion only inside our own enter, so that packets that
 //! arrive do not interrupt the core, and a turn reaps what has gathered. The price: an enter must ask for
-//! events (`GETEVENTS`) or nothing ever completes; `enter` below always does.
+//! events (`GETEVENTS`) or nothing ever completes; `enter` below always does. Since Linux 6.13 one enter does only
+//! about 20 deferred completions, or as many as it waits for. The next enter does more, so a turn may not see
+//! everything that has arrived.
 
 use std::collections::VecDeque;
 use std::io;

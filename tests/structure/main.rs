@@ -97,6 +97,43 @@ fn sockets_executors_and_shared_state_stay_in_the_runtime() {
     assert_none("what only runtime/ may name", &wrong);
 }
 
+/// Where the state machines of the features are.
+const MACHINES: &[&str] = &[
+    "cluster/machine/",
+    "cluster/migration/",
+    "engine/key_moves/",
+    "engine/migration/",
+    "engine/relocation/",
+    "persistence/append_only/",
+    "persistence/loading/",
+    "persistence/snapshots/",
+    "replication/",
+];
+
+#[test]
+fn machines_use_no_file_thread_or_clock() {
+    let (sources, mut wrong) = (sources(), Vec::new());
+    for folder in MACHINES {
+        assert!(sources.iter().any(|source| source.path.starts_with(folder)), "there is no {folder}");
+    }
+    for source in sources.iter().filter(|source| MACHINES.iter().any(|folder| source.path.starts_with(folder))) {
+        // `File` may be named as a type.
+        let code = source.code.replace("std::fs::File;", "");
+        for word in ["fs", "File::open", "File::create", "thread", "Instant", "SystemTime", "Clock::read", "nanos"] {
+            wrong.extend(lines_with(&code, word).iter().map(|line| format!("src/{}:{line}: {word}", source.path)));
+        }
+    }
+    assert_none("what a state machine must not use", &wrong);
+}
+
+#[test]
+fn features_add_no_methods_to_requests() {
+    let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/requests/features/"));
+    let wrong: Vec<String> =
+        sources.filter(|source| source.code.contains("impl Requests")).map(|source| source.path).collect();
+    assert_none("drivers with methods of Requests", &wrong);
+}
+
 #[test]
 fn unsafe_stands_in_named_files_with_its_reason() {
     let mut wrong = Vec::new();

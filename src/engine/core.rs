@@ -154,6 +154,8 @@ pub struct Core {
     pub memory_counter: Counter,
     /// Memory of clients that are being closed to free memory. It counts as free already.
     pub departing_bytes: i64,
+    /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
+    pub gained_bytes: i64,
     /// What all cores know about the node's memory.
     pub ledger: Box<dyn Ledger>,
 }

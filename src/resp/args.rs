@@ -124,6 +124,12 @@ impl ArgsBuf {
         Args::from_parts(&self.data, &self.spans, &self.large)
     }
 
+    /// The sizes of the allocations, those of large arguments included.
+    pub fn allocations(&self) -> impl Iterator<Item = usize> {
+        let lists = [self.spans.capacity() * size_of::<Span>(), self.large.capacity() * size_of::<Bytes>()];
+        self.large.iter().map(Bytes::len).chain(lists).chain([self.data.capacity()])
+    }
+
     /// Appends an argument.
     pub fn push(&mut self, bytes: &[u8]) {
         self.spans.push(Span::of(self.data.len(), bytes.len()));

@@ -162,6 +162,12 @@ impl ReplyBuffer {
         pieces + self.tail.capacity()
     }
 
+    /// The sizes of the allocations that the buffer owns. Shared bytes are not among them.
+    pub fn allocations(&self) -> impl Iterator<Item = usize> {
+        let owned = self.pieces.iter().filter(|piece| matches!(piece, Piece::Owned(_))).map(Piece::memory_bytes);
+        owned.chain([self.tail.capacity(), self.pieces.capacity() * size_of::<Piece>()])
+    }
+
     /// The pieces to send, in order, at most `max` of them.
     pub fn slices(&self, max: usize) -> impl Iterator<Item = &[u8]> {
         let all = self.pieces.iter().map(Piece::bytes).chain(std::iter::once(self.tail.as_slice()));

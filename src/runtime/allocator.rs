@@ -119,8 +119,13 @@ impl Drop for Uncounted {
     }
 }
 
-/// What a buffer counts as.
-fn counted(capacity: usize) -> i64 {
+/// What the allocation of a list counts as.
+pub fn counted_list<T>(list: &Vec<T>) -> i64 {
+    counted(list.capacity() * size_of::<T>())
+}
+
+/// What an allocation of so many bytes counts as.
+pub fn counted(capacity: usize) -> i64 {
     if capacity == 0 { 0 } else { size_class(capacity) }
 }
 

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use super::allocator::{counted, counted_list};
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
 use crate::engine::client::Caller;
@@ -69,6 +70,16 @@ impl RequestBatch {
         self.heads.len()
     }
 
+    /// The memory of the requests, as the allocator counts it.
+    pub fn counted_bytes(&self) -> i64 {
+        let large_bytes: i64 = self.large.iter().map(|bytes| counted(bytes.len())).sum();
+        large_bytes
+            + counted_list(&self.heads)
+            + counted_list(&self.spans)
+            + counted_list(&self.data)
+            + counted_list(&self.large)
+    }
+
     /// Whether one more request may be appended: places in the data are numbered with 32 bits, and a request is bounded by
     /// client-query-buffer-limit. What a core does not take for long goes on in another batch.
     pub fn has_room(&self) -> bool {
@@ -107,6 +118,11 @@ pub struct ReplyBatch {
 impl ReplyBatch {
     pub fn is_empty(&self) -> bool {
         self.heads.is_empty()
+    }
+
+    /// The memory of the replies, as the allocator counts it.
+    pub fn counted_bytes(&self) -> i64 {
+        counted_list(&self.heads) + self.buffer.allocations().map(counted).sum::<i64>()
     }
 
     /// Lets `write` append one reply.

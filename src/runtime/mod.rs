@@ -415,6 +415,7 @@ fn new_core(
         memory: allocator::figures,
         memory_counter: allocator::count,
         departing_bytes: 0,
+        gained_bytes: 0,
         ledger: Box::new(CoreLedger::new(seed.census.ledger.clone(), id)),
         config: Box::new(config),
     };

@@ -22,6 +22,7 @@ use std::time::Instant;
 
 use queue::{Receiver, Sender};
 
+use super::allocator::counted_list;
 use super::barrier::Barrier;
 use super::batch::{ReplyBatch, RequestBatch};
 use super::bells::{BellPull, Bells};
@@ -42,6 +43,9 @@ pub trait Mail {
 
     /// Whether subscribers would notice if the message left later than the replies to the sender's clients.
     fn is_for_subscribers(&self) -> bool;
+
+    /// The memory that goes to the receiver with the message, as the allocator counts it. Rare and small parts may be missing.
+    fn counted_bytes(&self) -> i64;
 }
 
 /// Everything that one core sends to another at the end of a turn.
@@ -54,6 +58,8 @@ pub struct Envelope<M> {
     sent: Option<Instant>,
     /// One of the messages is (`Mail::is_for_subscribers`).
     is_for_subscribers: bool,
+    /// The memory that the sender has allocated for it, and the receiver will free.
+    counted_bytes: i64,
     pub replies: ReplyBatch,
     pub messages: Vec<M>,
 }
@@ -61,7 +67,15 @@ pub struct Envelope<M> {
 impl<M> Default for Envelope<M> {
     fn default() -> Self {
         let (cut, replies) = Default::default();
-        Envelope { cut, decree: 0, sent: None, is_for_subscribers: false, replies, messages: Vec::new() }
+        Envelope {
+            cut,
+            decree: 0,
+            sent: None,
+            is_for_subscribers: false,
+            counted_bytes: 0,
+            replies,
+            messages: Vec::new(),
+        }
     }
 }
 
@@ -88,6 +102,7 @@ pub struct Mesh<M> {
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
+    gained_bytes: i64,
 }
 
 impl<M: Mail> Mesh<M> {
@@ -112,6 +127,7 @@ impl<M: Mail> Mesh<M> {
                 barrier: barrier.clone(),
                 heartbeat: heartbeat.clone(),
                 beats: None,
+                gained_bytes: 0,
             })
             .collect();
         for source in 0..count {
@@ -149,6 +165,11 @@ impl<M: Mail> Mesh<M> {
     /// Notes that this core has applied the next decree.
     pub fn count_decree(&mut self) {
         self.decree += 1;
+    }
+
+    /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.
+    pub fn gained_bytes(&self) -> i64 {
+        self.gained_bytes
     }
 
     /// The barrier of this node.
@@ -233,6 +254,10 @@ impl<M: Mail> Mesh<M> {
                 continue;
             }
             (envelope.cut, envelope.decree, envelope.sent) = (self.cut, self.decree, now);
+            let messages_bytes: i64 = envelope.messages.iter().map(M::counted_bytes).sum();
+            envelope.counted_bytes =
+                messages_bytes + counted_list(&envelope.messages) + envelope.replies.counted_bytes();
+            self.gained_bytes -= envelope.counted_bytes;
             queue.push(std::mem::take(envelope));
             receivers |= 1 << index;
         }
@@ -276,7 +301,7 @@ impl<M: Mail> Mesh<M> {
     /// Returns the next of the collected envelopes that may be opened.
     #[inline]
     pub fn receive(&mut self) -> Option<(CoreId, Envelope<M>)> {
-        self.inbox.remove(self.next_to_open()?)
+        self.inbox.remove(self.next_to_open()?).inspect(|(_, envelope)| self.gained_bytes += envelope.counted_bytes)
     }
 
     #[inline]

@@ -76,9 +76,10 @@ impl Requests {
         }
     }
 
-    /// This core's share. What CLIENT LIST and INFO show of connections is brought up to date first.
+    /// This core's share. What CLIENT LIST and INFO show of the runtime is brought up to date first.
     pub(super) fn run_part(&mut self, call: &Call<'_>) -> Share {
         if matches!(call.command.spec().group, Group::Connection | Group::Server) {
+            self.core.gained_bytes = self.mesh.gained_bytes();
             for (index, client) in &mut self.core.clients {
                 if let Some(Some(connection)) = self.connections.get(index) {
                     crate::runtime::tick::report(client, connection);

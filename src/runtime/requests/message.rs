@@ -13,6 +13,8 @@ use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::transactions::{Exec, Queued};
+use crate::resp::{ArgsBuf, ReplyBuffer};
+use crate::runtime::allocator::{counted, counted_list};
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::listen::Accepted;
 use crate::runtime::mesh::Mail;
@@ -41,7 +43,7 @@ pub enum Message {
     /// A reply that was not ready at once, for example because every core had to do its share.
     Reply {
         target: ReplyTarget,
-        reply: Box<crate::resp::ReplyBuffer>,
+        reply: Box<ReplyBuffer>,
     },
     /// Bytes for a client of the receiver.
     Push {
@@ -166,5 +168,20 @@ impl Mail for Message {
 
     fn is_for_subscribers(&self) -> bool {
         matches!(self, Message::Deliver { .. } | Message::Broadcast { .. })
+    }
+
+    fn counted_bytes(&self) -> i64 {
+        let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
+        match self {
+            Message::Requests(batch) => counted(size_of::<RequestBatch>()) + batch.counted_bytes(),
+            Message::Part { call, .. } => counted(size_of::<OwnedCall>()) + of_args(&call.args),
+            Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
+            Message::Exec { exec, .. } => {
+                let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
+                counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
+            }
+            Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
+            _ => 0,
+        }
     }
 }

@@ -30,6 +30,27 @@ pub fn of_cores(client: &mut Client, name: &str) -> Vec<f64> {
     lines.map(figure).collect()
 }
 
+/// One core allocates a request or a reply, and another frees it.
+#[test]
+fn requests_and_replies_that_hop_leave_the_memory_of_each_core_as_it_was() {
+    let server = one_node(&[]);
+    let client = &mut server.connect();
+    let (element, value) = ("e".repeat(10_000), "v".repeat(500_000));
+    // The keys are spread over the cores.
+    let round = |client: &mut Client| {
+        for key in 0..16 {
+            client.must(&format!("SET value{key} {value}"));
+            client.must(&format!("LRANGE list{key} 0 -1"));
+        }
+    };
+    (0..16 * 20).for_each(|number| _ = client.must(&format!("RPUSH list{} {element}", number % 16)));
+    round(client);
+    let before = of_cores(client, "memory");
+    (0..10).for_each(|_| round(client));
+    let after = of_cores(client, "memory");
+    assert!(before.iter().zip(&after).all(|(before, after)| (before - after).abs() < 4e6), "{before:?} {after:?}");
+}
+
 #[test]
 fn info_shows_what_each_core_has() {
     let server = one_node(&[]);

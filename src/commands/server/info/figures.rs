@@ -32,13 +32,21 @@ pub struct Wanted {
     pub tables: bool,
 }
 
+/// One core's memory.
+struct CoreMemory {
+    /// What its thread has allocated and not freed, now and before the first client came.
+    allocated_bytes: i64,
+    startup_bytes: i64,
+    /// What it holds. Messages from and to other cores make the difference.
+    held_bytes: i64,
+}
+
 /// One core's share.
 pub struct Share {
     stats: CoreStats,
     keyspace: KeyspaceStats,
     lazyfree_pending: u64,
-    allocated_bytes: i64,
-    startup_bytes: i64,
+    memory: CoreMemory,
     clients: ClientFigures,
     waits: WaitFigures,
     tracked_keys: usize,
@@ -163,8 +171,11 @@ impl Share {
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
             keyspace: core.keyspace.stats,
             lazyfree_pending: core.keyspace.lazyfree_pending(),
-            allocated_bytes: (core.memory)().allocated_bytes,
-            startup_bytes: core.startup_bytes,
+            memory: CoreMemory {
+                allocated_bytes: (core.memory)().allocated_bytes,
+                startup_bytes: core.startup_bytes,
+                held_bytes: (core.memory)().allocated_bytes + core.gained_bytes,
+            },
             clients: ClientFigures::of(core),
             waits: core.blocked.figures(),
             tracked_keys: core.tracking.keys_count(),
@@ -181,7 +192,7 @@ impl Share {
     fn core_figures(&self) -> CoreFigures {
         CoreFigures {
             keys: self.databases.iter().map(|database| database.keys).sum(),
-            allocated_bytes: self.allocated_bytes.max(0),
+            allocated_bytes: self.memory.held_bytes.max(0),
             commands: self.stats.commands_processed,
             hops_in: self.stats.requests_for_others,
             hops_out: self.stats.requests_forwarded,
@@ -307,8 +318,8 @@ impl<'a> Figures<'a> {
         for (ours, theirs) in self.databases.iter_mut().zip(share.databases) {
             ours.add(theirs);
         }
-        self.allocated_bytes += share.allocated_bytes;
-        self.startup_bytes += share.startup_bytes;
+        self.allocated_bytes += share.memory.allocated_bytes;
+        self.startup_bytes += share.memory.startup_bytes;
         if let Some(node) = share.node {
             self.memory = node.memory;
             self.cpu = node.cpu;

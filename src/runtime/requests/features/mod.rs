@@ -30,6 +30,11 @@ pub trait Feature: Default {
     /// What the cores tell each other about the feature.
     type Message;
 
+    /// The memory that goes to the receiver with a message, if it is much. Only `INFO cores` shows it.
+    fn counted_bytes(_: &Self::Message) -> i64 {
+        0
+    }
+
     /// Handles a message of a core, which may be this one.
     fn receive(_: &mut Requests, _from: CoreId, _: Self::Message) {}
 
@@ -107,6 +112,14 @@ macro_rules! features {
         #[expect(non_camel_case_types, reason = "a variant has the name of its feature")]
         pub enum FeatureMessage {
             $($name(<$feature as Feature>::Message),)*
+        }
+
+        impl FeatureMessage {
+            pub fn counted_bytes(&self) -> i64 {
+                match self {
+                    $(FeatureMessage::$name(message) => <$feature>::counted_bytes(message),)*
+                }
+            }
         }
 
         $(impl Tell for $feature {

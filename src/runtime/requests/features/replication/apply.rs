@@ -11,6 +11,7 @@ use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
 use crate::resp::{ReplyBuffer, RespVersion};
+use crate::runtime::allocator::{counted, counted_list};
 use crate::runtime::batch::RequestBatch;
 use crate::runtime::process;
 use crate::runtime::requests::Requests;
@@ -63,6 +64,11 @@ impl ApplyBatch {
 
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The memory of the batch in its box, as the allocator counts it.
+    pub(super) fn counted_bytes(&self) -> i64 {
+        counted(size_of::<ApplyBatch>()) + self.calls.counted_bytes() + counted_list(&self.marks)
     }
 }
 

@@ -82,6 +82,10 @@ pub struct ReplicationDriver {
 impl Feature for ReplicationDriver {
     type Message = ReplicationMessage;
 
+    fn counted_bytes(message: &ReplicationMessage) -> i64 {
+        if let ReplicationMessage::Apply(batch) = message { batch.counted_bytes() } else { 0 }
+    }
+
     fn receive(requests: &mut Requests, from: CoreId, message: ReplicationMessage) {
         match message {
             ReplicationMessage::Feed(bytes) => log::fed(requests, from, &bytes),

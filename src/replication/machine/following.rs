@@ -128,6 +128,7 @@ impl Following {
     /// The stream goes on where this node is. `id` is the primary's name for the history. Call [`Following::linked`] next.
     pub fn continues(&mut self, cx: &mut Context<'_>, id: Option<HexId>) {
         hand_over::accepted(cx);
+        cx.books.log.keep();
         tracing::info!("Successful partial resynchronization with master.");
         if let Some(id) = id.filter(|id| *id != cx.books.history.id) {
             let place = cx.books.place_of_all();
@@ -191,6 +192,10 @@ impl Following {
         books.history = History::with_id(id);
         books.log.restart_at(place);
         books.stream_db = facts.db.unwrap_or(0);
+        // Even if the link has broken meanwhile, other replicas can go on from here.
+        if is_wanted {
+            books.log.keep();
+        }
         tracing::info!("MASTER <-> REPLICA sync: Finished with success");
         // The stream goes on from here, perhaps that of another primary. Without one, this node's own history does.
         match &mut books.upstream {
@@ -215,7 +220,6 @@ impl Following {
     /// The stream comes over this connection from now on. With `awaits_ack`, the primary sends nothing before it hears
     /// that its data have come.
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
-        cx.books.log.keep();
         self.stage = Stage::Linked(client);
         self.applying.begin(cx.cores_count, cx.books.place_of_all());
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
@@ -341,5 +345,30 @@ impl Following {
         }
         (upstream.link, upstream.transfer, self.stage) = (LinkState::Down, Transfer::default(), Stage::Due(due_ms));
         cx.actions.push(Action::PublishRole);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::clock::Clock;
+    use crate::base::random::Random;
+    use crate::config::{Config, Primary};
+    use crate::replication::state::Replication;
+
+    #[test]
+    fn other_replicas_can_go_on_from_data_whose_link_broke_while_they_were_loaded() {
+        let (random, config, clock) = (&mut Random::new(1), &Config::default(), Clock::at(0, 0));
+        let (books, id) = (&mut Replication::new(random, 1), HexId::random(random));
+        books.follow(&Primary { host: "other".to_owned(), port: 1 }, clock.unix());
+        let actions = Vec::new();
+        let cx =
+            &mut Context { books, config, clock, random, cores_count: 1, has_files: false, holds_acks: false, actions };
+        let mut following = Following::default();
+        following.received(FullSync { id, place: 1000 });
+        following.begin_loading(cx);
+        assert!(following.loaded(cx, HistoryFacts::default()));
+        following.failed(cx, "reset");
+        assert!(cx.books.history.knows(&id, 1000) && cx.books.log.reaches_back_to(1000));
     }
 }

@@ -214,7 +214,7 @@ impl Serving {
     // ---- time --------------------------------------------------------------------------------------------------------
 
     /// Does the periodic work. The log must have everything that core 0 has recorded. `heard` says when the last byte of
-    /// a replica has come.
+    /// a replica has come, or `None` if it must be closed.
     pub fn tick(&mut self, cx: &mut Context<'_>, heard: impl Fn(ClientRef) -> Option<UnixMillis>) {
         let (now, timeout_s) = (cx.clock.unix(), i64::from(cx.config.repl_timeout));
         for replica in &cx.books.replicas.list {

@@ -361,6 +361,19 @@ fn a_replica_that_does_not_read_its_file_holds_up_no_other() {
     assert!(receives(), "{}", Info::of(&primary).replication());
 }
 
+/// A snapshot begins when nothing else is on its way to those who wait for it.
+#[test]
+fn a_client_that_asks_to_sync_behind_unread_replies_holds_up_no_replica() {
+    let primary = node(Kind::Slotcore, &["--cores", "1", "--repl-timeout", "2", "--repl-ping-replica-period", "1"]);
+    fill(&primary, 1, 1 << 20);
+    let mut still = primary.connect();
+    still.send(format!("{}PSYNC ? -1\r\n", "GET fill:0\r\n".repeat(30)).as_bytes());
+    assert!(holds_within(SYNC_LIMIT, || granted(&primary).0 == 1));
+    let replica = node(Kind::Slotcore, &[]);
+    follow(&replica, primary.port);
+    settle(&primary, &replica);
+}
+
 /// A client's core may let REPLICAOF pass just before it hears that the primary's data are about to be loaded.
 #[test]
 fn a_change_of_mind_right_before_loading_leaves_no_node_loading() {

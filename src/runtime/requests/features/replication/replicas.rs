@@ -108,9 +108,15 @@ pub(super) fn tick(requests: &mut Requests) {
     log::feed(requests);
     step(requests, |_, cx| hand_over::go_on(cx));
     begin_snapshot_if_due(requests);
-    let Core { node: Some(node), clients, .. } = &requests.core else { return };
-    let heard =
-        |replica: &Replica| Some((replica.client, clients.get(replica.client.index as usize)?.last_interaction));
+    let Core { node: Some(node), clients, clock, config, .. } = &requests.core else { return };
+    let heard = |replica: &Replica| {
+        let index = replica.client.index as usize;
+        // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
+        let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
+        let is_late = waits && clock.unix().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
+        requests.connections.get(index)?.as_ref().filter(|connection| !(is_late && connection.is_stalled))?;
+        Some((replica.client, clients.get(index)?.last_interaction))
+    };
     let heard: Vec<_> = node.replication.replicas.list.iter().filter_map(heard).collect();
     let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
     step(requests, |machines, cx| machines.serving.tick(cx, heard));

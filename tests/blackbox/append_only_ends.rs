@@ -149,3 +149,19 @@ fn everysec_syncs_what_came_while_no_fsync_was_promised() {
     send(&mut client, "WAITAOF 1 0 10000");
     expect(&mut client, "[:1, :0]");
 }
+
+/// A start with `appendonly yes` does not look into the snapshot.
+#[test]
+fn a_node_does_not_end_if_its_files_were_switched_on_while_it_waited() {
+    let server = Server::slotcore(&["--rdb-key-save-delay", "200000", "--enable-debug-command", "yes"]);
+    let [mut client, mut saver, mut ender] = [(); 3].map(|()| server.connect());
+    client.must("DEBUG POPULATE 1000");
+    send(&mut saver, "SAVE");
+    assert!(holds_within(LONG, || client.info_number("current_save_keys_total") > 0));
+    send(&mut ender, "SHUTDOWN NOSAVE NOW");
+    assert!(holds_within(LONG, || server.log().contains("User requested shutdown")));
+    client.must("CONFIG SET appendonly yes");
+    client.must("CONFIG SET rdb-key-save-delay 0");
+    assert_eq!(ender.read().to_string(), "-ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(client.must("WAITAOF 1 0 0").items()[0].integer(), 1);
+}

@@ -45,8 +45,8 @@ pub enum Action<T> {
     Refuse(T, ReloadRefusal),
     /// Tell all cores whether they must refuse requests.
     PublishLoading(bool),
-    /// Have every core write its journal, and call [`Loader::journal_written`] for each.
-    WriteJournals,
+    /// Have every core write its journal, and call [`Loader::journal_written`] for each, with this number.
+    WriteJournals(u64),
     /// Save the snapshot, and call [`Loader::saved`].
     Save,
     /// Open the files, and call [`Loader::begin`] or [`Loader::give_up`].
@@ -76,12 +76,14 @@ struct Underway<T> {
 pub struct Loader<T> {
     asked: Vec<(T, Reload)>,
     accepted: Option<Accepted<T>>,
+    /// How many reloads have been accepted. Answers may still come for one that was called off.
+    accepted_count: u64,
     underway: Option<Underway<T>>,
 }
 
 impl<T> Default for Loader<T> {
     fn default() -> Self {
-        Loader { asked: Vec::new(), accepted: None, underway: None }
+        Loader { asked: Vec::new(), accepted: None, accepted_count: 0, underway: None }
     }
 }
 
@@ -101,7 +103,8 @@ impl<T> Loader<T> {
                 () if facts.has_migrations => ReloadRefusal::Migrating,
                 () => {
                     self.accepted = Some(Accepted { client, order, missing: facts.cores_count, is_vain: false });
-                    actions.extend([Action::PublishLoading(true), Action::WriteJournals]);
+                    self.accepted_count += 1;
+                    actions.extend([Action::PublishLoading(true), Action::WriteJournals(self.accepted_count)]);
                     continue;
                 }
             };
@@ -111,25 +114,36 @@ impl<T> Loader<T> {
     }
 
     /// A core has written its journal, or cannot.
-    pub fn journal_written(&mut self, is_written: bool) -> Vec<Action<T>> {
-        let Some(accepted) = &mut self.accepted else { return Vec::new() };
+    pub fn journal_written(&mut self, number: u64, is_written: bool) -> Vec<Action<T>> {
+        let Some(accepted) = self.accepted.as_mut().filter(|_| number == self.accepted_count) else {
+            return Vec::new();
+        };
         accepted.missing -= 1;
         accepted.is_vain |= !is_written;
         match accepted {
             Accepted { missing: 1.., .. } => Vec::new(),
-            Accepted { is_vain: true, .. } => self.saved(false),
+            Accepted { is_vain: true, .. } => self.call_off(),
             Accepted { order: Reload { saves: true, .. }, .. } => vec![Action::Save],
-            Accepted { .. } => self.saved(true),
+            Accepted { .. } => self.load(),
         }
     }
 
-    /// The files of the accepted reload are written, or will not be.
+    /// The snapshot of a reload is written, or will not be.
     pub fn saved(&mut self, is_saved: bool) -> Vec<Action<T>> {
-        match self.accepted.take() {
-            Some(Accepted { client, order, .. }) if is_saved => vec![Action::Load(client, order)],
-            Some(Accepted { client, .. }) => Self::give_up(client, ReloadRefusal::NotSaved),
-            None => Vec::new(),
+        match &self.accepted {
+            Some(Accepted { missing: 0, .. }) if is_saved => self.load(),
+            Some(Accepted { missing: 0, .. }) => self.call_off(),
+            _ => Vec::new(),
         }
+    }
+
+    /// Refuses the reload that has been accepted, and does not load yet.
+    pub fn call_off(&mut self) -> Vec<Action<T>> {
+        self.accepted.take().map_or(Vec::new(), |accepted| Self::give_up(accepted.client, ReloadRefusal::NotSaved))
+    }
+
+    fn load(&mut self) -> Vec<Action<T>> {
+        self.accepted.take().map(|Accepted { client, order, .. }| Action::Load(client, order)).into_iter().collect()
     }
 
     /// An accepted reload does not happen. The data stay as they are.
@@ -180,10 +194,22 @@ mod tests {
         let mut loader = Loader::default();
         (1..=2).for_each(|client| loader.ask(client, ORDER));
         let actions = loader.judge_asked(FACTS);
-        assert!(matches!(actions[..], [_, Action::WriteJournals, Action::Refuse(2, ReloadRefusal::Loading)]));
-        assert!(loader.journal_written(true).is_empty());
-        assert!(matches!(loader.journal_written(true)[..], [Action::Save]));
+        assert!(matches!(actions[..], [_, Action::WriteJournals(1), Action::Refuse(2, ReloadRefusal::Loading)]));
+        assert!(loader.journal_written(1, true).is_empty());
+        assert!(matches!(loader.journal_written(1, true)[..], [Action::Save]));
         assert!(matches!(loader.saved(true)[..], [Action::Load(1, ORDER)]));
+    }
+
+    #[test]
+    fn what_comes_for_a_reload_that_was_called_off_does_not_count_for_the_next() {
+        let mut loader = Loader::default();
+        for client in 1..=2 {
+            loader.call_off();
+            loader.ask(client, ORDER);
+            loader.judge_asked(FACTS);
+        }
+        assert!((0..2).all(|_| loader.journal_written(1, true).is_empty()));
+        assert!(loader.saved(true).is_empty() && loader.is_preparing());
     }
 
     #[test]
@@ -191,8 +217,8 @@ mod tests {
         let mut loader = Loader::default();
         loader.ask(1, ORDER);
         loader.judge_asked(FACTS);
-        loader.journal_written(false);
-        let actions = loader.journal_written(true);
+        loader.journal_written(1, false);
+        let actions = loader.journal_written(1, true);
         assert!(matches!(actions[..], [Action::PublishLoading(false), Action::Refuse(1, ReloadRefusal::NotSaved)]));
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::nodes::{Info, SYNC_LIMIT, follow, node, pair, pairs, settle, wait_for_replicas};
+use super::fake::Link;
+use super::nodes::{Info, SYNC_LIMIT, fill, follow, node, pair, pairs, settle, wait_for_replicas};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, holds_within, kinds};
@@ -229,4 +230,25 @@ fn a_node_that_waits_to_end_says_so_and_does_not_end_without_its_files() {
         assert_eq!(client.info("shutdown_in_milliseconds"), None);
         client.must("SET lag 2");
     }
+}
+
+/// A node that is loading makes no last snapshot.
+#[test]
+fn a_reload_does_not_begin_while_the_node_waits_for_its_replicas() {
+    let mut primary =
+        node(Kind::Slotcore, &["--save", "3600 1", "--shutdown-timeout", "600", "--key-load-delay", "1000"]);
+    let [mut client, mut ender, mut loader] = [(); 3].map(|()| primary.connect());
+    fill(&primary, 200, 1);
+    let mut link = Link::to(&primary);
+    link.send(b"PSYNC ? -1\r\n");
+    wait_for_replicas(&primary, 1);
+    client.must("SET late v");
+    ender.send(b"SHUTDOWN\r\n");
+    assert!(holds_within(SYNC_LIMIT, || primary.log().contains("Waiting for replicas")));
+    loader.send(b"DEBUG RELOAD NOSAVE NOFLUSH MERGE\r\n");
+    assert!(holds_within(SYNC_LIMIT, || client.must("CLIENT LIST").text().contains("cmd=debug")));
+    link.send(b"REPLCONF ACK 1000000\r\n");
+    primary.wait_for_exit();
+    primary.restart();
+    assert!(holds_within(SYNC_LIMIT, || primary.connect().line("GET late").to_string() == "'v'"));
 }

@@ -35,9 +35,10 @@ pub enum LoadingMessage {
         client: ReplyTarget,
         order: Reload,
     },
-    /// The receiver sends `JournalWritten` when its journal is written, or cannot be written.
-    WriteJournal,
+    /// The receiver sends `JournalWritten` when its journal is written, or cannot be written. Each reload has its number.
+    WriteJournal(u64),
     JournalWritten {
+        number: u64,
         is_written: bool,
     },
     /// The receiver must load its part of the files.
@@ -52,8 +53,8 @@ pub enum LoadingMessage {
 #[derive(Default)]
 pub struct LoadingDriver {
     part: Option<Box<Part>>,
-    /// Core 0 waits to hear that this core's journal is written.
-    awaits_journal: bool,
+    /// Core 0 waits to hear that this core's journal is written, for the reload of this number.
+    awaits_journal: Option<u64>,
     /// Core 0 only.
     loader: Loader<ReplyTarget>,
     reading: Option<Reading>,
@@ -65,9 +66,9 @@ impl Feature for LoadingDriver {
     fn receive(requests: &mut Requests, _: CoreId, message: LoadingMessage) {
         match message {
             LoadingMessage::Reload { client, order } => state(requests).loader.ask(client, order),
-            LoadingMessage::WriteJournal => state(requests).awaits_journal = true,
-            LoadingMessage::JournalWritten { is_written } => {
-                step(requests, |loader| loader.journal_written(is_written))
+            LoadingMessage::WriteJournal(number) => state(requests).awaits_journal = Some(number),
+            LoadingMessage::JournalWritten { number, is_written } => {
+                step(requests, |loader| loader.journal_written(number, is_written))
             }
             LoadingMessage::Load(order) => take_order(requests, order),
             LoadingMessage::Loaded(slots) => step(requests, |loader| loader.part_loaded(slots.as_deref())),
@@ -92,8 +93,8 @@ impl Feature for LoadingDriver {
         if requests.core.disk.loading && requests.core.id == CoreId::FIRST {
             end_vain_loading(requests);
         }
-        if state(requests).awaits_journal {
-            tell_of_journal(requests);
+        if let Some(number) = state(requests).awaits_journal {
+            tell_of_journal(requests, number);
         }
     }
 
@@ -182,15 +183,15 @@ fn load_slice(requests: &mut Requests, mut part: Box<Part>) -> bool {
 
 /// Tells core 0 that this core's journal is written, or cannot be written now.
 #[cold]
-fn tell_of_journal(requests: &mut Requests) {
+fn tell_of_journal(requests: &mut Requests, number: u64) {
     // A slow script, or a flush under way, would change data later. The files would lack that.
     requests.give_script_up();
     let is_flushing = requests.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec()));
     let figures = requests.core.append_figures;
     let is_written = !is_flushing && requests.core.journal.is_empty() && figures.buffer_bytes == 0;
     if is_written || figures.is_failing {
-        state(requests).awaits_journal = false;
-        LoadingDriver::tell(requests, CoreId::FIRST, LoadingMessage::JournalWritten { is_written });
+        state(requests).awaits_journal = None;
+        LoadingDriver::tell(requests, CoreId::FIRST, LoadingMessage::JournalWritten { number, is_written });
     }
 }
 
@@ -220,6 +221,11 @@ pub fn saved_to_reload(requests: &mut Requests, is_saved: bool) {
     step(requests, |loader| loader.saved(is_saved));
 }
 
+/// Refuses the reload that has been accepted, and does not load yet.
+pub fn call_reload_off(requests: &mut Requests) {
+    step(requests, Loader::call_off);
+}
+
 /// Has all cores load a primary's data in place of their own.
 pub fn load_primarys(requests: &mut Requests, plan: Plan) {
     // On a replica that takes writes, what clients have sent before may still come.
@@ -238,7 +244,7 @@ fn is_reload_due(requests: &Requests) -> bool {
     requests.features.loading.loader.is_asked()
         && !files::are_pending(requests)
         && files::rewrite(requests).is_none()
-        && !shutdown::is_under_way(requests)
+        && !shutdown::is_asked(requests)
 }
 
 fn judge_reloads(requests: &mut Requests) {
@@ -269,7 +275,7 @@ fn step(requests: &mut Requests, event: impl FnOnce(&mut Loader<ReplyTarget>) ->
             Action::PublishLoading(loading) => {
                 requests.publish_disk(DiskView { loading, ..requests.core.disk.clone() })
             }
-            Action::WriteJournals => LoadingDriver::tell_all(requests, || LoadingMessage::WriteJournal),
+            Action::WriteJournals(number) => LoadingDriver::tell_all(requests, || LoadingMessage::WriteJournal(number)),
             Action::Save => snapshots::register_and_ask(requests, SaveFor::Reload),
             Action::Load(client, order) => reload(requests, client, order),
             Action::Finish(purpose, slots) => finish(requests, purpose, &slots),

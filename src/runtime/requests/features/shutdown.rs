@@ -81,6 +81,11 @@ pub fn is_under_way(requests: &Requests) -> bool {
     requests.features.shutdown.ending.is_some()
 }
 
+/// Whether the node is about to end, or waits for replicas to do so.
+pub fn is_asked(requests: &Requests) -> bool {
+    is_under_way(requests) || requests.features.shutdown.leaving.is_some()
+}
+
 // ---- signals ---------------------------------------------------------------------------------------------------------
 
 /// SIGINT or SIGTERM has come.
@@ -268,7 +273,7 @@ fn begin_ending(requests: &mut Requests, options: ShutdownOptions, waiting: Opti
         requests.core.node().persistence.append_only.schedule();
     }
     // A DEBUG RELOAD that has not begun to load leaves the data as they are.
-    loading::saved_to_reload(requests, false);
+    loading::call_reload_off(requests);
     // Half of what is being loaded would replace the file that has all of it.
     let saves = requests.core.has_whole_data() && options.save.unwrap_or(!requests.core.config.save.is_empty());
     snapshots::take_back(requests, |purpose| saves || purpose != SaveFor::Foreground);
@@ -294,12 +299,14 @@ pub fn go_on(requests: &mut Requests) {
 }
 
 /// The last snapshot has ended.
-pub fn saved(requests: &mut Requests, options: ShutdownOptions, outcome: Outcome) {
+pub fn saved(requests: &mut Requests, outcome: Outcome) {
+    // The SHUTDOWN that has asked for it may have been called off.
+    let Some(Ending { options, .. }) = state(requests).ending else { return };
     if outcome == Outcome::Failed {
         tracing::warn!("Error trying to save the DB, can't exit.");
     }
     match outcome {
-        // SHUTDOWN was called off. There may be another by now.
+        // That SHUTDOWN was called off, and this is another.
         Outcome::GivenUp => go_on(requests),
         Outcome::Failed if !options.force => {
             shutdown::log_failure();
@@ -322,6 +329,11 @@ fn stop_if_files_are_done(requests: &mut Requests) {
     let Some(Ending { options, awaits_files: true, .. }) = state(requests).ending else { return };
     if requests.stopped.is_some() || !files::lets_node_end(requests) {
         return;
+    }
+    // Append-only files may have been switched on meanwhile.
+    if !options.force && requests.core.awaits_base() && !shutdown::may_end(&mut requests.core, options) {
+        supervisor::cannot_stop();
+        return call_off(requests);
     }
     assert!(requests.core.id == CoreId::FIRST, "core 0 ends the node");
     // It cannot be called off any more.

@@ -455,7 +455,7 @@ fn ended(requests: &mut Requests, purpose: SaveFor, outcome: Outcome, waiting: O
         SaveFor::Rewrite => files::base_is_written(requests, outcome.success()),
         SaveFor::Replicas => replication::replicas::saved(requests, Delivery::Stream, is_saved),
         SaveFor::ReplicasFile => replication::replicas::saved(requests, Delivery::File, is_saved),
-        SaveFor::Shutdown(options) => return shutdown::saved(requests, options, outcome),
+        SaveFor::Shutdown(_) => return shutdown::saved(requests, outcome),
     }
     files::advance(requests);
     requests.publish_refusal();

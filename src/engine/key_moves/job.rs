@@ -9,6 +9,7 @@ use super::dialogue::Outcome;
 use super::restore::Restore;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::{SlotSet, key_slot};
+use crate::cluster::view::Serving;
 use crate::config::NotifyFlags;
 use crate::engine::attention;
 use crate::engine::blocking;
@@ -261,9 +262,11 @@ pub struct Answer {
 pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) -> Answer {
     let job = core.key_moves.remove(number);
     core.running_client = job.caller.client.id;
-    if !job.order.copies {
-        remove_keys(core, &job, moved);
-    }
+    let is_short = !job.order.copies && remove_keys(core, &job, moved) < moved.len();
+    // A migration may have taken the keys along. As after a broken connection, two nodes may have them then.
+    let has_left = |key: &[u8]| matches!(core.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });
+    let is_in_doubt = is_short && core.cluster.enabled && job.keys.first().is_some_and(|key| has_left(key));
+    let outcome = if is_in_doubt { Outcome::Broken { while_writing: false } } else { outcome };
     let mut reply = Box::new(ReplyBuffer::new());
     let error = outcome.error();
     core.stats.called(job.command, 0, error.is_some(), false);
@@ -275,7 +278,8 @@ pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) ->
     Answer { client: job.caller.client, sequence: job.sequence, reply }
 }
 
-fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) {
+/// Returns how many of them were there.
+fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) -> usize {
     // Databases are numbered with 16 bits.
     let db_number = job.db as u16;
     let mut words: Vec<&[u8]> = vec![b"DEL"];
@@ -289,10 +293,12 @@ fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) {
     if core.keyspace.has_notes() {
         attention::settle(core);
     }
-    if words.len() > 1 && core.journal.is_on() {
+    let count = words.len() - 1;
+    if count > 0 && core.journal.is_on() {
         core.journal.record(db_number, words.into_iter());
     }
     core.journal.close_unit();
+    count
 }
 
 #[cfg(test)]

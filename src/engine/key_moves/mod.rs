@@ -18,6 +18,7 @@
 //! What comes between:
 //! - *A key expires, is evicted or flushed, its slot goes to another node*: it is gone here, and nobody can make it anew before the end. If its
 //!   RESTORE was under way it is there now, as if it had gone right after MIGRATE; otherwise it is passed over, as one that was not there.
+//!   If its slot has gone, the slot's new owner may have it too, and the client gets `IOERR`.
 //! - *MULTI*: the gate refuses MIGRATE in a transaction, which must not wait. A transaction that writes such a key waits, and runs whole.
 //! - *Another MIGRATE of the key* waits like any write, and then finds nothing.
 //! - *Who waits for a key* (BLPOP) and would be served with a request that writes one on its way waits on, and is looked at again at the end.

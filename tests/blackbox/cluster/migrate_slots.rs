@@ -7,6 +7,7 @@ use super::moving::{Load, Stop, WordProxy, slot_of, tags};
 use super::nodes::{
     LIMIT, id_of, join, meet, node, replicate, wait_until_agreed, wait_until_all_agree, wait_until_linked,
 };
+use crate::migrate::target::Target;
 use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, StopAtEnd, Value, holds_within, number_from_env};
 
@@ -384,6 +385,22 @@ fn what_is_on_its_way_is_seen_by_nobody_and_goes_when_it_is_called_off() {
     assert_eq!(servers[1].connect().must("DBSIZE").integer(), 21);
     wait_until_linked(&replica);
     assert!(holds_within(LIMIT, || replica.connect().must("DBSIZE").integer() == 21));
+}
+
+/// OK would say that the key is only at MIGRATE's target.
+#[test]
+fn migrate_fails_if_its_key_has_left_with_its_slot() {
+    let (nodes, target) = (three(Kind::Slotcore), Target::start());
+    let (key, mut mover) = (tags(0, 99, 1).remove(0), nodes[0].connect());
+    mover.must(&format!("SET {key} v"));
+    mover.send(&encode(&["MIGRATE", "127.0.0.1", &target.port.to_string(), &key, "0", "600000"]));
+    let mut link = target.accept();
+    link.must_get(&["SELECT"]);
+    link.must_get(&["RESTORE-ASKING"]);
+    assert_eq!(moves(&nodes[0], &nodes[1], 0, 99), "success");
+    link.send("+OK\r\n+OK\r\n");
+    assert!(mover.read().to_string().starts_with("-IOERR"));
+    assert_eq!(nodes[1].connect().must(&format!("GET {key}")).text(), "v");
 }
 
 #[test]

@@ -163,7 +163,8 @@ impl<T> Orders<T> {
                 stage: Stage::Prepares,
                 held_us: 0,
                 outstanding: Outstanding::default(),
-                why: "",
+                // Without another obstacle, only the giver can be late.
+                why: "a snapshot has not been through it",
                 failures: 0,
             }));
             self.prepare(cx);

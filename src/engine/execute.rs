@@ -48,6 +48,8 @@ pub struct Share {
     pub part: Result<Part, CommandError>,
     /// How long the core has worked on it.
     pub duration_ns: u64,
+    /// The memory of `part`, if the runtime has measured it.
+    pub counted_bytes: i64,
 }
 
 /// Runs the handler and writes its reply, or the error that it returns, to `output`. If there is no memory left, a
@@ -125,7 +127,7 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(core.stats.last_instant_ns);
     core.stats.last_instant_ns = ended_ns;
-    Share { part, duration_ns }
+    Share { part, duration_ns, counted_bytes: 0 }
 }
 
 /// Writes the reply from the shares of all cores, which come in the order of the cores' numbers. The duration of the

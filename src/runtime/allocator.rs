@@ -134,6 +134,12 @@ pub fn take_over(figures: MemoryFigures) {
     count(figures.allocated_bytes);
 }
 
+/// Returns what `work` returns, and by how much it has changed this thread's balance.
+pub fn measure<R>(work: impl FnOnce() -> R) -> (R, i64) {
+    let before = figures().allocated_bytes;
+    (work(), figures().allocated_bytes - before)
+}
+
 /// This thread's balance.
 pub fn figures() -> MemoryFigures {
     MemoryFigures { allocated_bytes: ALLOCATED_BYTES.with(Cell::get) }

@@ -18,11 +18,13 @@ mod queue;
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
 use queue::{Receiver, Sender};
 
-use super::allocator::counted_list;
+use super::allocator::{counted_list, measure};
 use super::barrier::Barrier;
 use super::batch::{ReplyBatch, RequestBatch};
 use super::bells::{BellPull, Bells};
@@ -103,6 +105,8 @@ pub struct Mesh<M> {
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
     gained_bytes: i64,
+    /// By core: its memory that others have freed in `drop_from`.
+    freed_bytes: Arc<[AtomicI64]>,
 }
 
 impl<M: Mail> Mesh<M> {
@@ -114,6 +118,7 @@ impl<M: Mail> Mesh<M> {
         let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
         let barrier = Barrier::new(count);
+        let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
         let mut ends: Vec<Self> = (0..count)
             .map(|index| Mesh {
                 inbox: VecDeque::new(),
@@ -128,6 +133,7 @@ impl<M: Mail> Mesh<M> {
                 heartbeat: heartbeat.clone(),
                 beats: None,
                 gained_bytes: 0,
+                freed_bytes: freed_bytes.clone(),
             })
             .collect();
         for source in 0..count {
@@ -169,7 +175,14 @@ impl<M: Mail> Mesh<M> {
 
     /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.
     pub fn gained_bytes(&self) -> i64 {
-        self.gained_bytes
+        self.gained_bytes - self.freed_bytes[self.me.index()].load(Ordering::Relaxed)
+    }
+
+    /// Drops what a message of `from` has shared with other cores. Only now is it known which core frees it.
+    pub fn drop_from<T>(&mut self, from: CoreId, shared: T) {
+        let freed_bytes = -measure(|| drop(shared)).1;
+        self.gained_bytes += freed_bytes;
+        self.freed_bytes[from.index()].fetch_add(freed_bytes, Ordering::Relaxed);
     }
 
     /// The barrier of this node.

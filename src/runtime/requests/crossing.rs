@@ -12,6 +12,7 @@ use crate::engine::execute::{self, Call, Share};
 use crate::engine::routing;
 use crate::engine::spec::{Flags, Group};
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
+use crate::runtime::allocator;
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::connection::Connection;
 use crate::runtime::mesh::Envelope;
@@ -87,7 +88,12 @@ impl Requests {
             }
         }
         recording::begin_share(self);
-        let share = execute::run_part(&mut self.core, call);
+        let (mut share, grown_bytes) = allocator::measure(|| execute::run_part(&mut self.core, call));
+        // Other commands also allocate and free what stays on this core.
+        let spec = call.command.spec();
+        if !spec.may_write() && !matches!(spec.group, Group::PubSub | Group::Scripting) {
+            share.counted_bytes = grown_bytes.max(0);
+        }
         // Before anything else is recorded.
         if let Some(at) = self.core.effects.iter().position(|effect| matches!(effect, Effect::Flushed)) {
             self.core.effects.remove(at);
@@ -155,21 +161,27 @@ impl Requests {
                     self.carry_out_effects();
                 }
                 Message::Share { gather, share } => self.share_arrived(gather, from, share),
-                Message::Publish { ticket, publication } => {
+                Message::Publish { ticket, publication, .. } => {
                     self.take_published(publication);
                     self.mesh.send(from, Message::Published { ticket });
                 }
                 Message::Published { ticket } => self.published(ticket),
                 Message::Reply { target, mut reply } => self.deliver(target, &mut reply),
                 Message::Push { to, bytes } => self.push(to, &bytes),
-                Message::MonitorLine { to, line } => self.monitor_line(to, &line),
+                Message::MonitorLine { to, line } => {
+                    self.monitor_line(to, &line);
+                    self.mesh.drop_from(from, line);
+                }
                 Message::WaitBegun(target) => self.wait_begun(target),
                 Message::PeerEnded(client) => self.end_wait(client),
                 Message::WaitedInVain(client) => self.waited_in_vain(client),
                 Message::Overran(client) => self.overran(client),
                 Message::Script { digest, code } => self.core.scripting.learn(digest, code),
                 Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
-                Message::Deliver { to, delivery } => self.deliver_late(to, &delivery),
+                Message::Deliver { mut to, delivery } => {
+                    self.deliver_late(&mut to, &delivery);
+                    self.mesh.drop_from(from, (to, delivery));
+                }
                 Message::Exec { target, exec } => {
                     self.core.stats.requests_for_others += 1;
                     self.enter(Work::Exec { target, exec }, None);
@@ -198,7 +210,9 @@ impl Requests {
                 Message::ScriptStands(target) => self.await_script(target),
                 Message::DoPutOff => self.do_put_off(),
                 Message::Broadcast { channel, message, is_sharded } => {
-                    bus::broadcast(self, channel, message, is_sharded)
+                    // The bus keeps them until the turn ends, so it gets copies of this core.
+                    bus::broadcast(self, channel.to_vec().into(), message.to_vec().into(), is_sharded);
+                    self.mesh.drop_from(from, (channel, message));
                 }
                 Message::Barrier => self.at_barrier.is_invited = true,
                 Message::AreKeysLocked(queue) => {

@@ -7,6 +7,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
 use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
+use crate::runtime::allocator;
 use crate::runtime::batch::ReplyTarget;
 
 /// Decrees that core 0 has sent, until every core has applied them.
@@ -42,7 +43,8 @@ impl Requests {
         for publication in publications {
             for (core, ticket) in others.iter().zip(std::iter::repeat(ticket)) {
                 let ticket = ticket.expect("there are others");
-                self.mesh.send(*core, Message::Publish { ticket, publication: publication.clone() });
+                let (publication, counted_bytes) = allocator::measure(|| publication.clone());
+                self.mesh.send(*core, Message::Publish { ticket, publication, counted_bytes });
             }
             self.take_published(publication);
         }

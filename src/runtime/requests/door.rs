@@ -216,7 +216,12 @@ impl Requests {
             }
             Work::Exec { target, exec } => self.refuse_exec(target, exec, &error, connection),
             Work::Share { from, gather, call } => {
-                self.give_share(from, gather, call.command, Share { part: Err(error), duration_ns: 0 });
+                self.give_share(
+                    from,
+                    gather,
+                    call.command,
+                    Share { part: Err(error), duration_ns: 0, counted_bytes: 0 },
+                );
             }
             Work::EndWatches { .. } => unreachable!("no rule refuses the end of watches"),
         }

@@ -138,7 +138,7 @@ impl Requests {
 
     /// Delivers a message from another core, unless the end of the subscription has been confirmed meanwhile. A client
     /// would take the message for the reply to its next request.
-    pub(super) fn deliver_late(&mut self, mut to: Vec<ClientRef>, delivery: &Delivery) {
+    pub(super) fn deliver_late(&mut self, to: &mut Vec<ClientRef>, delivery: &Delivery) {
         if !delivery.is_about_copies() {
             let is_subscribed = self.core.subscriptions.test_for(delivery);
             let connection = |client: &ClientRef| self.connections.get(client.index as usize)?.as_deref();
@@ -146,7 +146,7 @@ impl Requests {
                 is_subscribed(client.id) || connection(client).is_some_and(Connection::is_unsubscribing)
             });
         }
-        self.deliver_here(&to, delivery);
+        self.deliver_here(to, delivery);
     }
 
     /// A message for those of the clients that are on this core. It is written once for each version of the protocol.

@@ -36,6 +36,8 @@ pub enum Message {
     Publish {
         ticket: u32,
         publication: Publication,
+        /// Its memory.
+        counted_bytes: i64,
     },
     Published {
         ticket: u32,
@@ -179,6 +181,9 @@ impl Mail for Message {
             Message::Exec { exec, .. } => {
                 let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
                 counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
+            }
+            Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
+                *counted_bytes
             }
             Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
             _ => 0,

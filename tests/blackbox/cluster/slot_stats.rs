@@ -36,9 +36,14 @@ fn requests_and_replies_that_hop_leave_the_memory_of_each_core_as_it_was() {
     let server = one_node(&[]);
     let client = &mut server.connect();
     let (element, value) = ("e".repeat(10_000), "v".repeat(500_000));
-    // The keys are spread over the cores.
-    let round = |client: &mut Client| {
+    let mut subscribers = [(); 4].map(|()| server.connect());
+    subscribers.iter_mut().for_each(|subscriber| _ = subscriber.must("SUBSCRIBE news"));
+    // The keys and the subscribers are spread over the cores.
+    let mut round = |client: &mut Client| {
         for key in 0..16 {
+            client.must("INFO everything");
+            client.must(&format!("PUBLISH news {}", &value[..100_000]));
+            subscribers.iter_mut().for_each(|subscriber| _ = subscriber.read());
             client.must(&format!("SET value{key} {value}"));
             client.must(&format!("LRANGE list{key} 0 -1"));
         }

@@ -5,7 +5,7 @@
 //! restarted), clocks, the disk of nodes.conf, and replication (`data`).
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use bytes::Bytes;
 use slotcore::base::clock::UnixMillis;
@@ -127,7 +127,7 @@ pub struct Node {
     pub disk_fails: bool,
     written_ms: u64,
     boot: u64,
-    peers: HashMap<LinkId, End>,
+    peers: BTreeMap<LinkId, End>,
     /// The monotonic clock is this far ahead of the world's.
     mono_ahead_ms: u64,
     pub unix_ahead_ms: i64,
@@ -262,7 +262,7 @@ impl World {
     pub fn kill(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.machine = None;
-        let peers: Vec<End> = node.peers.drain().map(|(_, end)| end).collect();
+        let peers: Vec<End> = std::mem::take(&mut node.peers).into_values().collect();
         for peer in peers {
             self.tell_closed(index, peer);
         }
@@ -575,7 +575,7 @@ impl Node {
             disk_fails: false,
             written_ms: 0,
             boot: 0,
-            peers: HashMap::new(),
+            peers: BTreeMap::new(),
             mono_ahead_ms: 0,
             unix_ahead_ms: random.below(400) as i64 - 200,
             stopped_until_ms: 0,

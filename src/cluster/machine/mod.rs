@@ -50,7 +50,6 @@ mod tests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use super::message::KINDS_COUNT;
 use super::node::NodeIndex;
@@ -168,10 +167,11 @@ pub struct BusStats {
 /// The state machine of one node.
 pub struct Machine {
     state: ClusterState,
-    links: HashMap<LinkId, Link>,
+    /// In order, like all that is walked here: the same events must give the same actions.
+    links: BTreeMap<LinkId, Link>,
     last_link: u64,
     /// Forgotten nodes that must not come back yet (CLUSTER FORGET).
-    banned: HashMap<HexId, Ban>,
+    banned: BTreeMap<HexId, Ban>,
     election: Election,
     manual: Option<ManualFailover>,
     data: OwnData,
@@ -237,9 +237,9 @@ impl Machine {
         let first_ping = random.next_u64() >> 32;
         Machine {
             state,
-            links: HashMap::new(),
+            links: BTreeMap::new(),
             last_link: 0,
-            banned: HashMap::new(),
+            banned: BTreeMap::new(),
             election: Election::default(),
             manual: None,
             data: OwnData::default(),

@@ -85,7 +85,9 @@ impl Checks {
             }
             if let Some(slot) = claim.slots.iter().find(|slot| theirs.slots.contains(*slot)) {
                 let are_voted = self.was_elected(&claim) && self.was_elected(theirs);
-                let is_excused = self.had_takeover && !are_voted;
+                // After a takeover, the old and the new primary of a shard both vote until they meet. Two majorities can then stand apart.
+                let voters_count = self.votes.keys().filter(|(_, epoch)| *epoch == claim.epoch.0).count();
+                let is_excused = self.had_takeover && (!are_voted || voters_count >= 2 * state.quorum());
                 assert!(is_excused, "nodes {node} and {other} both serve slot {slot} in epoch {}", claim.epoch);
             }
         }

@@ -17,8 +17,10 @@ use crate::support::random::Random;
 use crate::support::{Kind, Server, holds_within, kinds};
 
 /// Enough that a full synchronisation has a middle.
-const KEYS: u64 = 20_000;
+const KEYS: u64 = 2000;
 const VALUE_BYTES: usize = 500;
+/// A node needs seconds to load so many keys, and answers meanwhile.
+const SLOW_LOAD: &[&str] = &["--key-load-delay", "2000", "--loading-process-events-interval-bytes", "1024"];
 
 /// Directives of the primary and of the replica: how the file is sent and how it is taken.
 const WAYS: &[(&[&str], &[&str])] = &[
@@ -86,6 +88,8 @@ fn lasting(kind: Kind) -> Server {
 
 /// Lets the replica ask through the proxy, and holds the file up in the middle.
 fn hold_in_the_middle(primary: &Server, replica: &Server) -> Proxy {
+    // The file then has 1 MB, and the way holds less.
+    primary.connect().must("CONFIG SET rdbcompression no");
     let proxy = Proxy::start(primary.port);
     proxy.hold_after(Way::ToReplica, 1000);
     follow(replica, proxy.port);
@@ -101,7 +105,6 @@ fn a_primary_killed_during_a_full_synchronisation_is_followed_after_its_restart(
         let mut primary = lasting(*primary);
         let replica = node(*replica, &["--repl-timeout", "10"]);
         replica.connect().must("SET own data");
-        // The file is 300 kB even when it is compressed, and the way holds less.
         let proxy = hold_in_the_middle(&primary, &replica);
         assert_eq!(
             replica.connect().line("GET own").to_string(),
@@ -167,8 +170,7 @@ fn a_replica_killed_while_it_loads_begins_anew() {
         fill(&primary, KEYS, VALUE_BYTES);
         let port = primary.port.to_string();
         let load = Load::start(&primary, random.next());
-        let slow = ["--key-load-delay", "200", "--loading-process-events-interval-bytes", "1024"];
-        let mut replica = node(*replica, &[&slow[..], &["--replicaof", "127.0.0.1", &port]].concat());
+        let mut replica = node(*replica, &[SLOW_LOAD, &["--replicaof", "127.0.0.1", &port]].concat());
         let mut met = 0;
         for _ in 0..ROUNDS {
             // The load may flush everything, so that there is nothing to be long at.
@@ -198,8 +200,7 @@ fn a_replica_killed_while_it_loads_begins_anew() {
 #[test]
 fn a_primary_that_is_itself_loading_is_waited_for() {
     for (primary, replica) in pairs() {
-        let slow = ["--key-load-delay", "200", "--loading-process-events-interval-bytes", "1024"];
-        let mut primary = node(*primary, &slow);
+        let mut primary = node(*primary, SLOW_LOAD);
         primary.connect().must("CONFIG SET key-load-delay 0");
         fill(&primary, KEYS, 20);
         primary.connect().send(b"SHUTDOWN SAVE\r\n");
@@ -274,6 +275,8 @@ fn a_replica_too_slow_to_read_is_closed() {
         assert!(holds_within(SYNC_LIMIT, is_closed), "{}", Info::of(&primary).replication());
         let grown = most.saturating_sub(before);
         assert!(grown < 64 << 20, "{:?}: {grown} bytes for a replica that may cost 4 MB", primary.kind);
+        // Small values are compared sooner.
+        fill(&primary, 200, 10);
         proxy.hold(Way::ToReplica, false);
         settle(&primary, &replica);
         assert!(granted(&primary).0 > full);
@@ -301,6 +304,8 @@ fn a_replica_that_stands_still_during_its_file_is_closed() {
         assert!(holds_within(SYNC_LIMIT, is_closed), "{}", Info::of(&primary).replication());
         let grown = most.saturating_sub(before);
         assert!(grown < 96 << 20, "{:?}: {grown} bytes for a replica that may cost 4 MB", primary.kind);
+        // Small values are compared sooner.
+        fill(&primary, 200, 10);
         proxy.hold(Way::ToReplica, false);
         settle(&primary, &replica);
         assert_same(&primary, &[&replica], Sameness::All);

@@ -97,30 +97,69 @@ pub fn thread_cpu_ns() -> u64 {
 
 /// Monotonic nanoseconds for timing calls. Reads the processor's time stamp counter where that runs at a constant rate: a
 /// third of the cost of the system's clock.
-#[derive(Clone, Debug, Default)]
-pub struct NanoClock(quanta::Clock);
+///
+/// The counter can jump: in a machine that was suspended or migrated, or between sockets that are not in step. So a
+/// [`TurnClock`] keeps it near the system's monotonic clock.
+#[derive(Clone, Debug)]
+pub struct NanoClock {
+    counter: quanta::Clock,
+    offset_ns: i64,
+}
+
+/// A `NanoClock` is set when it is further from the system's clock.
+const DEVIATION_MAX_NS: u64 = 100_000_000;
+
+impl Default for NanoClock {
+    fn default() -> NanoClock {
+        NanoClock::new()
+    }
+}
 
 impl NanoClock {
     /// The first one in a process calibrates, which takes some milliseconds.
     #[must_use]
     pub fn new() -> NanoClock {
-        NanoClock(quanta::Clock::new())
+        let mut clock = NanoClock { counter: quanta::Clock::new(), offset_ns: 0 };
+        clock.follow(&Clock::read());
+        clock
     }
 
     /// Nanoseconds since some moment before the process began.
     #[inline]
     #[must_use]
     pub fn now_ns(&self) -> u64 {
-        self.0.delta_as_nanos(0, self.0.raw())
+        self.counted_ns().saturating_add_signed(self.offset_ns)
+    }
+
+    /// Acts as if the counter had jumped, for tests.
+    pub fn jump(&mut self, by_ns: i64) {
+        self.offset_ns = self.offset_ns.saturating_add(by_ns);
+    }
+
+    #[inline]
+    fn counted_ns(&self) -> u64 {
+        self.counter.delta_as_nanos(0, self.counter.raw())
+    }
+
+    /// Undoes a jump. `system` must have just been read. Returns the time.
+    fn follow(&mut self, system: &Clock) -> u64 {
+        let (now_ns, system_ns) = (self.now_ns(), system.monotonic_us * 1000);
+        if now_ns.abs_diff(system_ns) <= DEVIATION_MAX_NS {
+            return now_ns;
+        }
+        self.offset_ns = system_ns.wrapping_sub(self.counted_ns()).cast_signed();
+        system_ns
     }
 }
 
-/// The clock of a turn loop that has read a `NanoClock` anyway: the system's clocks are read once in `REREAD_NS`, and in
+/// The clock of a turn loop that reads a `NanoClock` anyway: the system's clocks are read once in `REREAD_NS`, and in
 /// between the nanoseconds that have passed are added. A step of the wall clock is seen that much later at most.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnClock {
     read: Clock,
-    read_ns: Option<u64>,
+    /// What the `NanoClock` said then, and what had passed since at the last call.
+    read_ns: u64,
+    passed_ns: u64,
 }
 
 /// Short enough that the drift between the counter and the system's clock stays below a microsecond.
@@ -129,23 +168,27 @@ const REREAD_NS: u64 = 10_000_000;
 impl TurnClock {
     /// Reads the system's clocks for the first time.
     pub fn read() -> TurnClock {
-        TurnClock { read: Clock::read(), read_ns: None }
+        TurnClock { read: Clock::read(), read_ns: 0, passed_ns: 0 }
     }
 
-    /// The time at `now_ns` of the nanosecond clock that it is always used with. The monotonic part never goes back.
+    /// Returns the time, and that of `nanos`, which must always be the same clock. The monotonic part never goes back.
     #[inline]
-    pub fn at(&mut self, now_ns: u64) -> Clock {
-        let passed_ns = self.read_ns.map_or(u64::MAX, |read_ns| now_ns.saturating_sub(read_ns));
-        if passed_ns < REREAD_NS {
-            return self.read.plus_us(passed_ns / 1000);
+    pub fn now(&mut self, nanos: &mut NanoClock) -> (Clock, u64) {
+        let now_ns = nanos.now_ns();
+        let passed_ns = now_ns.wrapping_sub(self.read_ns);
+        if !(self.passed_ns..REREAD_NS).contains(&passed_ns) {
+            return self.reread(nanos);
         }
-        // Nothing later than this was handed out; after a long sleep the counter is not asked how long it was.
-        let latest = if self.read_ns.is_some() { self.read.plus_us(REREAD_NS / 1000) } else { self.read };
-        let read = Clock::read();
-        let monotonic_us = read.monotonic_us.max(latest.monotonic_us);
-        self.read = Clock { monotonic_us, ..read };
-        self.read_ns = Some(now_ns);
-        self.read
+        self.passed_ns = passed_ns;
+        (self.read.plus_us(passed_ns / 1000), now_ns)
+    }
+
+    #[cold]
+    fn reread(&mut self, nanos: &mut NanoClock) -> (Clock, u64) {
+        let (latest, system) = (self.read.plus_us(self.passed_ns / 1000), Clock::read());
+        let read = Clock { monotonic_us: system.monotonic_us.max(latest.monotonic_us), ..system };
+        *self = TurnClock { read, read_ns: nanos.follow(&system), passed_ns: 0 };
+        (read, self.read_ns)
     }
 }
 
@@ -217,18 +260,25 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_clock_follows_the_system_and_never_goes_back() {
-        let nanos = NanoClock::new();
-        let (mut clock, begun) = (TurnClock::read(), Clock::read());
-        let mut last = begun.monotonic_us() - 1000;
-        while Clock::read().monotonic_us() - begun.monotonic_us() < 30_000 {
-            let now = clock.at(nanos.now_ns());
-            assert!(now.monotonic_us() >= last);
-            last = now.monotonic_us();
+    fn a_turn_clock_follows_the_system_and_never_goes_back_however_the_counter_jumps() {
+        const DAY_NS: i64 = 86_400_000_000_000;
+        const SLACK_US: u64 = 2 * REREAD_NS / 1000;
+        let (mut nanos, mut clock, mut last_us) = (NanoClock::new(), TurnClock::read(), 0);
+        for jump_ns in [0, -DAY_NS, DAY_NS, -1_000_000, 1_000_000] {
+            nanos.jump(jump_ns);
+            let begun = Clock::read();
+            loop {
+                let (before, (now, now_ns), after) = (Clock::read(), clock.now(&mut nanos), Clock::read());
+                assert!(now.monotonic_us() >= std::mem::replace(&mut last_us, now.monotonic_us()));
+                assert!(now.monotonic_us() <= after.monotonic_us() + SLACK_US, "ahead after {jump_ns}");
+                // A thread that waits for a processor between two readings is behind by that much.
+                assert!(now.monotonic_us() + 5_000_000 >= before.monotonic_us(), "behind after {jump_ns}");
+                assert!((now_ns / 1000).abs_diff(now.monotonic_us()) < 5_000_000, "not set after {jump_ns}");
+                if now.monotonic_us() > begun.monotonic_us() + SLACK_US {
+                    break;
+                }
+            }
         }
-        let (ours, system) = (clock.at(nanos.now_ns()), Clock::read());
-        assert!(system.monotonic_us().abs_diff(ours.monotonic_us()) < 20_000);
-        assert!(system.unix_us().abs_diff(ours.unix_us()) < 20_000);
     }
 
     #[test]

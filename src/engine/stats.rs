@@ -206,7 +206,7 @@ impl CoreStats {
     /// A turn that had something to do ends.
     #[inline]
     pub fn turn_ends(&mut self) {
-        let duration_ns = self.last_instant_ns - self.turn_begun_ns;
+        let duration_ns = self.last_instant_ns.saturating_sub(self.turn_begun_ns);
         self.turns += 1;
         self.turns_ns += duration_ns;
         self.turn_max_ns = self.turn_max_ns.max(duration_ns);

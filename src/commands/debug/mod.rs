@@ -114,6 +114,7 @@ const SUBS: &[Sub] = &[
         keys::key_tables,
         ("<key> [full]", "Show how large the table inside a value is."),
     ),
+    sub("JUMP-COUNTER", (3, 3), jump_counter, ok, ("<seconds>", "Act as if the time stamp counter had jumped.")),
     sub("LISTPACK", (3, 3), keys::object_part, keys::listpack, ("<key>", "Print the listpack of a value.")),
     sub("LOADAOF", (2, 2), nothing, load_append_only, ("", "Drop all data and load the append-only files again.")),
     sub("LOG", (3, 3), nothing, log, ("<message>", "Write a line to the log.")),
@@ -245,6 +246,11 @@ fn allow_all_in_scripts(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, C
 
 fn skip_checksums(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.skips_checksums = is_on(&args[2]);
+    Ok(Part::done())
+}
+
+fn jump_counter(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    cx.core.nanos.jump(integer(&args[2])?.saturating_mul(1_000_000_000));
     Ok(Part::done())
 }
 

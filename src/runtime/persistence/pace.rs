@@ -14,6 +14,8 @@ const SHARE_OF_SEVERAL: i64 = 8;
 const QUIET_NS: u64 = 50_000_000;
 /// What is earned at most while nothing can be spent: how far the walk may catch up in one go.
 const CREDIT_MAX_NS: i64 = 500_000;
+/// What one slice costs at most. The clock may have jumped meanwhile.
+const SPENT_MAX_NS: u64 = 100_000_000;
 
 /// The walk's account.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,7 +62,7 @@ impl Pace {
     }
 
     pub fn spend(&mut self, spent_ns: u64) {
-        self.credit_ns = self.credit_ns.saturating_sub(i64::try_from(spent_ns).unwrap_or(i64::MAX));
+        self.credit_ns = self.credit_ns.saturating_sub_unsigned(spent_ns.min(SPENT_MAX_NS));
     }
 
     /// Whether there is time for a slice.

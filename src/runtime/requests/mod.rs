@@ -204,8 +204,8 @@ impl Requests {
     /// Sets the time for the requests that run next.
     #[inline]
     pub fn set_clock(&mut self, clock: &mut TurnClock) {
-        let now_ns = self.core.nanos.now_ns();
-        self.core.set_clock(clock.at(now_ns));
+        let (now, now_ns) = clock.now(&mut self.core.nanos);
+        self.core.set_clock(now);
         self.core.stats.turn_begins(now_ns);
     }
 

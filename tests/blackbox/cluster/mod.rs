@@ -2,6 +2,7 @@
 
 mod behind;
 mod bus;
+mod clocks;
 mod commands;
 mod core_ports;
 pub mod cores;

@@ -72,6 +72,10 @@ pub fn parse(
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         reader.line(&words).map_err(damage)?;
     }
+    // Redis takes a file without variables, too. But a last line without its end may have lost slots.
+    if reader.epochs.is_none() && !text.ends_with(b"\n") {
+        return Err(Damage { line: last, reason: "the file has been cut off".to_owned() });
+    }
     reader.finish(settings, random).map_err(|reason| Damage { line: last, reason })
 }
 
@@ -260,7 +264,6 @@ impl NodesConfReader {
 
     fn finish(mut self, settings: &ClusterSettings, random: &mut Random) -> Result<ClusterState, String> {
         let myself = self.myself.ok_or("no node is 'myself'")?;
-        let (current, last_vote) = self.epochs.ok_or("the line of variables is missing: the file has been cut off")?;
         self.settle_shards(random);
         // This node comes first: it changes places with whichever did.
         let place = |index: usize| match index {
@@ -272,6 +275,13 @@ impl NodesConfReader {
         nodes.swap(0, myself);
         for node in &mut nodes {
             node.primary = node.primary.map(|primary| place(usize::from(primary.0)));
+        }
+        // The file does not have this flag.
+        for primary in nodes.iter().filter_map(|node| node.primary).collect::<Vec<_>>() {
+            let node = &mut nodes[usize::from(primary.0)];
+            if node.is_primary() {
+                node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
+            }
         }
         let mut state = ClusterState::with_nodes(nodes, settings.clone());
         for (slot, owner) in Slot::all().zip(self.owners.iter()) {
@@ -287,8 +297,10 @@ impl NodesConfReader {
         unowned.iter().for_each(|slot| state.unclaimed.remove(slot));
         // Whoever was granted them may have taken them since.
         state.uncertain = state.unclaimed.slots().common(&own);
-        (state.current_epoch, state.last_vote_epoch) = (current, last_vote);
+        state.current_epoch = self.epochs.map_or(Epoch(0), |(current, _)| current);
         state.current_epoch = state.max_epoch();
+        // Without the variables, this node may have voted in any epoch that it knows.
+        state.last_vote_epoch = self.epochs.map_or(state.current_epoch, |(_, last_vote)| last_vote);
         state.announce(settings, "");
         Ok(state)
     }
@@ -460,6 +472,19 @@ mod tests {
     }
 
     #[test]
+    fn a_file_without_variables_is_taken() {
+        let state = read(&format!("{A} :1@2 myself,master - 0 0 9 connected 0-5\n")).unwrap();
+        assert_eq!((state.current_epoch(), state.last_vote_epoch()), (Epoch(9), Epoch(9)));
+    }
+
+    #[test]
+    fn replicas_may_migrate_to_a_primary_that_had_one() {
+        let text = format!("{B} :3@4 myself,slave {A} 0 0 1 connected\n{A} :1@2 master - 0 0 1 connected 0-5\n{VARS}");
+        let flags = |node: &ClusterNode| node.flags.has(NodeFlags::MIGRATE_TO);
+        assert_eq!(read(&text).unwrap().nodes().iter().map(flags).collect::<Vec<_>>(), [false, true]);
+    }
+
+    #[test]
     fn damage_is_named_with_its_line() {
         let line = format!("{A} :7000@17000 myself,master - 0 0 0 connected");
         for (text, expected) in [
@@ -469,7 +494,7 @@ mod tests {
             (format!("{line} 16384\n{VARS}"), damage(1, "'16384' is no range of slots")),
             (format!("{line} [5-\n{VARS}"), damage(1, "'[5-' is no range of slots")),
             (format!("{line} [5->-x]\n{VARS}"), damage(1, "'x' is no node id")),
-            (format!("{line}\n"), damage(1, "the line of variables is missing: the file has been cut off")),
+            (format!("{line} 0-163"), damage(1, "the file has been cut off")),
             (format!("\n\n{VARS}"), damage(3, "no node is 'myself'")),
             (format!("{line}\nvars currentEpoch\n"), damage(2, "a variable without a value")),
             (format!("{line}\nvars currentEpoch -1\n"), damage(2, "'-1' is no number for currentEpoch")),

@@ -27,9 +27,12 @@ impl Machine {
 
     /// The answer to somebody of whom nothing is known.
     pub(super) fn gossip_for_stranger(&mut self) -> Gossip {
-        let hostname = self.state.myself().hostname.clone();
-        let extensions = Extensions { are_known: !hostname.is_empty(), hostname, ..Extensions::default() };
-        Gossip { nodes: self.gossip_nodes(None), extensions }
+        Gossip { nodes: self.gossip_nodes(None), extensions: self.oldest_extensions() }
+    }
+
+    /// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
+    fn oldest_extensions(&self) -> Extensions {
+        Extensions { are_known: true, hostname: self.state.myself().hostname.clone(), ..Extensions::default() }
     }
 
     /// Some nodes at random, and every one that does not answer this node.
@@ -87,16 +90,15 @@ impl Machine {
     fn extensions_for(&self, to: NodeIndex) -> Extensions {
         let myself = self.state.myself();
         let contact = &self.state.node(to).contact;
-        let hostname = myself.hostname.clone();
         if !contact.takes_extensions {
-            return Extensions { are_known: !hostname.is_empty(), hostname, ..Extensions::default() };
+            return self.oldest_extensions();
         }
         let left_s = |ban: &Ban| ban.until_ms.saturating_sub(self.ticked_ms).div_ceil(1000);
         let is_told = |ban: &Ban| contact.link.is_some() && contact.link <= ban.told_up_to;
         let told = self.banned.iter().filter(|(_, ban)| is_told(ban)).take(BANS_TOLD_MAX);
         Extensions {
             are_known: true,
-            hostname,
+            hostname: myself.hostname.clone(),
             human_name: myself.human_name.clone(),
             forgotten: told.map(|(id, ban)| (*id, left_s(ban))).collect(),
             shard: Some(myself.shard),

@@ -4,10 +4,10 @@
 
 use super::load::Load;
 use super::migrate_slots::{check_refusals, moves};
-use super::nodes::{id_of, join, node, wait_until_agreed};
+use super::nodes::{LIMIT, id_of, is_primary, join, meet, node, replicate, wait_until_agreed, wait_until_linked};
 use super::resharding::{check_filled, fill};
 use crate::admin::cluster;
-use crate::support::{Client, Kind, Server};
+use crate::support::{Client, Kind, Server, holds_within};
 
 const SEED: u64 = 20261129;
 const KEYS: usize = 2000;
@@ -37,7 +37,7 @@ fn slots_move_as_a_whole_to_and_from_valkey_while_clients_write() {
     for (from, to, first, last) in [(0, 1, 0, 999), (1, 0, 0, 999), (1, 2, 6000, 6999), (2, 1, 6000, 6999)] {
         let done = load.done();
         assert_eq!(moves(&nodes[from], &nodes[to], first, last), "success", "{first}-{last}, {from} to {to}");
-        assert!(crate::support::holds_within(super::nodes::LIMIT, || load.done() > done));
+        assert!(holds_within(LIMIT, || load.done() > done));
         wait_until_agreed(&all, |lines| lines.len() == 3);
         if first == 0 {
             assert_eq!(read_every_type(&mut nodes[to].connect()), before);
@@ -53,6 +53,50 @@ fn slots_move_as_a_whole_to_and_from_valkey_while_clients_write() {
     }
     load.end(&all, (KEYS + TYPES.len()) as i64);
     check_filled(&all, KEYS);
+}
+
+/// Both travel in extensions of pings.
+#[test]
+fn host_names_and_forgotten_nodes_spread_in_both_directions() {
+    if !Kind::Valkey.is_there("host_names_and_forgotten_nodes_spread_in_both_directions") {
+        return;
+    }
+    let (ours, theirs) = (node(Kind::Slotcore, &[]), node(Kind::Valkey, &["--cluster-announce-hostname", "theirs"]));
+    join(&[&ours, &theirs]);
+    let knows = |server: &Server, word: &str| server.connect().must("CLUSTER NODES").text().contains(word);
+    assert!(holds_within(LIMIT, || knows(&ours, ",theirs")));
+    for (ordered, other) in [(&ours, &theirs), (&theirs, &ours)] {
+        let mut third = node(Kind::Slotcore, &[]);
+        let id = id_of(&third);
+        meet(ordered, &[&third]);
+        wait_until_agreed(&[&ours, &theirs, &third], |lines| lines.len() == 3);
+        third.stop();
+        ordered.connect().must(&format!("CLUSTER FORGET {id}"));
+        assert!(holds_within(LIMIT, || !knows(other, &id)), "{:?} still knows it", other.kind);
+    }
+}
+
+#[test]
+fn each_kind_takes_over_from_the_other_while_clients_write() {
+    if !Kind::Valkey.is_there("each_kind_takes_over_from_the_other_while_clients_write") {
+        return;
+    }
+    let nodes =
+        [Kind::Slotcore, Kind::Valkey, Kind::Slotcore, Kind::Valkey].map(|kind| node(kind, super::nodes::PATIENT));
+    let all: Vec<&Server> = nodes.iter().collect();
+    join(&all[..3]);
+    meet(all[0], &all[3..]);
+    replicate(&all, all[3], all[0]);
+    let load = Load::start(&[nodes[1].port], 3, SEED);
+    for (heir, before) in [(all[3], all[0]), (all[0], all[3])] {
+        wait_until_linked(heir);
+        heir.connect().must("CLUSTER FAILOVER");
+        assert!(holds_within(LIMIT, || is_primary(heir) && !is_primary(before)), "{}", heir.log());
+        wait_until_agreed(&all, |lines| lines.len() == 4);
+        let done = load.done();
+        assert!(holds_within(LIMIT, || load.done() > done));
+    }
+    load.end(&all[..3], 0);
 }
 
 fn write_every_type(client: &mut Client) -> Vec<String> {

@@ -23,8 +23,17 @@ pub struct PeerFacts {
     pub psync2: bool,
     /// It wants a snapshot and nothing behind it.
     pub rdb_only: bool,
+    /// It wants a snapshot without keys.
+    pub filter: Option<SnapshotFilter>,
     /// It understands CLUSTER SETSLOT in the stream: it is a slotcore node.
     pub slot_states: bool,
+}
+
+/// What a snapshot without keys has: REPLCONF rdb-filter-only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotFilter {
+    Nothing,
+    Functions,
 }
 
 /// How far a replica is.

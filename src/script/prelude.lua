@@ -179,6 +179,8 @@ local function make_globals(extend)
             real[name] = protect(value)
         end
     end
+    -- Valkey's name for it.
+    real.server = real.redis
     setmetatable(real, { __index = refuse_absent })
     return real, shown
 end
@@ -196,7 +198,8 @@ local function make_library_globals(extend)
     redis.log = raw.redis.log
     extend(redis)
     setmetatable(redis, { __index = refuse_absent })
-    local at_load = setmetatable({ redis = protect(redis) }, { __index = refuse_absent })
+    local protected = protect(redis)
+    local at_load = setmetatable({ redis = protected, server = protected }, { __index = refuse_absent })
     local meta = getmetatable(shown)
     return shown, function(is_loading)
         meta.__index = is_loading and at_load or real

@@ -2,13 +2,18 @@
 
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
+use crate::base::words::split_words;
+use crate::commands::connection::REDIS_VERSION;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::blocking::{Nothing, Timeout, waits};
+use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::replication::replicas::{Having, ReplicaQuestion, SyncRequest};
+use crate::persistence::rdb::file::{self, FileFacts};
+use crate::persistence::rdb::{Checksum, Encoder};
+use crate::replication::replicas::{Having, ReplicaQuestion, SnapshotFilter, SyncRequest};
 use crate::resp::Args;
 
 /// Longest address that REPLCONF ip-address takes (NI_MAXHOST).
@@ -83,10 +88,51 @@ fn sync(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 fn ask(cx: &mut Context<'_>, request: SyncRequest) -> CommandResult {
     let client = cx.client();
-    if !client.is_replica && !client.monitor {
-        cx.core.effects.push(Effect::Sync { client: cx.caller.client, request });
+    if client.is_replica || client.monitor {
+        return Ok(());
+    }
+    match client.replica_facts.as_ref().and_then(|facts| facts.filter) {
+        Some(filter) => send_filtered(cx, filter, request == SyncRequest::Sync),
+        None => cx.core.effects.push(Effect::Sync { client: cx.caller.client, request }),
     }
     Ok(())
+}
+
+/// Sends a snapshot without keys, which needs no cut. No stream could follow it, so the connection ends.
+fn send_filtered(cx: &mut Context<'_>, filter: SnapshotFilter, is_old: bool) {
+    let facts = FileFacts {
+        server_version: REDIS_VERSION,
+        created_s: cx.core.clock.unix().seconds(),
+        used_memory: 0,
+        replication: None,
+        aof_base: false,
+        slot_imports: Vec::new(),
+    };
+    let (mut bytes, mut encoder) = (Vec::new(), Encoder::new(cx.core.config.rdbcompression));
+    file::header(&facts, &mut bytes);
+    if filter == SnapshotFilter::Functions {
+        let libraries = cx.core.scripting.libraries().values();
+        libraries.for_each(|library| file::function(&library.code, &mut encoder, &mut bytes));
+    }
+    let mut checksum = Checksum::new();
+    checksum.update(&bytes);
+    file::footer(Some(checksum), &mut bytes);
+    if !is_old {
+        cx.reply.simple(&format!("FULLRESYNC {} 0", HexId::ZEROS));
+    }
+    cx.reply.raw(format!("${}\r\n", bytes.len()).as_bytes());
+    cx.reply.raw(&bytes);
+    cx.core.effects.push(Effect::Close { index: cx.caller.client.index, reason: CloseReason::AfterReply });
+}
+
+/// The value of REPLCONF rdb-filter-only: names with blanks between them.
+fn parse_filter(value: &[u8]) -> Result<SnapshotFilter, CommandError> {
+    let names = split_words(value).ok_or(CommandError::text_static("ERR Missing rdb-filter-only values"))?;
+    match names.iter().find(|name| !is_word(name, "FUNCTIONS")) {
+        Some(other) => Err(CommandError::quoting("ERR Unsupported rdb-filter-only option: ", other, "")),
+        None if names.is_empty() => Ok(SnapshotFilter::Nothing),
+        None => Ok(SnapshotFilter::Functions),
+    }
 }
 
 /// REPLCONF option value [option value ...].
@@ -120,6 +166,10 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 Some(_) => {
                     break Err(CommandError::text_static("ERR value is out of range, value must between 0 and 1"));
                 }
+            },
+            b"rdb-filter-only" => match parse_filter(value) {
+                Ok(filter) => facts.filter = Some(filter),
+                Err(error) => break Err(error),
             },
             // Neither has an answer: they are part of the stream.
             b"ack" => {

@@ -176,3 +176,36 @@ fn replicas_have_the_libraries_of_their_primary() {
         assert!(holds_within(Duration::from_secs(20), || !has(&mut copy, "mylib")));
     }
 }
+
+#[test]
+fn scripts_and_libraries_for_valkey_find_server_beside_redis() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    assert_eq!(load(client, &LIBRARY.replace("redis.", "server.")), "'mylib'");
+    assert_eq!(client.line("FCALL set 1 key value").to_string(), "+OK");
+    assert_eq!(
+        client.cmd(&["EVAL", "return server == redis and server.call('get', 'key')", "0"]).to_string(),
+        "'value'"
+    );
+    assert!(client.cmd(&["EVAL", "server.call = nil", "0"]).is_error());
+}
+
+#[test]
+fn redis_cli_fetches_a_snapshot_with_the_functions_alone() {
+    on_both(|server| {
+        let client = &mut server.connect();
+        load(client, LIBRARY);
+        client.must("SET key value");
+        client.must("CONFIG SET repl-diskless-sync-delay 0");
+        let refusal = client.line("REPLCONF rdb-filter-only keys").to_string();
+        assert_eq!(refusal, "-ERR Unsupported rdb-filter-only option: keys");
+        let mut fetch = std::process::Command::new("redis-cli");
+        fetch.args(["-p", &server.port.to_string(), "--functions-rdb", "only.rdb"]).current_dir(&server.dir);
+        let output = fetch.output().expect("redis-cli runs");
+        assert!(output.status.success(), "{output:?}");
+        let other = Server::redis(&["--dir", server.dir.to_str().expect("a path of text"), "--dbfilename", "only.rdb"]);
+        let mut other = other.connect();
+        assert!(holds_within(Duration::from_secs(30), || other.info_number("loading") == 0));
+        assert_eq!((other.must("FCALL double 0 21").integer(), other.must("DBSIZE").integer()), (42, 0));
+    });
+}

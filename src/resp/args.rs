@@ -16,7 +16,7 @@ impl Span {
     const LARGE: u32 = u32::MAX;
 
     /// # Panics
-    /// From 4 GiB on: the query buffer limit is far below, and who reads files looks before.
+    /// From 4 GiB on: requests end at `REQUEST_BYTES_MAX`, and who reads files looks before.
     pub fn of(start: usize, length: usize) -> Span {
         assert!(start < Span::LARGE as usize && length < Span::LARGE as usize);
         Span { start: start as u32, length: length as u32 }

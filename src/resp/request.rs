@@ -15,6 +15,9 @@ use crate::base::words::split_words_into;
 
 /// A bulk from here on gets a buffer of its own (Redis's PROTO_MBULK_BIG_ARG).
 pub const LARGE_BYTES_MIN: usize = 32 * 1024;
+/// Longest request, whatever the configuration allows. Places in a request, and in a command of an append-only file, have
+/// 32 bits. The rest up to 4 GiB is room for the last bytes received, and for words that the journal adds.
+pub const REQUEST_BYTES_MAX: u64 = (4 << 30) - (64 << 20);
 /// Longest inline request and longest length line (Redis's PROTO_INLINE_MAX_SIZE).
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// What a length line alone can make us reserve; beyond it the client must have sent half as much.
@@ -295,7 +298,7 @@ impl RequestParser {
             return Err(ProtocolError::ExpectedDollar(data[self.at]));
         }
         let length = parse_i64(&data[self.at + 1..line]).ok_or(ProtocolError::InvalidBulk)?;
-        if length < 0 || length as u64 > limits.bulk_bytes_max {
+        if length < 0 || length as u64 > limits.bulk_bytes_max.min(REQUEST_BYTES_MAX) {
             return Err(ProtocolError::InvalidBulk);
         }
         if length > UNAUTHENTICATED_BULK_BYTES_MAX && !limits.authenticated {

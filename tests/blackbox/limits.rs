@@ -272,3 +272,11 @@ fn replies_from_before_a_reset_are_not_limited_like_a_strangers() {
         assert_eq!((replies[0].text().len(), replies[1].to_string()), (1_000_000, "+RESET".to_owned()));
     });
 }
+
+#[test]
+fn a_string_that_no_file_could_keep_is_refused_whatever_the_limits() {
+    let server = Server::slotcore(&["--proto-max-bulk-len", "8gb", "--client-query-buffer-limit", "8gb"]);
+    let mut client = server.connect();
+    client.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4294967296\r\n");
+    assert_eq!(client.read().to_string(), "-ERR Protocol error: invalid bulk length");
+}

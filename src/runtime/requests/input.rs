@@ -8,7 +8,8 @@ use crate::base::client_ref::ClientRef;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::resp::{
-    LOOKAHEAD_MAX, Lookahead, Parse, ProtocolError, Reply, ReplyBuffer, RequestLimits, RespVersion, Stopped,
+    LOOKAHEAD_MAX, Lookahead, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, ReplyBuffer, RequestLimits, RespVersion,
+    Stopped,
 };
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -295,7 +296,7 @@ impl Requests {
         if bytes == 0 {
             return;
         }
-        if bytes as u64 > self.core.config.client_query_buffer_limit {
+        if bytes as u64 > self.core.config.client_query_buffer_limit.min(REQUEST_BYTES_MAX) {
             self.core.stats.client_query_buffer_limit_disconnections += 1;
             self.close(index, CloseReason::QueryBufferLimit);
         } else if connection.is_held() && connection.is_full() && !is_blocked {

@@ -880,3 +880,31 @@ fn check_aof_says_what_is_whole_and_trims_what_is_not() {
     let redis = Command::new("redis-check-aof").arg(dir.path(MANIFEST)).output().expect("redis-check-aof");
     assert!(redis.status.success(), "{}", said(&redis));
 }
+
+#[test]
+fn a_snapshot_keeps_when_consumers_were_last_active() {
+    let dir = Dir::new();
+    let mut server = start_in(Kind::Slotcore, &dir, &[]);
+    let mut client = server.connect();
+    // The large stream is written in parts.
+    for (key, count) in [("small", 1), ("large", 3000)] {
+        client.pipeline(&vec![format!("XADD {key} * field value"); count]);
+        client.must(&format!("XGROUP CREATE {key} group 0"));
+        client.must(&format!("XGROUP CREATECONSUMER {key} group never"));
+        client.must(&format!("XREADGROUP GROUP group busy COUNT 1 STREAMS {key} >"));
+        client.must(&format!("EXPIRE {key} 100000"));
+    }
+    client.must("SAVE");
+    server.stop();
+    server.restart();
+    wait_until_loaded(&server);
+    let mut client = server.connect();
+    for key in ["small", "large"] {
+        let consumers = client.must(&format!("XINFO CONSUMERS {key} group"));
+        let is_never = |consumer: &crate::support::Value| consumer.field("inactive").expect("a field").integer() == -1;
+        assert_eq!(consumers.items().iter().map(is_never).collect::<Vec<_>>(), [false, true], "{key}");
+    }
+    server.stop();
+    let redis = start_in(Kind::Redis, &dir, &[]);
+    assert!(redis.connect().must("TTL large").integer() > 0);
+}

@@ -35,6 +35,11 @@ impl Groups {
         self.by_name.as_mut()?.get_mut(name)
     }
 
+    /// Groups in the order of their names, to be changed.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        self.by_name.iter_mut().flat_map(|groups| groups.values_mut())
+    }
+
     /// Groups in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Group)> {
         self.by_name.iter().flat_map(|groups| groups.iter()).map(|(name, group)| (&**name, group))
@@ -127,6 +132,11 @@ impl Group {
     /// Entries that wait to be acknowledged.
     pub fn pending(&self) -> &BTreeMap<StreamId, Pending> {
         &self.pending
+    }
+
+    /// Changes the consumers, in the order of their names.
+    pub fn for_each_consumer(&mut self, mut change: impl FnMut(&mut Consumer)) {
+        self.by_name.values().for_each(|id| change(&mut self.consumers[id.0 as usize]));
     }
 
     /// Consumers in the order of their names.

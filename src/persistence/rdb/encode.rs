@@ -3,6 +3,7 @@
 //! Called by the snapshot walk for entries and by DUMP for single values, on the core that owns the key. What is packed in memory
 //! is copied; what is not goes element by element. Sets have no packed form in version 10 but for integers.
 
+use super::active_times;
 use super::lzf::Compressor;
 use super::types::*;
 use crate::base::clock::UnixMillis;
@@ -59,6 +60,9 @@ impl Encoder {
         access: StoredAccess,
         out: &mut Vec<u8>,
     ) {
+        if let Value::Object(Object::Stream(stream)) = value {
+            active_times::write(stream, out);
+        }
         if let Some(expiry) = expiry {
             out.push(OP_EXPIRY_MS);
             put_i64(expiry.get(), out);

@@ -14,6 +14,7 @@
 //! Everything read is checked in full, whatever `sanitize-dump-payload` says: nothing damaged is loaded in silence, and what is
 //! allocated stays in proportion to the bytes at hand. An [`RdbError`] says where the damage is and what it is.
 
+pub mod active_times;
 mod checksum;
 mod cursor;
 mod decode;

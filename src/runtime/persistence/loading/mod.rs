@@ -62,7 +62,7 @@ impl Prepared {
         let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
         let found = Loaded { may_continue: true, ..Loaded::default() };
-        let reader = FileReader { plan, routes, settings, dealer, folder, items_count: 0, found };
+        let reader = FileReader { plan, routes, settings, dealer, folder, items_count: 0, found, active_times: None };
         Prepared { inboxes, shared, rules, source, reader }
     }
 

@@ -4,6 +4,7 @@
 //! memory is freed by the thread that allocated it (the allocator counts by thread), and so that the reader knows when all that
 //! it has handed out is done.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::Thread;
@@ -159,6 +160,8 @@ pub struct Parcel {
     pub chunk: Arc<Chunk>,
     pub keys: Vec<KeyItem>,
     pub unpacked: Vec<u8>,
+    /// Facts of `rdb::active_times`, by where the value of their key begins in the chunk.
+    pub active_times: BTreeMap<usize, String>,
     pub commands: Vec<CommandItem>,
     /// Libraries of functions, for core 0; they come before the rest.
     pub libraries: Vec<Vec<u8>>,
@@ -175,6 +178,7 @@ impl Parcel {
     fn clear(&mut self) {
         self.keys.clear();
         self.unpacked.clear();
+        self.active_times.clear();
         self.commands.clear();
         self.libraries.clear();
         self.spans.clear();

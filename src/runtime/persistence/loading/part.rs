@@ -8,8 +8,8 @@ use crate::engine::client::{Caller, NO_DESCRIPTOR};
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::scripting::libraries;
-use crate::keyspace::{Disposal, Key};
-use crate::persistence::rdb::{LoadLimits, decode_value, form_name};
+use crate::keyspace::{Disposal, Key, LoadedValue, Object};
+use crate::persistence::rdb::{LoadLimits, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer, RespVersion};
 
 /// Longest that a core loads before it serves its clients again.
@@ -151,7 +151,7 @@ impl Part {
     #[inline]
     fn key(&self, core: &mut Core, parcel: &Parcel, item: &KeyItem, key: Key<'_>) -> Fate {
         let (bytes, db) = (item.value.of(&parcel.chunk.bytes), usize::from(item.db));
-        let value = match decode_value(item.kind, bytes, &self.limits) {
+        let mut value = match decode_value(item.kind, bytes, &self.limits) {
             Ok(Some(value)) => value,
             Ok(None) => return self.empty(key),
             Err(error) => {
@@ -167,6 +167,12 @@ impl Part {
                 return self.failed(line);
             }
         };
+        if let LoadedValue::Object(object) = &mut value
+            && let Object::Stream(stream) = &mut **object
+            && let Some(fact) = parcel.active_times.get(&item.value.start)
+        {
+            active_times::restore(stream, fact);
+        }
         if self.rules.drops_expired && item.expiry.is_some_and(|expiry| expiry < core.keyspace.now()) {
             // With DEBUG RELOAD NOFLUSH there may be another.
             if core.keyspace.peek_info(db, key).is_none() {

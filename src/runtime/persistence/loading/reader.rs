@@ -18,7 +18,9 @@ use crate::base::slot::key_slot;
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::{CommandReader, Mark, Step, Units};
 use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
-use crate::persistence::rdb::{ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader};
+use crate::persistence::rdb::{
+    ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
+};
 use crate::resp::Span;
 use crate::runtime::persistence::append_only::{Folder, Loaded};
 
@@ -60,6 +62,8 @@ pub struct FileReader {
     pub items_count: u64,
     /// What was found in the files.
     pub found: Loaded,
+    /// The fact of `rdb::active_times` for the next key.
+    pub active_times: Option<String>,
 }
 
 impl FileReader {
@@ -257,13 +261,17 @@ impl FileReader {
                 (ChunkSpan { start, length: key.len() }, true)
             }
         };
+        let value = place(record.value, window);
+        if let Some(times) = self.active_times.take() {
+            parcel.active_times.insert(value.start, times);
+        }
         parcel.keys.push(KeyItem {
             key,
             is_unpacked,
             kind: record.kind,
             db,
             slot,
-            value: place(record.value, window),
+            value,
             expiry: record.expiry,
             access: record.access,
         });
@@ -293,6 +301,7 @@ impl FileReader {
                 self.dealer.shared.note_history(|history| history.db = u16::try_from(number()).ok());
             }
             name if name == SLOT_IMPORT_FACT.as_bytes() => self.dealer.shared.note_import(text.into_owned()),
+            name if name == active_times::FACT.as_bytes() => self.active_times = Some(text.into_owned()),
             b"aof-preamble" if number() != 0 => tracing::info!("RDB has an AOF tail"),
             b"aof-base" if number() != 0 => tracing::info!("RDB is base AOF"),
             _ if name.first() == Some(&b'%') => {

@@ -19,6 +19,8 @@
 //! *Taps* are a third reader: what is recorded of keys of some slots is also written to a buffer of theirs, for the node that these slots
 //! are on their way to. There it is seen all at once, in the end: no transactions, and no database but the one of a cluster.
 
+use std::ops::Range;
+
 use super::client::Caller;
 use super::followed::Followed;
 use super::keys;
@@ -61,6 +63,8 @@ pub struct Journal {
     /// A transaction runs: what its commands record is one unit.
     held: bool,
     taps: Vec<Tap>,
+    /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
+    stand_ins: Vec<(Range<usize>, String)>,
 }
 
 /// What goes to another node with some slots.
@@ -186,6 +190,17 @@ impl Journal {
         self.tap_words(words.into_iter());
     }
 
+    /// Adds a command without keys that only some servers know. A replica passes over its error, but Redis does not start
+    /// with it in a file. So the file gets these annotations in its place.
+    pub fn record_for_log(&mut self, words: &[&[u8]], annotations: String) {
+        let mut command = Vec::new();
+        write_request(&mut command, words.iter().copied());
+        self.record(self.db.unwrap_or(0), words.iter().copied());
+        // The file's writer makes room by the position.
+        self.position += annotations.len().saturating_sub(command.len()) as u64;
+        self.stand_ins.push((self.bytes.len() - command.len()..self.bytes.len(), annotations));
+    }
+
     /// Adds what a call has changed. A muted one goes to the taps alone: it moves with its slot all the same.
     #[inline]
     pub(super) fn record_of_call<'a>(&mut self, caller: &Caller, words: impl ExactSizeIterator<Item = &'a [u8]>) {
@@ -273,6 +288,9 @@ impl Journal {
             // Rare: most units are one command. SELECT stands behind MULTI, as in Redis.
             let mut multi = Vec::new();
             write_request(&mut multi, [&b"MULTI"[..]].into_iter());
+            for (place, _) in self.stand_ins.iter_mut().filter(|(place, _)| place.start >= self.unit_begin) {
+                *place = place.start + multi.len()..place.end + multi.len();
+            }
             self.bytes.splice(self.unit_begin..self.unit_begin, multi);
             write_request(&mut self.bytes, [&b"EXEC"[..]].into_iter());
         }
@@ -313,6 +331,7 @@ impl Journal {
     pub fn discard(&mut self) {
         assert!(self.unit_commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
         self.bytes.clear();
+        self.stand_ins.clear();
         self.let_go();
     }
 
@@ -322,6 +341,9 @@ impl Journal {
     /// Within a unit, which is taken whole; and when the log has still to be given some of it.
     pub fn take_into(&mut self, into: &mut Vec<u8>) {
         assert!(self.unit_commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
+        while let Some((place, annotations)) = self.stand_ins.pop() {
+            self.bytes.splice(place, annotations.into_bytes());
+        }
         if into.is_empty() {
             std::mem::swap(into, &mut self.bytes);
         } else {
@@ -514,5 +536,26 @@ mod tests {
             assert_eq!(taken(&mut journal), ["SELECT 5", "SET a 1"]);
             journal.restart();
         }
+    }
+
+    #[test]
+    fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
+        let mut journal = Journal::default();
+        journal.set(JournalReader::File, true);
+        journal.set(JournalReader::Log, true);
+        journal.record_for_log(&[b"A"], "#longer than its command\r\n".repeat(9));
+        journal.close_unit();
+        journal.record_for_log(&[b"B"], "#b\r\n".to_owned());
+        journal.record(0, [&b"C"[..]].into_iter());
+        journal.close_unit();
+        let said = |bytes: &[u8]| -> Vec<String> {
+            let text = String::from_utf8_lossy(bytes);
+            text.lines().filter(|line| !line.starts_with(['*', '$', 'S', '0'])).map(str::to_owned).collect()
+        };
+        assert_eq!(said(journal.feed()), ["A", "MULTI", "B", "C", "EXEC"]);
+        let mut file = Vec::new();
+        journal.take_into(&mut file);
+        assert_eq!(said(&file)[8..], ["#longer than its command", "MULTI", "#b", "C", "EXEC"]);
+        assert!(journal.position() >= file.len() as u64);
     }
 }

@@ -50,7 +50,7 @@ impl Routes {
             let index = index.ok_or("SELECT without the number of a database")?;
             return self.database(index).map(Destination::Select);
         }
-        // It tells of slots that were on their way here.
+        // It tells of slots that were on their way here, in a primary's stream or in the files of an earlier release.
         if spec.name == "cluster|syncslots" {
             return Ok(Destination::EveryCore(command));
         }

@@ -17,6 +17,7 @@ impl Job {
             (_, State::CleaningUp) => {}
             (event, State::OccurringOnPrimary) => self.known_event(now, event, acts),
             (Event::Heard(word), _) => self.source_says(now, word, acts),
+            (Event::Data, _) => self.heard_ms = now.ms,
             (Event::Lost, _) => {
                 self.is_linked = false;
                 self.fail_import(now, LOST, acts);

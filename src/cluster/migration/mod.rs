@@ -48,6 +48,7 @@
 //! slots too, and when it is promoted, or a node starts and its files have no FINISH, the keys are dropped.
 
 mod export;
+pub mod facts;
 mod import;
 mod review;
 #[cfg(test)]
@@ -192,6 +193,8 @@ pub struct TargetFacts {
 pub enum Event {
     /// The other end has said something.
     Heard(Word),
+    /// Bytes of the source have come. Valkey says no word while it sends the keys.
+    Data,
     /// The source is connected to the target.
     Connected,
     /// The target has accepted the job.
@@ -349,11 +352,6 @@ impl Job {
         texts.join(" ")
     }
 
-    /// As a snapshot has it: the name, and the ranges.
-    pub fn fact(&self) -> String {
-        format!("{} {}", self.name, self.ranges_text())
-    }
-
     /// Bytes that the target has still to be sent, of those that are on their way; none once it is over.
     pub fn waiting_bytes(&self) -> u64 {
         if self.state.is_over() { 0 } else { self.queued_bytes }
@@ -483,18 +481,6 @@ impl Jobs {
             tracing::info!("New slot import job created: {}.", job.description());
             self.list.push_front(job);
         }
-    }
-
-    /// As `note_import`, from [`Job::fact`]. What is none says nothing.
-    pub fn note_fact(&mut self, now: Moment, fact: &str) {
-        let mut words = fact.split(' ');
-        let Some(name) = words.next().and_then(|name| HexId::parse(name.as_bytes())) else { return };
-        let slot = |digits: &str| digits.parse::<i64>().ok().and_then(Slot::checked);
-        let range = |text: &str| {
-            let (first, last) = text.split_once('-')?;
-            slot(first).zip(slot(last))
-        };
-        self.note_import(now, name, words.filter_map(range).collect());
     }
 
     /// A job is over that began before anything that this node has read: it is not to be taken for open by what is read later.

@@ -183,7 +183,7 @@ fn a_late_grant_is_not_used() {
 #[test]
 fn a_job_of_the_primary_is_known_until_it_ends_or_the_replica_leads() {
     let mut jobs = Jobs::default();
-    jobs.note_fact(at(0), &format!("{} 3-5 9-9 x 7-", id(1)));
+    jobs.note_fact(at(0), &LIMITS, &format!("{} 3-5 9-9 x 7-", id(1)));
     assert!(jobs.hidden_slots().count() == 4 && jobs.get(&id(1)).unwrap().is_only_known());
     assert_eq!(jobs.get(&id(1)).unwrap().fact(), format!("{} 3-5 9-9", id(1)));
     assert_eq!(told(&mut jobs, 1, Event::Promoted), [Act::Drop]);
@@ -191,7 +191,7 @@ fn a_job_of_the_primary_is_known_until_it_ends_or_the_replica_leads() {
     // What is over was over before a snapshot that still knows of it is looked at.
     let mut jobs = Jobs::default();
     jobs.note_end(at(0), &LIMITS, &id(1), true, String::new());
-    jobs.note_fact(at(0), &format!("{} 3-5", id(1)));
+    jobs.note_fact(at(0), &LIMITS, &format!("{} 3-5", id(1)));
     assert!(jobs.hidden_slots().is_empty() && state(&jobs) == State::Success);
     // A target that becomes a replica leaves it to its primary, and does not touch the keys.
     let mut target = import();
@@ -374,4 +374,30 @@ fn the_source_never_writes_what_the_target_may_have_taken() {
         if is_moved { moved += 1 } else { failed += 1 }
     }
     assert!(moved > 75 && failed > 75, "{moved} moved, {failed} failed");
+}
+
+#[test]
+fn the_facts_of_any_import_fit_annotations_and_give_the_job_again() {
+    let ranges: Vec<_> = Slot::all().step_by(2).map(|slot| (slot, slot)).collect();
+    let mut jobs = Jobs::default();
+    for fact in facts::of_beginning(&id(1), &ranges).iter().flat_map(|fact| [fact, fact]) {
+        assert!(fact.len() <= 1000);
+        jobs.note_fact(at(0), &LIMITS, fact);
+    }
+    assert!(jobs.get(&id(1)).unwrap().ranges == ranges && jobs.hidden_slots().count() == ranges.len());
+    let end = facts::of_end(&id(1), false, &"\u{10000}\r\n".repeat(1000));
+    assert!(end.len() <= 1000 && !end.contains('\n'));
+    jobs.note_fact(at(0), &LIMITS, &end);
+    assert_eq!(state(&jobs), State::Failed);
+}
+
+#[test]
+fn data_are_a_sign_of_life_of_the_source() {
+    let mut target = import();
+    told(&mut target, 1, Event::Heard(Word::Ack));
+    told(&mut target, LIMITS.silence_ms, Event::Data);
+    told(&mut target, 2 * LIMITS.silence_ms, Event::Tick);
+    assert_eq!(state(&target), State::ReceivingSnapshot);
+    told(&mut target, 2 * LIMITS.silence_ms + 1, Event::Tick);
+    assert_eq!(state(&target), State::CleaningUp);
 }

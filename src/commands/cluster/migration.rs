@@ -8,7 +8,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
-use crate::cluster::migration::{Act, End, Event, Job, Moment};
+use crate::cluster::migration::{Act, End, Event, Job, Moment, facts};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::state::ClusterState;
 use crate::engine::arguments::is_word;
@@ -22,6 +22,7 @@ use crate::engine::memory_limit;
 use crate::engine::migration::Order;
 use crate::engine::node::Node;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::persistence::aof;
 use crate::resp::{Args, ArgsBuf};
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -274,27 +275,36 @@ pub fn event(core: &mut Core, job: &HexId, event: Event) {
 /// time; core 0 takes note.
 fn note_word(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     if cx.core.id == CoreId::FIRST && cx.core.obeys() && cx.core.cluster.enabled {
-        cx.data().journal_with(args, &[]);
         note_known(cx.core, args)?;
     }
     Ok(Part::done())
 }
 
 fn note_known(core: &mut Core, args: &Args<'_>) -> CommandResult {
-    let now = moment(core);
+    let (now, words) = (moment(core), args.iter().collect::<Vec<_>>());
     if is_word(&args[2], "ESTABLISH") {
         let Establish { name: Some(name), ranges: Some(ranges), .. } = Establish::parse(None, args)? else {
             return Err(CommandError::Syntax);
         };
+        record(core, &words, &facts::of_beginning(&name, &ranges.list));
         core.node().migrations.note_import(now, name, ranges.list);
     } else if is_word(&args[2], "FINISH") {
         let Finish { name, succeeded, message } = Finish::parse(args)?;
+        record(core, &words, &[facts::of_end(&name, succeeded, &message)]);
         let node = core.node();
         let limits = node.migration_limits();
         node.migrations.note_end(now, &limits, &name, succeeded, message);
     }
     core.effects.push(Effect::Migration(Order::Known));
     Ok(())
+}
+
+/// Records that an import begins or ends: as a command for replicas, and as these facts for append-only files.
+pub fn record(core: &mut Core, words: &[&[u8]], facts: &[String]) {
+    if core.journal.is_on() {
+        core.journal.record_for_log(words, facts.iter().map(|fact| aof::import_annotation(fact)).collect());
+        core.journal.close_unit();
+    }
 }
 
 /// SYNCSLOTS from a client: core 0 hears it, and answers, if at all, with a line of its own.

@@ -40,6 +40,8 @@ pub enum MigrationMessage<B> {
         client: ClientRef,
         why: String,
     },
+    /// Bytes have come from a client that is the source of a job.
+    Data(ClientRef),
     /// A client that was the other end of a job has gone.
     Left(ClientRef),
     /// The next bytes for the target, and how many keys the walk has come by in them.

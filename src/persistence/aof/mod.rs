@@ -45,6 +45,19 @@ pub fn timestamp(unix_s: i64) -> String {
     format!("#TS:{unix_s}\r\n")
 }
 
+/// An annotation about an import of slots begins so. Other servers pass over it.
+const IMPORT_MARK: &str = "#slotcore-slot-import ";
+
+/// The annotation with this fact about an import, which is one line of 1000 bytes at most.
+pub fn import_annotation(fact: &str) -> String {
+    format!("{IMPORT_MARK}{fact}\r\n")
+}
+
+/// The fact that an annotation has about an import, if any.
+pub fn import_fact(annotation: &[u8]) -> Option<&str> {
+    std::str::from_utf8(annotation).ok()?.strip_prefix(IMPORT_MARK)?.strip_suffix("\r\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

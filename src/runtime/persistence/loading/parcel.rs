@@ -46,7 +46,7 @@ pub struct Shared {
     failure: Mutex<Option<String>>,
     /// The folder of append-only files and the files that the cores go on with, left for core 0.
     folder: Mutex<Option<(Folder, Vec<AppendFile>)>>,
-    /// Slots that were on their way to the node of a snapshot, as `SLOT_IMPORT_FACT` has them.
+    /// What the files say of imports of slots (`cluster::migration::facts`).
     imports: Mutex<Vec<String>>,
     /// What the snapshot says of the history that it belongs to, left for core 0.
     history: Mutex<HistoryFacts>,

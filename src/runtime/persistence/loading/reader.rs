@@ -16,7 +16,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::key_slot;
 use crate::engine::replay::{Destination, Routes};
-use crate::persistence::aof::{CommandReader, Mark, Step, Units};
+use crate::persistence::aof::{CommandReader, Mark, Step, Units, import_fact};
 use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
 use crate::persistence::rdb::{
     ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
@@ -371,6 +371,9 @@ impl FileReader {
                     self.delay();
                 }
                 Ok(Step::Annotation { bytes }) => {
+                    if let Some(fact) = import_fact(&data[..bytes]) {
+                        self.dealer.shared.note_import(fact.to_owned());
+                    }
                     position.at += bytes;
                     position.units.annotation(window.offset + position.at as u64);
                 }

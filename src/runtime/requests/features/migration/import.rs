@@ -5,9 +5,9 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::ClaimRefusal;
-use crate::cluster::migration::{End, Event, State, Word};
+use crate::cluster::migration::{End, Event, State, Word, facts};
+use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
-use crate::engine::core::Core;
 use crate::engine::flush;
 use crate::resp::Args;
 use crate::runtime::requests::Requests;
@@ -19,7 +19,8 @@ use crate::runtime::requests::features::{Tell, bus};
 pub(super) fn establish(requests: &mut Requests, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
     requests.features.migration.traffic.begin_import(job, client, requests.core.facts.cores_count);
     // Before any key of the slots is recorded.
-    record(&mut requests.core, &args.iter().collect::<Vec<_>>());
+    let begun = job_named(requests, job).map_or(Vec::new(), |job| facts::of_beginning(&job.name, &job.ranges));
+    words::record(&mut requests.core, &args.iter().collect::<Vec<_>>(), &begun);
     publish(requests);
     MigrationDriver::tell_all(requests, || Said::Prepare { job, slots: Box::new(slots.clone()) });
 }
@@ -72,22 +73,24 @@ pub(super) fn undo(requests: &mut Requests, job: HexId) {
 pub(super) fn record_end(requests: &mut Requests, name: HexId) {
     state(requests).traffic.end_import(name);
     let Some(job) = job_named(requests, name) else { return };
-    let (outcome, message) = (if job.state == State::Success { "SUCCESS" } else { "FAILED" }, job.message.clone());
-    let mut words: Vec<&[u8]> =
+    let (succeeded, message) = (job.state == State::Success, job.message.clone());
+    let outcome = if succeeded { "SUCCESS" } else { "FAILED" };
+    let mut command: Vec<&[u8]> =
         vec![b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", outcome.as_bytes(), b"NAME", name.as_bytes()];
     if !message.is_empty() {
-        words.extend([&b"MESSAGE"[..], message.as_bytes()]);
+        command.extend([&b"MESSAGE"[..], message.as_bytes()]);
     }
-    record(&mut requests.core, &words);
+    words::record(&mut requests.core, &command, &[facts::of_end(&name, succeeded, &message)]);
 }
 
-/// The files that were loaded say that these imports were under way. With `are_primarys`, they replace what was known.
+/// The files that were loaded have these facts about imports. With `are_primarys`, they replace what was known.
 pub fn note_loaded(requests: &mut Requests, imports: &[String], are_primarys: bool) {
     let (now, node) = (moment(requests), requests.core.node());
     if are_primarys {
         node.migrations.forget_known();
     }
-    imports.iter().for_each(|fact| node.migrations.note_fact(now, fact));
+    let limits = node.migration_limits();
+    imports.iter().for_each(|fact| node.migrations.note_fact(now, &limits, fact));
     // The files of a long time may tell of many.
     node.trim_migrations();
     publish(requests);
@@ -100,14 +103,6 @@ pub fn end_those_of_before(requests: &mut Requests) {
     let is_replica = node.cluster.as_deref().is_none_or(|cluster| cluster.state().myself().is_replica());
     let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| !is_replica).collect();
     jobs.into_iter().for_each(|job| step(requests, job, Event::Broken("Process restarted".to_owned())));
-}
-
-/// Records a command that concerns no key.
-fn record(core: &mut Core, words: &[&[u8]]) {
-    if core.journal.is_on() {
-        core.journal.record(0, words.iter().copied());
-        core.journal.close_unit();
-    }
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
@@ -124,9 +119,23 @@ pub(super) fn begin(requests: &mut Requests, client: ClientRef, job: HexId, slot
         Some(source) => {
             (source.reply_mode, source.migration) =
                 (ReplyMode::Off, Some(Box::new(MigrationEnd::Import { job, slots })));
+            state(requests).sources.push((client, 0));
             send(requests, client, b"+OK\r\n".into());
         }
         None => tell_first(requests, Said::Left(client)),
+    }
+}
+
+/// Tells core 0 which sources have sent anything since the last tick.
+pub(super) fn report_data(requests: &mut Requests) {
+    for (client, before) in std::mem::take(&mut state(requests).sources) {
+        let Some(bytes) = requests.core.own_client(client).map(|source| source.traffic.received_bytes) else {
+            continue;
+        };
+        state(requests).sources.push((client, bytes));
+        if bytes != before {
+            tell_first(requests, Said::Data(client));
+        }
     }
 }
 

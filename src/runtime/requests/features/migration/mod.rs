@@ -45,6 +45,8 @@ pub struct MigrationDriver {
     exporting: export::Exporting,
     /// Jobs whose keys this core has dropped. Core 0 hears of it when their removals have been reported.
     dropped: Vec<HexId>,
+    /// This core's clients that send slots, with the bytes that had come at the last tick.
+    sources: Vec<(ClientRef, u64)>,
     /// Core 0 only.
     traffic: Traffic,
     ticked_ms: u64,
@@ -60,6 +62,7 @@ impl Feature for MigrationDriver {
         let (job, event) = match message {
             Said::Word { client, words } => return hear_word(requests, client, &words),
             Said::Broken { client, why } => (own.traffic.job_of(client), Some(Event::Broken(why))),
+            Said::Data(client) => (own.traffic.job_of(client), Some(Event::Data)),
             Said::Left(client) => {
                 (own.traffic.job_of(client).inspect(|job| _ = own.traffic.disconnect(*job)), Some(Event::Lost))
             }
@@ -86,6 +89,10 @@ impl Feature for MigrationDriver {
         if let Some((job, event)) = job.zip(event) {
             step(requests, job, event);
         }
+    }
+
+    fn tick(requests: &mut Requests) {
+        import::report_data(requests);
     }
 
     #[inline]

@@ -26,6 +26,7 @@ mod lzf;
 mod parts;
 pub mod payload;
 mod reader;
+mod survey;
 mod types;
 
 #[cfg(test)]
@@ -37,4 +38,5 @@ pub use encode::Encoder;
 pub use error::RdbError;
 pub use parts::Parts;
 pub use reader::{Batch, ChecksumVerdict, KeyRecord, Progress, ReaderOptions, Record, RecordReader};
+pub use survey::Survey;
 pub use types::{Format, WRITTEN_VERSION, form_name};

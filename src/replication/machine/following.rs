@@ -3,7 +3,7 @@
 //! ```text
 //! Down        an attempt begins at once after REPLICAOF or a loss, and a second after one that has failed
 //! Connecting  the `handshake`
-//! Syncing     the primary's data are received. Then all cores load them, in place of what they had
+//! Syncing     the primary's data are received and surveyed. Then all cores load them, in place of what they had
 //! Up          the stream is applied, and acknowledged
 //! ```
 //!
@@ -21,6 +21,8 @@ use crate::resp::write_request;
 
 /// After an attempt that has failed, the next one waits so long.
 const RETRY_AFTER_MS: u64 = 1000;
+/// The pause is doubled each time that a full synchronisation fails for the same reason, up to this.
+const RETRY_AFTER_MAX_MS: u64 = 30_000;
 /// The primary hears at least so often how far this node is.
 const ACKNOWLEDGE_AFTER_MS: u64 = 1000;
 
@@ -64,6 +66,8 @@ pub struct Following {
     /// Data that have come and are not loaded. If their loading has begun, they stay when the link is given up.
     data: Option<FullSync>,
     is_loading: bool,
+    /// Why the last full synchronisation has failed, and the pause that followed.
+    obstacle: Option<(String, u64)>,
     pub applying: Applying,
     acks: Acks,
 }
@@ -74,6 +78,7 @@ impl Following {
     /// The node has another primary, or none any more.
     pub fn follow(&mut self, cx: &mut Context<'_>, order: FollowOrder) {
         self.drop_link(cx);
+        self.obstacle = None;
         match order {
             FollowOrder::Begin => self.stage = Stage::Due(0),
             FollowOrder::End => cx.close_replicas(),
@@ -152,6 +157,17 @@ impl Following {
         cx.actions.push(Action::CutStreamOff);
     }
 
+    /// The primary's data have not come whole, or cannot be loaded. This is a line for the log. This node's own data stay.
+    /// Each attempt costs the primary a snapshot, so attempts become rarer while the obstacle is the same.
+    pub fn not_received(&mut self, cx: &mut Context<'_>, line: &str) {
+        let before = self.obstacle.take().filter(|(before, _)| before == line);
+        let pause_ms = before.map_or(RETRY_AFTER_MS, |(_, pause_ms)| (2 * pause_ms).min(RETRY_AFTER_MAX_MS));
+        self.obstacle = Some((line.to_owned(), pause_ms));
+        tracing::warn!("{line}");
+        tracing::warn!("This replica keeps its own data, and asks again in {} s.", pause_ms / 1000);
+        self.link_is_down(cx, cx.now_ms() + pause_ms);
+    }
+
     /// All data have come.
     pub fn received(&mut self, data: FullSync) {
         (self.stage, self.data) = (Stage::HasData, Some(data));
@@ -220,7 +236,7 @@ impl Following {
     /// The stream comes over this connection from now on. With `awaits_ack`, the primary sends nothing before it hears
     /// that its data have come.
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
-        self.stage = Stage::Linked(client);
+        (self.stage, self.obstacle) = (Stage::Linked(client), None);
         self.applying.begin(cx.cores_count, cx.books.place_of_all());
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
         let applied = self.applying.place(cx.books.place_of_all());
@@ -356,19 +372,37 @@ mod tests {
     use crate::config::{Config, Primary};
     use crate::replication::state::Replication;
 
-    #[test]
-    fn other_replicas_can_go_on_from_data_whose_link_broke_while_they_were_loaded() {
+    /// Runs a test on a replica whose clock stands at 0.
+    fn as_replica(test: impl FnOnce(&mut Following, &mut Context<'_>)) {
         let (random, config, clock) = (&mut Random::new(1), &Config::default(), Clock::at(0, 0));
-        let (books, id) = (&mut Replication::new(random, 1), HexId::random(random));
+        let books = &mut Replication::new(random, 1);
         books.follow(&Primary { host: "other".to_owned(), port: 1 }, clock.unix());
         let actions = Vec::new();
         let cx =
             &mut Context { books, config, clock, random, cores_count: 1, has_files: false, holds_acks: false, actions };
-        let mut following = Following::default();
-        following.received(FullSync { id, place: 1000 });
-        following.begin_loading(cx);
-        assert!(following.loaded(cx, HistoryFacts::default()));
-        following.failed(cx, "reset");
-        assert!(cx.books.history.knows(&id, 1000) && cx.books.log.reaches_back_to(1000));
+        test(&mut Following::default(), cx);
+    }
+
+    #[test]
+    fn pauses_grow_while_the_obstacle_is_the_same() {
+        as_replica(|following, cx| {
+            let pauses_s = ["a", "a", "a", "a", "a", "a", "a", "a", "b"].map(|reason| {
+                following.not_received(cx, reason);
+                if let Stage::Due(due_ms) = following.stage { due_ms / 1000 } else { 0 }
+            });
+            assert_eq!(pauses_s, [1, 2, 4, 8, 16, 30, 30, 30, 1]);
+        });
+    }
+
+    #[test]
+    fn other_replicas_can_go_on_from_data_whose_link_broke_while_they_were_loaded() {
+        as_replica(|following, cx| {
+            let id = HexId::random(cx.random);
+            following.received(FullSync { id, place: 1000 });
+            following.begin_loading(cx);
+            assert!(following.loaded(cx, HistoryFacts::default()));
+            following.failed(cx, "reset");
+            assert!(cx.books.history.knows(&id, 1000) && cx.books.log.reaches_back_to(1000));
+        });
     }
 }

@@ -22,6 +22,7 @@ use nix::sys::time::TimeVal;
 
 use crate::base::hex::HexId;
 use crate::engine::core::MemoryFigures;
+use crate::persistence::rdb::{RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::runtime::allocator;
@@ -55,6 +56,10 @@ pub struct LinkSettings {
     pub file_name: String,
     /// `repl-diskless-load`: the file is one of memory.
     pub in_memory: bool,
+    /// `rdbchecksum`.
+    pub checksum: bool,
+    /// How many databases this node has.
+    pub databases: u64,
 }
 
 /// What the thread reports.
@@ -65,6 +70,8 @@ pub enum Report {
     Received(Box<Received>),
     /// The stream goes on where this node is.
     Continues { id: Option<HexId>, link: Made },
+    /// They have not come whole, or this node could not load them: a line for the log.
+    NotReceived(String),
     /// No way on: a line for the log.
     Failed(String),
     /// The primary does not want this node now: a line for the log.
@@ -218,9 +225,13 @@ impl Attempt {
                 Next::Full { id, place } => {
                     self.say(Report::Full);
                     let target = self.target()?;
-                    let (target, by_mark) = self.receive(&mut peer, target).inspect_err(|_| {
-                        let _ = fs::remove_file(&self.temporary);
-                    })?;
+                    let (target, by_mark) = match self.receive(&mut peer, target) {
+                        Ok(received) => received,
+                        Err(line) => {
+                            let _ = fs::remove_file(&self.temporary);
+                            return Ok(Report::NotReceived(line));
+                        }
+                    };
                     let (bytes, link) = (target.bytes, peer.into_made()?);
                     let (path, memory) = match self.settings.in_memory {
                         true => (format!("/proc/self/fd/{}", target.file.as_raw_fd()).into(), Some(target.file)),
@@ -280,7 +291,8 @@ impl Attempt {
         Ok(Target { file, path, in_memory, bytes: 0, synced_bytes: 0 })
     }
 
-    /// Receives the data into the file; returns it, and whether a mark stood behind them.
+    /// Receives the data into the file; returns it, and whether a mark stood behind them. It stops at the first thing that
+    /// could not be loaded.
     fn receive<'a>(&self, peer: &mut Peer<'_>, mut target: Target<'a>) -> Result<(Target<'a>, bool), String> {
         let form = loop {
             if let Some(form) = Form::parse(&peer.line()?)? {
@@ -298,15 +310,22 @@ impl Attempt {
             }
         }
         let mut payload = Payload::new(form);
+        let total_bytes = if let Form::Length(bytes) = form { Some(bytes) } else { None };
+        let options = ReaderOptions { checksum: self.settings.checksum, total_bytes };
+        let mut survey = Survey::new(options, self.settings.databases);
         while !payload.is_empty() {
             let chunk = peer.chunk(payload.wanted_max())?;
-            let taken = payload.take(chunk, |bytes| target.write(bytes))?;
+            let taken = payload.take(chunk, |bytes| {
+                survey.take(bytes).map_err(unreadable)?;
+                target.write(bytes)
+            })?;
             self.shared.read_bytes.store(target.bytes, Ordering::Relaxed);
             if let Taken::End { rest } = taken {
                 peer.give_back(rest);
                 break;
             }
         }
+        survey.finish().map_err(unreadable)?;
         if !target.in_memory {
             target.file.sync_all().map_err(|error| target.failed(&error))?;
         }
@@ -433,6 +452,11 @@ pub(in crate::runtime) fn connect_to(address: SocketAddr, source: &str, patience
         other => io::Error::from(other),
     })?;
     Ok(TcpStream::from(descriptor))
+}
+
+/// Without the offset, which is another one each time while the primary is written to.
+fn unreadable(error: RdbError) -> String {
+    format!("The data of the master cannot be loaded: {}", error.reason)
 }
 
 fn is_timeout(error: &io::Error) -> bool {

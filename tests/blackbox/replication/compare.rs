@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::nodes::{Info, settle};
 use crate::support::client::encode;
-use crate::support::{Client, Server, Value, holds_within};
+use crate::support::{Client, Kind, Server, Value, holds_within};
 
 const DATABASES: usize = 16;
 const BATCH: usize = 200;
@@ -257,7 +257,10 @@ pub fn compare_payloads(ours: &Entries, theirs: &Entries, sameness: Sameness) {
     if apart.is_empty() {
         return;
     }
-    let scratch = super::nodes::node(crate::support::Kind::Redis, &[]);
+    // A payload ends with its version, in two bytes, and a checksum. Redis 7.0 reads up to version 10.
+    let is_later = |entry: &Entry| entry.payload.iter().nth_back(9) > Some(&10);
+    let has_later = apart.iter().any(|(_, our, their)| is_later(our) || is_later(their));
+    let scratch = super::nodes::node(if has_later { Kind::Valkey } else { Kind::Redis }, &[]);
     let mut client = scratch.connect();
     for (place, our, their) in apart {
         let mut made = |name: &[u8], payload: &[u8]| {

@@ -152,7 +152,7 @@ fn an_odd_answer_to_psync_is_no_end() {
 
 /// What a primary may send in place of the file. redis-server ends when it finds a file damaged, so it is not shown here.
 #[test]
-fn a_damaged_file_leaves_a_replica_that_asks_again() {
+fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
     if !Kind::Slotcore.is_slotcore() {
         return; // a redis-server in slotcore's place ends by its own design
     }
@@ -166,6 +166,8 @@ fn a_damaged_file_leaves_a_replica_that_asks_again() {
     *wrong_sum.last_mut().expect("a byte") = 1;
     let mut long_key = whole.clone();
     long_key[12] = 0x7f;
+    let importing = b"VALKEY080\xf3\x01x\x01\x01\x02\xff\0\0\0\0\0\0\0\0";
+    let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\0\xff\0\0\0\0\0\0\0\0";
     let damages: Vec<(&str, Vec<u8>)> = vec![
         ("a length that is none", b"$x\r\n".to_vec()),
         ("a negative length", b"$-1\r\n".to_vec()),
@@ -177,16 +179,20 @@ fn a_damaged_file_leaves_a_replica_that_asks_again() {
         ("half a file", with_length(whole.len(), &whole[..whole.len() / 2])),
         ("a file that ends early", with_length(whole.len() / 2, &whole[..whole.len() / 2])),
         ("a newer version", with_length(newer.len(), &newer)),
+        ("slots that Valkey imports", with_length(importing.len(), importing)),
+        ("a field that expires", with_length(expiring.len(), expiring)),
         ("an unknown type", with_length(odd_type.len(), &odd_type)),
         ("a wrong checksum", with_length(wrong_sum.len(), &wrong_sum)),
         ("a key longer than the file", with_length(long_key.len(), &long_key)),
         ("a mark that does not come", [b"$EOF:", [b'a'; 40].as_slice(), b"\r\n", &whole, &[b'b'; 40]].concat()),
     ];
     let replica = node(Kind::Slotcore, SHORT);
+    replica.connect().must("SET own data");
     let primary = FakePrimary::start();
     follow(&replica, primary.port);
     for (what, bytes) in damages {
         let (mut link, asked) = primary.asked();
+        assert_eq!(replica.connect().line("GET own").to_string(), "'data'", "before {what}");
         assert_ne!(asked[1], HISTORY.as_bytes(), "{what}: a history of which it has nothing");
         link.send(format!("+FULLRESYNC {HISTORY} 10\r\n").as_bytes());
         link.try_send(&bytes);
@@ -197,6 +203,9 @@ fn a_damaged_file_leaves_a_replica_that_asks_again() {
     let _link = primary.synchronised("whole", "again", 10);
     wait_for_key(&replica, "whole", "again");
     assert!(replica.connect().line("GET k").is_nil());
+    for obstacle in ["version 9999", "were being imported", "an expiry of its own"] {
+        assert!(replica.log().contains(obstacle), "{}", replica.log());
+    }
 }
 
 /// Bytes of the talk and of the file turned over on the way: the checksum or the frame tells, and in the end all is there.

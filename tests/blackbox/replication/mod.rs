@@ -26,6 +26,7 @@ mod proxy;
 pub mod requests;
 mod restarts;
 mod sentinel;
+mod valkey;
 mod waits;
 
 use crate::support::{fresh_seed, number_from_env};

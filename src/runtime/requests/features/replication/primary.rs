@@ -139,6 +139,8 @@ pub(super) fn connect(requests: &mut Requests, known: Option<(HexId, u64)>) {
         folder: config.dir.clone().into(),
         file_name: config.dbfilename.clone(),
         in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
+        checksum: config.rdbchecksum,
+        databases: if config.cluster_enabled { 1 } else { u64::from(config.databases) },
     };
     match PrimaryAttempt::begin(settings, requests.mesh.bell_pull()) {
         Ok(attempt) => state(requests).link.attempt = Some(attempt),
@@ -171,6 +173,7 @@ fn reported(requests: &mut Requests, report: Report) {
             step(requests, |machines, cx| machines.following.continues(cx, id));
             take_link_up(requests, link, false);
         }
+        Report::NotReceived(line) => step(requests, |machines, cx| machines.following.not_received(cx, &line)),
         Report::Failed(line) => failed(requests, &line),
         Report::Refused(line) => step(requests, |machines, cx| machines.following.refused(cx, &line)),
     }

@@ -1,0 +1,103 @@
+//! Finds out whether a file can be loaded, while its bytes come. A replica keeps its data until it knows.
+//!
+//! The survey knows the version, the records, the databases and the checksum. It does not look into values, except those
+//! that may be whole and still not supported.
+
+use super::decode::check_support;
+use super::error::RdbError;
+use super::reader::{ChecksumVerdict, ReaderOptions, Record, RecordReader};
+
+/// What has been seen of one file.
+pub struct Survey {
+    reader: RecordReader,
+    databases: u64,
+    /// The bytes that are no whole record yet, and how many the next one has at least.
+    window: Vec<u8>,
+    wanted: u64,
+}
+
+impl Survey {
+    /// Begins a file for a node with so many databases.
+    pub fn new(options: ReaderOptions, databases: u64) -> Survey {
+        Survey { reader: RecordReader::new(options), databases, window: Vec::new(), wanted: 0 }
+    }
+
+    /// Takes the next bytes of the file.
+    ///
+    /// # Errors
+    /// The file cannot be loaded.
+    pub fn take(&mut self, bytes: &[u8]) -> Result<(), RdbError> {
+        if self.reader.is_finished() {
+            return Ok(());
+        }
+        self.window.extend_from_slice(bytes);
+        if (self.window.len() as u64) < self.wanted {
+            return Ok(());
+        }
+        let offset = self.reader.offset();
+        let mut batch = self.reader.batch(&self.window);
+        while let Some(record) = batch.next_record()? {
+            match record {
+                Record::Key(key) if key.db >= self.databases => {
+                    let reason = format!("a key of database {}, which this node does not have", key.db);
+                    return Err(RdbError { offset: key.value_offset, reason: reason.into() });
+                }
+                Record::Key(key) => {
+                    check_support(key.kind, key.value).map_err(|error| error.shifted(key.value_offset))?;
+                }
+                Record::End(ChecksumVerdict::Differs { stored, computed }) => {
+                    let reason = format!("RDB CRC error: the checksum should be {computed:x} and is {stored:x}");
+                    return Err(RdbError { offset, reason: reason.into() });
+                }
+                _ => {}
+            }
+        }
+        let progress = batch.end();
+        self.window.drain(..progress.consumed);
+        self.wanted = progress.wanted;
+        Ok(())
+    }
+
+    /// All bytes have come.
+    ///
+    /// # Errors
+    /// The file ends too early.
+    pub fn finish(&self) -> Result<(), RdbError> {
+        if self.reader.is_finished() { Ok(()) } else { Err(self.reader.cut_off()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verdict(file: &[u8], step: usize) -> Result<(), String> {
+        let mut survey = Survey::new(ReaderOptions { checksum: true, total_bytes: None }, 2);
+        let taken = file.chunks(step).try_for_each(|chunk| survey.take(chunk));
+        taken.and_then(|()| survey.finish()).map_err(|error| error.reason.into_owned())
+    }
+
+    #[test]
+    fn the_verdict_is_the_same_however_the_bytes_come() {
+        const END: &[u8] = b"\xff\0\0\0\0\0\0\0\0";
+        let hash = |expiry: i64| [b"VALKEY080\x16\x01k\x01\x01f\x01v", &expiry.to_le_bytes()[..], END].concat();
+        for (file, obstacle) in [
+            ([b"REDIS0010\xfe\x01\x00\x01k\x03abc", END].concat(), None),
+            (hash(-1), None),
+            (hash(5), Some("an expiry of its own")),
+            ([b"REDIS0010\xfe\x02\x00\x01k\x03abc", END].concat(), Some("database 2")),
+            ([b"VALKEY080\xf3\x01x\x01\x01\x02", END].concat(), Some("being imported")),
+            ([b"REDIS0099", END].concat(), Some("version 99")),
+            (b"REDIS0010\xff\x01\0\0\0\0\0\0\0".to_vec(), Some("CRC error")),
+            (b"REDIS0010\x00\x01k\x03ab".to_vec(), Some("ends in the middle")),
+        ] {
+            for step in 1..=file.len() {
+                match (verdict(&file, step), obstacle) {
+                    (Ok(()), None) => {}
+                    (Err(reason), Some(words)) if reason.contains(words) => {}
+                    other => panic!("{} in steps of {step}: {other:?}", file.escape_ascii()),
+                }
+            }
+        }
+    }
+}

@@ -1,4 +1,5 @@
-//! The source of slots that move as a whole is killed when it has granted them. It comes back, or its replica takes over.
+//! The source of slots that move as a whole is killed when it has granted them. It comes back, or its replica takes over. Or
+//! it lives, and takes a new epoch meanwhile.
 //!
 //! The keys of a slot are modelled as the shard that has them: they change hands with the target's claim.
 
@@ -145,4 +146,30 @@ fn live(seed: u64) {
 #[test]
 fn slots_that_were_granted_stay_with_whoever_has_their_keys() {
     crate::claims::for_seeds(15, "granted", live);
+}
+
+#[test]
+fn the_target_gets_its_slots_although_the_source_has_raised_its_epoch() {
+    crate::claims::for_seeds(30, "raised", |seed| {
+        let plan = Plan { primaries: 3, replicas_each: 1, node_timeout_ms: NODE_TIMEOUT_MS, suffers_ms: 0 };
+        let mut world = World::new(seed, plan.nodes_count(), plan.node_timeout_ms);
+        chaos::found(&mut world, &plan);
+        world.run(6_000);
+        world.weather = Weather { delay_max_ms: 1 + world.random.below(40), ..world.weather };
+        // The source keeps the slot in its own table until it hears the claim, which may have its epoch.
+        world.checks.had_takeover = true;
+        let (source, target, third) = (0, 1, 2);
+        let grant = Grant { target: world.id(target), slots: set(SLOT) };
+        world.step(source, |machine, _| machine.note_grants(vec![grant]));
+        for slot in 14_000..14_002 {
+            assert!(claim(&mut world, source, Slot::new(slot), third));
+        }
+        let pause_ms = world.random.below(60);
+        world.run(pause_ms);
+        assert!(claim(&mut world, target, SLOT, source), "it has been granted");
+        let keys = shard_of(&world, target);
+        let outcome = world.run_until(10_000, |world| served_by(world) == Some(keys));
+        assert!(outcome.is_some(), "{}", chaos::portrait(&world));
+        assert!(!world.dropped.iter().any(|(node, slots)| *node == target && slots.contains(SLOT)));
+    });
 }

@@ -379,3 +379,21 @@ fn go_online(replica: &mut Replica) {
     replica.state = ReplicaState::Online;
     tracing::info!("Synchronization with replica {} succeeded", replica.name());
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Random;
+    use crate::replication::state::HoldStage;
+
+    /// A replica of Redis takes over only if its offset is exactly the one that it was told.
+    #[test]
+    fn the_log_does_not_grow_while_a_replica_takes_over_in_the_cluster() {
+        let books = &mut Replication::new(&mut Random::new(1), 1);
+        books.log.keep();
+        books.set_hold(Hold::Cluster, Some(HoldStage::HoldsWrites));
+        assert!(!say(books, &[b"REPLCONF", b"GETACK", b"*"]) && books.log.end() == 0);
+        books.set_hold(Hold::Cluster, None);
+        assert!(say(books, &[b"REPLCONF", b"GETACK", b"*"]) && books.log.end() > 0);
+    }
+}

@@ -280,6 +280,9 @@ impl Flags {
     /// request begins when all cores are done.
     pub const COMPLETES_FIRST: Flags = Flags(1 << 32);
 
+    /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads its primary's data.
+    pub const TOPOLOGY: Flags = Flags(1 << 33);
+
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);
 

@@ -16,7 +16,7 @@ pub struct Persistence {
 /// What every core must know of the node's files before it lets a request pass: a snapshot that core 0 publishes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskView {
-    /// Data are being loaded: only commands with `Flags::LOADING` pass.
+    /// Data are being loaded: most commands are refused.
     pub loading: bool,
     /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
     pub replaces_files: bool,

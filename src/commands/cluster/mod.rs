@@ -38,6 +38,7 @@ const ROW: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 const ADMIN: Flags = Flags::NO_ASYNC_LOADING.and(Flags::ADMIN).and(Flags::STALE);
+const TOPOLOGY: Flags = Flags::TOPOLOGY.and(Flags::STALE);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE);
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -139,6 +140,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|info",
+        flags: TOPOLOGY,
         summary: "Shows the state of the cluster as this node sees it.",
         run: Run::OnFirstCore(topology::info),
         ..ROW
@@ -154,15 +156,23 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|links",
+        flags: TOPOLOGY,
         since: "7.0.0",
         summary: "Lists the connections to other nodes' buses.",
         complexity: "O(N) where N is the number of nodes",
         run: Run::OnFirstCore(topology::links),
         ..ROW
     },
-    CommandSpec { name: "cluster|myid", summary: "Returns this node's id.", run: Run::OnFirstCore(my_id), ..ROW },
+    CommandSpec {
+        name: "cluster|myid",
+        flags: TOPOLOGY,
+        summary: "Returns this node's id.",
+        run: Run::OnFirstCore(my_id),
+        ..ROW
+    },
     CommandSpec {
         name: "cluster|myshardid",
+        flags: TOPOLOGY,
         since: "7.2.0",
         summary: "Returns the id of this node's shard.",
         run: Run::OnFirstCore(my_shard_id),
@@ -170,6 +180,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|nodes",
+        flags: TOPOLOGY,
         summary: "Describes all known nodes, a line each.",
         complexity: "O(N) where N is the number of nodes",
         run: Run::OnFirstCore(topology::nodes),

@@ -26,7 +26,7 @@ pub(super) struct Asked<'a> {
 impl Asked<'_> {
     /// Whether `holds` is true for the command or for one of the queued commands.
     #[cold]
-    fn any(&self, holds: fn(Flags) -> bool) -> bool {
+    fn any(&self, holds: impl Fn(Flags) -> bool) -> bool {
         holds(self.spec.flags) || self.queue.iter().any(|queued| holds(queued.flags))
     }
 
@@ -81,7 +81,9 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 /// Refuses most commands while data are loaded.
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    (core.disk.loading && asked.any(|flags| !flags.has(Flags::LOADING))).then_some(CommandError::Loading)
+    // Redis loads a small snapshot between two requests. Tools that ask right after CLUSTER REPLICATE count on that.
+    let passes = |flags: Flags| flags.has(Flags::LOADING) || flags.has(Flags::TOPOLOGY) && core.disk.replaces_files;
+    (core.disk.loading && asked.any(|flags| !passes(flags))).then_some(CommandError::Loading)
 }
 
 /// Refuses nearly everything while a script of this core takes too long. A command that all cores take part in is

@@ -1,7 +1,8 @@
 //! What CLUSTER's commands about nodes refuse, and what they tell, beside redis-server.
 
 use super::known::{self, HALF, Known, ME, OTHER, REPLICA, THIRD};
-use crate::support::{Client, Kind, Server, check};
+use super::nodes::{LIMIT, id_of, join, meet, patient_node, wait_until_agreed};
+use crate::support::{Client, Kind, Server, check, holds_within};
 
 /// `{ME}` and so on stand for the ids.
 fn check_ids(client: &mut Client, rows: &[(&str, &str)]) {
@@ -323,4 +324,20 @@ fn links_and_debug_name_their_node() {
         check_ids(client, if server.is_72() { &rows } else { &rows[3..] });
     };
     known::on_both(HALF, &["--enable-debug-command", "yes"], &[], test);
+}
+
+#[test]
+fn a_replica_describes_the_cluster_while_it_loads_its_primarys_data() {
+    let (primary, replica) = (patient_node(&[]), patient_node(&["--key-load-delay", "100000"]));
+    join(&[&primary]);
+    meet(&primary, &[&replica]);
+    wait_until_agreed(&[&primary, &replica], |lines| lines.len() == 2);
+    primary.connect().must("DEBUG POPULATE 10000");
+    let mut client = replica.connect();
+    client.must(&format!("CLUSTER REPLICATE {}", id_of(&primary)));
+    assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
+    assert!(client.must("CLUSTER NODES").text().contains("myself,slave"));
+    assert!(client.must("CLUSTER INFO").text().contains("cluster_known_nodes:2"));
+    assert!(client.line("CLUSTER COUNTKEYSINSLOT 0").to_string().starts_with("-LOADING"));
+    client.must("CONFIG SET key-load-delay 0");
 }

@@ -192,6 +192,6 @@ fn writes_of_a_failed_import_do_not_run_when_the_key_has_arrived() {
     begin_move(away, home, 0, 0);
     assert!(holds_within(LIMIT, || last_job(away, "state") == "failed" && last_job(home, "state") == "failed"));
     link.send("+OK\r\n+OK\r\n");
-    assert_eq!(mover.read().to_string(), "+OK");
+    assert!(mover.read().to_string().starts_with("-IOERR"), "the slot's new owner has the key, too");
     assert_eq!(client.must("CLUSTER COUNTKEYSINSLOT 0").integer(), 0);
 }

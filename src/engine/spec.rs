@@ -280,7 +280,7 @@ impl Flags {
     /// request begins when all cores are done.
     pub const COMPLETES_FIRST: Flags = Flags(1 << 32);
 
-    /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads its primary's data.
+    /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads a small snapshot.
     pub const TOPOLOGY: Flags = Flags(1 << 33);
 
     /// Commands with one of these flags may send something to replicas.

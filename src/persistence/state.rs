@@ -18,6 +18,8 @@ pub struct Persistence {
 pub struct DiskView {
     /// Data are being loaded: most commands are refused.
     pub loading: bool,
+    /// They are a primary's, and so few that Redis would load them between two requests.
+    pub is_load_brief: bool,
     /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
     pub replaces_files: bool,
     /// Why commands that write are refused, if they are.
@@ -39,7 +41,7 @@ impl Persistence {
         let snapshot = self.saving.refuses_writes(config).then_some(WriteRefusal::Snapshot);
         let failure = self.append_only.failure().filter(|_| config.appendonly);
         let append_only = failure.map(|reason| WriteRefusal::AppendOnly(reason.to_owned()));
-        DiskView { loading: old.loading, replaces_files: old.replaces_files, refusal: snapshot.or(append_only) }
+        DiskView { refusal: snapshot.or(append_only), ..*old }
     }
 
     /// Whether the append-only file is being rewritten, which takes the place of a snapshot.

@@ -82,7 +82,7 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     // Redis loads a small snapshot between two requests. Tools that ask right after CLUSTER REPLICATE count on that.
-    let passes = |flags: Flags| flags.has(Flags::LOADING) || flags.has(Flags::TOPOLOGY) && core.disk.replaces_files;
+    let passes = |flags: Flags| flags.has(Flags::LOADING) || flags.has(Flags::TOPOLOGY) && core.disk.is_load_brief;
     (core.disk.loading && asked.any(|flags| !passes(flags))).then_some(CommandError::Loading)
 }
 

@@ -326,18 +326,22 @@ fn links_and_debug_name_their_node() {
     known::on_both(HALF, &["--enable-debug-command", "yes"], &[], test);
 }
 
+/// Probes of readiness count on LOADING, and tools that have just sent CLUSTER REPLICATE on an answer.
 #[test]
-fn a_replica_describes_the_cluster_while_it_loads_its_primarys_data() {
-    let (primary, replica) = (patient_node(&[]), patient_node(&["--key-load-delay", "100000"]));
-    join(&[&primary]);
-    meet(&primary, &[&replica]);
-    wait_until_agreed(&[&primary, &replica], |lines| lines.len() == 2);
-    primary.connect().must("DEBUG POPULATE 10000");
-    let mut client = replica.connect();
-    client.must(&format!("CLUSTER REPLICATE {}", id_of(&primary)));
-    assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
-    assert!(client.must("CLUSTER NODES").text().contains("myself,slave"));
-    assert!(client.must("CLUSTER INFO").text().contains("cluster_known_nodes:2"));
-    assert!(client.line("CLUSTER COUNTKEYSINSLOT 0").to_string().starts_with("-LOADING"));
-    client.must("CONFIG SET key-load-delay 0");
+fn a_replica_describes_the_cluster_while_it_loads_only_if_the_snapshot_is_small() {
+    for (brief_bytes, is_answered) in [("2097152", true), ("1024", false)] {
+        let slow = ["--key-load-delay", "100000", "--loading-process-events-interval-bytes", brief_bytes];
+        let (primary, replica) = (patient_node(&[]), patient_node(&slow));
+        join(&[&primary]);
+        meet(&primary, &[&replica]);
+        wait_until_agreed(&[&primary, &replica], |lines| lines.len() == 2);
+        primary.connect().must("DEBUG POPULATE 10000");
+        let mut client = replica.connect();
+        client.must(&format!("CLUSTER REPLICATE {}", id_of(&primary)));
+        assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
+        for (line, is_answered) in [("CLUSTER NODES", is_answered), ("CLUSTER INFO", is_answered), ("DBSIZE", false)] {
+            assert_eq!(client.line(line).to_string().starts_with("-LOADING"), !is_answered, "{line}");
+        }
+        client.must("CONFIG SET key-load-delay 0");
+    }
 }

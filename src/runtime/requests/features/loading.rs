@@ -264,7 +264,12 @@ fn end_vain_loading(requests: &mut Requests) {
     // The data stay, and so does what the files must have.
     let replaces_files =
         requests.core.node().replication.upstream.is_some() && replication::primary::lacked_data(requests);
-    requests.publish_disk(DiskView { loading: false, replaces_files, ..requests.core.disk.clone() });
+    requests.publish_disk(DiskView {
+        loading: false,
+        is_load_brief: false,
+        replaces_files,
+        ..requests.core.disk.clone()
+    });
 }
 
 /// Gives the machine an event, and carries out its actions.
@@ -355,7 +360,7 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
     node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
     // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
-    let view = DiskView { loading: false, replaces_files, ..requests.core.disk.clone() };
+    let view = DiskView { loading: false, is_load_brief: false, replaces_files, ..requests.core.disk.clone() };
     match purpose {
         LoadFor::Start => finish_start(requests, &reading, slots, view),
         LoadFor::Primary => {

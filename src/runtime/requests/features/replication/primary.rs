@@ -242,7 +242,10 @@ fn load_received(requests: &mut Requests) {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(requests, |machines, cx| machines.following.announce_loading(cx));
         state(requests).link.lacked_data = requests.core.disk.replaces_files;
-        return requests.publish_disk(DiskView { loading: true, replaces_files: true, ..requests.core.disk.clone() });
+        let brief_bytes = u64::from(requests.core.config.loading_process_events_interval_bytes);
+        let is_load_brief = state(requests).link.received.as_ref().is_some_and(|data| data.bytes < brief_bytes);
+        let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..requests.core.disk.clone() };
+        return requests.publish_disk(view);
     }
     let (Some(received), false) = (&requests.features.replication.link.received, requests.is_publishing()) else {
         return;

@@ -91,14 +91,14 @@ fn ask(cx: &mut Context<'_>, request: SyncRequest) -> CommandResult {
     if client.is_replica || client.monitor {
         return Ok(());
     }
-    match client.replica_facts.as_ref().and_then(|facts| facts.filter) {
+    match client.replica_facts.as_ref().and_then(|facts| facts.filter.filter(|_| facts.rdb_only)) {
         Some(filter) => send_filtered(cx, filter, request == SyncRequest::Sync),
         None => cx.core.effects.push(Effect::Sync { client: cx.caller.client, request }),
     }
     Ok(())
 }
 
-/// Sends a snapshot without keys, which needs no cut. No stream could follow it, so the connection ends.
+/// Sends a snapshot without keys, which needs no cut, and ends the connection. Who wants the stream too gets all keys.
 fn send_filtered(cx: &mut Context<'_>, filter: SnapshotFilter, is_old: bool) {
     let facts = FileFacts {
         server_version: REDIS_VERSION,

@@ -3,7 +3,7 @@
 use super::fake::{FakePrimary, HISTORY, Link, rdb};
 use super::nodes::{Info, SYNC_LIMIT, follow, granted, is_up, node, settle};
 use crate::support::aof::shown;
-use crate::support::{Server, holds_within, kinds};
+use crate::support::{Kind, Server, holds_within, kinds};
 
 fn wait_for(replica: &Server, line: &str, expected: &str) {
     let mut client = replica.connect();
@@ -334,4 +334,17 @@ fn a_chained_replica_gets_the_bytes_of_the_first_primary() {
         settle(&middle, &other);
         assert_eq!(Info::of(&other).number("slave_repl_offset"), 300 + i64::try_from(stream.len()).expect("a length"));
     }
+}
+
+/// As `redis-cli --replica` does.
+#[test]
+fn the_stream_follows_for_a_replica_that_asks_for_a_snapshot_without_keys() {
+    let primary = node(Kind::Slotcore, &[]);
+    let mut link = Link::to(&primary);
+    link.send(b"REPLCONF rdb-filter-only \"\"\r\nSYNC\r\n");
+    assert_eq!(link.line(), "+OK");
+    let length = std::iter::repeat_with(|| link.line()).find_map(|line| line.trim().strip_prefix('$')?.parse().ok());
+    link.take(length.expect("a length"));
+    primary.connect().must("SET k v");
+    assert!(std::iter::repeat_with(|| link.news()).take(2).any(|words| words[0] == b"SET"));
 }

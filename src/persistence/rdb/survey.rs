@@ -45,9 +45,8 @@ impl Survey {
                 Record::Key(key) => {
                     check_support(key.kind, key.value).map_err(|error| error.shifted(key.value_offset))?;
                 }
-                Record::End(ChecksumVerdict::Differs { stored, computed }) => {
-                    let reason = format!("RDB CRC error: the checksum should be {computed:x} and is {stored:x}");
-                    return Err(RdbError { offset, reason: reason.into() });
+                Record::End(ChecksumVerdict::Differs { .. }) => {
+                    return Err(RdbError { offset, reason: "RDB CRC error: the checksum is wrong".into() });
                 }
                 _ => {}
             }

@@ -157,14 +157,19 @@ impl Following {
         cx.actions.push(Action::CutStreamOff);
     }
 
-    /// The primary's data have not come whole, or cannot be loaded. This is a line for the log. This node's own data stay.
-    /// Each attempt costs the primary a snapshot, so attempts become rarer while the obstacle is the same.
+    /// The primary's data have not come whole, or cannot be loaded. This node's own data stay. The line for the log must be
+    /// the same for the same obstacle.
     pub fn not_received(&mut self, cx: &mut Context<'_>, line: &str) {
-        let before = self.obstacle.take().filter(|(before, _)| before == line);
-        let pause_ms = before.map_or(RETRY_AFTER_MS, |(_, pause_ms)| (2 * pause_ms).min(RETRY_AFTER_MAX_MS));
-        self.obstacle = Some((line.to_owned(), pause_ms));
         tracing::warn!("{line}");
-        tracing::warn!("This replica keeps its own data, and asks again in {} s.", pause_ms / 1000);
+        self.pause(cx, line, "keeps its own data");
+    }
+
+    /// Each full synchronisation costs the primary a snapshot, so attempts become rarer while the obstacle is the same.
+    fn pause(&mut self, cx: &mut Context<'_>, obstacle: &str, outcome: &str) {
+        let before = self.obstacle.take().filter(|(before, _)| before == obstacle);
+        let pause_ms = before.map_or(RETRY_AFTER_MS, |(_, pause_ms)| (2 * pause_ms).min(RETRY_AFTER_MAX_MS));
+        self.obstacle = Some((obstacle.to_owned(), pause_ms));
+        tracing::warn!("This replica {outcome}, and asks again in {} s.", pause_ms / 1000);
         self.link_is_down(cx, cx.now_ms() + pause_ms);
     }
 
@@ -228,7 +233,7 @@ impl Following {
     pub fn not_loaded(&mut self, cx: &mut Context<'_>) {
         (self.is_loading, self.data) = (false, None);
         cx.books.history.replace(cx.random);
-        self.failed(cx, "The data of the master are given up");
+        self.pause(cx, "not loaded", "has no data");
     }
 
     // ---- the stream --------------------------------------------------------------------------------------------------

@@ -280,15 +280,15 @@ impl Attempt {
 
     /// The file that the data go to.
     fn target(&self) -> Result<Target<'_>, String> {
-        let (in_memory, path) = (self.settings.in_memory, self.temporary.as_path());
+        let (in_memory, folder) = (self.settings.in_memory, self.settings.folder.as_path());
         let opened = match in_memory {
             true => memfd_create("sync", MFdFlags::MFD_CLOEXEC).map(File::from).map_err(io::Error::from),
-            false => File::create(path),
+            false => File::create(&self.temporary),
         };
         let file = opened.map_err(|error| {
             format!("Opening the temp file needed for MASTER <-> REPLICA synchronization: {}", reason(&error))
         })?;
-        Ok(Target { file, path, in_memory, bytes: 0, synced_bytes: 0 })
+        Ok(Target { file, folder, in_memory, bytes: 0, synced_bytes: 0 })
     }
 
     /// Receives the data into the file; returns it, and whether a mark stood behind them. It stops at the first thing that
@@ -336,7 +336,7 @@ impl Attempt {
 /// The file that the data go to.
 struct Target<'a> {
     file: File,
-    path: &'a Path,
+    folder: &'a Path,
     in_memory: bool,
     bytes: u64,
     synced_bytes: u64,
@@ -356,7 +356,7 @@ impl Target<'_> {
     fn failed(&self, error: &io::Error) -> String {
         format!(
             "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {}: {}",
-            self.path.display(),
+            self.folder.display(),
             reason(error)
         )
     }

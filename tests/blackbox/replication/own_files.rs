@@ -44,8 +44,8 @@ fn a_replica_whose_primary_sent_damaged_data_leaves_its_file_alone() {
     follow(&replica, primary.port);
     let (mut link, _) = primary.asked();
     let mut damaged = rdb("key", "value");
-    let end = damaged.len() - 9;
-    damaged[end] = 200;
+    // The string becomes a hash whose listpack is damaged. Only loading finds that.
+    damaged[11] = 16;
     link.send(format!("+FULLRESYNC {HISTORY} 1\r\n${}\r\n", damaged.len()).as_bytes());
     link.send(&damaged);
     // It has given its data up, and asks for them again.

@@ -208,7 +208,10 @@ impl FileReader {
                 self.record(record, &window.bytes, file)?;
             }
             let progress = batch.end();
-            self.cut(window, progress.consumed)?;
+            // A cut copies the rest of the window, which grows for as long as a large value is not whole.
+            if progress.consumed > 0 {
+                self.cut(window, progress.consumed)?;
+            }
             if reader.is_finished() {
                 break;
             }

@@ -54,6 +54,12 @@ fn an_import_leaves_files_that_redis_reads() {
     assert!(holds_within(LIMIT, || aof::bytes(&target).windows(8).any(|bytes| bytes == b"foo\r\n$1\r")));
     target.signal(Signal::SIGKILL);
     target.wait_for_exit();
+    let dir = target.dir.to_str().expect("a path of text").to_owned();
+    let same_files = [FILES, &["--dir", &dir]].concat();
+    let mut standalone = Server::slotcore(&same_files);
+    wait_until_loaded(&standalone);
+    assert_eq!(standalone.connect().must("DBSIZE").integer(), 1, "without a cluster no key is hidden");
+    standalone.stop();
     target.restart();
     wait_until_loaded(&target);
     assert!(holds_within(LIMIT, || last_job(&target, "state") == "failed" && keys_count(&target) == 0));
@@ -64,7 +70,7 @@ fn an_import_leaves_files_that_redis_reads() {
     wait_until_loaded(&target);
     assert_eq!(last_job(&target, "message"), "Process restarted");
     target.stop();
-    let redis = Server::redis(&[FILES, &["--dir", target.dir.to_str().expect("a path of text")]].concat());
+    let redis = Server::redis(&same_files);
     wait_until_loaded(&redis);
     assert_eq!(redis.connect().must("KEYS *").items().iter().map(|key| key.text()).collect::<Vec<_>>(), ["bar"]);
 }

@@ -85,6 +85,10 @@ pub(super) fn record_end(requests: &mut Requests, name: HexId) {
 
 /// The files that were loaded have these facts about imports. With `are_primarys`, they replace what was known.
 pub fn note_loaded(requests: &mut Requests, imports: &[String], are_primarys: bool) {
+    // Without a cluster no import could end, and its keys would be hidden for ever.
+    if !requests.core.cluster.enabled {
+        return;
+    }
     let (now, node) = (moment(requests), requests.core.node());
     if are_primarys {
         node.migrations.forget_known();

@@ -382,3 +382,16 @@ fn a_folder_of_a_start_that_was_interrupted_is_no_hindrance() {
     assert!(!dir.join("appendonlydir/temp-appendonly.aof.manifest").exists());
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
+
+/// Together they could be longer than any command that a file can hold.
+#[test]
+fn long_members_that_spop_takes_are_recorded_one_by_one() {
+    let server = Server::slotcore(&["--appendonly", "yes", "--appendfsync", "always"]);
+    let mut client = server.connect();
+    for byte in *b"abc" {
+        client.cmd(&[&b"SADD"[..], b"set", &vec![byte; (1 << 20) + 1]]);
+    }
+    assert_eq!(client.must("SPOP set 2").items().len(), 2);
+    let commands = crate::support::aof::parse(&crate::support::aof::bytes(&server));
+    assert_eq!(commands.iter().filter(|words| words[0] == b"SREM").map(Vec::len).collect::<Vec<_>>(), [3, 3]);
+}

@@ -273,6 +273,8 @@ struct Gone(Option<Vec<Vec<u8>>>);
 impl Gone {
     /// The most members that one SREM names.
     const AT_ONCE: usize = 1024;
+    /// A longer member has an SREM of its own. An append-only file holds no command of 4 GiB.
+    const SHARED_BYTES_MAX: usize = 1 << 20;
 
     fn note(&mut self, member: Element<'_>) {
         if let Some(gone) = &mut self.0 {
@@ -281,7 +283,9 @@ impl Gone {
     }
 
     fn record(self, cx: &mut DataContext<'_>, key: &[u8]) {
-        for members in self.0.unwrap_or_default().chunks(Gone::AT_ONCE) {
+        let gone = self.0.unwrap_or_default();
+        let runs = gone.chunk_by(|one, next| one.len().max(next.len()) <= Gone::SHARED_BYTES_MAX);
+        for members in runs.flat_map(|run| run.chunks(Gone::AT_ONCE)) {
             let words = [&b"SREM"[..], key].into_iter().chain(members.iter().map(Vec::as_slice));
             cx.journal_as(&words.collect::<Vec<_>>());
         }

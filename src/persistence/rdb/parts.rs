@@ -189,6 +189,8 @@ mod tests {
         let mut stream = Stream::default();
         let mut group = Group::new(StreamId::new(count as u64, 1), Some(count as i64));
         let (consumer, _) = group.consumer_or_new(b"consumer", 5);
+        // So no fact stands before the key.
+        group.consumer_mut(consumer).active_ms = 5;
         for number in 1..=count as u64 {
             let value = word(number as usize);
             let words = [&b"field"[..], &value].into_iter();

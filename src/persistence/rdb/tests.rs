@@ -217,6 +217,7 @@ fn load(bytes: &[u8], step: usize) -> (Keyspace, Vec<String>) {
                     let db = usize::try_from(record.db).unwrap();
                     assert!(keyspace.load(db, key, value, record.expiry, record.access));
                 }
+                Record::Aux { name, .. } if *name == *super::active_times::FACT.as_bytes() => {}
                 other => others.push(format!("{other:?}")),
             }
         }

@@ -214,7 +214,11 @@ impl World {
         assert!(self.first >= self.removed, "an acknowledged flush is undone");
         let mut next = self.first;
         for (place, file) in self.manifest.iter().enumerate() {
-            let is_whole = read_on(&self.disk.after_crash(*file, &mut self.random), &mut next);
+            let mut bytes = self.disk.after_crash(*file, &mut self.random);
+            // A failed fsync leaves a hole until its bytes are written again. Nothing from there on may have been promised.
+            let hole = bytes.iter().position(|byte| *byte == 0).filter(|_| self.disk.faults.failed_syncs > 0);
+            bytes.truncate(hole.unwrap_or(bytes.len()));
+            let is_whole = read_on(&bytes, &mut next) && hole.is_none();
             assert!(is_whole || place + 1 == self.manifest.len(), "file {file} is damaged, and another follows");
         }
         assert!(next >= self.promised, "{} commands were promised, and {next} are there", self.promised);

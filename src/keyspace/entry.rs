@@ -1,4 +1,4 @@
-//! One key with its value: a single allocation, at most 48 bytes for 16 + 16.
+//! One key with its value: a single allocation, of 40 bytes for 16 + 16.
 //!
 //! ```text
 //! offset  size  field
@@ -30,6 +30,7 @@ use bytes::Bytes;
 use super::hash::Hash;
 use super::object::Object;
 use super::value::{StringValue, Value};
+use crate::base::block_size::block_bytes;
 
 /// Bytes of the header, which every entry begins with.
 const HEADER_BYTES: usize = size_of::<Header>();
@@ -120,27 +121,21 @@ pub(super) fn fits_embedded(key_len: usize, value_len: usize) -> bool {
 const _: () = assert!(EMBEDDING_ENTRY_MAX_BYTES - HEADER_BYTES - EXPIRY_BYTES <= u8::MAX as usize);
 const _: () = assert!(size_of::<Header>() == 8 && align_of::<Bytes>() <= 8);
 
-/// `bytes` rounded up as the allocator would: multiples of 16 to 128, then four classes for each doubling.
-/// These are mimalloc's small and medium classes; with another allocator the rounding only costs slack.
+/// Up to here the size classes are the allocator's.
+const CLASSED_MAX_BYTES: usize = 4096;
+
+/// `bytes` rounded up to a block of the allocator. With another allocator than mimalloc the rounding only costs slack.
+#[inline]
 pub(super) fn size_class(bytes: usize) -> usize {
-    const FINE_MAX_BYTES: usize = 128;
-    const CLASSED_MAX_BYTES: usize = 4096;
-    if bytes <= FINE_MAX_BYTES {
-        bytes.next_multiple_of(16)
-    } else if bytes <= CLASSED_MAX_BYTES {
-        bytes.next_multiple_of(1 << ((bytes - 1).ilog2() - 2))
-    } else {
-        bytes.next_multiple_of(64)
-    }
+    if bytes <= CLASSED_MAX_BYTES { block_bytes(bytes) } else { bytes.next_multiple_of(64) }
 }
 
 /// What to ask for when a buffer that goes on growing needs so many bytes: the allocator's class, which costs nothing more,
 /// and for large ones a step that keeps the number of moves logarithmic.
 pub(super) fn room_for(bytes: usize) -> usize {
-    const CLASSED_MAX_BYTES: usize = 4096;
     const FINE_STEP_MIN_BYTES: usize = 128 * 1024;
     if bytes <= CLASSED_MAX_BYTES {
-        return size_class(bytes);
+        return size_class(bytes.next_multiple_of(16));
     }
     let steps_log2 = if bytes < FINE_STEP_MIN_BYTES { 2 } else { 3 };
     bytes.next_multiple_of(1 << ((bytes - 1).ilog2() - steps_log2))
@@ -597,14 +592,12 @@ mod tests {
     }
 
     #[test]
-    fn sixteen_and_sixteen_take_48_bytes_with_and_without_expiry() {
+    fn sixteen_and_sixteen_take_40_bytes_and_48_with_an_expiry() {
         let mut entry = EntryBox::new(&[b'k'; 16], NewValue::Embedded(&[b'v'; 16]), false, None, 0);
         assert_eq!(entry.borrow().header().used_bytes(16), 40);
-        assert_eq!(entry.borrow().allocated_bytes(), 48);
-        let before = entry.pointer;
+        assert_eq!(entry.borrow().allocated_bytes(), if cfg!(fine_blocks) { 40 } else { 48 });
         entry.set_expiry(Some(1));
         assert_eq!(entry.borrow().allocated_bytes(), 48);
-        assert_eq!(entry.pointer, before);
         assert_eq!(entry.borrow().key(), [b'k'; 16]);
         assert_eq!(bytes_of(&entry), [b'v'; 16]);
     }
@@ -612,11 +605,11 @@ mod tests {
     #[test]
     fn size_classes_match_the_allocator() {
         let classes = [
-            (1, 16),
+            (1, 8),
             (16, 16),
-            (17, 32),
-            (40, 48),
-            (49, 64),
+            (25, 32),
+            (41, 48),
+            (57, 64),
             (65, 80),
             (113, 128),
             (129, 160),

@@ -10,8 +10,10 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ops::Deref;
 
+use libmimalloc_sys::{mi_malloc, mi_realloc};
 use mimalloc::MiMalloc;
 
+use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
 
 thread_local! {
@@ -21,16 +23,13 @@ thread_local! {
 /// The counting allocator; `main` installs it.
 pub struct CountingAllocator;
 
-/// What the allocator really takes for a request: 16-byte steps up to 128, then eight steps per doubling.
-const fn size_class(bytes: usize) -> i64 {
-    if bytes <= 8 {
-        return 8;
-    }
-    if bytes <= 128 {
-        return ((bytes + 15) & !15) as i64;
-    }
-    let step = 1usize << (usize::BITS - (bytes - 1).leading_zeros() - 1).saturating_sub(2);
-    ((bytes + step - 1) & !(step - 1)) as i64
+/// Every block of mimalloc is aligned like this. Its functions that take an alignment are slower.
+const PLAIN_ALIGN: usize = 8;
+
+/// What a layout counts as. Its size is padded to its alignment, which gives it a block that is aligned.
+#[inline]
+const fn counted_layout(layout: Layout) -> i64 {
+    block_bytes(layout.pad_to_align().size()) as i64
 }
 
 /// Adds to this thread's balance, and returns it.
@@ -44,30 +43,44 @@ pub fn count(bytes: i64) -> i64 {
     counted.unwrap_or_default()
 }
 
-// SAFETY: every call is passed on to mimalloc unchanged; counting touches only a thread-local integer.
+// SAFETY: every call is passed on to mimalloc, for at least the size and the alignment that are asked for. Counting
+// touches only a thread-local integer.
 unsafe impl GlobalAlloc for CountingAllocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(size_class(layout.size()));
+        count(counted_layout(layout));
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.alloc(layout) }
+        unsafe {
+            match layout.align() {
+                ..=PLAIN_ALIGN => mi_malloc(layout.pad_to_align().size()).cast(),
+                _ => MiMalloc.alloc(layout.pad_to_align()),
+            }
+        }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        count(-size_class(layout.size()));
+        count(-counted_layout(layout));
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.dealloc(pointer, layout) }
+        unsafe { MiMalloc.dealloc(pointer, layout.pad_to_align()) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        count(size_class(layout.size()));
+        count(counted_layout(layout));
         // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        unsafe { MiMalloc.alloc_zeroed(layout.pad_to_align()) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        count(size_class(new_size) - size_class(layout.size()));
-        // SAFETY: the caller's contract is mimalloc's.
-        unsafe { MiMalloc.realloc(pointer, layout, new_size) }
+        // SAFETY: the caller vouches that the new size makes a layout. The rest of its contract is mimalloc's.
+        unsafe {
+            let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();
+            count(counted_layout(new) - counted_layout(layout));
+            match layout.align() {
+                ..=PLAIN_ALIGN => mi_realloc(pointer.cast(), new.size()).cast(),
+                _ => MiMalloc.realloc(pointer, layout.pad_to_align(), new.size()),
+            }
+        }
     }
 }
 
@@ -126,7 +139,7 @@ pub fn counted_list<T>(list: &Vec<T>) -> i64 {
 
 /// What an allocation of so many bytes counts as.
 pub fn counted(capacity: usize) -> i64 {
-    if capacity == 0 { 0 } else { size_class(capacity) }
+    if capacity == 0 { 0 } else { block_bytes(capacity) as i64 }
 }
 
 /// Takes the balance of a thread that has ended over.
@@ -197,19 +210,17 @@ mod tests {
     }
 
     #[test]
-    fn size_classes_are_mimalloc_s() {
-        // Below its alignment of 8 a block is not always of the smallest class; there are next to none of them.
-        for bytes in (9..4096).chain([5000, 9000, 20000]) {
-            let layout = Layout::from_size_align(bytes, 8).unwrap();
+    fn blocks_are_aligned_and_count_as_what_they_take() {
+        for (bytes, align) in (1..4096).chain([5000, 9000, 20000]).flat_map(|bytes| [1, 8, 16].map(|to| (bytes, to))) {
+            let layout = Layout::from_size_align(bytes, align).unwrap();
             // SAFETY: as above.
-            let usable = unsafe {
-                let block = MiMalloc.alloc(layout);
-                let usable = libmimalloc_sys::mi_usable_size(block.cast());
-                MiMalloc.dealloc(block, layout);
-                usable
-            };
-            let counted = size_class(bytes) as usize;
-            assert_eq!(counted, usable, "{bytes}");
+            unsafe {
+                let (block, counted) = measure(|| CountingAllocator.alloc(layout));
+                assert_eq!(counted as usize, libmimalloc_sys::mi_usable_size(block.cast()), "{layout:?}");
+                let grown = CountingAllocator.realloc(block, layout, bytes + 24);
+                assert!(block.addr() % align == 0 && grown.addr() % align == 0, "{layout:?}");
+                CountingAllocator.dealloc(grown, Layout::from_size_align(bytes + 24, align).unwrap());
+            }
         }
     }
 }

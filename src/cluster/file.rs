@@ -1,11 +1,11 @@
 //! nodes.conf on disk: locked while the node runs, replaced whole.
 //!
-//! Called when the node starts and whenever the cluster state has changed. Knows nothing of what the bytes mean. Writes are
-//! rare (an operator's command, a change of the topology) and wait for the disk.
+//! Called when the node starts and whenever the cluster state has changed. Of the bytes it only knows that empty lines
+//! mean nothing. Most writes are rare (an operator's command, a change of the topology) and wait for the disk.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use crate::base::folder;
@@ -14,12 +14,18 @@ use crate::base::folder;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How often another process may replace the file between our opening and locking it.
 const LOCK_ATTEMPTS: usize = 16;
+/// The kernel writes so much in one step: a process that is killed has written all of it or nothing.
+const PAGE_BYTES: usize = 4096;
+/// The empty lines that `replace` adds, so that the content can grow in place.
+const PADDING_BYTES: usize = 256;
 
 /// The file and the lock on it.
 pub struct NodesFile {
     path: PathBuf,
     /// Open so that the lock holds; always the file that stands under `path`.
-    _locked: File,
+    locked: File,
+    /// The length of the file with its padding, if `replace` may write over it.
+    padded_bytes: Option<usize>,
 }
 
 impl NodesFile {
@@ -37,7 +43,7 @@ impl NodesFile {
             if is_in_place(&file, &path) {
                 let content =
                     read(&mut file).map_err(|error| format!("Loading the cluster node config from {name}: {error}"))?;
-                return Ok((NodesFile { path, _locked: file }, content));
+                return Ok((NodesFile { path, locked: file, padded_bytes: None }, content));
             }
         }
         Err(format!("Impossible to lock {name}: it is being replaced again and again"))
@@ -53,12 +59,28 @@ impl NodesFile {
     }
 
     /// As `save`, without waiting for the disk: after the crash of a process the file has the new content, after that of the machine perhaps
-    /// the old.
+    /// the old. Empty lines may follow the content until the next `save`.
+    ///
+    /// A new file costs ten times as much as a write, and a reshard needs thousands. So a small file that `replace` has
+    /// made is overwritten in place. Its length never changes, and a file that `save` has made is never overwritten.
     ///
     /// # Errors
     /// When the system says so; the old content stays.
     pub fn replace(&mut self, content: &[u8]) -> io::Result<()> {
-        self.put(content, false)
+        let padded = |length: usize| [content, &[b'\n'; PAGE_BYTES][content.len()..length]].concat();
+        if let Some(length) = self.padded_bytes.filter(|length| content.len() <= *length)
+            && is_in_place(&self.locked, &self.path)
+            && self.locked.write_all_at(&padded(length), 0).is_ok()
+        {
+            return Ok(());
+        }
+        let length = content.len() + PADDING_BYTES;
+        if length > PAGE_BYTES {
+            return self.put(content, false);
+        }
+        self.put(&padded(length), false)?;
+        self.padded_bytes = Some(length);
+        Ok(())
     }
 
     fn put(&mut self, content: &[u8], is_synced: bool) -> io::Result<()> {
@@ -71,7 +93,7 @@ impl NodesFile {
         });
         match written {
             Ok(file) => {
-                self._locked = file;
+                (self.locked, self.padded_bytes) = (file, None);
                 Ok(())
             }
             Err(error) => {
@@ -175,6 +197,27 @@ mod tests {
         assert!(refused(&folder.file()));
         drop(file);
         assert!(!refused(&folder.file()));
+    }
+
+    #[test]
+    fn only_a_small_file_that_is_not_saved_yet_is_overwritten_in_place() {
+        let folder = Folder::new("in-place");
+        let (mut file, _) = NodesFile::open(&folder.file()).unwrap();
+        // Whether the content has gone into the file that was there.
+        let replace = |file: &mut NodesFile, length: usize| {
+            let (before, content) = (File::open(folder.file()).unwrap(), vec![b'x'; length]);
+            file.replace(&content).unwrap();
+            assert_eq!(std::fs::read(folder.file()).unwrap().trim_ascii_end(), content);
+            is_in_place(&before, &file.path)
+        };
+        let lengths = [100, 100 + PADDING_BYTES, 1, 101 + PADDING_BYTES, PAGE_BYTES, PAGE_BYTES, 10, 20];
+        let expected = [false, true, true, false, false, false, false, true];
+        assert_eq!(lengths.map(|length| replace(&mut file, length)), expected);
+        file.save(b"saved").unwrap();
+        assert_eq!(std::fs::read(folder.file()).unwrap(), b"saved");
+        assert!(!replace(&mut file, 1));
+        std::fs::remove_dir_all(&folder.0).unwrap();
+        assert!(file.replace(b"x").is_err(), "a file that has no name any more keeps nothing");
     }
 
     #[test]

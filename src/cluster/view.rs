@@ -166,8 +166,13 @@ impl ClusterView {
     /// Says whose each slot is: `names[owners[slot]]`, nobody where that names none.
     pub fn assign_all(&mut self, owners: &[u16; SLOTS_COUNT], names: &[Option<ViewNode>]) {
         assert!(self.open.is_empty(), "slots are assigned before they are opened");
-        for (node, owner) in self.nodes.iter_mut().zip(owners) {
-            *node = names.get(usize::from(*owner)).copied().flatten().unwrap_or(ViewNode::NOBODY);
+        let name = |owner: &u16| names.get(usize::from(*owner)).copied().flatten().unwrap_or(ViewNode::NOBODY);
+        // Neighbours mostly have the same owner.
+        for (nodes, owners) in self.nodes.as_chunks_mut::<64>().0.iter_mut().zip(owners.as_chunks::<64>().0) {
+            match *owners == [owners[0]; 64] {
+                true => nodes.fill(name(&owners[0])),
+                false => *nodes = owners.each_ref().map(name),
+            }
         }
     }
 

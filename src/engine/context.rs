@@ -24,7 +24,7 @@ pub struct Context<'a> {
     pub core: &'a mut Core,
     pub caller: Caller,
     pub reply: Reply<'a>,
-    /// The slot that the gate has computed. In cluster mode, all keys of a command have the same one.
+    /// The slot of all keys of the command, if the gate has computed it. In cluster mode it always has.
     pub slot: Option<Slot>,
     /// The handler has told the journal what to record, so the request itself is not recorded.
     pub(super) is_recorded: bool,
@@ -56,7 +56,7 @@ impl<'a> Context<'a> {
     }
 
     /// The part of this context that a data command may use.
-    #[inline]
+    #[inline(always)]
     pub fn data(&mut self) -> DataContext<'_> {
         let core = &mut *self.core;
         DataContext {

@@ -15,6 +15,7 @@ use super::blocking::{Blocked, Wait};
 use super::client::{Client, CloseReason};
 use super::journal::{Journal, JournalReader};
 use super::key_moves::KeyMoves;
+use super::keys::likely_key;
 use super::latency::LatencyEvents;
 use super::memory_limit::Ledger;
 use super::migration::{MigrationView, Order};
@@ -426,19 +427,19 @@ impl Core {
         self.keyspace.expires_nothing
     }
 
-    /// Loads the keys of the next requests into the CPU's cache. Assumes that the first argument is the key, or the
-    /// third for scripts. This is right for nearly all pipelined commands, and harmless otherwise.
+    /// Loads the likely keys of the next requests into the CPU's cache. A wrong guess is harmless.
     pub fn prefetch<'k>(&self, db: usize, requests: impl Iterator<Item = Args<'k>>) {
-        let mut keys = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
-        let mut count = 0;
-        let is_script = |name: &[u8; 4]| name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal");
-        let key_at =
-            |args: &Args<'_>| if args.len() > 3 && args[0].first_chunk().is_some_and(is_script) { 3 } else { 1 };
-        for bytes in requests.filter_map(|args| args.get(key_at(&args))).take(LOOKAHEAD_MAX) {
-            keys[count] = Key::new(bytes);
-            count += 1;
-        }
-        self.keyspace.prefetch(db, &keys[..count]);
+        self.prefetch_keys(db, requests.filter_map(|args| likely_key(&args)).map(Key::new));
+    }
+
+    /// Loads these keys into the CPU's cache, as far as this core owns them. At most [`LOOKAHEAD_MAX`] are taken.
+    #[inline]
+    pub fn prefetch_keys<'k>(&self, db: usize, keys: impl Iterator<Item = Key<'k>>) {
+        let owns_all = self.facts.cores_count == 1;
+        let own = keys.filter(|key| owns_all || self.owners.owner(key.slot) == self.id);
+        let mut taken = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
+        let count = taken.iter_mut().zip(own).map(|(place, key)| *place = key).count();
+        self.keyspace.prefetch(db, &taken[..count]);
     }
 
     /// Returns a client if it is on this core and still exists. `ClientRef`s may also refer to clients of other cores.

@@ -75,7 +75,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 }
 
 /// Calls the handler of a command that runs on one core, with the context that its row names.
-#[inline]
+#[inline(always)]
 fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
     match call.command.spec().run {
         Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
@@ -197,7 +197,7 @@ fn write_error(core: &mut Core, error: &CommandError, is_counted: bool, output: 
 }
 
 /// Calls the handler and updates the statistics. `spent_ns` is the time that the call has taken before.
-#[inline]
+#[inline(always)]
 fn timed(
     core: &mut Core,
     call: &Call<'_>,

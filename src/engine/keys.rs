@@ -15,12 +15,7 @@ pub fn for_each_key(
     args: &Args<'_>,
     visit: &mut dyn FnMut(&[u8]) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    for index in key_indexes(spec, args)? {
-        if let Some(key) = args.get(index) {
-            visit(key)?;
-        }
-    }
-    Ok(())
+    indexes(spec, args)?.try_for_each(|index| visit(&args[index]))
 }
 
 /// Reads the number of keys from the argument at `count_at`. Digits count up to the first other character, as in C's
@@ -35,39 +30,54 @@ pub fn keys_count(args: &Args<'_>, count_at: usize) -> Option<usize> {
 }
 
 /// Returns the argument indexes of the command's keys. No index is past the end.
+///
+/// # Errors
+/// That of the row's key finder, if the arguments are invalid.
 pub fn key_indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<Vec<usize>, CommandError> {
-    let count = args.len();
-    let mut indexes = match spec.keys {
-        Keys::None | Keys::SlotNumber(_) => Vec::new(),
-        Keys::At(at, _) => vec![at],
-        Keys::Pair(at, _, _) => vec![at, at + 1],
+    indexes(spec, args).map(Iterator::collect)
+}
+
+/// Like [`key_indexes`]. It allocates only for rows that have a key finder.
+///
+/// # Errors
+/// That of the row's key finder, if the arguments are invalid.
+pub fn indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<impl Iterator<Item = usize> + use<>, CommandError> {
+    let (count, mut found) = (args.len(), Vec::new());
+    let counted = |count_at: usize| count_at + 1..count_at + 1 + keys_count(args, count_at).unwrap_or(0);
+    // One key, and then every so many of a range.
+    let (first, range, step) = match spec.keys {
+        Keys::None | Keys::SlotNumber(_) => (None, 0..0, 1),
+        Keys::At(at, _) => (Some(at), 0..0, 1),
+        Keys::Pair(at, _, _) => (None, at..at + 2, 1),
         Keys::Range { first, last, step, .. } => {
             let last = if last < 0 { count as isize + last } else { last };
-            (first..=last.max(0) as usize).step_by(step).collect()
+            (None, first..last.max(0) as usize + 1, step)
         }
-        Keys::Into(at, _) => (at..count).collect(),
-        Keys::Counted { count_at, .. } => {
-            let first = count_at + 1;
-            (first..first + keys_count(args, count_at).unwrap_or(0)).collect()
-        }
+        Keys::Into(at, _) => (None, at..count, 1),
+        Keys::Counted { count_at, .. } => (None, counted(count_at), 1),
         Keys::IntoCounted { into, count_at } => {
-            let (first, keys_count) = (count_at + 1, keys_count(args, count_at).unwrap_or(0));
-            let into = (keys_count > 0).then_some(into);
-            into.into_iter().chain(first..first + keys_count).collect()
+            let sources = counted(count_at);
+            ((!sources.is_empty()).then_some(into), sources, 1)
         }
         // Redis searches from the same index for all of these commands, whatever their key specification says.
-        Keys::AndStore { .. } => std::iter::once(1).chain(stored_key(args, STORE_FROM)).collect(),
+        Keys::AndStore { .. } => (Some(1), stored_key(args, STORE_FROM).map_or(0..0, |at| at..at + 1), 1),
         Keys::AtAndFound { finder, .. }
         | Keys::Behind { finder, .. }
         | Keys::AtOrBehind { finder, .. }
         | Keys::Found { finder, .. } => {
-            let mut found = Vec::new();
             finder(args, &mut found)?;
-            found
+            (None, 0..0, 1)
         }
     };
-    indexes.retain(|index| *index < count);
-    Ok(indexes)
+    Ok(first.into_iter().chain(range.step_by(step)).chain(found).filter(move |index| *index < count))
+}
+
+/// The argument that is most likely a key, without a look at the command's row: the first one, or the third for
+/// scripts. This is right for nearly all pipelined commands.
+#[inline(always)]
+pub fn likely_key<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
+    let is_script = |name: &[u8; 4]| name.eq_ignore_ascii_case(b"eval") || name.eq_ignore_ascii_case(b"fcal");
+    args.get(if args.len() > 3 && args[0].first_chunk().is_some_and(is_script) { 3 } else { 1 })
 }
 
 /// What the request does with the key at `index`, which [`key_indexes`] has returned.

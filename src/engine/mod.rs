@@ -11,6 +11,7 @@ pub mod blocking;
 pub mod client;
 pub mod context;
 pub mod core;
+pub mod durations;
 pub mod error;
 mod events;
 pub mod execute;

@@ -1,14 +1,11 @@
 //! What a core counts: calls per command, errors per code, traffic. Merged over cores when INFO asks.
 
 use hashbrown::HashMap;
-use hdrhistogram::Histogram;
 
 use super::accounts::log::Reason;
+use super::durations::Durations;
 use super::table::CommandId;
 
-/// Durations are kept from 1 ns to 1 s with two significant digits.
-const LATENCY_MAX_NS: u64 = 1_000_000_000;
-const LATENCY_DIGITS: u8 = 2;
 /// INFO lists at most this many different error codes, as Redis does (errorstats are switched off beyond).
 const ERROR_CODES_MAX: usize = 128;
 /// What is longer is no code (Redis looks for the blank in the first 32 bytes, the sign included).
@@ -23,8 +20,8 @@ pub struct CommandStats {
     pub rejected: u64,
     /// Ran and answered an error.
     pub failed: u64,
-    /// Durations in ns; made on the first call while latency-tracking is on.
-    pub latency: Option<Box<Histogram<u32>>>,
+    /// Made on the first call while latency-tracking is on.
+    pub latency: Option<Box<Durations>>,
 }
 
 impl CommandStats {
@@ -35,9 +32,7 @@ impl CommandStats {
         self.failed += other.failed;
         if let Some(theirs) = &other.latency {
             match &mut self.latency {
-                Some(ours) => {
-                    let _ = ours.add(theirs.as_ref()); // same bounds on both sides: cannot fail
-                }
+                Some(ours) => ours.add(theirs),
                 None => self.latency = Some(theirs.clone()),
             }
         }
@@ -222,7 +217,7 @@ impl CoreStats {
     }
 
     /// Counts one finished call. `track` is latency-tracking.
-    #[inline]
+    #[inline(always)]
     pub fn called(&mut self, command: CommandId, duration_ns: u64, failed: bool, track: bool) {
         self.commands_processed += 1;
         self.commands_ns += duration_ns;
@@ -231,11 +226,7 @@ impl CoreStats {
         stats.duration_ns += duration_ns;
         stats.failed += failed as u64;
         if track {
-            let latency = stats.latency.get_or_insert_with(|| {
-                let histogram = Histogram::new_with_bounds(1, LATENCY_MAX_NS, LATENCY_DIGITS);
-                Box::new(histogram.expect("constant bounds are valid"))
-            });
-            latency.saturating_record(duration_ns.max(1));
+            stats.latency.get_or_insert_with(Durations::new).record(duration_ns);
         }
     }
 

@@ -3,27 +3,41 @@
 //! `rename-command` gives commands other names, or none, for whoever sends requests. What files and the streams of other nodes have is
 //! found under the old names too: nodes write those for what they record in other words than their clients'.
 
+use std::fmt;
 use std::sync::OnceLock;
 
 use super::spec::{CATEGORIES, CommandSpec};
 use crate::config::{Config, ConfigError};
 use crate::resp::Args;
 
-/// A command's place in the table; stable for the life of the process.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CommandId(u16);
+/// A command: its row, and the row's place in the table. Stable for the life of the process.
+#[derive(Clone, Copy)]
+pub struct CommandId(&'static (usize, &'static CommandSpec));
 
 impl CommandId {
+    /// The place of the row, from 0.
+    #[inline]
     pub const fn index(self) -> usize {
-        self.0 as usize
+        self.0.0
     }
 
-    pub const fn from_index(index: usize) -> CommandId {
-        CommandId(index as u16)
+    #[inline]
+    pub const fn spec(self) -> &'static CommandSpec {
+        self.0.1
     }
+}
 
-    pub fn spec(self) -> &'static CommandSpec {
-        table().rows[self.index()]
+impl PartialEq for CommandId {
+    fn eq(&self, other: &CommandId) -> bool {
+        self.index() == other.index()
+    }
+}
+
+impl Eq for CommandId {}
+
+impl fmt::Debug for CommandId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(self.spec().name)
     }
 }
 
@@ -32,7 +46,8 @@ pub type Families = &'static [&'static [CommandSpec]];
 
 /// All rows and their names.
 pub struct CommandTable {
-    rows: Vec<&'static CommandSpec>,
+    /// Each row with its index. They live as long as the process.
+    rows: &'static [(usize, &'static CommandSpec)],
     names: Names,
     /// The names that the rows have, where some commands were given others.
     own_names: Option<Names>,
@@ -52,7 +67,7 @@ struct Names {
 
 /// A lower-case name and its length in three words: compared without a loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct NameKey([u64; 3]);
+struct NameKey(u64, u64, u64);
 
 /// Commands of Redis 7.2 that are not here. `rename-command` takes them as well: files that harden a node turn them off.
 const ABSENT: [&str; 1] = ["module"];
@@ -61,34 +76,38 @@ const ABSENT: [&str; 1] = ["module"];
 const NAME_BYTES_MAX: usize = 23;
 
 impl NameKey {
-    #[inline]
+    /// For a name of one to eight bytes.
+    #[inline(always)]
+    fn of_short(name: &[u8]) -> Option<NameKey> {
+        short_word(name).map(|word| NameKey(lower(word), 0, (name.len() as u64) << 56))
+    }
+
     fn new(name: &[u8]) -> Option<NameKey> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return None;
         }
-        let length = (name.len() as u64) << 56;
-        if let Some(word) = short_word(name) {
-            return Some(NameKey([lower(word), 0, length]));
+        if let Some(key) = NameKey::of_short(name) {
+            return Some(key);
         }
+        let length = (name.len() as u64) << 56;
         let mut bytes = [0u8; NAME_BYTES_MAX + 1];
         bytes[..name.len()].copy_from_slice(name);
         let word = |at: usize| {
             let eight: [u8; 8] = bytes[at..at + 8].try_into().expect("eight bytes");
             lower(u64::from_le_bytes(eight))
         };
-        let words = [word(0), word(8), word(16) | length];
-        Some(NameKey(words))
+        Some(NameKey(word(0), word(8), word(16) | length))
     }
 
     #[inline]
     fn hash(self) -> usize {
-        let mixed = self.0[0] ^ self.0[1].rotate_left(21) ^ self.0[2].rotate_left(42);
+        let mixed = self.0 ^ self.1.rotate_left(21) ^ self.2.rotate_left(42);
         (mixed.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as usize
     }
 }
 
 /// A name of one to eight bytes in one word, without a loop: two reads that overlap.
-#[inline]
+#[inline(always)]
 fn short_word(name: &[u8]) -> Option<u64> {
     let half = |at: usize| -> Option<u64> {
         let four: [u8; 4] = name.get(at..at + 4)?.try_into().ok()?;
@@ -133,9 +152,16 @@ impl Names {
         Names { index, long }
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, name: &[u8]) -> Option<CommandId> {
-        let Some(key) = NameKey::new(name) else { return self.find_long(name) };
+        match NameKey::of_short(name) {
+            Some(key) => self.find_key(key),
+            None => self.find_long(name),
+        }
+    }
+
+    #[inline(always)]
+    fn find_key(&self, key: NameKey) -> Option<CommandId> {
         let mask = self.index.len() - 1;
         let mut at = key.hash() & mask;
         while let Some((other, id)) = self.index[at] {
@@ -147,21 +173,24 @@ impl Names {
         None
     }
 
-    #[cold]
+    #[inline(never)]
     fn find_long(&self, name: &[u8]) -> Option<CommandId> {
-        self.long.iter().find(|(long, _)| long.eq_ignore_ascii_case(name)).map(|(_, id)| *id)
+        match NameKey::new(name) {
+            Some(key) => self.find_key(key),
+            None => self.long.iter().find(|(long, _)| long.eq_ignore_ascii_case(name)).map(|(_, id)| *id),
+        }
     }
 }
 
 impl CommandTable {
     fn new(families: Families) -> CommandTable {
-        let rows: Vec<&'static CommandSpec> = families.iter().flat_map(|family| family.iter()).collect();
-        let names = Names::new(&names_of(&rows));
+        let rows = &*Vec::from_iter(families.iter().copied().flatten().enumerate()).leak();
+        let names = Names::new(&names_of(rows));
         let mut categories: Vec<_> = CATEGORIES.iter().map(|name| (*name, Vec::new())).collect();
-        for (index, row) in rows.iter().enumerate() {
-            let own = row.categories();
+        for id in rows.iter().map(CommandId) {
+            let own = id.spec().categories();
             let lists = categories.iter_mut().filter(|(name, _)| own.contains(name));
-            lists.for_each(|(_, list)| list.push(CommandId::from_index(index)));
+            lists.for_each(|(_, list)| list.push(id));
         }
         CommandTable { rows, names, own_names: None, renamed: Vec::new(), categories }
     }
@@ -171,7 +200,7 @@ impl CommandTable {
     /// # Errors
     /// Which pair is wrong, and why.
     fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<(), (usize, &'static str)> {
-        let present = names_of(&self.rows).into_iter().map(|(name, id)| (name, Some(id)));
+        let present = names_of(self.rows).into_iter().map(|(name, id)| (name, Some(id)));
         let mut names: Vec<_> = present.chain(ABSENT.map(|name| (name.into(), None))).collect();
         let place_of = |names: &[(Vec<u8>, Option<CommandId>)], name: &[u8]| {
             names.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
@@ -196,7 +225,7 @@ impl CommandTable {
     }
 
     /// The row of a top-level command, in any case of letters.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, name: &[u8]) -> Option<CommandId> {
         self.names.find(name)
     }
@@ -207,7 +236,7 @@ impl CommandTable {
     pub fn find_for_nodes(&self, name: &[u8], sub: Option<&[u8]>) -> Option<CommandId> {
         let command = self.own_names.as_ref()?.find(name)?;
         let sub = self.find_sub(command, sub?)?;
-        (self.rows[sub.index()].name == "cluster|syncslots").then_some(command)
+        (sub.spec().name == "cluster|syncslots").then_some(command)
     }
 
     /// The row of a command, or sub-command, that a file or another node's stream has, its name first.
@@ -222,7 +251,7 @@ impl CommandTable {
     /// The name by which clients know a command: its own, or the one it was given, which may be empty.
     pub fn name_of(&self, command: CommandId) -> &[u8] {
         let renamed = self.renamed.iter().find(|(renamed, _)| *renamed == command);
-        renamed.map_or(self.rows[command.index()].name.as_bytes(), |(_, name)| name)
+        renamed.map_or(command.spec().name.as_bytes(), |(_, name)| name)
     }
 
     /// The row of `container|sub`; rows of one container stand together behind it.
@@ -230,9 +259,9 @@ impl CommandTable {
         let name = container.spec().name;
         self.rows[container.index() + 1..]
             .iter()
-            .map_while(|row| row.sub_name().filter(|(parent, _)| *parent == name))
+            .map_while(|(_, row)| row.sub_name().filter(|(parent, _)| *parent == name))
             .position(|(_, own)| own.as_bytes().eq_ignore_ascii_case(sub))
-            .map(|offset| CommandId((container.index() + 1 + offset) as u16))
+            .map(|offset| CommandId(&self.rows[container.index() + 1 + offset]))
     }
 
     /// `container|sub` or a plain name, as COMMAND INFO and LATENCY HISTOGRAM take them.
@@ -266,7 +295,7 @@ impl CommandTable {
 
     /// Every row, containers before their sub-commands.
     pub fn rows(&self) -> impl Iterator<Item = (CommandId, &'static CommandSpec)> + '_ {
-        self.rows.iter().enumerate().map(|(index, row)| (CommandId(index as u16), *row))
+        self.rows.iter().map(|row| (CommandId(row), row.1))
     }
 
     /// The commands that clients can call, without sub-commands.
@@ -279,12 +308,8 @@ impl CommandTable {
     pub fn subcommands(&self, container: CommandId) -> impl Iterator<Item = (CommandId, &'static CommandSpec)> + '_ {
         let name = container.spec().name;
         let is_container = container.spec().run.is_container();
-        let first = container.index() + 1;
-        self.rows[first..]
-            .iter()
-            .take_while(move |row| is_container && row.sub_name().is_some_and(|(parent, _)| parent == name))
-            .enumerate()
-            .map(move |(offset, row)| (CommandId((first + offset) as u16), *row))
+        let behind = self.rows().skip(container.index() + 1);
+        behind.take_while(move |(_, row)| is_container && row.sub_name().is_some_and(|(parent, _)| parent == name))
     }
 
     pub fn len(&self) -> usize {
@@ -297,9 +322,9 @@ impl CommandTable {
 }
 
 /// The names that the rows have.
-fn names_of(rows: &[&'static CommandSpec]) -> Vec<(Vec<u8>, CommandId)> {
-    let named = |(position, row): (usize, &&CommandSpec)| (row.name.as_bytes().to_vec(), CommandId(position as u16));
-    rows.iter().enumerate().filter(|(_, row)| row.sub_name().is_none()).map(named).collect()
+fn names_of(rows: &'static [(usize, &'static CommandSpec)]) -> Vec<(Vec<u8>, CommandId)> {
+    let top_level = rows.iter().map(CommandId).filter(|id| id.spec().sub_name().is_none());
+    top_level.map(|id| (id.spec().name.as_bytes().to_vec(), id)).collect()
 }
 
 static TABLE: OnceLock<CommandTable> = OnceLock::new();

@@ -32,6 +32,8 @@ const CAPACITIES: [u16; 34] = [
 
 /// Words that a search compares at once.
 const WINDOW_WORDS: usize = 16;
+/// The same in a bucket that has fewer.
+const SMALL_WINDOW_WORDS: usize = 8;
 
 const ADDRESS_BITS: u32 = 48;
 const ADDRESS_MASK: usize = (1 << ADDRESS_BITS) - 1;
@@ -99,7 +101,7 @@ fn agreeing_words(window: &[Word; WINDOW_WORDS], tag: u16) -> u64 {
 
 /// A hint that the cache line at `pointer` will be needed; the address need not be valid.
 #[inline]
-fn prefetch(pointer: *const u8) {
+pub(super) fn prefetch(pointer: *const u8) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: SSE is part of x86-64, and a prefetch never faults.
     unsafe {
@@ -195,10 +197,26 @@ impl Bucket {
             if window[0].tag() < tag && window[WINDOW_WORDS - 1].tag() > tag {
                 return None;
             }
+        } else if let Some(index) = self.guess_in_small(tag)
+            && matches(self.entry_of(words[index]))
+        {
+            return Some(index);
         }
         let first = self.lower_bound(tag);
         let agreeing = words[first..].iter().take_while(|word| word.tag() == tag);
         (first..).zip(agreeing).find(|(_, word)| matches(self.entry_of(**word))).map(|(index, _)| index)
+    }
+
+    /// The index of a word with this tag, if it is near its likely place. It takes no branch that depends on the words: in
+    /// a small bucket, a search loop ends where the processor cannot foresee it.
+    #[inline]
+    fn guess_in_small(&self, tag: u16) -> Option<usize> {
+        let words = self.words();
+        let last = words.len().checked_sub(1)?;
+        let first = self.likely_index(tag).saturating_sub(SMALL_WINDOW_WORDS / 2);
+        let below = (first..first + SMALL_WINDOW_WORDS - 1).filter(|index| words[last.min(*index)].tag() < tag).count();
+        let index = last.min(first + below);
+        (words[index].tag() == tag).then_some(index)
     }
 
     /// The words around the place where `tag` is likely to stand, and the index of the first; `None` in a small bucket.

@@ -314,6 +314,7 @@ impl Keyspace {
         for (key, (hash, table)) in keys.iter().zip(&mut found) {
             *hash = self.hasher.hash(key.bytes);
             *table = database.table(key.slot.index());
+            table.inspect(|table| bucket::prefetch(std::ptr::from_ref(*table).cast()));
         }
         for (hash, table) in found.iter().take(keys.len()) {
             if let Some(table) = table {
@@ -505,24 +506,25 @@ impl Keyspace {
     }
 
     /// Like [`Keyspace::locate`], for readers. With `keeps_expired`, they leave an expired key where it is.
-    #[inline]
+    #[inline(always)]
     fn look(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
-        if !self.keeps_expired {
-            return self.locate(db, key, hash);
-        }
-        let table = self.databases[db].table(key.slot.index())?;
-        let place = table.find(hash, key.bytes)?;
-        let expired = table.entry(place).expiry().is_some_and(|expiry| self.is_due(expiry));
-        (!expired).then_some(place)
+        self.find(db, key, hash, !self.keeps_expired)
     }
 
     /// Finds a key that has not expired. Removes it if it has.
-    #[inline]
+    #[inline(always)]
     fn locate(&mut self, db: usize, key: Key<'_>, hash: u64) -> Option<EntryPlace> {
+        self.find(db, key, hash, true)
+    }
+
+    #[inline(always)]
+    fn find(&mut self, db: usize, key: Key<'_>, hash: u64, removes_expired: bool) -> Option<EntryPlace> {
         let table = self.databases[db].table(key.slot.index())?;
         let place = table.find(hash, key.bytes)?;
         if table.entry(place).expiry().is_some_and(|expiry| self.is_due(expiry)) {
-            self.expire(db, key, place);
+            if removes_expired {
+                self.expire(db, key, place);
+            }
             return None;
         }
         Some(place)
@@ -540,7 +542,7 @@ impl Keyspace {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn touch(&mut self, db: usize, key: Key<'_>, place: EntryPlace) {
         if self.no_touch {
             return;

@@ -17,6 +17,7 @@ impl Span {
 
     /// # Panics
     /// From 4 GiB on: requests end at `REQUEST_BYTES_MAX`, and who reads files looks before.
+    #[inline]
     pub fn of(start: usize, length: usize) -> Span {
         assert!(start < Span::LARGE as usize && length < Span::LARGE as usize);
         Span { start: start as u32, length: length as u32 }
@@ -140,7 +141,18 @@ impl ArgsBuf {
         self.large.iter().map(Bytes::len).chain(lists).chain([self.data.capacity()])
     }
 
+    /// Removes all arguments. Up to `kept_bytes` of memory stay for the next ones.
+    pub fn clear(&mut self, kept_bytes: usize) {
+        if self.allocations().sum::<usize>() > kept_bytes {
+            *self = ArgsBuf::default();
+        }
+        self.data.clear();
+        self.spans.clear();
+        self.large.clear();
+    }
+
     /// Appends an argument.
+    #[inline]
     pub fn push(&mut self, bytes: &[u8]) {
         self.spans.push(Span::of(self.data.len(), bytes.len()));
         self.data.extend_from_slice(bytes);

@@ -178,7 +178,14 @@ impl ReplyBuffer {
             .take(max)
     }
 
+    /// All bytes, if they are in the tail. They are unless there are many, or some are shared.
+    #[inline]
+    pub fn as_slice(&self) -> Option<&[u8]> {
+        self.pieces.is_empty().then(|| &self.tail[self.taken..])
+    }
+
     /// Drops `count` bytes from the front.
+    #[inline]
     pub fn advance(&mut self, mut count: usize) {
         assert!(count <= self.length);
         self.length -= count;
@@ -203,6 +210,7 @@ impl ReplyBuffer {
     }
 
     /// Moves `count` bytes from the front to the end of `other`; shared pieces stay shared.
+    #[inline]
     pub fn drain_into(&mut self, other: &mut ReplyBuffer, mut count: usize) {
         assert!(count <= self.length);
         if self.pieces.is_empty() {

@@ -1,7 +1,9 @@
 //! A few requests read ahead of running them, so that the keys of all of them can be fetched into the cache at once.
 
+use std::ops::Range;
+
 use super::args::{Args, Span};
-use super::request::{Parse, RequestLimits, RequestParser};
+use super::request::{LARGE_BYTES_MIN, Parse, RequestLimits, RequestParser};
 
 /// Requests read ahead at most: as many keys as the processor can wait for at a time, and some.
 pub const LOOKAHEAD_MAX: usize = 16;
@@ -9,11 +11,15 @@ pub const LOOKAHEAD_MAX: usize = 16;
 /// Requests of very many arguments are rare: a table for more is not kept.
 const SPANS_KEPT: usize = 1024 * LOOKAHEAD_MAX;
 
+/// The largest number that [`small_number`] reads.
+const SMALL_NUMBER_MAX: usize = 9999;
+const _: () = assert!(SMALL_NUMBER_MAX < LARGE_BYTES_MIN);
+
 /// Requests that lie whole in one buffer, small arguments only. Reused from call to call.
 #[derive(Default)]
 pub struct Lookahead {
-    /// Where each request begins in the data, and where its spans end.
-    requests: Vec<(usize, usize)>,
+    /// Where each request begins in the data, and which spans are its own.
+    requests: Vec<(usize, Range<usize>)>,
     spans: Vec<Span>,
 }
 
@@ -43,13 +49,23 @@ impl Lookahead {
         if self.spans.capacity() > SPANS_KEPT {
             self.spans = Vec::new();
         }
+        let allows_small = limits.authenticated && limits.bulk_bytes_max >= SMALL_NUMBER_MAX as u64;
         while self.requests.len() < count {
+            let before = self.spans.len();
+            if allows_small && !parser.has_begun() {
+                if let Some(bytes) = small_request(&data[*at..], &mut self.spans) {
+                    self.requests.push((*at, before..self.spans.len()));
+                    *at += bytes;
+                    continue;
+                }
+                self.spans.truncate(before);
+            }
             match parser.parse(&data[*at..], limits) {
                 Parse::Request { bytes } => {
                     let Some(spans) = parser.plain_spans() else { return Stopped::Single { bytes } };
                     if !spans.is_empty() {
                         self.spans.extend_from_slice(spans);
-                        self.requests.push((*at, self.spans.len()));
+                        self.requests.push((*at, before..self.spans.len()));
                     }
                     parser.next();
                     *at += bytes;
@@ -68,14 +84,83 @@ impl Lookahead {
         self.requests.is_empty()
     }
 
-    /// The arguments of each request, in order.
-    #[inline]
-    pub fn requests<'a>(&'a self, data: &'a [u8]) -> impl Iterator<Item = Args<'a>> + 'a {
-        let mut begin = 0;
-        self.requests.iter().map(move |(start, end)| {
-            let spans = &self.spans[begin..*end];
-            begin = *end;
-            Args::from_parts(&data[*start..], spans, &[])
-        })
+    /// The arguments of one request. `data` is what `fill` was given.
+    ///
+    /// # Panics
+    /// There are not so many requests.
+    #[inline(always)]
+    pub fn request<'a>(&'a self, place: usize, data: &'a [u8]) -> Args<'a> {
+        let (start, spans) = self.requests[place].clone();
+        Args::from_parts(&data[start..], &self.spans[spans], &[])
+    }
+}
+
+/// Reads the most common kind of request: an array that is complete, and whose numbers are small. Appends its spans, and
+/// returns its length. For everything else it returns `None`, and the parser reads the same bytes.
+#[inline(always)]
+fn small_request(data: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
+    let (count, mut rest) = small_number(data, b'*').filter(|(count, _)| *count > 0)?;
+    for _ in 0..count {
+        let (length, behind) = small_number(rest, b'$')?;
+        // The two bytes after the argument are passed over unread, as in Redis.
+        rest = behind.get(length + 2..)?;
+        spans.push(Span::of(data.len() - behind.len(), length));
+    }
+    Some(data.len() - rest.len())
+}
+
+/// Reads a line of `mark` and a number of one to four digits. Returns the number, and what follows the line.
+#[inline(always)]
+fn small_number(data: &[u8], mark: u8) -> Option<(usize, &[u8])> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    match *data.strip_prefix(&[mark])? {
+        [a @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((digit(a), rest)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', ref rest @ ..] => {
+            let two = digit(a) * 10 + digit(b);
+            match *rest {
+                [b'\r', b'\n', ref rest @ ..] => Some((two, rest)),
+                [c @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((two * 10 + digit(c), rest)),
+                [c @ b'0'..=b'9', d @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => {
+                    Some((two * 100 + digit(c) * 10 + digit(d), rest))
+                }
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::resp::write_request;
+
+    const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 512 << 20, authenticated: true };
+
+    proptest! {
+        #[test]
+        fn the_parser_agrees_with_every_small_request(
+            lengths in prop::collection::vec(prop_oneof![0usize..12, 98usize..102, 998usize..1002, 9998usize..10_002], 0..12),
+            changes in prop::collection::vec((0usize..60, prop::sample::select(b"01239$*-+ \r\n\0".to_vec())), 0..3),
+            missing in prop_oneof![3 => Just(0), 1 => 0usize..8],
+        ) {
+            let (words, mut data): (Vec<_>, _) = (lengths.iter().map(|length| vec![b'7'; *length]).collect(), Vec::new());
+            write_request(&mut data, words.iter().map(Vec::as_slice));
+            changes.iter().for_each(|(at, byte)| data.get_mut(*at).into_iter().for_each(|old| *old = *byte));
+            data.truncate(data.len().saturating_sub(missing));
+            let (mut spans, mut parser) = (Vec::new(), RequestParser::new());
+            match small_request(&data, &mut spans) {
+                Some(bytes) => {
+                    prop_assert_eq!(parser.parse(&data, &LIMITS), Parse::Request { bytes });
+                    prop_assert_eq!(parser.plain_spans(), Some(&spans[..]));
+                }
+                None => {
+                    let is_small = lengths.iter().max().is_some_and(|longest| *longest <= SMALL_NUMBER_MAX);
+                    prop_assert!(!is_small || missing > 0 || !changes.is_empty());
+                }
+            }
+        }
     }
 }

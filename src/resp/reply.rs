@@ -69,6 +69,7 @@ impl<'a> Reply<'a> {
         self.buffer.append(|out| write_header(out, kind, number));
     }
 
+    #[inline]
     pub fn ok(&mut self) {
         self.buffer.extend(b"+OK\r\n");
     }
@@ -115,7 +116,7 @@ impl<'a> Reply<'a> {
     }
 
     /// Appends a bulk string to bytes that become part of a reply later (`raw`); all versions agree on its form.
-    #[inline]
+    #[inline(always)]
     pub fn append_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
         // Once for all parts, so that none of them stops to look for room.
         out.reserve(bytes.len() + 16);
@@ -270,7 +271,7 @@ impl<'a> Reply<'a> {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn write_header(out: &mut Vec<u8>, kind: u8, number: i64) {
     if (0..10).contains(&number) {
         out.extend_from_slice(&[kind, b'0' + number as u8, b'\r', b'\n']);

@@ -181,6 +181,12 @@ impl RequestParser {
         self.at > 0 || self.missing.is_some()
     }
 
+    /// Whether the parser has looked at any byte of the current request.
+    #[inline]
+    pub(super) fn has_begun(&self) -> bool {
+        self.is_inside_request() || self.scanned > 0
+    }
+
     /// Memory beyond the connection's own buffer.
     pub fn memory_bytes(&self) -> usize {
         let filling = self.filling.as_ref().map_or(0, |f| f.bytes.capacity());

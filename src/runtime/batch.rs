@@ -30,6 +30,10 @@ struct RequestHead {
 /// Small arguments that one batch gathers before the next begins.
 const DATA_BYTES_MAX: usize = 1 << 30;
 
+/// The requests or replies that a new batch has room for, and their bytes. Most batches then never grow.
+const FIRST_ROOM_COUNT: usize = 16;
+const FIRST_ROOM_BYTES: usize = 1024;
+
 /// Requests of one core's clients that another core runs.
 #[derive(Default)]
 pub struct RequestBatch {
@@ -43,7 +47,13 @@ pub struct RequestBatch {
 impl RequestBatch {
     /// A batch whose sender has applied the decree with this number.
     pub fn after_decree(decree: u64) -> RequestBatch {
-        RequestBatch { decree, ..RequestBatch::default() }
+        RequestBatch {
+            decree,
+            heads: Vec::with_capacity(FIRST_ROOM_COUNT),
+            spans: Vec::with_capacity(FIRST_ROOM_COUNT * 4),
+            data: Vec::with_capacity(FIRST_ROOM_BYTES),
+            large: Vec::new(),
+        }
     }
 
     /// The last decree by which the gate has judged the first request. It has judged the others by this one or a later one.
@@ -127,6 +137,10 @@ impl ReplyBatch {
 
     /// Lets `write` append one reply.
     pub fn push(&mut self, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) {
+        if self.heads.capacity() == 0 {
+            self.heads.reserve_exact(FIRST_ROOM_COUNT);
+            self.buffer.append(|bytes| bytes.reserve(FIRST_ROOM_BYTES));
+        }
         let before = self.buffer.len_bytes();
         write(&mut self.buffer);
         self.heads.push(ReplyHead {

@@ -187,7 +187,8 @@ impl Connection {
         let kept = loop {
             let stopped = self.ahead.fill(&mut self.parser, data, &mut at, limits, count);
             assert!(self.ahead.len() <= count);
-            self.requests.extend(self.ahead.requests(data).map(|args| args.iter().map(<[u8]>::to_vec).collect()));
+            let found = (0..self.ahead.len()).map(|place| self.ahead.request(place, data));
+            self.requests.extend(found.map(|args| args.iter().map(<[u8]>::to_vec).collect()));
             match stopped {
                 Stopped::Full => {}
                 Stopped::Single { bytes } => {

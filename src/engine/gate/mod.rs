@@ -1,9 +1,11 @@
 //! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
 //!
 //! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
-//! that runs later or on another core passes `late` if the node may have changed since.
+//! that runs later or on another core passes `late` if the node may have changed since. The one exception is `plain`: it
+//! accepts most requests with fewer steps, and leaves all others to `check`.
 
 pub mod late;
+pub mod plain;
 pub mod rules;
 
 use rules::Asked;
@@ -345,8 +347,7 @@ fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<
 #[inline]
 fn listening_refusal(client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Option<CommandError> {
     let listens = client.is_listening() && client.resp == RespVersion::V2;
-    let allowed = spec.is_subscription() || matches!(spec.name, "ping" | "quit" | "reset");
-    if !listens || allowed {
+    if !listens || spec.is_subscription() || matches!(spec.name, "ping" | "quit" | "reset") {
         return None;
     }
     Some(CommandError::quoting(

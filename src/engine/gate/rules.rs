@@ -43,6 +43,12 @@ impl Asked<'_> {
     }
 }
 
+/// Whether the rules below accept every data command of a single core, except writes to a read-only replica.
+#[inline]
+pub(super) fn accept_data_commands(core: &Core) -> bool {
+    core.disk.refusal.is_none() && !lacks_replicas(core) && !is_stale(core) && !core.disk.loading && !core.is_busy()
+}
+
 /// Returns the first reason to refuse a request that has just arrived, in Redis's order. `of_client` gives the reason
 /// that lies with the client, which has its place in that order.
 #[inline]
@@ -51,6 +57,9 @@ pub(super) fn refusal(
     asked: Asked<'_>,
     of_client: impl FnOnce() -> Option<CommandError>,
 ) -> Option<CommandError> {
+    if accept_data_commands(core) && !is_read_only(core) && !asked.concerns_all_cores() {
+        return of_client();
+    }
     disk_refusal(core, asked)
         .or_else(|| (lacks_replicas(core) && asked.writes()).then_some(CommandError::NoReplicas))
         .or_else(|| role_refusal(core, asked))
@@ -117,7 +126,7 @@ pub fn lacks_replicas(core: &Core) -> bool {
 
 /// Whether this is a replica to which only its primary writes.
 #[inline]
-fn is_read_only(core: &Core) -> bool {
+pub(super) fn is_read_only(core: &Core) -> bool {
     core.replication.role.is_replica() && core.config.replica_read_only
 }
 

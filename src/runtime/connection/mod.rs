@@ -213,6 +213,7 @@ impl Connection {
     }
 
     /// Keeps a place for a reply that comes later, and returns its sequence number.
+    #[inline]
     pub fn await_reply(&mut self, wanted: bool) -> u32 {
         let sequence = self.first_sequence.wrapping_add(self.pending.len() as u32);
         self.pending.push_back(if wanted { Pending::Awaited } else { Pending::Unwanted });
@@ -220,7 +221,7 @@ impl Connection {
     }
 
     /// Calls `write` to append the reply to a request that runs here and now.
-    #[inline]
+    #[inline(always)]
     pub fn reply_here<R>(&mut self, write: impl FnOnce(&mut ReplyBuffer) -> R) -> R {
         if self.pending.is_empty() {
             return write(&mut self.output);
@@ -406,6 +407,9 @@ impl Connection {
         }
         self.is_sending = true;
         self.send_bytes = self.sending.len_bytes().min(SEND_MAX_BYTES);
+        if self.sending.as_slice().is_some() {
+            return self.sending.as_slice().map(|all| Outgoing::One(&all[..self.send_bytes]));
+        }
         let mut left = self.send_bytes;
         let cut = self.sending.slices(PIECES_MAX).map_while(|piece| {
             let piece = &piece[..piece.len().min(left)];

@@ -317,6 +317,12 @@ impl<M: Mail> Mesh<M> {
         self.inbox.remove(self.next_to_open()?).inspect(|(_, envelope)| self.gained_bytes += envelope.counted_bytes)
     }
 
+    /// Whether an envelope waits, collected or not.
+    #[inline]
+    pub fn has_envelopes(&self) -> bool {
+        !self.inbox.is_empty() || self.has_mail()
+    }
+
     #[inline]
     fn has_mail(&self) -> bool {
         self.from.iter().flatten().any(|queue| !queue.is_empty())

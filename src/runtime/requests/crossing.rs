@@ -9,8 +9,10 @@ use crate::commands::debug;
 use crate::engine::blocking;
 use crate::engine::core::Effect;
 use crate::engine::execute::{self, Call, Share};
+use crate::engine::keys::likely_key;
 use crate::engine::routing;
 use crate::engine::spec::{Flags, Group};
+use crate::keyspace::Key;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::allocator;
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
@@ -134,7 +136,12 @@ impl Requests {
     }
 
     /// Handles what other cores have sent until now. Returns true if there was anything.
+    #[inline]
     pub fn take_messages(&mut self) -> bool {
+        self.mesh.has_envelopes() && self.open_envelopes()
+    }
+
+    fn open_envelopes(&mut self) -> bool {
         let mut worked = false;
         self.mesh.collect();
         while let Some((from, envelope)) = self.mesh.receive() {
@@ -236,8 +243,11 @@ impl Requests {
         self.core.stats.requests_for_others += batch.len() as u64;
         for (place, (call, sequence)) in batch.calls_from(0).enumerate() {
             if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
-                let next = batch.calls_from(place).take(LOOKAHEAD_MAX).map(|(call, _)| call.args);
-                self.core.prefetch(call.caller.db as usize, next);
+                let keys = batch.calls_from(place).take(LOOKAHEAD_MAX).filter_map(|(call, _)| {
+                    let bytes = likely_key(&call.args)?;
+                    Some(call.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+                });
+                self.core.prefetch_keys(call.caller.db as usize, keys);
             }
             if !self.is_still_admitted(&call, batch.decree()) {
                 self.enter(Work::call(&call, sequence), None);

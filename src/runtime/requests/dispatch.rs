@@ -1,21 +1,94 @@
-//! Passes one request through the gate and to the core that runs it.
+//! Passes requests through the gate and to the cores that run them.
 
-use super::Requests;
-use super::features::{migration, replication};
+use super::features::{migration, recording, replication};
 use super::message::Message;
+use super::{PREFETCH_MIN, Requests};
+use crate::base::core_id::CoreId;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, ReplyMode};
 use crate::engine::core::Effect;
 use crate::engine::execute::{self, Call};
+use crate::engine::gate::plain::{self, Pass};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::keys::likely_key;
 use crate::engine::monitor;
 use crate::engine::spec::{Flags, Group, Run};
-use crate::resp::{Args, ArgsBuf, Reply, ReplyBuffer, RespVersion};
+use crate::keyspace::Key;
+use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 
 impl Requests {
-    #[inline]
+    /// Runs the requests that were read ahead, until the client is closed.
+    #[inline(never)]
+    pub(super) fn run_ahead(&mut self, index: u32, connection: &mut Connection, ahead: &Lookahead, data: &[u8]) {
+        let mut keys = [None; LOOKAHEAD_MAX];
+        let keys = &mut keys[..ahead.len()];
+        if keys.len() >= PREFETCH_MIN {
+            for (place, key) in keys.iter_mut().enumerate() {
+                *key = likely_key(&ahead.request(place, data)).map(Key::new);
+            }
+            self.core.prefetch_keys(self.core.clients[index as usize].db as usize, keys.iter().flatten().copied());
+        }
+        let mut place = 0;
+        while place < keys.len() && self.core.clients[index as usize].closing.is_none() {
+            let first = place;
+            // With `appendfsync always`, the reply to a write waits for the disk.
+            if !connection.is_held()
+                && let Some(pass) = &mut Pass::of(&self.core, index, !recording::holds_replies(self))
+            {
+                while let Some(key) = keys.get(place)
+                    && let Some((call, owner)) = pass.admit(&self.core, ahead.request(place, data), *key)
+                {
+                    self.run_plain(connection, call, owner);
+                    place += 1;
+                    if self.has_effects() {
+                        self.follow_effects(index, connection);
+                        break;
+                    }
+                }
+            }
+            if place == first {
+                self.request(index, connection, &ahead.request(place, data));
+                place += 1;
+            }
+        }
+    }
+
+    /// Runs a request that a [`Pass`] has accepted, or sends it to the core that owns its slot.
+    #[inline(always)]
+    fn run_plain(&mut self, connection: &mut Connection, call: &Call<'_>, owner: CoreId) {
+        debug_assert!(plain::gate_agrees(&mut self.core, call, owner), "a pass has accepted {:?}", call.command);
+        debug_assert!(!self.awaits_keys(call) && !call.may_wait() && self.replies_at_once(call));
+        let (client, spec) = (&mut self.core.clients[call.caller.client.index as usize], call.command.spec());
+        client.last_command = Some(spec);
+        client.has_written |= spec.flags.has_any(Flags::REPLICATES);
+        match owner == self.core.id {
+            true => connection.reply_here(|out| execute::run(&mut self.core, call, out)),
+            false => self.forward(owner, call, connection.await_reply(true)),
+        }
+    }
+
+    /// Sends a request to the core that runs it. Its reply has the place `sequence`.
+    fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
+        self.core.stats.requests_forwarded += 1;
+        self.mesh.requests_to(core).push(call, sequence);
+    }
+
+    /// Whether a request has left anything to do.
+    #[inline(always)]
+    fn has_effects(&self) -> bool {
+        !self.core.effects.is_empty() || self.core.has_waiters_to_serve()
+    }
+
+    fn follow_effects(&mut self, index: u32, connection: &mut Connection) {
+        self.serve_own_effects(index, connection);
+        self.carry_out_effects();
+        self.give_late_pushes(index, connection);
+    }
+
+    /// Passes any request through the whole gate, and does what that says.
+    #[inline(never)]
     pub(super) fn request(&mut self, index: u32, connection: &mut Connection, args: &Args<'_>) {
         if connection.is_held() {
             connection.postponed.push(ArgsBuf::from(args)); // an earlier request waits
@@ -72,10 +145,8 @@ impl Requests {
             Verdict::Queued | Verdict::Dropped => {}
             Verdict::Wait(_) => unreachable!("answered above"),
         }
-        if !self.core.effects.is_empty() || self.core.has_waiters_to_serve() {
-            self.serve_own_effects(index, connection);
-            self.carry_out_effects();
-            self.give_late_pushes(index, connection);
+        if self.has_effects() {
+            self.follow_effects(index, connection);
         }
     }
 
@@ -147,11 +218,7 @@ impl Requests {
         match place {
             Place::Transaction => self.begin_exec(connection, call, wanted),
             Place::Every => self.gather(connection, call, wanted),
-            Place::Core(core) if core != self.core.id => {
-                let sequence = connection.await_reply(wanted);
-                self.core.stats.requests_forwarded += 1;
-                self.mesh.requests_to(core).push(call, sequence);
-            }
+            Place::Core(core) if core != self.core.id => self.forward(core, call, connection.await_reply(wanted)),
             Place::Core(_) | Place::Connection => self.run_here(connection, call, wanted),
         }
     }
@@ -166,10 +233,7 @@ impl Requests {
         }
         let sequence = connection.await_reply(wanted);
         match place {
-            Place::Core(core) if core != self.core.id => {
-                self.core.stats.requests_forwarded += 1;
-                self.mesh.requests_to(core).push(call, sequence);
-            }
+            Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
             _ => {
                 let has_run = self.run_call(call, sequence, Some(connection));
                 if has_run && (!spec.run.is_for_first_core() || connection.has_arrived(sequence)) {

@@ -1,15 +1,14 @@
 //! From received bytes to requests: parsing in place, reading ahead, and the cases in which a client's requests must
 //! wait.
 
+use super::Requests;
 use super::features::{encryption, relocation, replication};
 use super::message::Message;
-use super::{PREFETCH_MIN, Requests};
 use crate::base::client_ref::ClientRef;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::resp::{
-    LOOKAHEAD_MAX, Lookahead, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, ReplyBuffer, RequestLimits, RespVersion,
-    Stopped,
+    LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, ReplyBuffer, RequestLimits, RespVersion, Stopped,
 };
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -270,19 +269,6 @@ impl Requests {
         connection.parser = parser;
         self.ahead = ahead;
         Used { consumed: at.min(kept), kept }
-    }
-
-    fn run_ahead(&mut self, index: u32, connection: &mut Connection, ahead: &Lookahead, data: &[u8]) {
-        if ahead.len() >= PREFETCH_MIN {
-            let db = self.core.clients[index as usize].db as usize;
-            self.core.prefetch(db, ahead.requests(data));
-        }
-        for args in ahead.requests(data) {
-            if self.core.clients[index as usize].closing.is_some() {
-                return;
-            }
-            self.request(index, connection, &args);
-        }
     }
 
     fn protocol_error(&mut self, index: u32, connection: &mut Connection, error: ProtocolError) {

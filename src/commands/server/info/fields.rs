@@ -536,7 +536,7 @@ fn latency_stats(f: &Figures<'_>) -> Vec<String> {
     }
     let percentiles = &f.config().latency_tracking_info_percentiles;
     let tracked = table().rows().filter_map(|(id, row)| {
-        let latency = f.stats.commands.get(id.index())?.latency.as_ref()?;
+        let latency = f.stats.commands.get(id.index())?.latency.as_ref()?.histogram();
         let values: Vec<String> = percentiles
             .iter()
             .map(|percentile| {

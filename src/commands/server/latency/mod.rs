@@ -174,7 +174,7 @@ fn histogram_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     for id in shown {
         if let Some(latency) = &stats.commands[id.index()].latency {
             cx.reply.bulk(id.spec().name.as_bytes());
-            distribution(&mut cx.reply, latency);
+            distribution(&mut cx.reply, &latency.histogram());
             count += 1;
         }
     }

@@ -7,11 +7,11 @@ use std::rc::Rc;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, MultiValue, Table, Value, Variadic};
 
+use super::calls::{self, OnError};
 use super::digest::Digest;
-use super::engine::{Demand, Edge, Replication, Supply};
+use super::engine::{Command, Demand, Edge, Replication, Supply};
 use super::library::Registry;
-use super::raising::raising;
-use super::values::{self, Incoming};
+use super::values;
 use super::words::Words;
 use super::{bits, json, msgpack, native, packing};
 use crate::resp::RespVersion;
@@ -52,13 +52,15 @@ const REPL_REPLICA: i64 = 2;
 #[derive(Clone)]
 pub(super) struct Context(Rc<State>);
 
-struct State {
-    edge: Edge,
-    version: Cell<RespVersion>,
-    replication: Cell<Replication>,
+pub(super) struct State {
+    pub edge: Edge,
+    pub version: Cell<RespVersion>,
+    pub replication: Cell<Replication>,
+    /// The buffers of the last command.
+    pub spare_command: Cell<Option<Box<Command>>>,
     random: RefCell<Random>,
     /// A library's code runs: it has no commands.
-    is_loading: Cell<bool>,
+    pub is_loading: Cell<bool>,
 }
 
 impl Context {
@@ -67,6 +69,7 @@ impl Context {
             edge,
             version: Cell::new(RespVersion::V2),
             replication: Cell::new(Replication::ALL),
+            spare_command: Cell::new(None),
             random: RefCell::new(Random::new(seed)),
             is_loading: Cell::new(false),
         }))
@@ -203,16 +206,10 @@ fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
         let function = lua.create_function(move |lua, values: Variadic<Value>| f(&state, lua, &values))?;
         table.set(name, function)
     };
-    let add_call = |name: &str, f: fn(&Context, &Lua, Words) -> Answer| {
-        let state = context.clone();
-        table.set(name, lua.create_function(move |lua, words: Words| f(&state, lua, words))?)
-    };
-    // A failing command fails its script.
+    table.set("call", calls::function(lua, context.0.clone(), OnError::Raise)?)?;
+    table.set("pcall", calls::function(lua, context.0.clone(), OnError::Return)?)?;
     let state = context.clone();
-    let call = lua.create_function(move |lua, words: Words| state.call(lua, words));
-    table.set("call", raising(lua, call?)?)?;
-    add_call("pcall", Context::call)?;
-    add_call("acl_check_cmd", Context::check)?;
+    table.set("acl_check_cmd", lua.create_function(move |_, words: Words| state.check(words))?)?;
     add("log", Context::log)?;
     add("sha1hex", |_, lua, values| match values {
         [value] => lua.create_string(Digest::of(&text_of(value).unwrap_or_default()).as_bytes()).map(Value::String),
@@ -258,30 +255,6 @@ pub(super) fn for_libraries(lua: &Lua, registry: &Registry) -> mlua::Result<Func
 }
 
 impl Context {
-    /// Has a command run; an error is a table.
-    fn call(&self, lua: &Lua, words: Words) -> Answer {
-        let error = |text: &str| values::error_table(lua, &[b"ERR ", text.as_bytes()].concat()).map(Value::Table);
-        if self.0.is_loading.get() {
-            return error("redis.call/pcall can only be called inside a script invocation");
-        }
-        let args = match words.0 {
-            Ok(args) => args,
-            Err(text) => return error(text),
-        };
-        let demand = Demand::Call { args, version: self.version(), replication: self.0.replication.get() };
-        match self.0.edge.ask(demand) {
-            Supply::Reply(bytes) => match Incoming::new(&bytes).value(lua)? {
-                Some(value) => Ok(value),
-                None => error("the reply is larger than the script's client may be sent"),
-            },
-            Supply::Refused(text) => {
-                let line = text.strip_prefix(b"-").map_or_else(|| [b"ERR ", &*text].concat(), <[u8]>::to_vec);
-                values::counted_error(lua, &line).map(Value::Table)
-            }
-            _ => unreachable!("a call is answered with a reply"),
-        }
-    }
-
     fn log(&self, lua: &Lua, values: &[Value]) -> Answer {
         let [level, parts @ ..] = values else {
             return bad("redis.log() requires two arguments or more.");
@@ -326,7 +299,7 @@ impl Context {
         Ok(Value::Nil)
     }
 
-    fn check(&self, _: &Lua, words: Words) -> Answer {
+    fn check(&self, words: Words) -> Answer {
         if self.0.is_loading.get() {
             return bad("redis.acl_check_cmd can only be called inside a script invocation");
         }

@@ -9,7 +9,7 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use super::machine::{Job, LuaState, Outcome};
 use super::memory::Counter;
-use crate::resp::{ArgsBuf, RespVersion};
+use crate::resp::{ArgsBuf, ReplyBuffer, RespVersion};
 
 /// Address space of the stack; the system gives it memory as it is used. Lua's pattern matching and its parser recurse, as does the
 /// conversion of nested tables.
@@ -17,8 +17,8 @@ const STACK_BYTES: usize = 16 << 20;
 
 /// What the machine wants before it goes on.
 pub enum Demand {
-    /// Run this command and supply its reply in this version of the protocol.
-    Call { args: ArgsBuf, version: RespVersion, replication: Replication },
+    /// Run this command, and supply it with its reply.
+    Call(Box<Command>),
     /// Say whether the script's user may run this command: supply `Flag`, or an error's text.
     Check(ArgsBuf),
     /// A line for the log, of a level from 0 (debug) to 3 (warning).
@@ -29,8 +29,19 @@ pub enum Demand {
     Done { outcome: Outcome, memory_bytes: usize },
 }
 
+/// A command that a script calls. It goes to the core and back, and the next command uses its buffers again.
+#[derive(Default)]
+pub struct Command {
+    pub args: ArgsBuf,
+    /// The version of the protocol for the reply.
+    pub version: RespVersion,
+    pub replication: Replication,
+    /// Empty until the command has run.
+    pub reply: ReplyBuffer,
+}
+
 /// Where the changes of a command go (`redis.set_repl`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replication {
     pub to_file: bool,
     pub to_replicas: bool,
@@ -43,8 +54,8 @@ impl Replication {
 /// What the machine is given.
 pub enum Supply {
     Start(Box<Job>),
-    /// The reply to a command as bytes of the protocol.
-    Reply(Vec<u8>),
+    /// The command with its reply.
+    Reply(Box<Command>),
     /// The command was not run, for this reason (without an error code).
     Refused(Vec<u8>),
     Flag(bool),
@@ -89,6 +100,7 @@ impl Engine {
     ///
     /// # Panics
     /// When a job is begun before the last one was done, or the other way round: our own mistake.
+    #[inline]
     pub fn resume(&mut self, supply: Supply) -> Demand {
         assert_eq!(self.is_running, !matches!(supply, Supply::Start(_)), "one job at a time");
         let coroutine = self.coroutine.as_mut().expect("the machine is there until it is dropped");

@@ -3,15 +3,16 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use hashbrown::HashMap;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
 
 use super::api::{self, Context};
 use super::digest::Digest;
 use super::engine::{Demand, Edge, Supply};
-use super::inputs::Inputs;
 use super::library::{FunctionFacts, Registered, Registry, key_of};
 use super::memory::{self, Apart, Counter};
+use super::running::{Callee, Inputs, Runner};
 use super::values;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
@@ -21,6 +22,8 @@ const TICK_INSTRUCTIONS: u32 = 10_000;
 const COLLECT_PERIOD: u32 = 50;
 /// A smaller machine leaves that to Lua. Each time it would go through all that it has.
 const COLLECT_FROM_BYTES: usize = 1 << 20;
+/// Enough for the reply of most scripts, so that its buffer does not grow.
+const REPLY_ROOM_BYTES: usize = 256;
 
 /// What a machine can be asked to do.
 pub enum Job {
@@ -50,25 +53,23 @@ pub enum Outcome {
 }
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
-/// the machine, and here is only what there is once.
+/// the machine or in its registry, and here is only what there is once.
 pub(super) struct LuaState {
     lua: Lua,
     _apart: Apart,
     context: Context,
     /// Compiled scripts by their digests.
-    scripts: Table,
+    scripts: HashMap<Digest, RegistryKey>,
     /// By generation a table with the functions of the library, by their names.
     libraries: Table,
-    /// The globals behind those that scripts see, into which KEYS and ARGV go.
-    globals: Table,
     /// What scripts see, and what libraries do.
     script_env: Table,
     library_env: Table,
     /// Lets libraries see what they see while they are loaded, or all.
     switch_library: Function,
-    runner: Function,
+    runner: Runner,
     registry: Registry,
-    runs_count: u32,
+    runs_count: Cell<u32>,
     /// The hook of [`LuaState::set_tick`] is in place. It stays there from script to script, until one is killed.
     is_ticking: Rc<Cell<bool>>,
 }
@@ -86,7 +87,7 @@ impl LuaState {
         let registry = Registry::default();
         let raw = api::functions(&lua, &context)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude").set_mode(ChunkMode::Text);
-        let (make_globals, make_library_globals, runner, settle_strings): (Function, Function, Function, Function) =
+        let (make_globals, make_library_globals, explain, settle_strings): (Function, Function, Function, Function) =
             prelude.call(raw)?;
         let extend_scripts = api::for_scripts(&lua)?;
         let extend_libraries = api::for_libraries(&lua, &registry)?;
@@ -96,20 +97,19 @@ impl LuaState {
         // Whatever is compiled from now on finds nothing else, and nobody finds more by getfenv.
         lua.set_globals(script_env.clone())?;
         lua.gc_collect()?;
-        let (scripts, libraries) = (lua.create_table()?, lua.create_table()?);
+        let (runner, libraries) = (Runner::new(&lua, explain, globals)?, lua.create_table()?);
         Ok(LuaState {
             lua,
             _apart: apart,
             context,
-            scripts,
+            scripts: HashMap::new(),
             libraries,
-            globals,
             script_env,
             library_env,
             switch_library,
             runner,
             registry,
-            runs_count: 0,
+            runs_count: Cell::new(0),
             is_ticking: Rc::default(),
         })
     }
@@ -133,7 +133,7 @@ impl LuaState {
     fn compile(&mut self, digest: Digest, code: &[u8]) -> mlua::Result<Outcome> {
         match self.chunk(code, "@user_script", &self.script_env) {
             Ok(function) => {
-                self.scripts.raw_set(self.lua.create_string(digest.as_bytes())?, function)?;
+                self.scripts.insert(digest, self.lua.create_registry_value(function)?);
                 Ok(Outcome::Done)
             }
             Err(error) => Ok(Outcome::Failed(api::message(&error))),
@@ -148,8 +148,10 @@ impl LuaState {
 
     /// The script must have been compiled.
     fn run_script(&mut self, digest: Digest, inputs: &Inputs, version: RespVersion) -> mlua::Result<Outcome> {
-        let name = digest.as_bytes();
-        self.watched(version, name, |own| inputs.run_script(&own.lua, &own.runner, &own.scripts, name, &own.globals))
+        match self.scripts.get(&digest) {
+            Some(script) => self.watched(version, digest.as_bytes(), Callee::Script(script, inputs)),
+            None => Ok(Outcome::Failed(b"the script is not there".to_vec())),
+        }
     }
 
     fn call(&mut self, generation: u64, name: &[u8], inputs: &Inputs, version: RespVersion) -> mlua::Result<Outcome> {
@@ -158,7 +160,7 @@ impl LuaState {
         let Some(function) = function else {
             return Ok(Outcome::Failed(b"the function is not there".to_vec()));
         };
-        self.watched(version, name, |own| inputs.call_function(&own.lua, &own.runner, &function, &own.globals))
+        self.watched(version, name, Callee::Function(&function, inputs))
     }
 
     fn load(&mut self, generation: u64, code: &[u8]) -> mlua::Result<Outcome> {
@@ -173,7 +175,8 @@ impl LuaState {
         self.remove_hooks();
         self.switch_library.call::<()>(true)?;
         self.set_tick()?;
-        let result: mlua::Result<(bool, Value)> = self.runner.call((function, Value::Nil, Value::Nil));
+        let ended = self.runner.run(&self.lua, Callee::Library(&function));
+        let result = ended.and_then(|ended| Ok((ended.has_returned, ended.value()?)));
         self.remove_hooks();
         self.context.end_loading();
         self.switch_library.call::<()>(false)?;
@@ -226,34 +229,30 @@ impl LuaState {
         self.is_ticking.set(false);
     }
 
-    /// Calls the prelude's `run`, and makes a reply of what comes back.
-    fn watched(
-        &mut self,
-        version: RespVersion,
-        name: &[u8],
-        call: impl FnOnce(&LuaState) -> mlua::Result<(bool, Value)>,
-    ) -> mlua::Result<Outcome> {
+    /// Calls a script or function, and makes a reply of what comes back.
+    fn watched(&self, version: RespVersion, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
         self.context.begin_run();
         if !self.is_ticking.get() {
             self.set_tick()?;
         }
-        let result = call(self);
+        let ended = self.runner.run(&self.lua, callee);
         if !self.is_ticking.get() {
             self.remove_hooks();
         }
-        self.runs_count += 1;
-        if self.runs_count.is_multiple_of(COLLECT_PERIOD) && self.memory_bytes() >= COLLECT_FROM_BYTES {
+        self.runs_count.set(self.runs_count.get().wrapping_add(1));
+        if self.runs_count.get().is_multiple_of(COLLECT_PERIOD) && self.memory_bytes() >= COLLECT_FROM_BYTES {
             memory::collect_some(&self.lua)?;
         }
-        let (returned, value) = result?;
-        let mut reply = ReplyBuffer::new();
-        if returned {
-            let written = values::write_reply(&value, self.context.version(), &mut Reply::new(&mut reply, version));
-            written?;
+        let ended = ended?;
+        if ended.has_returned {
+            let mut reply = ReplyBuffer::new();
+            reply.append(|bytes| bytes.reserve(REPLY_ROOM_BYTES));
+            ended.write(self.context.version(), &mut Reply::new(&mut reply, version));
             let failed = reply.slices(1).next().is_some_and(|bytes| bytes.first() == Some(&b'-'));
-            let is_counted = failed && api::error_line(&value)?.1;
+            let is_counted = failed && api::error_line(&ended.value()?)?.1;
             return Ok(Outcome::Reply { reply, failed, is_counted });
         }
+        let value = ended.value()?;
         let (mut line, is_counted) = api::error_line(&value)?;
         api::add_position(&mut line, &value, name)?;
         Ok(Outcome::Reply { reply: values::error_reply(&line), failed: true, is_counted })
@@ -272,7 +271,10 @@ mod tests {
         loop {
             supply = match engine.resume(supply) {
                 Demand::Done { outcome, .. } => return outcome,
-                Demand::Call { args, .. } => Supply::Reply(format!(":{}\r\n", args.as_args().len()).into_bytes()),
+                Demand::Call(mut command) => {
+                    Reply::new(&mut command.reply, command.version).integer(command.args.as_args().len() as i64);
+                    Supply::Reply(command)
+                }
                 _ => Supply::GoOn,
             };
         }

@@ -1,10 +1,12 @@
 //! Memory of a Lua machine: left out of what its core's thread counts, and collected.
 //!
 //! A script's memory is no reason to evict keys or to refuse writes. mlua takes what Lua wants from the program's allocator, which counts
-//! it. [`Apart`] stands between the two and takes it off again.
+//! it. [`Apart`] stands between the two and takes it off again. It also keeps small blocks that Lua has freed, because each script
+//! allocates the same sizes as the one before.
 
 use std::cell::Cell;
 use std::ffi::c_void;
+use std::ops::RangeInclusive;
 use std::ptr;
 
 use mlua::{Lua, ffi};
@@ -14,6 +16,11 @@ pub type Counter = fn(i64) -> i64;
 
 /// Kilobytes that the collector goes on by at a time, as in Redis.
 const STEP_KILOBYTES: i32 = 50;
+
+/// The sizes of blocks that are kept for reuse. Each must hold a pointer.
+const SPARE_SIZES: RangeInclusive<usize> = size_of::<*mut c_void>()..=256;
+/// When so many bytes are kept, all of them are freed.
+const SPARE_BYTES_MAX: usize = 256 << 10;
 
 /// Stands between a machine and its allocator, for as long as this is kept.
 pub(super) struct Apart {
@@ -27,6 +34,45 @@ struct Allocator {
     state: *mut c_void,
     /// What this has taken off the thread's bytes and not put back.
     taken_off_bytes: Cell<i64>,
+    /// By their exact size: the first of the blocks that Lua has freed. Each begins with a pointer to the next, or null.
+    spare: [Cell<*mut c_void>; *SPARE_SIZES.end() + 1],
+    spare_bytes: Cell<usize>,
+}
+
+impl Allocator {
+    /// Passes a call on to the allocator behind this one.
+    ///
+    /// # Safety
+    /// As for `allocate`.
+    #[inline(never)]
+    unsafe fn pass_on(&self, block: *mut c_void, old_bytes: usize, new_bytes: usize) -> *mut c_void {
+        let before = (self.counter)(0);
+        // SAFETY: as above.
+        let block = unsafe { (self.allocate)(self.state, block, old_bytes, new_bytes) };
+        let change = (self.counter)(0) - before;
+        (self.counter)(-change);
+        self.taken_off_bytes.set(self.taken_off_bytes.get() + change);
+        block
+    }
+
+    /// Takes a block of exactly this size, if one is kept.
+    #[inline]
+    fn take_spare(&self, bytes: usize) -> Option<*mut c_void> {
+        let list = self.spare.get(bytes).filter(|list| !list.get().is_null())?;
+        self.spare_bytes.set(self.spare_bytes.get() - bytes);
+        // SAFETY: a block in a list belongs to that list, is aligned, and begins with a pointer.
+        Some(list.replace(unsafe { list.get().cast::<*mut c_void>().read() }))
+    }
+
+    #[cold]
+    fn free_spare(&self) {
+        for bytes in SPARE_SIZES {
+            while let Some(block) = self.take_spare(bytes) {
+                // SAFETY: the block has this size, and nobody uses it.
+                unsafe { self.pass_on(block, bytes, 0) };
+            }
+        }
+    }
 }
 
 impl Apart {
@@ -38,7 +84,9 @@ impl Apart {
             lua.exec_raw::<()>((), |machine| {
                 let mut state = ptr::null_mut();
                 let allocate = ffi::lua_getallocf(machine, &mut state);
-                let own = Box::new(Allocator { counter, allocate, state, taken_off_bytes: Cell::new(0) });
+                let (spare, spare_bytes) = (std::array::from_fn(|_| Cell::new(ptr::null_mut())), Cell::new(0));
+                let taken_off_bytes = Cell::new(0);
+                let own = Box::new(Allocator { counter, allocate, state, taken_off_bytes, spare, spare_bytes });
                 ffi::lua_setallocf(machine, allocate_apart, ptr::from_ref(&*own).cast_mut().cast());
                 allocator = Some(own);
             })?;
@@ -50,10 +98,11 @@ impl Apart {
 impl Drop for Apart {
     /// What the machine has is counted again, and so is what it frees when it is closed.
     fn drop(&mut self) {
-        let Allocator { counter, allocate, state, taken_off_bytes } = &*self.allocator;
+        let Allocator { counter, allocate, state, taken_off_bytes, .. } = &*self.allocator;
         // SAFETY: the function leaves the stack as it is, and gives the machine back what it was made with.
         let ended = unsafe { self.lua.exec_raw::<()>((), |machine| ffi::lua_setallocf(machine, *allocate, *state)) };
         ended.expect("there is nothing in this that fails");
+        self.allocator.free_spare();
         counter(taken_off_bytes.take());
     }
 }
@@ -68,15 +117,22 @@ unsafe extern "C" fn allocate_apart(
     old_bytes: usize,
     new_bytes: usize,
 ) -> *mut c_void {
-    // SAFETY: as above.
+    // SAFETY: as above. A block that Lua frees has `old_bytes`, and is aligned as the allocator behind this one aligns it.
     unsafe {
         let allocator = &*allocator.cast::<Allocator>();
-        let before = (allocator.counter)(0);
-        let block = (allocator.allocate)(allocator.state, block, old_bytes, new_bytes);
-        let change = (allocator.counter)(0) - before;
-        (allocator.counter)(-change);
-        allocator.taken_off_bytes.set(allocator.taken_off_bytes.get() + change);
-        block
+        match (block.is_null(), new_bytes) {
+            (true, 0) => ptr::null_mut(),
+            (true, _) => allocator.take_spare(new_bytes).unwrap_or_else(|| allocator.pass_on(block, 0, new_bytes)),
+            (false, 0) if SPARE_SIZES.contains(&old_bytes) => {
+                block.cast::<*mut c_void>().write(allocator.spare[old_bytes].replace(block));
+                allocator.spare_bytes.set(allocator.spare_bytes.get() + old_bytes);
+                if allocator.spare_bytes.get() > SPARE_BYTES_MAX {
+                    allocator.free_spare();
+                }
+                ptr::null_mut()
+            }
+            (false, _) => allocator.pass_on(block, old_bytes, new_bytes),
+        }
     }
 }
 

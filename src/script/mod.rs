@@ -8,12 +8,15 @@
 //!
 //! `prelude.lua` is the part of the machine that is best said in Lua: errors with the position of the script, and tables that cannot be
 //! changed. `values` turns replies into Lua values and back.
+//!
+//! What every script does works on Lua's stack directly, because each step through mlua costs as much as a short script: `running` calls
+//! it, `calls` and `words` are `redis.call`. Everything else uses mlua.
 
 mod api;
 mod bits;
+mod calls;
 mod digest;
 mod engine;
-mod inputs;
 mod json;
 mod library;
 mod machine;
@@ -21,15 +24,15 @@ mod memory;
 mod msgpack;
 mod native;
 mod packing;
-mod raising;
+mod running;
 mod strings;
 mod values;
 mod words;
 
 pub use digest::Digest;
 pub use engine::Replication;
-pub use engine::{Demand, Engine, Supply};
-pub use inputs::Inputs;
+pub use engine::{Command, Demand, Engine, Supply};
 pub use library::{FunctionFacts, FunctionFlags, Shebang};
 pub use machine::{Job, Outcome};
 pub use memory::Counter;
+pub use running::Inputs;

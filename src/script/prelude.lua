@@ -256,22 +256,9 @@ local function explain(problem)
     return problem
 end
 
--- xpcall passes no arguments.
-local due, due_keys, due_argv
-local function run_due()
-    local f, keys, argv = due, due_keys, due_argv
-    due, due_keys, due_argv = nil, nil, nil
-    return (f(keys, argv))
-end
-
-local function run(f, keys, argv)
-    due, due_keys, due_argv = f, keys, argv
-    return xpcall(run_due, explain)
-end
-
 -- Strings find their methods in the table that scripts may not change either.
 local function settle_strings(shown)
     getmetatable("").__index = shown.string
 end
 
-return make_globals, make_library_globals, run, settle_strings
+return make_globals, make_library_globals, explain, settle_strings

@@ -1,12 +1,20 @@
 //! Replies as Lua values, and Lua values as replies (the tables in Redis's "Lua API reference").
+//!
+//! Both work on Lua's stack. They use no metamethods, so they run no code of a script and raise no error.
 
-use mlua::{Lua, Table, Value};
+use std::ffi::c_int;
+use std::slice;
+
+use mlua::ffi::{self, lua_State};
+use mlua::{Lua, Table};
 
 use crate::base::number::parse_i64;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// How deep tables may be nested in a reply: about where Lua's own stack ends in Redis.
 const DEPTH_MAX: usize = 1000;
+/// The places on the stack that one level of a value takes at most.
+const LEVEL_PLACES: c_int = 6;
 
 /// An error as scripts know it: a table with its text, which begins with a code.
 pub fn error_table(lua: &Lua, line: &[u8]) -> mlua::Result<Table> {
@@ -15,13 +23,68 @@ pub fn error_table(lua: &Lua, line: &[u8]) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// The error that was counted when its command failed.
-pub fn counted_error(lua: &Lua, line: &[u8]) -> mlua::Result<Table> {
+/// Pushes a string.
+///
+/// # Safety
+/// The stack has room for it.
+#[inline]
+pub unsafe fn push_text(machine: *mut lua_State, bytes: &[u8]) {
+    // SAFETY: as above. Lua copies the bytes.
+    unsafe { ffi::lua_pushlstring_(machine, bytes.as_ptr().cast(), bytes.len()) }
+}
+
+/// The bytes of a string on the stack.
+///
+/// # Safety
+/// The value at `place` is a string, and stays on the stack while the bytes are used.
+#[inline]
+pub unsafe fn text_at<'a>(machine: *mut lua_State, place: c_int) -> &'a [u8] {
+    let mut length = 0;
+    // SAFETY: as above.
+    unsafe {
+        let bytes = ffi::lua_tolstring(machine, place, &mut length);
+        slice::from_raw_parts(bytes.cast(), length)
+    }
+}
+
+/// Pushes what [`error_table`] makes.
+///
+/// # Safety
+/// The stack has room for three values.
+pub unsafe fn push_error(machine: *mut lua_State, line: &[u8]) {
+    // SAFETY: as above.
+    unsafe {
+        push_text(machine, line);
+        wrap(machine, c"err");
+    }
+}
+
+/// Pushes an error that was counted when its command failed.
+///
+/// # Safety
+/// The stack has room for three values.
+pub unsafe fn push_counted_error(machine: *mut lua_State, line: &[u8]) {
     // Redis's own replies without a code are given the common one.
-    let line = if line.contains(&b' ') { line.to_vec() } else { [b"ERR ", line].concat() };
-    let table = error_table(lua, &line)?;
-    table.raw_set("ignore_error_stats_update", true)?;
-    Ok(table)
+    let code: &[u8] = if line.contains(&b' ') { b"" } else { b"ERR " };
+    // SAFETY: as above.
+    unsafe {
+        push_error(machine, &[code, line].concat());
+        ffi::lua_pushboolean(machine, 1);
+        ffi::lua_setfield(machine, -2, c"ignore_error_stats_update".as_ptr());
+    }
+}
+
+/// Replaces the value on top of the stack by a new table that has it in this field.
+///
+/// # Safety
+/// The stack has a value, and room for two more.
+unsafe fn wrap(machine: *mut lua_State, field: &std::ffi::CStr) {
+    // SAFETY: as above.
+    unsafe {
+        ffi::lua_createtable(machine, 0, 1);
+        ffi::lua_insert(machine, -2);
+        ffi::lua_setfield(machine, -2, field.as_ptr());
+    }
 }
 
 /// The bytes of one reply, read from the front.
@@ -35,210 +98,249 @@ impl<'b> Incoming<'b> {
     }
 
     fn line(&mut self) -> Option<(u8, &'b [u8])> {
-        let end = memchr::memchr(b'\n', self.bytes)?;
+        // Lines are short: a call of `memchr` costs more.
+        let end = self.bytes.iter().position(|byte| *byte == b'\n')?;
         let line = self.bytes[..end].strip_suffix(b"\r")?;
         self.bytes = &self.bytes[end + 1..];
         line.split_first().map(|(kind, rest)| (*kind, rest))
     }
 
-    fn take(&mut self, length: usize) -> Option<&'b [u8]> {
-        let (taken, rest) = self.bytes.split_at_checked(length)?;
+    /// The bytes of a string whose length is in `line`.
+    fn take(&mut self, line: &[u8]) -> Option<&'b [u8]> {
+        let (taken, rest) = self.bytes.split_at_checked(usize::try_from(parse_i64(line)?).ok()?)?;
         self.bytes = rest.strip_prefix(b"\r\n")?;
         Some(taken)
     }
 
-    /// The next value; `None` where the reply was cut off.
-    pub fn value(&mut self, lua: &Lua) -> mlua::Result<Option<Value>> {
-        let Some((kind, line)) = self.line() else { return Ok(None) };
-        let string = |bytes: &[u8]| lua.create_string(bytes).map(Value::String);
-        let number = parse_i64(line);
-        let value = match kind {
-            b':' => integer(number.unwrap_or(0)),
-            b'+' => one(lua, "ok", string(line)?)?,
-            b'-' => Value::Table(counted_error(lua, line)?),
-            b'$' if number == Some(-1) => Value::Boolean(false),
-            b'*' if number == Some(-1) => Value::Boolean(false),
-            b'_' => Value::Nil,
-            b'#' => Value::Boolean(line == b"t"),
-            b',' => one(lua, "double", Value::Number(double(line)))?,
-            b'(' => one(lua, "big_number", string(line)?)?,
-            b'$' | b'=' => {
-                let Some(bytes) =
-                    number.and_then(|length| usize::try_from(length).ok()).and_then(|length| self.take(length))
-                else {
-                    return Ok(None);
-                };
-                if kind == b'$' { string(bytes)? } else { verbatim(lua, bytes)? }
-            }
-            b'*' | b'>' => return self.array(lua, number.unwrap_or(0)),
-            b'%' => return self.map(lua, number.unwrap_or(0)),
-            b'~' => return self.set(lua, number.unwrap_or(0)),
-            b'|' => {
-                for _ in 0..number.unwrap_or(0).saturating_mul(2) {
-                    if self.value(lua)?.is_none() {
-                        return Ok(None);
-                    }
+    /// Pushes the next value. `None` if the reply was cut off: then parts of it stay on the stack.
+    ///
+    /// # Safety
+    /// The stack has room for [`LEVEL_PLACES`] values.
+    pub unsafe fn push(&mut self, machine: *mut lua_State) -> Option<()> {
+        let (kind, line) = self.line()?;
+        // SAFETY: as above.
+        unsafe {
+            match kind {
+                b'$' | b'*' if line == b"-1" => ffi::lua_pushboolean(machine, 0),
+                b'$' => push_text(machine, self.take(line)?),
+                // A Lua number is a double.
+                b':' => ffi::lua_pushnumber(machine, parse_i64(line).unwrap_or(0) as f64),
+                b'+' | b'(' => {
+                    push_text(machine, line);
+                    wrap(machine, if kind == b'+' { c"ok" } else { c"big_number" });
                 }
-                return self.value(lua);
+                b'-' => push_counted_error(machine, line),
+                b'_' => ffi::lua_pushnil(machine),
+                b'#' => ffi::lua_pushboolean(machine, c_int::from(line == b"t")),
+                b',' => {
+                    ffi::lua_pushnumber(machine, double(line));
+                    wrap(machine, c"double");
+                }
+                b'=' => push_verbatim(machine, self.take(line)?),
+                b'*' | b'>' | b'%' | b'~' | b'|' => self.push_aggregate(machine, kind, parse_i64(line).unwrap_or(0))?,
+                _ => return None,
             }
-            _ => return Ok(None),
-        };
-        Ok(Some(value))
+        }
+        Some(())
     }
 
-    fn array(&mut self, lua: &Lua, length: i64) -> mlua::Result<Option<Value>> {
+    /// Pushes a table of the next `count` elements or pairs. Attributes are left out: the value behind them is pushed.
+    ///
+    /// # Safety
+    /// As for [`Incoming::push`].
+    unsafe fn push_aggregate(&mut self, machine: *mut lua_State, kind: u8, count: i64) -> Option<()> {
         // An element takes three bytes at least.
-        let room = usize::try_from(length).unwrap_or(0).min(self.bytes.len() / 3);
-        let table = lua.create_table_with_capacity(room, 0)?;
-        for index in 1..=length {
-            let Some(value) = self.value(lua)? else { return Ok(None) };
-            table.raw_set(index, value)?;
+        let count = c_int::try_from(count).ok().filter(|count| *count as usize <= self.bytes.len() / 3)?;
+        let is_array = matches!(kind, b'*' | b'>');
+        // SAFETY: there is room for the table, a key, and the next level. No key is nil, and a number that is a key is
+        // never NaN, because doubles are tables.
+        unsafe {
+            (ffi::lua_checkstack(machine, 2 + LEVEL_PLACES) != 0).then_some(())?;
+            ffi::lua_createtable(machine, if is_array { count } else { 0 }, 0);
+            for place in 1..=count {
+                self.push(machine)?;
+                match kind {
+                    _ if is_array => {
+                        ffi::lua_rawseti_(machine, -2, place);
+                        continue;
+                    }
+                    b'~' => ffi::lua_pushboolean(machine, 1),
+                    _ => self.push(machine)?,
+                }
+                match ffi::lua_type(machine, -2) {
+                    ffi::LUA_TNIL => ffi::lua_pop(machine, 2),
+                    _ => ffi::lua_rawset(machine, -3),
+                }
+            }
+            match kind {
+                b'%' => wrap(machine, c"map"),
+                b'~' => wrap(machine, c"set"),
+                b'|' => {
+                    ffi::lua_pop(machine, 1);
+                    self.push(machine)?;
+                }
+                _ => {}
+            }
         }
-        Ok(Some(Value::Table(table)))
+        Some(())
     }
-
-    fn map(&mut self, lua: &Lua, pairs: i64) -> mlua::Result<Option<Value>> {
-        let table = lua.create_table()?;
-        for _ in 0..pairs {
-            let (Some(key), Some(value)) = (self.value(lua)?, self.value(lua)?) else { return Ok(None) };
-            table.raw_set(key, value)?;
-        }
-        one(lua, "map", Value::Table(table)).map(Some)
-    }
-
-    fn set(&mut self, lua: &Lua, length: i64) -> mlua::Result<Option<Value>> {
-        let table = lua.create_table()?;
-        for _ in 0..length {
-            let Some(member) = self.value(lua)? else { return Ok(None) };
-            table.raw_set(member, true)?;
-        }
-        one(lua, "set", Value::Table(table)).map(Some)
-    }
-}
-
-/// A Lua number, which is a double.
-fn integer(value: i64) -> Value {
-    Value::Number(value as f64)
 }
 
 fn double(text: &[u8]) -> f64 {
     std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).unwrap_or(f64::NAN)
 }
 
-fn one(lua: &Lua, field: &str, value: Value) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set(field, value)?;
-    Ok(Value::Table(table))
-}
-
-fn verbatim(lua: &Lua, bytes: &[u8]) -> mlua::Result<Value> {
+/// # Safety
+/// The stack has room for three values.
+unsafe fn push_verbatim(machine: *mut lua_State, bytes: &[u8]) {
     let (format, text) = bytes.split_at_checked(4).unwrap_or((b"txt:", bytes));
-    let table = lua.create_table_with_capacity(0, 2)?;
-    table.raw_set("string", lua.create_string(text)?)?;
-    table.raw_set("format", lua.create_string(&format[..3])?)?;
-    one(lua, "verbatim_string", Value::Table(table))
-}
-
-/// Writes what a script has returned. `version` is the one that the script speaks, which decides about booleans.
-pub fn write_reply(value: &Value, version: RespVersion, reply: &mut Reply<'_>) -> mlua::Result<()> {
-    write(value, version, reply, 0)
-}
-
-fn write(value: &Value, version: RespVersion, reply: &mut Reply<'_>, depth: usize) -> mlua::Result<()> {
-    match value {
-        Value::String(bytes) => reply.bulk(&bytes.as_bytes()),
-        Value::Boolean(truth) if version == RespVersion::V3 => reply.boolean(*truth),
-        Value::Boolean(true) => reply.integer(1),
-        Value::Integer(number) => reply.integer(*number),
-        Value::Number(number) => reply.integer(truncated(*number)),
-        Value::Table(_) if depth >= DEPTH_MAX => reply.error("ERR reached lua stack limit"),
-        Value::Table(table) => return write_table(table, version, reply, depth),
-        _ => reply.null(),
+    // SAFETY: as above.
+    unsafe {
+        ffi::lua_createtable(machine, 0, 2);
+        for (field, value) in [(c"string", text), (c"format", &format[..3])] {
+            push_text(machine, value);
+            ffi::lua_setfield(machine, -2, field.as_ptr());
+        }
+        wrap(machine, c"verbatim_string");
     }
-    Ok(())
+}
+
+/// Writes the value on top of the stack, and leaves it there. `version` is the one that the script speaks, which decides
+/// about booleans.
+///
+/// # Safety
+/// The stack has a value.
+pub unsafe fn write_reply(machine: *mut lua_State, version: RespVersion, reply: &mut Reply<'_>) {
+    // SAFETY: as above.
+    unsafe { Outgoing { machine, version }.write(reply, 0) }
+}
+
+/// Writes values of a machine. Each method works on the value on top of the stack, and leaves the stack as it was.
+#[derive(Clone, Copy)]
+struct Outgoing {
+    machine: *mut lua_State,
+    version: RespVersion,
+}
+
+impl Outgoing {
+    /// # Safety
+    /// The stack has a value.
+    unsafe fn write(self, reply: &mut Reply<'_>, depth: usize) {
+        let machine = self.machine;
+        // SAFETY: as above. Each value is read as what it is.
+        unsafe {
+            match ffi::lua_type(machine, -1) {
+                ffi::LUA_TSTRING => reply.bulk(text_at(machine, -1)),
+                ffi::LUA_TNUMBER => reply.integer(truncated(ffi::lua_tonumber(machine, -1))),
+                ffi::LUA_TBOOLEAN if self.version == RespVersion::V3 => {
+                    reply.boolean(ffi::lua_toboolean(machine, -1) != 0);
+                }
+                ffi::LUA_TBOOLEAN if ffi::lua_toboolean(machine, -1) != 0 => reply.integer(1),
+                ffi::LUA_TTABLE if depth >= DEPTH_MAX || ffi::lua_checkstack(machine, LEVEL_PLACES) == 0 => {
+                    reply.error("ERR reached lua stack limit");
+                }
+                ffi::LUA_TTABLE => self.write_table(reply, depth),
+                _ => reply.null(),
+            }
+        }
+    }
+
+    /// Calls `read` with a field of the table on top of the stack, if the field has the type `kind`.
+    ///
+    /// # Safety
+    /// The value is a table, and the stack has room for one more.
+    unsafe fn with_field<R>(self, name: &str, kind: c_int, read: impl FnOnce() -> R) -> Option<R> {
+        // SAFETY: as above.
+        unsafe {
+            push_text(self.machine, name.as_bytes());
+            let result = (ffi::lua_rawget(self.machine, -2) == kind).then(read);
+            ffi::lua_pop(self.machine, 1);
+            result
+        }
+    }
+
+    /// # Safety
+    /// The value is a table, and the stack has room for [`LEVEL_PLACES`] more.
+    unsafe fn write_table(self, reply: &mut Reply<'_>, depth: usize) {
+        use ffi::{LUA_TNUMBER, LUA_TSTRING, LUA_TTABLE};
+        // SAFETY: as above. `with_field` has looked at the type of what the closures read.
+        unsafe {
+            let text = || text_at(self.machine, -1);
+            let digits = || String::from_utf8_lossy(text()).replace(['\r', '\n'], " ");
+            self.with_field("err", LUA_TSTRING, || reply.error(text()))
+                .or_else(|| self.with_field("ok", LUA_TSTRING, || reply.status(text())))
+                .or_else(|| {
+                    self.with_field("double", LUA_TNUMBER, || reply.double(ffi::lua_tonumber(self.machine, -1)))
+                })
+                .or_else(|| self.with_field("big_number", LUA_TSTRING, || reply.big_number(&digits())))
+                .or_else(|| self.with_field("verbatim_string", LUA_TTABLE, || self.write_verbatim(reply)).flatten())
+                .or_else(|| self.with_field("map", LUA_TTABLE, || self.write_pairs(reply, true, depth)))
+                .or_else(|| self.with_field("set", LUA_TTABLE, || self.write_pairs(reply, false, depth)))
+                .unwrap_or_else(|| self.write_array(reply, depth));
+        }
+    }
+
+    /// Writes nothing and returns `None` if the format or the text is missing.
+    ///
+    /// # Safety
+    /// The value is a table, and the stack has room for one more.
+    unsafe fn write_verbatim(self, reply: &mut Reply<'_>) -> Option<()> {
+        // SAFETY: as above.
+        unsafe {
+            let text = || text_at(self.machine, -1);
+            // Three letters, whatever there is.
+            let letters = || (0..3).map(|at| text().get(at).map_or(' ', |byte| char::from(byte & 0x7f))).collect();
+            let format: String = self.with_field("format", ffi::LUA_TSTRING, letters)?;
+            self.with_field("string", ffi::LUA_TSTRING, || reply.verbatim(&format, text()))
+        }
+    }
+
+    /// Writes a map of the keys and values, or a set of the keys.
+    ///
+    /// # Safety
+    /// The value is a table, and the stack has room for three more.
+    unsafe fn write_pairs(self, reply: &mut Reply<'_>, is_map: bool, depth: usize) {
+        let (deferred, mut length) = (if is_map { reply.begin_map() } else { reply.begin_set() }, 0);
+        // SAFETY: as above. The key stays on the stack unchanged, and nothing is added to the table meanwhile.
+        unsafe {
+            ffi::lua_pushnil(self.machine);
+            while ffi::lua_next(self.machine, -2) != 0 {
+                ffi::lua_pushvalue(self.machine, -2);
+                self.write(reply, depth + 1);
+                ffi::lua_pop(self.machine, 1);
+                if is_map {
+                    self.write(reply, depth + 1);
+                }
+                ffi::lua_pop(self.machine, 1);
+                length += 1;
+            }
+        }
+        reply.finish(deferred, length);
+    }
+
+    /// Writes what stands before the first place that is empty.
+    ///
+    /// # Safety
+    /// The value is a table, and the stack has room for one more.
+    unsafe fn write_array(self, reply: &mut Reply<'_>, depth: usize) {
+        let (deferred, mut length) = (reply.begin_array(), 0);
+        // SAFETY: as above. A table has fewer than 2^31 elements.
+        unsafe {
+            while ffi::lua_rawgeti(self.machine, -1, length as ffi::lua_Integer + 1) != ffi::LUA_TNIL {
+                self.write(reply, depth + 1);
+                ffi::lua_pop(self.machine, 1);
+                length += 1;
+            }
+            ffi::lua_pop(self.machine, 1);
+        }
+        reply.finish(deferred, length);
+    }
 }
 
 /// As C converts it: what is no 64-bit integer is the least one.
 fn truncated(number: f64) -> i64 {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     if (-LIMIT..LIMIT).contains(&number) { number as i64 } else { i64::MIN }
-}
-
-fn text_of(table: &Table, field: &str) -> mlua::Result<Option<Vec<u8>>> {
-    let value: Value = table.raw_get(field)?;
-    Ok(if let Value::String(text) = value { Some(text.as_bytes().to_vec()) } else { None })
-}
-
-fn write_table(table: &Table, version: RespVersion, reply: &mut Reply<'_>, depth: usize) -> mlua::Result<()> {
-    if let Some(line) = text_of(table, "err")? {
-        reply.error(line);
-        return Ok(());
-    }
-    if let Some(line) = text_of(table, "ok")? {
-        reply.status(&line);
-        return Ok(());
-    }
-    match table.raw_get("double")? {
-        Value::Number(number) => {
-            reply.double(number);
-            return Ok(());
-        }
-        Value::Integer(number) => {
-            reply.double(number as f64);
-            return Ok(());
-        }
-        _ => {}
-    }
-    if let Some(digits) = text_of(table, "big_number")? {
-        let digits: String = String::from_utf8_lossy(&digits).replace(['\r', '\n'], " ");
-        reply.big_number(&digits);
-        return Ok(());
-    }
-    if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
-        && let (Some(format), Some(text)) = (text_of(&verbatim, "format")?, text_of(&verbatim, "string")?)
-    {
-        // Three letters, whatever there is.
-        let format: String = (0..3).map(|at| format.get(at).map_or(' ', |byte| char::from(byte & 0x7f))).collect();
-        reply.verbatim(&format, &text);
-        return Ok(());
-    }
-    if let Value::Table(map) = table.raw_get("map")? {
-        let (deferred, mut length) = (reply.begin_map(), 0);
-        for pair in map.pairs::<Value, Value>() {
-            let (key, value) = pair?;
-            write(&key, version, reply, depth + 1)?;
-            write(&value, version, reply, depth + 1)?;
-            length += 1;
-        }
-        reply.finish(deferred, length);
-        return Ok(());
-    }
-    if let Value::Table(set) = table.raw_get("set")? {
-        let (deferred, mut length) = (reply.begin_set(), 0);
-        for pair in set.pairs::<Value, Value>() {
-            write(&pair?.0, version, reply, depth + 1)?;
-            length += 1;
-        }
-        reply.finish(deferred, length);
-        return Ok(());
-    }
-    write_array(table, version, reply, depth)
-}
-
-/// What stands before the first place that is empty.
-fn write_array(table: &Table, version: RespVersion, reply: &mut Reply<'_>, depth: usize) -> mlua::Result<()> {
-    let deferred = reply.begin_array();
-    let mut length = 0;
-    loop {
-        let value: Value = table.raw_get(length + 1)?;
-        if value == Value::Nil {
-            break;
-        }
-        write(&value, version, reply, depth + 1)?;
-        length += 1;
-    }
-    reply.finish(deferred, length);
-    Ok(())
 }
 
 /// An error reply in place of any other.

@@ -4,18 +4,16 @@
 //! arguments as that, and has perhaps removed what they are to replace.
 
 use std::ffi::c_int;
-use std::slice;
 
 use mlua::state::RawLua;
 use mlua::{FromLuaMulti, Lua, MultiValue, Value, ffi};
 
+use super::values;
 use crate::base::number::format_double;
 use crate::resp::ArgsBuf;
 
 /// The arguments of one command together: twice what one may have (proto-max-bulk-len).
 const BYTES_MAX: usize = 1 << 30;
-/// Enough for most commands, so that their buffer does not grow.
-const FIRST_ROOM_BYTES: usize = 256;
 
 /// A request, or what is wrong with the arguments.
 pub struct Words(pub Result<ArgsBuf, &'static str>);
@@ -27,27 +25,46 @@ enum Word<'a> {
     Other,
 }
 
-impl Words {
-    fn of<'a>(words: impl ExactSizeIterator<Item = Word<'a>>) -> Words {
-        if words.len() == 0 {
-            return Words(Err("Please specify at least one argument for this redis lib call"));
+/// Appends the `count` values on top of the stack to `args`.
+///
+/// # Errors
+/// What is wrong with them.
+///
+/// # Safety
+/// The stack of `machine` has so many values.
+#[inline]
+pub unsafe fn read(machine: *mut ffi::lua_State, count: c_int, args: &mut ArgsBuf) -> Result<(), &'static str> {
+    // SAFETY: as above. Strings and numbers are read as what they are, which changes nothing and raises no errors.
+    let word = |place| unsafe {
+        match ffi::lua_type(machine, place) {
+            ffi::LUA_TSTRING => Word::Text(values::text_at(machine, place)),
+            ffi::LUA_TNUMBER => Word::Number(ffi::lua_tonumber(machine, place)),
+            _ => Word::Other,
         }
-        let (mut args, mut total_bytes) = (ArgsBuf::with_room(words.len(), FIRST_ROOM_BYTES), 0usize);
-        for word in words {
-            match word {
-                Word::Text(bytes) => {
-                    total_bytes += bytes.len();
-                    if total_bytes > BYTES_MAX {
-                        return Words(Err("Lua redis lib command arguments are too long"));
-                    }
-                    args.push(bytes);
-                }
-                Word::Number(number) => push_number(number, &mut args),
-                Word::Other => return Words(Err("Lua redis lib command arguments must be strings or integers")),
-            }
-        }
-        Words(Ok(args))
+    };
+    append((-count..0).map(word), args)
+}
+
+#[inline]
+fn append<'a>(words: impl ExactSizeIterator<Item = Word<'a>>, args: &mut ArgsBuf) -> Result<(), &'static str> {
+    if words.len() == 0 {
+        return Err("Please specify at least one argument for this redis lib call");
     }
+    let mut total_bytes = 0usize;
+    for word in words {
+        match word {
+            Word::Text(bytes) => {
+                total_bytes += bytes.len();
+                if total_bytes > BYTES_MAX {
+                    return Err("Lua redis lib command arguments are too long");
+                }
+                args.push(bytes);
+            }
+            Word::Number(number) => push_number(number, args),
+            Word::Other => return Err("Lua redis lib command arguments must be strings or integers"),
+        }
+    }
+    Ok(())
 }
 
 /// As an integer if it is one.
@@ -66,29 +83,19 @@ fn push_number(number: f64, args: &mut ArgsBuf) {
 impl FromLuaMulti for Words {
     fn from_lua_multi(values: MultiValue, _: &Lua) -> mlua::Result<Words> {
         let texts: Vec<_> = values.iter().map(|value| value.as_string().map(mlua::LuaString::as_bytes)).collect();
-        Ok(Words::of(values.iter().zip(&texts).map(|(value, text)| match (value, text) {
+        let words = values.iter().zip(&texts).map(|(value, text)| match (value, text) {
             (_, Some(text)) => Word::Text(text),
             (Value::Integer(number), _) => Word::Number(*number as f64),
             (Value::Number(number), _) => Word::Number(*number),
             _ => Word::Other,
-        })))
+        });
+        let mut args = ArgsBuf::default();
+        Ok(Words(append(words, &mut args).map(|()| args)))
     }
 
     unsafe fn from_stack_multi(count: c_int, lua: &RawLua) -> mlua::Result<Words> {
-        let state = lua.state();
-        // SAFETY: mlua calls this with `count` values on top of the stack, where they stay until the function has returned. Strings and
-        // numbers are read as what they are, which changes nothing and raises no errors.
-        Ok(Words::of((0..count).map(|index| unsafe {
-            let place = index - count;
-            match ffi::lua_type(state, place) {
-                ffi::LUA_TSTRING => {
-                    let mut length = 0;
-                    let bytes = ffi::lua_tolstring(state, place, &mut length);
-                    Word::Text(slice::from_raw_parts(bytes.cast(), length))
-                }
-                ffi::LUA_TNUMBER => Word::Number(ffi::lua_tonumber(state, place)),
-                _ => Word::Other,
-            }
-        })))
+        let mut args = ArgsBuf::default();
+        // SAFETY: mlua calls this with `count` values on top of the stack.
+        Ok(Words(unsafe { read(lua.state(), count, &mut args) }.map(|()| args)))
     }
 }

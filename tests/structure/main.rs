@@ -54,11 +54,12 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/persistence/priority.rs",
     "runtime/ring.rs",
     "runtime/worker.rs",
+    "script/calls.rs",
     "script/engine.rs",
-    "script/inputs.rs",
     "script/memory.rs",
-    "script/raising.rs",
+    "script/running.rs",
     "script/strings.rs",
+    "script/values.rs",
     "script/words.rs",
 ];
 

@@ -23,15 +23,21 @@ fn eval_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let keys_count = keys_count(args, 2, CommandError::NotAnInteger)?;
-    let digest = Digest::of(&args[1]);
-    if !cx.core.scripting.knows(digest) {
-        let code = args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1]));
-        add(cx.core, digest, code.clone())?;
-        if cx.core.facts.cores_count > 1 {
-            cx.core.effects.push(Effect::Script { digest, code });
-        }
-    }
+    let digest = match cx.core.scripting.digest_of(&args[1]) {
+        Some(digest) => digest,
+        None => add_new(cx, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
+    };
     run_known(cx, args, digest, keys_count, reads_only)
+}
+
+/// Keeps a script that this core does not know yet, and tells the other cores.
+fn add_new(cx: &mut Context<'_>, code: Bytes) -> Result<Digest, CommandError> {
+    let digest = Digest::of(&code);
+    add(cx.core, digest, code.clone())?;
+    if cx.core.facts.cores_count > 1 {
+        cx.core.effects.push(Effect::Script { digest, code });
+    }
+    Ok(digest)
 }
 
 /// EVALSHA sha1 numkeys [key ...] [arg ...].

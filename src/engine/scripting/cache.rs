@@ -16,11 +16,12 @@ pub const NO_SCRIPT: CommandError = CommandError::text_static("NOSCRIPT No match
 /// Redis's text for one that does not.
 pub fn add(core: &mut Core, digest: Digest, code: Bytes) -> Result<(), CommandError> {
     let shebang = Shebang::of_script(&code).map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
-    let script = Script { code, flags: shebang.flags };
-    core.scripting.scripts.insert(digest, script);
+    core.scripting.keep(digest, Script { code, flags: shebang.flags });
     let outcome = compiled(core, digest);
-    if outcome.is_err() {
-        core.scripting.scripts.remove(&digest);
+    if outcome.is_err()
+        && let Some(script) = core.scripting.scripts.remove(&digest)
+    {
+        core.scripting.digests.remove(&script.code);
     }
     outcome.map(drop)
 }

@@ -18,8 +18,8 @@ use crate::engine::monitor;
 use crate::engine::routing::{self, Standing};
 use crate::engine::spec::{CommandSpec, Flags, Group, Run as Where};
 use crate::engine::table::{CommandId, table};
-use crate::resp::{Args, ArgsBuf, ReplyBuffer, RespVersion};
-use crate::script::{FunctionFlags, Replication, Supply};
+use crate::resp::{Args, ArgsBuf};
+use crate::script::{Command, FunctionFlags, Replication, Supply};
 
 const FOREIGN_KEY: &str = "Script attempted to access a non local key in a cluster node";
 
@@ -137,7 +137,8 @@ impl Run {
     }
 
     /// Runs a command, or says why not.
-    pub fn call(&mut self, core: &mut Core, args: &ArgsBuf, version: RespVersion, replication: Replication) -> Supply {
+    pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Supply {
+        let Command { ref args, version, replication, ref mut reply } = *called;
         let args = args.as_args();
         let (command, slot) = match self.admit(core, &args) {
             Ok(admitted) => admitted,
@@ -153,18 +154,17 @@ impl Run {
         let is_muted = replication == Replication { to_file: false, to_replicas: false };
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
-        let mut reply = ReplyBuffer::new();
         match command.spec().run {
             Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => {
                 let share = execute::run_part(core, &call);
-                execute::merge(core, &call, vec![share], &mut reply);
+                execute::merge(core, &call, vec![share], reply);
             }
-            _ => execute::run(core, &call, &mut reply),
+            _ => execute::run(core, &call, reply),
         }
         if !core.monitors.is_empty() {
             monitor::feed(core, &call);
         }
-        Supply::Reply(reply.into_vec())
+        Supply::Reply(called)
     }
 
     /// The checks of Redis's `scriptCall`, in its order. The error has its code behind a `-`, or none.

@@ -42,6 +42,8 @@ pub struct Scripting {
     /// The number of the newest machine: an older one does not come back.
     newest_machine: u64,
     scripts: HashMap<Digest, Script>,
+    /// The digests of these scripts by their code, so that EVAL need not compute them.
+    digests: HashMap<Bytes, Digest>,
     /// The client of the last script's commands, whose memory the next script uses again.
     spare_client: Option<Box<Client>>,
     /// All of the node, by name.
@@ -137,6 +139,11 @@ impl Scripting {
         &self.libraries
     }
 
+    /// The digest of the script with this code, if there is one.
+    pub fn digest_of(&self, code: &[u8]) -> Option<Digest> {
+        self.digests.get(code).copied()
+    }
+
     /// Whether there is a script with this digest.
     pub fn knows(&self, digest: Digest) -> bool {
         self.scripts.contains_key(&digest)
@@ -153,7 +160,7 @@ impl Scripting {
     }
 
     pub fn figures(&self) -> ScriptFigures {
-        const ENTRY_BYTES: usize = size_of::<(Digest, Script)>();
+        const ENTRY_BYTES: usize = size_of::<(Digest, Script)>() + size_of::<(Bytes, Digest)>();
         ScriptFigures {
             machine_bytes: self.machine.as_ref().map_or(0, |machine| machine.engine.memory_bytes() as u64),
             scripts_bytes: self.scripts.values().map(|script| (script.code.len() + ENTRY_BYTES) as u64).sum(),
@@ -193,12 +200,19 @@ impl Scripting {
     /// Another core has learnt this script.
     pub fn learn(&mut self, digest: Digest, code: Bytes) {
         let Ok(shebang) = Shebang::of_script(&code) else { return };
-        self.scripts.entry(digest).or_insert(Script { code, flags: shebang.flags });
+        self.keep(digest, Script { code, flags: shebang.flags });
+    }
+
+    /// Keeps a script, unless it is there already.
+    fn keep(&mut self, digest: Digest, script: Script) {
+        let kept = self.scripts.entry(digest).or_insert(script);
+        self.digests.entry(kept.code.clone()).or_insert(digest);
     }
 
     /// Forgets all scripts, and the machine with all that they have left in it.
     pub fn flush(&mut self) {
         self.scripts.clear();
+        self.digests.clear();
         self.discard_machine();
     }
 

@@ -41,7 +41,7 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
                 Supply::Kill(b"FUNCTION LOAD timeout".to_vec())
             }
             Demand::Tick => Supply::GoOn,
-            Demand::Call { .. } | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
+            Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
         };
     };
     core.scripting.put_back(machine);
@@ -103,7 +103,7 @@ impl Script {
                     }
                 },
                 Demand::Check(args) => self.run.check(core, &args),
-                Demand::Call { args, version, replication } => self.run.call(core, &args, version, replication),
+                Demand::Call(command) => self.run.call(core, command),
             };
         };
         if !was_held {

@@ -175,7 +175,7 @@ fn a_script_reaches_neither_the_globals_of_lua_nor_what_other_scripts_call() {
                 end
             end
         end
-        visit(_G) visit(getmetatable('')) visit(getfenv(0)) visit(getfenv(1)) visit(getfenv(2))
+        visit(_G) visit(getmetatable('')) for level = 0, 5 do visit(select(2, pcall(getfenv, level))) end
         return seen[redis] and seen[cjson] and 'found:' .. table.concat(found, ' ')";
     assert_eq!(eval(client, search, &[]), eval(client, "return 'found:'", &[]));
     assert!(eval(client, "return type(newproxy(true))", &[]).contains("cannot make a metatable"));
@@ -195,6 +195,9 @@ fn a_script_reaches_neither_the_globals_of_lua_nor_what_other_scripts_call() {
 #[test]
 fn the_machine_gives_scripts_what_redis_gives_and_nothing_else() {
     same(&[
+        ("return select('#', ...)", &[]),
+        ("error('from the caller', 2)", &[]),
+        ("return (pcall(getfenv, 3))", &[]),
         ("redis.call = 1", &[]),
         ("redis.foo = 1", &[]),
         ("string.foo = 1", &[]),

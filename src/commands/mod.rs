@@ -19,6 +19,16 @@ pub mod server;
 mod transactions;
 
 use crate::engine::spec::CommandSpec;
+use crate::resp::Args;
+
+/// Whether a command of all cores shows the buffers of clients. The runtime must bring their sizes up to date first,
+/// which takes a look at each connection.
+pub fn shows_client_buffers(spec: &CommandSpec, args: &Args<'_>) -> bool {
+    match spec.name {
+        "info" => server::info::shows_memory(args),
+        name => matches!(name, "client|list" | "memory|stats" | "memory|doctor"),
+    }
+}
 
 /// The command table, by family.
 pub const FAMILIES: &[&[CommandSpec]] = &[

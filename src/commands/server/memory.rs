@@ -117,7 +117,7 @@ fn usage(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn figures_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Share::of(cx, Wanted { tables: true, ..Wanted::default() }).part())
+    Ok(Share::of(cx, Wanted { tables: true, clients: true, memory: true, ..Wanted::default() }).part())
 }
 
 /// One value of MEMORY STATS.

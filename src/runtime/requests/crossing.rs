@@ -5,7 +5,7 @@ use super::features::{self, bus, loading, recording, relocation, replication, sn
 use super::message::Message;
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
-use crate::commands::debug;
+use crate::commands::{self, debug};
 use crate::engine::blocking;
 use crate::engine::core::Effect;
 use crate::engine::execute::{self, Call, Share};
@@ -81,8 +81,8 @@ impl Requests {
 
     /// This core's share. What CLIENT LIST and INFO show of the runtime is brought up to date first.
     pub(super) fn run_part(&mut self, call: &Call<'_>) -> Share {
-        if matches!(call.command.spec().group, Group::Connection | Group::Server) {
-            self.core.gained_bytes = self.mesh.gained_bytes();
+        self.core.gained_bytes = self.mesh.gained_bytes();
+        if commands::shows_client_buffers(call.command.spec(), &call.args) {
             for (index, client) in &mut self.core.clients {
                 if let Some(Some(connection)) = self.connections.get(index) {
                     crate::runtime::tick::report(client, connection);

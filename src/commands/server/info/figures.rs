@@ -30,6 +30,10 @@ pub struct Wanted {
     pub latencies: bool,
     /// The exact size of the tables: visits every bucket.
     pub tables: bool,
+    /// The sums over all clients: visits each of them.
+    pub clients: bool,
+    /// The memory of the process: reads files of the kernel.
+    pub memory: bool,
 }
 
 /// One core's memory.
@@ -156,7 +160,7 @@ impl Share {
     pub fn of(cx: &mut Context<'_>, wanted: Wanted) -> Share {
         let core = &mut *cx.core;
         let node = core.node.as_ref().map(|node| NodeShare {
-            memory: node.host.memory(),
+            memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
             replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.unix()),
             loading: node.persistence.loading,
@@ -176,7 +180,7 @@ impl Share {
                 startup_bytes: core.startup_bytes,
                 held_bytes: (core.memory)().allocated_bytes + core.gained_bytes,
             },
-            clients: ClientFigures::of(core),
+            clients: if wanted.clients { ClientFigures::of(core) } else { ClientFigures::default() },
             waits: core.blocked.figures(),
             tracked_keys: core.keyspace.readers().keys_count(),
             tracked_items: core.keyspace.readers().pairs_count(),

@@ -43,6 +43,11 @@ fn sections(args: &Args<'_>) -> Vec<Section> {
     Section::ALL.into_iter().filter(wanted).collect()
 }
 
+/// Whether this INFO shows the memory of clients.
+pub fn shows_memory(args: &Args<'_>) -> bool {
+    sections(args).contains(&Section::Memory)
+}
+
 /// INFO [section ...], one core's share.
 fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let sections = sections(args);
@@ -50,6 +55,8 @@ fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         commands: sections.contains(&Section::Commandstats),
         latencies: sections.contains(&Section::Latencystats),
         tables: false,
+        clients: sections.contains(&Section::Clients) || sections.contains(&Section::Memory),
+        memory: sections.contains(&Section::Memory),
     };
     Ok(Share::of(cx, wanted).part())
 }

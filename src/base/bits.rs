@@ -16,6 +16,8 @@ pub enum Operation {
 const WORD_BYTES: usize = 8;
 /// Bytes that are combined at a time, so that the result stays in the nearest cache while all sources pass.
 const BLOCK_BYTES: usize = 16 << 10;
+/// Bytes that a search compares without a branch.
+const SEARCHED_BYTES: usize = 128;
 /// The widest integer, and the bytes over which it may lie.
 pub const FIELD_MAX_BITS: u32 = 64;
 const FIELD_MAX_BYTES: usize = 9;
@@ -100,8 +102,11 @@ pub fn find_bit(bytes: &[u8], wanted: bool, first: u64, last: u64) -> Option<u64
 /// The index of the first byte that is not `byte`.
 fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
     let same = u64::from_ne_bytes([byte; WORD_BYTES]);
-    let (vectors, _) = bytes.as_chunks::<LANES_BYTES>();
-    let skipped = vectors.iter().take_while(|vector| lanes(vector) == [same; 4]).count() * LANES_BYTES;
+    let is_same = |block: &&[u8; SEARCHED_BYTES]| {
+        let (words, _) = block.as_chunks::<WORD_BYTES>();
+        words.iter().fold(0, |different, word| different | u64::from_ne_bytes(*word) ^ same) == 0
+    };
+    let skipped = bytes.as_chunks().0.iter().take_while(is_same).count() * SEARCHED_BYTES;
     bytes[skipped..].iter().position(|other| *other != byte).map(|at| skipped + at)
 }
 

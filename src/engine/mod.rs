@@ -22,6 +22,7 @@ pub mod host;
 pub mod journal;
 pub mod key_moves;
 pub mod keys;
+pub mod large_writes;
 pub mod latency;
 pub mod memory_limit;
 pub mod migration;

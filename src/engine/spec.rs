@@ -257,6 +257,11 @@ impl Access {
         self.flags != Access::NOT_KEY.flags
     }
 
+    /// Whether the command does nothing with the key but remove it.
+    pub fn only_removes(self) -> bool {
+        self.flags == Access::REMOVE.flags
+    }
+
     /// The right that a user needs for the key.
     #[inline]
     pub fn key_use(self) -> KeyUse {

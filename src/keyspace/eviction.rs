@@ -133,8 +133,7 @@ impl Keyspace {
         let key = Key { bytes: &bytes, slot };
         let table = self.databases[db].table(slot.index())?;
         let place = table.find(self.hasher.hash(&bytes), &bytes)?;
-        let entry = self.cut_out(db, slot, place);
-        self.garbage.dispose_entry(entry, disposal);
+        self.discard(db, slot, place, disposal);
         self.stats.evicted_keys += 1;
         self.changed(db, key, 0);
         Some(Evicted { db, key: bytes })

@@ -183,7 +183,7 @@ impl Keyspace {
         for database in &mut self.databases[range] {
             removed += database.len();
             for (first_slot, tables) in database.take_tables() {
-                if let Some(tables) = self.snapshot.keep_tables(database.cut_number, first_slot, tables) {
+                if let Some(tables) = self.snapshot.keep_tables(database.cut_number, first_slot, tables, &self.hasher) {
                     self.garbage.dispose_tables(tables, disposal);
                 }
             }
@@ -207,7 +207,7 @@ impl Keyspace {
         let table = self.databases[db].edit(slot.index(), std::mem::take);
         let removed = table.len();
         let number = self.databases[db].cut_number;
-        if let Some(tables) = self.snapshot.keep_tables(number, slot.index(), vec![table]) {
+        if let Some(tables) = self.snapshot.keep_tables(number, slot.index(), vec![table], &self.hasher) {
             self.garbage.dispose_tables(tables, disposal);
         }
         self.stats.dirty += removed;
@@ -349,13 +349,12 @@ impl Keyspace {
                 });
                 *left = left.saturating_sub(visited);
                 for entry in removed {
-                    self.keep_removed(db, slot_of(slot), &entry);
                     let key = Key { bytes: entry.borrow().key(), slot: slot_of(slot) };
                     expired(db, key.slot, key.bytes);
                     self.stats.expired_keys += 1;
                     self.changed(db, key, 0);
                     self.note_expired(db, key);
-                    self.garbage.dispose_entry(entry, self.lazy_free.expired);
+                    self.dispose(db, slot_of(slot), entry, self.lazy_free.expired);
                 }
             }
             self.expire_cursor.bucket += 1;

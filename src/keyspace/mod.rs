@@ -84,7 +84,7 @@ pub use object::{Collection, Object, WrongKind};
 pub use readers::{ReadKey, Readers};
 pub use relocation::MovedTables;
 pub use scan::ScanCursor;
-pub use snapshot::{SnapshotEntry, SnapshotSink};
+pub use snapshot::{Lane, SnapshotEntry, SnapshotSink};
 pub use table::SlotTable;
 pub use value::{Digits, StringValue, Value, ValueKind};
 pub use write::{Entry, OwnedEntry};
@@ -347,8 +347,7 @@ impl Keyspace {
         let Some(place) = self.locate(db, key, hash) else {
             return false;
         };
-        let entry = self.cut_out(db, key.slot, place);
-        self.garbage.dispose_entry(entry, disposal);
+        self.discard(db, key.slot, place, disposal);
         self.changed(db, key, 1);
         true
     }
@@ -378,8 +377,7 @@ impl Keyspace {
     pub fn put(&mut self, db: usize, key: Key<'_>, owned: OwnedEntry) {
         let hash = self.hasher.hash(key.bytes);
         if let Some(place) = self.locate(db, key, hash) {
-            let old = self.cut_out(db, key.slot, place);
-            self.garbage.dispose_entry(old, self.lazy_free.replaced);
+            self.discard(db, key.slot, place, self.lazy_free.replaced);
         }
         let entry = owned.0.rekeyed(key.bytes);
         self.put_in(db, key.slot, hash, entry);
@@ -560,8 +558,7 @@ impl Keyspace {
 
     #[cold]
     fn expire(&mut self, db: usize, key: Key<'_>, place: EntryPlace) {
-        let entry = self.cut_out(db, key.slot, place);
-        self.garbage.dispose_entry(entry, self.lazy_free.expired);
+        self.discard(db, key.slot, place, self.lazy_free.expired);
         self.stats.expired_keys += 1;
         self.changed(db, key, 0);
         self.note_expired(db, key);
@@ -575,7 +572,7 @@ impl Keyspace {
 
     /// Must be called after every change of any key. Tells WATCH and the clients that wait for the key. `dirty` is the
     /// number of changes that this counts as. What must see an entry before it changes belongs in [`Keyspace::keep`],
-    /// [`Keyspace::cut_out`] and [`Keyspace::put_in`].
+    /// [`Keyspace::dispose`], [`Keyspace::cut_out`] and [`Keyspace::put_in`].
     #[inline]
     fn changed(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;

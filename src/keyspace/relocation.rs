@@ -118,11 +118,15 @@ mod tests {
             16
         }
 
-        fn begin(&mut self, _: &SnapshotEntry<'_>) -> bool {
+        fn is_large(&self, _: Value<'_>) -> bool {
             false
         }
 
-        fn part(&mut self, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+        fn begin(&mut self, _: crate::keyspace::Lane, _: &SnapshotEntry<'_>) {
+            unreachable!("nothing is large")
+        }
+
+        fn part(&mut self, _: crate::keyspace::Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
             unreachable!("nothing is begun")
         }
     }

@@ -14,7 +14,7 @@ type Entries = BTreeMap<(usize, Vec<u8>), (Vec<u8>, Option<i64>)>;
 
 /// Keeps what it is given and panics at a key that it has already. Takes values of more than a few bytes in parts of one byte.
 #[derive(Clone, Default)]
-struct Collector(Rc<RefCell<Entries>>, Rc<RefCell<Option<Begun>>>);
+struct Collector(Rc<RefCell<Entries>>, Rc<RefCell<[Option<Begun>; 2]>>);
 
 /// An entry of which a part was taken: its text, and how many bytes of it.
 struct Begun {
@@ -36,24 +36,24 @@ impl SnapshotSink for Collector {
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
         let (key, value) = whole(entry);
         let length = value.0.len();
-        assert!(self.1.borrow().as_ref().is_none_or(|begun| begun.key != key), "the rest of it comes as a part");
+        assert!(self.1.borrow().iter().flatten().all(|begun| begun.key != key), "the rest of it comes as a part");
         let known = self.0.borrow_mut().insert(key, value);
         assert!(known.is_none(), "each key once");
         length
     }
 
-    fn begin(&mut self, entry: &SnapshotEntry<'_>) -> bool {
-        let (key, value) = whole(entry);
-        let is_large = value.0.len() > 3;
-        if is_large {
-            let before = self.1.borrow_mut().replace(Begun { key, value, taken: 0 });
-            assert!(before.is_none(), "one after another");
-        }
-        is_large
+    fn is_large(&self, value: Value<'_>) -> bool {
+        text(value).len() > 3
     }
 
-    fn part(&mut self, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let mut current = self.1.borrow_mut();
+    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
+        let (key, value) = whole(entry);
+        let before = self.1.borrow_mut()[lane as usize].replace(Begun { key, value, taken: 0 });
+        assert!(before.is_none(), "one after another");
+    }
+
+    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
+        let current = &mut self.1.borrow_mut()[lane as usize];
         let begun = current.as_mut().expect("it was begun with");
         assert_eq!(text(value), begun.value.0, "it has not changed since");
         begun.taken += 1;
@@ -109,6 +109,13 @@ proptest! {
             if current.is_none() && !keyspace.is_in_snapshot() && next.is_some_and(|(at, _)| number >= at) {
                 current = Some(begin(&mut keyspace));
             }
+            if budget % 7 == 0 {
+                // The next operations find one of these keys open, or waited for.
+                (key..key + 3).for_each(|key| keyspace.hurry_snapshot(db, Key::new(&key_name(key))));
+                if keyspace.is_snapshot_awaited() {
+                    prop_assert!(keyspace.snapshot_slice(budget % 50));
+                }
+            }
             apply(&mut keyspace, &mut model, db, &key_name(key), operation);
             if budget < 100 && !keyspace.snapshot_slice(budget)
                 && let Some((seen, expected)) = current.take()
@@ -131,6 +138,56 @@ proptest! {
         finish(&mut keyspace);
         prop_assert_eq!(&*seen.0.borrow(), &expected);
         check(&keyspace);
+    }
+}
+
+const LARGE: [u8; 1000] = [b'x'; 1000];
+
+/// A keyspace with two large values, and a snapshot that has begun with one. Returns that key first.
+fn amid_a_large_value() -> (Keyspace, Collector, Entries, [Key<'static>; 2]) {
+    let (mut keyspace, mut keys) = (keyspace(1), [Key::new(b"a"), Key::new(b"b")]);
+    keys.sort_by_key(|key| key.slot);
+    keys.iter().for_each(|key| keyspace.write(0, *key).set_string(&LARGE));
+    let (seen, expected) = begin(&mut keyspace);
+    keyspace.snapshot_slice(100);
+    assert!(seen.1.borrow()[Lane::InTurn as usize].is_some());
+    (keyspace, seen, expected, keys)
+}
+
+#[test]
+fn a_write_waits_for_its_own_large_value_only() {
+    for awaited in 0..2 {
+        let (mut keyspace, seen, expected, keys) = amid_a_large_value();
+        assert!(keyspace.is_large_in_snapshot(0, keys[awaited]));
+        keyspace.hurry_snapshot(0, keys[awaited]);
+        let slices = (1..).find(|_| keyspace.snapshot_slice(1) && !keyspace.is_snapshot_awaited());
+        assert!(slices > Some(LARGE.len() / 2), "{slices:?}");
+        assert_eq!(keys.map(|key| keyspace.is_large_in_snapshot(0, key)), [awaited != 0, awaited != 1]);
+        keyspace.write(0, keys[awaited]).set_integer(1);
+        finish(&mut keyspace);
+        assert_eq!(*seen.0.borrow(), expected);
+    }
+}
+
+#[test]
+fn large_values_that_go_are_handed_out_in_parts_all_the_same() {
+    let ways: [fn(&mut Keyspace, Key<'_>); 4] = [
+        |keyspace, key| _ = keyspace.remove(0, key, Disposal::Now),
+        |keyspace, key| _ = keyspace.flush_slot(0, key.slot, Disposal::Now),
+        |keyspace, _| _ = keyspace.flush(None, Disposal::Now),
+        |keyspace, _| {
+            let rule = EvictionRule { order: EvictionOrder::Random, volatile_only: false };
+            assert!(keyspace.evict(rule, 5, Disposal::Now).is_some());
+        },
+    ];
+    for remove in ways {
+        let (mut keyspace, seen, expected, keys) = amid_a_large_value();
+        keys.into_iter().for_each(|key| remove(&mut keyspace, key));
+        assert!(seen.0.borrow().is_empty() && keyspace.kept_for_snapshot_bytes() > LARGE.len() as u64);
+        keys.iter().for_each(|key| keyspace.write(0, *key).set_string(b"a new one"));
+        let slices = std::iter::repeat_with(|| keyspace.snapshot_slice(1)).take_while(|more| *more).count();
+        assert!(slices > LARGE.len() * 3 / 2, "{slices}");
+        assert_eq!(*seen.0.borrow(), expected);
     }
 }
 
@@ -200,11 +257,15 @@ impl SnapshotSink for Nobody {
         0
     }
 
-    fn begin(&mut self, _: &SnapshotEntry<'_>) -> bool {
+    fn is_large(&self, _: Value<'_>) -> bool {
         false
     }
 
-    fn part(&mut self, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+    fn begin(&mut self, _: Lane, _: &SnapshotEntry<'_>) {
+        unreachable!("nothing is large")
+    }
+
+    fn part(&mut self, _: Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
         unreachable!("nothing was begun with")
     }
 }
@@ -241,11 +302,15 @@ fn collections_are_handed_out_as_they_were() {
             0
         }
 
-        fn begin(&mut self, _: &SnapshotEntry<'_>) -> bool {
+        fn is_large(&self, _: Value<'_>) -> bool {
             false
         }
 
-        fn part(&mut self, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
+        fn begin(&mut self, _: Lane, _: &SnapshotEntry<'_>) {
+            unreachable!("nothing is large")
+        }
+
+        fn part(&mut self, _: Lane, _: Value<'_>, _: Option<usize>) -> (usize, bool) {
             unreachable!("nothing was begun with")
         }
     }

@@ -218,8 +218,7 @@ impl<'a> Entry<'a> {
         let entry = self.entry().map(|entry| entry.value());
         let spent = matches!(entry, Some(Value::Object(object)) if object.is_spent());
         if spent {
-            let entry = self.keyspace.cut_out(self.db, self.key.slot, place);
-            self.keyspace.garbage.dispose_entry(entry, Disposal::Now);
+            self.keyspace.discard(self.db, self.key.slot, place, Disposal::Now);
             self.place = None;
         }
         if changes > 0 {
@@ -257,8 +256,7 @@ impl<'a> Entry<'a> {
         let Some(place) = self.place else {
             return false;
         };
-        let entry = self.keyspace.cut_out(self.db, self.key.slot, place);
-        self.keyspace.garbage.dispose_entry(entry, self.keyspace.lazy_free.replaced);
+        self.keyspace.discard(self.db, self.key.slot, place, self.keyspace.lazy_free.replaced);
         self.place = None;
         self.changed();
         true

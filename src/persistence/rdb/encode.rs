@@ -3,6 +3,8 @@
 //! Called by the snapshot walk for entries and by DUMP for single values, on the core that owns the key. What is packed in memory
 //! is copied; what is not goes element by element. Sets have no packed form in version 10 but for integers.
 
+use std::ops::Bound;
+
 use super::active_times;
 use super::lzf::Compressor;
 use super::types::*;
@@ -194,7 +196,8 @@ impl Encoder {
     fn stream(&mut self, stream: &Stream, out: &mut Vec<u8>) {
         put_length(stream.log.nodes_count() as u64, out);
         stream.log.nodes().for_each(|(id, listpack)| self.stream_node(id, listpack, out));
-        self.stream_tail(stream, out);
+        put_stream_counters(stream, out);
+        self.stream_groups(stream, GroupsPlace::default(), usize::MAX, out);
     }
 
     pub(super) fn stream_node(&mut self, id: StreamId, listpack: &Listpack, out: &mut Vec<u8>) {
@@ -202,42 +205,82 @@ impl Encoder {
         self.listpack(listpack, out);
     }
 
-    /// What stands behind the nodes: counters and groups.
-    pub(super) fn stream_tail(&mut self, stream: &Stream, out: &mut Vec<u8>) {
-        let log = &stream.log;
-        put_length(log.len(), out);
-        for id in [log.last_id(), log.first_id(), log.max_deleted_id()] {
-            put_id(id, out);
+    /// Writes the groups of a stream from a place on, until `out` has `end` bytes. Returns where to go on, if any is left.
+    pub(super) fn stream_groups(
+        &mut self,
+        stream: &Stream,
+        from: GroupsPlace,
+        end: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<GroupsPlace> {
+        let GroupsPlace { group: first_group, mut list, mut after } = from;
+        let behind = |id: Option<StreamId>| (id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        for (number, (name, group)) in stream.groups.iter().enumerate().skip(first_group) {
+            let first_list = std::mem::take(&mut list);
+            if first_list == 0 {
+                if after.is_none() {
+                    self.group_head(name, group, out);
+                }
+                for (id, pending) in group.pending().range(behind(after.take())) {
+                    out.extend_from_slice(&id_bytes(*id));
+                    put_i64(pending.delivered_ms, out);
+                    put_length(pending.deliveries.cast_unsigned(), out);
+                    if out.len() >= end {
+                        return Some(GroupsPlace { group: number, list: 0, after: Some(*id) });
+                    }
+                }
+                put_length(group.consumers().len() as u64, out);
+            }
+            for (list, consumer) in (1..).zip(group.consumers()).skip(first_list.saturating_sub(1)) {
+                if after.is_none() {
+                    self.consumer_head(consumer, out);
+                }
+                for id in consumer.pending().range(behind(after.take())) {
+                    out.extend_from_slice(&id_bytes(*id));
+                    if out.len() >= end {
+                        return Some(GroupsPlace { group: number, list, after: Some(*id) });
+                    }
+                }
+            }
         }
-        put_length(log.entries_added(), out);
-        put_length(stream.groups.len() as u64, out);
-        for (name, group) in stream.groups.iter() {
-            self.string(name, out);
-            self.group(group, out);
-        }
+        None
     }
 
-    fn group(&mut self, group: &Group, out: &mut Vec<u8>) {
+    /// What stands before the pending entries of a group.
+    fn group_head(&mut self, name: &[u8], group: &Group, out: &mut Vec<u8>) {
+        self.string(name, out);
         put_id(group.last_id, out);
         put_length(group.entries_read.map_or(ENTRIES_READ_UNKNOWN, i64::cast_unsigned), out);
         put_length(group.pending().len() as u64, out);
-        for (id, pending) in group.pending() {
-            out.extend_from_slice(&id_bytes(*id));
-            put_i64(pending.delivered_ms, out);
-            put_length(pending.deliveries.cast_unsigned(), out);
-        }
-        put_length(group.consumers().len() as u64, out);
-        group.consumers().for_each(|consumer| self.consumer(consumer, out));
     }
 
-    fn consumer(&mut self, consumer: &Consumer, out: &mut Vec<u8>) {
+    /// What stands before the pending entries of a consumer.
+    fn consumer_head(&mut self, consumer: &Consumer, out: &mut Vec<u8>) {
         self.string(consumer.name(), out);
         put_i64(consumer.seen_ms, out);
         put_length(consumer.pending().len() as u64, out);
-        for id in consumer.pending() {
-            out.extend_from_slice(&id_bytes(*id));
-        }
     }
+}
+
+/// A place among the groups of a stream. Each group has a list of its pending entries, and then one for each consumer.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct GroupsPlace {
+    group: usize,
+    /// 0 is the group's own list.
+    list: usize,
+    /// The last entry of that list that is written. `None` before its head.
+    after: Option<StreamId>,
+}
+
+/// What stands between the nodes of a stream and its groups.
+pub(super) fn put_stream_counters(stream: &Stream, out: &mut Vec<u8>) {
+    let log = &stream.log;
+    put_length(log.len(), out);
+    for id in [log.last_id(), log.first_id(), log.max_deleted_id()] {
+        put_id(id, out);
+    }
+    put_length(log.entries_added(), out);
+    put_length(stream.groups.len() as u64, out);
 }
 
 /// What a scratch buffer keeps from one value to the next.

@@ -3,14 +3,14 @@
 //! [`Encoder::begin`] writes what stands before the elements, [`Encoder::go_on`] some elements more. The value must not change in
 //! between, which is the caller's to see to. The bytes are those of a value of the same elements, in some order of a file.
 
-use super::encode::{Encoder, put_length, type_of};
+use super::encode::{Encoder, GroupsPlace, put_length, put_stream_counters, type_of};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::set::SetForm;
-use crate::keyspace::stream::StreamId;
+use crate::keyspace::stream::{Stream, StreamId};
 use crate::keyspace::{Object, StoredAccess, Value};
 
-/// A collection with so many elements is large.
+/// A collection with so many elements is large, and so is a stream with so many pending entries.
 const ELEMENTS_MIN: usize = 2048;
 /// A list or a stream with so many nodes is; they have some KiB each.
 const NODES_MIN: usize = 16;
@@ -20,7 +20,7 @@ const STEP_ELEMENTS: usize = 32;
 /// Where a value stands that is encoded in parts.
 #[derive(Clone, Copy, Debug)]
 pub struct Parts {
-    /// Elements or nodes of the whole. What a stream has behind its nodes goes with the last of them.
+    /// Elements or nodes of the whole.
     total: u64,
     /// A cursor, or how many elements or nodes are behind it.
     place: u64,
@@ -28,6 +28,19 @@ pub struct Parts {
     left: u64,
     /// The last node of a stream that is behind it.
     last_node: Option<StreamId>,
+    tail: Tail,
+}
+
+/// What is still to come of the part behind a stream's nodes.
+#[derive(Clone, Copy, Debug)]
+enum Tail {
+    All,
+    Groups(GroupsPlace),
+    Nothing,
+}
+
+fn pending_count(stream: &Stream) -> usize {
+    stream.groups.iter().map(|(_, group)| group.pending().len()).sum()
 }
 
 /// The elements, or nodes, of a value that is worth being encoded in parts.
@@ -37,6 +50,7 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
         Value::Object(Object::Set(set)) if matches!(set.form(), SetForm::Large(_)) => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::SortedSet(set)) if set.listpack().is_none() => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::List(list)) => (list.parts_len(), NODES_MIN),
+        Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => (stream.log.nodes_count(), 0),
         Value::Object(Object::Stream(stream)) => (stream.log.nodes_count(), NODES_MIN),
         _ => return None,
     };
@@ -45,7 +59,7 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
 
 impl Parts {
     fn of(total: u64) -> Parts {
-        Parts { total, place: 0, left: total, last_node: None }
+        Parts { total, place: 0, left: total, last_node: None, tail: Tail::All }
     }
 
     /// Whether this can be the value that was begun with, as far as its size tells.
@@ -93,7 +107,19 @@ impl Encoder {
         while parts.left > 0 && out.len() < end {
             self.step(value, parts, out);
         }
-        parts.left > 0
+        let Value::Object(Object::Stream(stream)) = value else { return parts.left > 0 };
+        if parts.left == 0 {
+            let from = match parts.tail {
+                Tail::All => {
+                    put_stream_counters(stream, out);
+                    GroupsPlace::default()
+                }
+                Tail::Groups(place) => place,
+                Tail::Nothing => return false,
+            };
+            parts.tail = self.stream_groups(stream, from, end, out).map_or(Tail::Nothing, Tail::Groups);
+        }
+        !matches!(parts.tail, Tail::Nothing)
     }
 
     fn step(&mut self, value: Value<'_>, parts: &mut Parts, out: &mut Vec<u8>) {
@@ -136,9 +162,6 @@ impl Encoder {
                     count += 1;
                 }
                 parts.place += 1;
-                if left == 1 {
-                    self.stream_tail(stream, out);
-                }
             }
             Value::String(_) => {}
         }
@@ -157,7 +180,7 @@ mod tests {
     use crate::keyspace::list::{End, Incoming, List};
     use crate::keyspace::set::{Set, SetLimits};
     use crate::keyspace::sorted_set::{Limits, SortedSet};
-    use crate::keyspace::stream::{Group, NodeLimits, Pending, Stream};
+    use crate::keyspace::stream::{Group, NodeLimits, Pending};
     use crate::persistence::rdb::decode::{LoadLimits, decode_value};
 
     const LIMITS: LoadLimits = LoadLimits {
@@ -237,6 +260,31 @@ mod tests {
                 let crate::keyspace::LoadedValue::Object(loaded) = loaded else { panic!("a string") };
                 assert_eq!(content(&loaded), content(&object));
             }
+        }
+    }
+
+    #[test]
+    fn pending_entries_come_in_parts_also_where_their_stream_has_no_entries() {
+        let mut stream = Stream::default();
+        for (name, count) in [(b"a", 3000), (b"b", 0), (b"c", 10)] {
+            let mut group = Group::new(StreamId::MIN, None);
+            group.consumer_or_new(b"m, who has none", 5);
+            for number in 0..count {
+                let (consumer, _) = group.consumer_or_new([b"l", b"n", b"o"][number % 3], 5);
+                group.assign(StreamId::new(number as u64, 0), Pending { delivered_ms: 9, deliveries: 2, consumer });
+            }
+            assert!(stream.groups.create(name, group));
+        }
+        let object = Object::Stream(stream);
+        let value = Value::Object(&object);
+        for budget in [1, 100, 5000] {
+            let (mut encoder, mut bytes) = (Encoder::new(true), Vec::new());
+            let mut parts = encoder.begin_value(value, &mut bytes).expect("large");
+            let mut before = bytes.len();
+            while encoder.go_on(value, &mut parts, budget, &mut bytes) {
+                assert!(bytes.len() - std::mem::replace(&mut before, bytes.len()) < budget + 200);
+            }
+            assert!(bytes.len() - before < budget + 200 && vec![bytes] == content(&object), "{budget}");
         }
     }
 

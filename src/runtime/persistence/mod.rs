@@ -27,5 +27,6 @@ pub mod priority;
 pub mod sink;
 pub mod snapshot;
 pub mod snapshot_file;
+mod snapshot_output;
 pub mod snapshot_stream;
 pub mod snapshot_target;

@@ -1,20 +1,16 @@
 //! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
 //!
 //! `requests::features::snapshots` drives it: it begins the cut, gives the walk a slice after each turn and sends off what comes out.
-//! [`Recorder`] is the keyspace's sink: it encodes what it is handed at once, so that nothing is held but bytes of the file.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use super::pace::Pace;
+use super::snapshot_output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
 use crate::engine::core::Core;
-use crate::keyspace::{SnapshotEntry, SnapshotSink, StoredAccess, Value};
-use crate::persistence::rdb::{Encoder, Parts, file};
-use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, KeptAccess};
+use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
 use crate::runtime::allocator::Uncounted;
 
-/// Encoded bytes that are sent off together.
-const CHUNK_BYTES: usize = 256 << 10;
 /// Larger buffers are not kept for the next chunk.
 const SPARE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 /// Encoded bytes of one core that wait to be written. The walk stops there; what writes hand out cannot.
@@ -23,108 +19,8 @@ pub const WINDOW_BYTES: usize = 2 << 20;
 const STEP_BYTES: usize = 8 << 10;
 /// How long the walk goes on at the end of a turn. Requests that come meanwhile wait for it.
 const SLICE_NS: u64 = 100_000;
-
-/// What the keyspace hands out, encoded.
-struct Recorder {
-    output: Rc<RefCell<Output>>,
-    encoder: Encoder,
-    access: KeptAccess,
-    /// Of the entry that `Output::is_open` speaks of.
-    parts: Option<Parts>,
-}
-
-#[derive(Default)]
-struct Output {
-    piece: Piece,
-    /// The piece ends within an entry.
-    is_open: bool,
-    /// What was handed out since that entry began: it follows it.
-    aside: Piece,
-}
-
-#[derive(Default)]
-struct Piece {
-    bytes: Uncounted,
-    /// The database that is selected at the end of `bytes`.
-    db: Option<usize>,
-    keys: u64,
-}
-
-impl Piece {
-    fn select(&mut self, db: usize) {
-        if self.db != Some(db) {
-            self.db = Some(db);
-            self.bytes.change(|bytes| file::select_database(db, bytes));
-        }
-    }
-}
-
-impl Output {
-    /// The entry that was open has come to its end.
-    fn close(&mut self) {
-        self.is_open = false;
-        let aside = std::mem::take(&mut self.aside);
-        self.piece.bytes.change(|bytes| bytes.extend_from_slice(&aside.bytes));
-        self.piece.db = aside.db.or(self.piece.db);
-        self.piece.keys += aside.keys;
-    }
-}
-
-impl Recorder {
-    fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {
-        match self.access {
-            KeptAccess::Nothing => StoredAccess::Unknown,
-            KeptAccess::Idle => StoredAccess::Idle { seconds: entry.idle_seconds },
-            KeptAccess::Frequency => StoredAccess::Frequency(entry.frequency),
-        }
-    }
-}
-
-impl SnapshotSink for Recorder {
-    fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
-        let access = self.access(entry);
-        let output = &mut *self.output.borrow_mut();
-        let piece = if output.is_open { &mut output.aside } else { &mut output.piece };
-        let before = piece.bytes.len();
-        piece.select(entry.db);
-        piece.bytes.change(|bytes| self.encoder.entry(entry.key, entry.value, entry.expiry, access, bytes));
-        piece.keys += 1;
-        piece.bytes.len() - before
-    }
-
-    fn begin(&mut self, entry: &SnapshotEntry<'_>) -> bool {
-        if !Encoder::is_large(entry.value) {
-            return false;
-        }
-        let access = self.access(entry);
-        let output = &mut *self.output.borrow_mut();
-        output.piece.select(entry.db);
-        let encoder = &mut self.encoder;
-        self.parts =
-            output.piece.bytes.change(|bytes| encoder.begin(entry.key, entry.value, entry.expiry, access, bytes));
-        output.is_open = true;
-        output.piece.keys += 1;
-        true
-    }
-
-    fn part(&mut self, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let output = &mut *self.output.borrow_mut();
-        let Some(parts) = &mut self.parts else { unreachable!("it has begun with an entry") };
-        let before = output.piece.bytes.len();
-        let budget = budget.unwrap_or(usize::MAX);
-        let more = output.piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
-        let made = output.piece.bytes.len() - before;
-        if !more {
-            self.parts = None;
-            output.close();
-        }
-        (made, more)
-    }
-
-    fn held_bytes(&self) -> usize {
-        self.output.borrow().aside.bytes.capacity()
-    }
-}
+/// While writes wait for it, the walk goes on for as long as the turn has taken, up to this.
+const AWAITED_SLICE_NS_MAX: u64 = 1_000_000;
 
 /// Where one core stands in a snapshot.
 #[derive(Default)]
@@ -137,9 +33,8 @@ pub struct CoreWalk {
     unwritten_bytes: usize,
     /// Buffers that have come back.
     spare: Vec<Uncounted>,
-    /// With `rdb-key-save-delay`: when the walk began, and how many keys have come out since.
+    /// With `rdb-key-save-delay`: when the walk began.
     begun_us: u64,
-    keys: u64,
     /// The delay leaves nothing to do before the next tick.
     is_delayed: bool,
     /// What is left is to clear it away, without any delay.
@@ -155,12 +50,7 @@ impl CoreWalk {
         let share = Pace::share(cut.plan.is_hurried, core.facts.cores_count);
         let pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
         *self = CoreWalk { number: cut.number, is_under_way: true, output, pace, begun_us, ..CoreWalk::default() };
-        core.keyspace.begin_snapshot(Box::new(Recorder {
-            output: self.output.clone(),
-            encoder: Encoder::new(cut.plan.compress),
-            access: cut.plan.access,
-            parts: None,
-        }));
+        core.keyspace.begin_snapshot(Box::new(Recorder::new(self.output.clone(), &cut.plan)));
         AtCut::of(&core.keyspace)
     }
 
@@ -195,7 +85,8 @@ impl CoreWalk {
     pub fn written(&mut self, number: u64, mut buffer: Uncounted) {
         if self.number == number {
             self.unwritten_bytes = self.unwritten_bytes.saturating_sub(buffer.len());
-            if self.is_under_way && buffer.capacity() <= SPARE_BYTES_MAX {
+            let is_usual = (CHUNK_BYTES..=SPARE_BYTES_MAX).contains(&buffer.capacity());
+            if self.is_under_way && is_usual && self.spare.len() < WINDOW_BYTES / CHUNK_BYTES {
                 buffer.change(Vec::clear);
                 self.spare.push(buffer);
             }
@@ -203,49 +94,51 @@ impl CoreWalk {
     }
 
     /// A tick: keys that `rdb-key-save-delay` has held back may come now, and what has come is shown.
-    pub fn tick(&mut self) -> Option<Chunk<Uncounted>> {
+    pub fn tick(&mut self) -> Vec<Chunk<Uncounted>> {
         self.is_delayed = false;
-        (self.is_under_way && !self.output.borrow().piece.bytes.is_empty()).then(|| self.take_chunk(false))
+        if self.is_under_way && self.output.borrow().has_any() { self.take_chunks(false) } else { Vec::new() }
     }
 
-    /// What writes and evictions have handed out, if it is enough to send off. It does not wait for the walk, which may stand still
-    /// until its reader has got on: whoever bounds what waits for that reader has to see it.
-    pub fn take_overflow(&mut self) -> Option<Chunk<Uncounted>> {
-        let is_full = self.is_under_way && self.output.borrow().piece.bytes.len() >= CHUNK_BYTES;
-        is_full.then(|| self.take_chunk(false))
-    }
-
-    /// Walks for a slice, if there is time; what there is to send off. Requests that wait (`is_asked`) go first, as long as the
-    /// walk does not fall behind.
-    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Option<Chunk<Uncounted>> {
-        let begun_ns = core.nanos.now_ns();
-        self.pace.earn(begun_ns, core.stats.commands_processed);
-        if !self.pace.has_time() || is_asked && !self.pace.is_behind() {
-            return None;
+    /// Walks for a slice, if there is time. Only while the walk is under way. Returns what there is to send off. Requests that wait (`is_asked`) go first, as
+    /// long as the walk does not fall behind.
+    ///
+    /// What writes and evictions hand out does not wait for the walk, which may stand still until its reader has got on:
+    /// whoever bounds what waits for that reader has to see it.
+    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Vec<Chunk<Uncounted>> {
+        if core.keyspace.is_snapshot_awaited() {
+            self.awaited_slice(core);
+        } else if self.has_work() {
+            let begun_ns = core.nanos.now_ns();
+            self.pace.earn(begun_ns, core.stats.commands_processed);
+            if self.pace.has_time() && (!is_asked || self.pace.is_behind()) {
+                self.slice(core, begun_ns);
+                self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
+            }
         }
-        let chunk = self.slice(core, begun_ns);
-        self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
-        chunk
+        let is_last = !self.is_under_way;
+        if is_last || self.output.borrow().has_enough() { self.take_chunks(is_last) } else { Vec::new() }
     }
 
-    fn slice(&mut self, core: &mut Core, begun_ns: u64) -> Option<Chunk<Uncounted>> {
+    /// Encodes the values for which writes wait. Neither the pace nor a slow reader holds this up.
+    fn awaited_slice(&mut self, core: &mut Core) {
+        let begun_ns = core.nanos.now_ns();
+        let slice_ns = begun_ns.saturating_sub(core.stats.turn_begun_ns).clamp(SLICE_NS, AWAITED_SLICE_NS_MAX);
+        while core.keyspace.is_snapshot_awaited() && core.nanos.now_ns().wrapping_sub(begun_ns) < slice_ns {
+            core.keyspace.snapshot_slice(STEP_BYTES);
+        }
+    }
+
+    fn slice(&mut self, core: &mut Core, begun_ns: u64) {
         let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
         loop {
-            if delay_us != 0 && self.keys_due(core, delay_us) == 0 {
-                self.is_delayed = true;
-                return None;
+            self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
+            if self.is_delayed {
+                return;
             }
-            let step_bytes = if delay_us != 0 { 1 } else { STEP_BYTES };
-            let more = core.keyspace.snapshot_slice(step_bytes);
-            if !more {
-                self.is_under_way = false;
-                return Some(self.take_chunk(true));
-            }
-            if self.output.borrow().piece.bytes.len() >= CHUNK_BYTES {
-                return Some(self.take_chunk(false));
-            }
-            if core.nanos.now_ns().saturating_sub(begun_ns) >= SLICE_NS {
-                return None;
+            self.is_under_way = core.keyspace.snapshot_slice(if delay_us != 0 { 1 } else { STEP_BYTES });
+            let is_over = !self.is_under_way || self.output.borrow().has_enough();
+            if is_over || core.nanos.now_ns().saturating_sub(begun_ns) >= SLICE_NS {
+                return;
             }
         }
     }
@@ -256,77 +149,26 @@ impl CoreWalk {
         let elapsed_us = core.clock.monotonic_us().saturating_sub(self.begun_us);
         let factor = delay_us.unsigned_abs();
         let due = if delay_us > 0 { elapsed_us / factor } else { elapsed_us.saturating_mul(factor) };
-        due.saturating_sub(self.keys + self.output.borrow().piece.keys)
+        due.saturating_sub(self.output.borrow().keys())
     }
 
-    fn take_chunk(&mut self, is_last: bool) -> Chunk<Uncounted> {
-        let bytes = if is_last { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
-        let output = &mut *self.output.borrow_mut();
-        let is_open = output.is_open;
-        // Between entries the pieces of other cores may come, and select other databases.
-        let db = output.piece.db.filter(|_| is_open);
-        let Piece { bytes, keys, .. } = std::mem::replace(&mut output.piece, Piece { bytes, db, keys: 0 });
-        assert!(!(is_open && is_last), "the last entry is complete");
-        if is_last {
+    fn take_chunks(&mut self, is_end: bool) -> Vec<Chunk<Uncounted>> {
+        let buffer = if is_end { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
+        let mut pieces = self.output.borrow_mut().take(buffer);
+        if is_end {
+            assert!(pieces.last().is_none_or(|piece| !piece.is_open), "the last entry is complete");
             self.spare = Vec::new();
+            pieces.resize_with(pieces.len().max(1), Piece::default);
         }
-        self.unwritten_bytes += bytes.len();
-        self.keys += keys;
-        Chunk { number: self.number, bytes, keys, is_open, is_last }
-    }
-}
-
-/// A buffer with room for a chunk: one that grows would end with twice as much.
-fn new_buffer() -> Uncounted {
-    Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4).into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::slot::key_slot;
-    use crate::keyspace::listpack::Element;
-    use crate::keyspace::set::{Set, SetLimits};
-    use crate::keyspace::{Object, StringValue};
-
-    fn entry<'a>(db: usize, key: &'a [u8], value: Value<'a>) -> SnapshotEntry<'a> {
-        SnapshotEntry { db, slot: key_slot(key), key, value, expiry: None, idle_seconds: 0, frequency: 0 }
-    }
-
-    #[test]
-    fn what_changes_while_a_large_entry_is_under_way_stands_behind_it() {
-        let mut set = Set::large();
-        let limits = SetLimits { intset_entries: 0, listpack_entries: 0, listpack_value_bytes: 0 };
-        (0..5000).for_each(|number: u32| _ = set.add(Element::Bytes(number.to_string().as_bytes()), limits));
-        let (object, small) = (Object::Set(set), Value::String(StringValue::Integer(7)));
-        let large = Value::Object(&object);
-
-        let mut walk = CoreWalk::default();
-        let (output, access) = (walk.output.clone(), KeptAccess::Nothing);
-        let mut recorder = Recorder { output, encoder: Encoder::new(true), access, parts: None };
-        assert!(!recorder.begin(&entry(0, b"small", small)));
-        recorder.entry(&entry(0, b"small", small));
-        assert!(recorder.begin(&entry(0, b"large", large)));
-        assert!(recorder.part(large, Some(100)).1);
-        recorder.entry(&entry(3, b"other", small));
-        let first = walk.take_chunk(false);
-        assert!(recorder.part(large, Some(100)).1);
-        let second = walk.take_chunk(false);
-        assert!(!recorder.part(large, None).1);
-        recorder.entry(&entry(3, b"more", small));
-        let third = walk.take_chunk(true);
-
-        let (mut expected, mut encoder, unknown) = (Vec::new(), Encoder::new(true), StoredAccess::Unknown);
-        file::select_database(0, &mut expected);
-        encoder.entry(b"small", small, None, unknown, &mut expected);
-        let mut parts = encoder.begin(b"large", large, None, unknown, &mut expected).unwrap();
-        assert!(!encoder.go_on(large, &mut parts, usize::MAX, &mut expected));
-        file::select_database(3, &mut expected);
-        encoder.entry(b"other", small, None, unknown, &mut expected);
-        encoder.entry(b"more", small, None, unknown, &mut expected);
-        let chunks = [first, second, third];
-        assert_eq!(chunks.each_ref().map(|chunk| chunk.is_open), [true, true, false]);
-        assert_eq!(chunks.each_ref().map(|chunk| chunk.keys), [2, 0, 2]);
-        assert!(chunks.map(|chunk| chunk.bytes.to_vec()).concat() == expected);
+        self.unwritten_bytes += pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>();
+        let (number, count) = (self.number, pieces.len());
+        let chunk = |(place, Piece { bytes, keys, is_open, .. })| Chunk {
+            number,
+            bytes,
+            keys,
+            is_open,
+            is_last: is_end && place == count,
+        };
+        (1..).zip(pieces).map(chunk).collect()
     }
 }

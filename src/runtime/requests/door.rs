@@ -10,11 +10,14 @@ use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::accounts;
 use crate::engine::client::Caller;
+use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::gate::late;
+use crate::engine::large_writes;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::{self, Exec};
+use crate::keyspace::Key;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::connection::Connection;
@@ -57,7 +60,7 @@ enum Admission {
         is_slot_open: bool,
     },
     Refused(CommandError),
-    /// The work waits for keys that MIGRATE moves, or for earlier work of its client.
+    /// The work waits for keys that MIGRATE moves or a snapshot takes, or for earlier work of its client.
     Held,
     /// The work waits for the end of a slow script. It cannot be refused, because other cores have done their shares.
     PutOff,
@@ -81,6 +84,23 @@ impl Work {
             Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
             Work::Exec { exec, .. } => exec.may_write(),
             Work::EndWatches { .. } => false,
+        }
+    }
+
+    /// The keys for whose values the work waits until a snapshot has them, and their database.
+    pub fn snapshot_keys(&self, core: &Core) -> (usize, Vec<Key<'_>>) {
+        match self {
+            Work::Call { call, .. } if large_writes::may_wait(core, &call.caller) => {
+                let db = call.caller.db;
+                (usize::from(db), large_writes::awaited_keys(core, db, call.command.spec(), call.args.as_args()))
+            }
+            Work::Exec { exec, .. } if large_writes::may_wait(core, &exec.caller) => {
+                let (db, queue) = (exec.caller.db, exec.queue.iter());
+                let keys =
+                    queue.flat_map(|one| large_writes::awaited_keys(core, db, one.command.spec(), one.args.as_args()));
+                (usize::from(db), keys.collect())
+            }
+            _ => (0, Vec::new()),
         }
     }
 
@@ -118,10 +138,13 @@ impl Requests {
         decree == self.mesh.decree() && !late::has_own_objections(&self.core) && !self.awaits_keys(call)
     }
 
-    /// Whether a request must wait for keys that MIGRATE moves, or behind a request of its client that waits.
+    /// Whether a request must wait for keys that MIGRATE moves or a snapshot takes, or behind a request of its client that waits.
     #[inline]
     pub(super) fn awaits_keys(&self, call: &Call<'_>) -> bool {
-        self.core.key_moves.is_active() && self.core.key_moves.holds(call)
+        let core = &self.core;
+        core.key_moves.is_active() && core.key_moves.holds(call)
+            || large_writes::may_wait(core, &call.caller)
+                && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
     }
 
     /// Runs the work, refuses it, or lets it wait. `connection` is the client's, if its input is being run.
@@ -148,7 +171,10 @@ impl Requests {
         let admission = self.judge(work);
         let awaits_keys = match work {
             Work::Call { call, .. } => self.awaits_keys(&call.as_call()),
-            Work::Exec { exec, .. } => key_moves.is_active() && key_moves.holds_transaction(exec),
+            Work::Exec { exec, .. } => {
+                key_moves.is_active() && key_moves.holds_transaction(exec)
+                    || !work.snapshot_keys(&self.core).1.is_empty()
+            }
             Work::Share { .. } | Work::EndWatches { .. } => false,
         };
         match admission {

@@ -1,7 +1,8 @@
-//! Work that waits at the `door`: for keys that MIGRATE moves, or for a slow script of its own client.
+//! Work that waits at the `door`: for keys that MIGRATE moves, for a snapshot that takes a large value
+//! (`engine::large_writes`), or for a slow script of its own client.
 //!
 //! A request keeps its place among its client's replies. If the client is on this core, its later requests are not read
-//! meanwhile. If it is on another core, everything that it sends to this core waits, too. When a MIGRATE or the script
+//! meanwhile. If it is on another core, everything that it sends to this core waits, too. When what it waits for
 //! has ended, the work goes through the door again, in the order in which it came.
 
 use std::collections::VecDeque;
@@ -17,12 +18,19 @@ use crate::runtime::connection::Connection;
 
 /// The work that waits on one core.
 #[derive(Default)]
-pub(super) struct HeldRequests(VecDeque<Work>);
+pub(super) struct HeldRequests {
+    works: VecDeque<Work>,
+    /// Some of it may wait for a snapshot.
+    awaits_snapshot: bool,
+}
 
 impl Requests {
     pub(super) fn hold(&mut self, work: Work) {
         self.core.key_moves.note_waiting(work.client_id());
-        self.held_requests.0.push_back(work);
+        let (db, keys) = work.snapshot_keys(&self.core);
+        self.held_requests.awaits_snapshot |= !keys.is_empty();
+        keys.into_iter().for_each(|key| self.core.keyspace.hurry_snapshot(db, key));
+        self.held_requests.works.push_back(work);
     }
 
     /// Holds a request of a client of this core, and with it the client's later requests.
@@ -41,7 +49,7 @@ impl Requests {
         if self.core.is_busy() {
             return; // `settle` comes back to it when the script has ended
         }
-        let held = std::mem::take(&mut self.held_requests.0);
+        let held = std::mem::take(&mut self.held_requests.works);
         held.iter().for_each(|work| self.core.key_moves.note_released(work.client_id()));
         for work in held {
             // A script among them may take too long.
@@ -55,9 +63,19 @@ impl Requests {
         self.carry_out_effects();
     }
 
+    /// Runs the writes that have waited for a snapshot, once it has their values. A pause may hold them on.
+    #[inline]
+    pub(super) fn run_held_behind_snapshot(&mut self) {
+        if self.held_requests.awaits_snapshot && !self.core.keyspace.is_snapshot_awaited() {
+            let holds_writes = self.core.holds_late_writes();
+            self.held_requests.awaits_snapshot = holds_writes;
+            self.run_held(holds_writes);
+        }
+    }
+
     /// Drops the held writes of an import that has failed. They would run after its keys have been removed.
     pub(super) fn drop_held_imports(&mut self, slots: &SlotSet) {
-        for work in std::mem::take(&mut self.held_requests.0) {
+        for work in std::mem::take(&mut self.held_requests.works) {
             match work {
                 Work::Call { call, sequence }
                     if call.caller.is_import && call.slot.is_some_and(|slot| slots.contains(slot)) =>
@@ -65,20 +83,20 @@ impl Requests {
                     self.core.key_moves.note_released(call.caller.client.id);
                     self.answer(ReplyTarget { client: call.caller.client, sequence }, Box::default());
                 }
-                work => self.held_requests.0.push_back(work),
+                work => self.held_requests.works.push_back(work),
             }
         }
     }
 
     /// Whether work waits here that concerns all slots of this core.
     pub(super) fn holds_shares(&self) -> bool {
-        self.held_requests.0.iter().any(|work| matches!(work, Work::Share { .. } | Work::EndWatches { .. }))
+        self.held_requests.works.iter().any(|work| matches!(work, Work::Share { .. } | Work::EndWatches { .. }))
     }
 
     /// Whether work for these slots waits here.
     pub(super) fn holds_requests_for(&self, slots: &SlotSet) -> bool {
         let is_among = |slot: Option<Slot>| slot.is_some_and(|slot| slots.contains(slot));
-        self.held_requests.0.iter().any(|work| match work {
+        self.held_requests.works.iter().any(|work| match work {
             Work::Call { call, .. } => is_among(call.slot),
             Work::Exec { exec, .. } => exec.queue.iter().any(|queued| is_among(queued.slot)),
             Work::Share { .. } | Work::EndWatches { .. } => true,
@@ -87,7 +105,7 @@ impl Requests {
 
     /// Whether a request of this client waits here that may wait for ever once it has run.
     pub(super) fn holds_wait_of(&self, client: ClientRef) -> bool {
-        self.held_requests.0.iter().any(|work| match work {
+        self.held_requests.works.iter().any(|work| match work {
             Work::Call { call, .. } => {
                 call.caller.client.id == client.id && call.command.spec().flags.has(Flags::BLOCKING)
             }
@@ -97,7 +115,7 @@ impl Requests {
 
     /// A client has gone: what it has asked to be written is, and nobody hears the rest.
     pub(super) fn forget_held(&mut self, client: ClientRef) {
-        let held = self.held_requests.0.iter_mut().filter_map(|work| match work {
+        let held = self.held_requests.works.iter_mut().filter_map(|work| match work {
             Work::Exec { exec, .. } => Some(exec),
             _ => None,
         });
@@ -113,7 +131,7 @@ impl Requests {
 
     fn forget_held_calls(&mut self, client: ClientRef, is_forgotten: fn(&CommandSpec) -> bool) {
         let key_moves = &mut self.core.key_moves;
-        self.held_requests.0.retain(|work| {
+        self.held_requests.works.retain(|work| {
             let is_kept = match work {
                 Work::Call { call, .. } if call.caller.client.id == client.id => !is_forgotten(call.command.spec()),
                 _ => true,

@@ -364,6 +364,7 @@ impl Requests {
         }
         self.settle_execs();
         self.run_held_behind_script();
+        self.run_held_behind_snapshot();
         while let Some(index) = self.released.pop() {
             self.resume(index);
         }

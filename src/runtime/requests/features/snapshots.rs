@@ -92,7 +92,8 @@ impl Feature for SnapshotsDriver {
     #[inline]
     fn has_work(requests: &Requests) -> bool {
         let can_begin = has_next(requests) && !replication::primary::is_behind(requests) && !requests.is_relocating();
-        can_begin || requests.features.snapshots.walk.is_due() || machine(requests).is_over()
+        let is_due = requests.features.snapshots.walk.is_due() || requests.core.keyspace.is_snapshot_awaited();
+        can_begin || is_due || machine(requests).is_over()
     }
 
     #[inline]
@@ -102,14 +103,9 @@ impl Feature for SnapshotsDriver {
 
     #[inline]
     fn work_between_turns(requests: &mut Requests, is_asked: bool) {
-        let walk = &mut requests.features.snapshots.walk;
-        if walk.has_work() {
-            let chunk = walk.turn(&mut requests.core, is_asked);
-            send_chunk(requests, chunk);
-        }
         if is_walk_under_way(requests) {
-            let chunk = state(requests).walk.take_overflow();
-            send_chunk(requests, chunk);
+            let chunks = requests.features.snapshots.walk.turn(&mut requests.core, is_asked);
+            send_chunks(requests, chunks);
         }
     }
 }
@@ -151,8 +147,8 @@ pub fn begin_cut(requests: &mut Requests, cut: Cut) {
 
 /// Sends what the walk has gathered. This happens at each tick, also with DEBUG PAUSE-CRON.
 pub fn flush_walk(requests: &mut Requests) {
-    let chunk = state(requests).walk.tick();
-    send_chunk(requests, chunk);
+    let chunks = state(requests).walk.tick();
+    send_chunks(requests, chunks);
 }
 
 #[inline]
@@ -160,8 +156,8 @@ pub fn is_walk_under_way(requests: &Requests) -> bool {
     requests.features.snapshots.walk.is_under_way()
 }
 
-fn send_chunk(requests: &mut Requests, chunk: Option<Chunk<Uncounted>>) {
-    if let Some(chunk) = chunk {
+fn send_chunks(requests: &mut Requests, chunks: Vec<Chunk<Uncounted>>) {
+    for chunk in chunks {
         SnapshotsDriver::tell(requests, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
     }
 }

@@ -4,7 +4,7 @@
 //! it behind it. [`Keyspace::begin_snapshot`] turns the keyspace's parity, and with that every entry is one that
 //! the snapshot still has to see. From then on
 //! - an entry about to change, or to go, is handed to the sink first and takes the new parity ([`Keyspace::keep`] at the
-//!   write door, [`Keyspace::cut_out`] where it leaves its table);
+//!   write door, [`Keyspace::discard`] and [`Keyspace::cut_out`] where it leaves its table);
 //! - a new one is born with the new parity ([`Keyspace::put_in`]): the snapshot passes it over;
 //! - [`Keyspace::snapshot_slice`] goes through databases, slots and buckets and hands out what still has the old parity.
 //!
@@ -12,20 +12,24 @@
 //! hashes, as for SCAN: buckets before it hold nothing of the old parity, however they split or merge meanwhile, and
 //! a bucket that is visited twice has nothing more to give.
 //!
-//! A large value, of which the sink says that it is one, is handed out in parts, with time for others in between. Until the last
-//! one it keeps the old parity; when it is about to change, the sink gets the rest at once.
+//! Large values are handed out in parts, with time for others in between (`large`).
 //!
 //! A slot that is wanted elsewhere is walked through first ([`Keyspace::walk_first`]); the walk in its order passes it over later. Only
 //! then does it go to another core (`moved`).
 //!
 //! What it costs: while no snapshot is under way one test of a pointer for each write. While one is, the first write to a
-//! key encodes the key's whole old value (what the walk has not handed out of it), which with a value of many megabytes is a
-//! pause that its size decides. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
+//! key encodes the key's whole old value (what the walk has not handed out of it), so a write to a large value should wait
+//! for the walk. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
 //! walk, and freed as it goes through them.
 //!
 //! Called by the runtime; the sink, which is its too, knows what becomes of the entries.
 
+mod large;
+
 use std::collections::VecDeque;
+
+pub use large::Lane;
+use large::{LargeEntries, Name};
 
 use super::access::AccessClock;
 use super::entry::{EntryBox, EntryRef};
@@ -60,14 +64,17 @@ pub trait SnapshotSink {
     /// Returns how many bytes it made of the entry: what slices are measured by.
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize;
 
-    /// Begins with an entry that is to be handed out in parts. False when it is to be handed out whole.
-    fn begin(&mut self, entry: &SnapshotEntry<'_>) -> bool;
+    /// Whether it takes a value in parts.
+    fn is_large(&self, value: Value<'_>) -> bool;
 
-    /// Takes about so many bytes more of the entry that it has begun with, or the rest, for which a request waits. How many it
-    /// made, and whether there is more of it. Others may have been handed out since, whole.
-    fn part(&mut self, value: Value<'_>, budget: Option<usize>) -> (usize, bool);
+    /// Begins with a large entry, in a lane that has none.
+    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>);
 
-    /// Bytes that it made of other entries and that stand back until the entry that it has begun with is complete.
+    /// Takes about so many bytes more of the entry in a lane, or the rest. How many it made, and whether there is more of it.
+    /// Others may have been handed out since.
+    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool);
+
+    /// Bytes that it has made, and that stand back until an entry that it has begun with is complete.
     fn held_bytes(&self) -> usize {
         0
     }
@@ -90,8 +97,7 @@ struct Walk {
     slot: usize,
     /// Where in the slot's hash space.
     hash: u64,
-    /// What the sink has a part of. It has the old parity, and is where it was.
-    open: Option<OpenEntry>,
+    large: LargeEntries,
     /// Tables that were flushed before the walk came to them.
     flushed: FlushedTables,
     /// Slots of the first database that are walked through out of turn, with where in the hash space of the first of them that
@@ -101,43 +107,10 @@ struct Walk {
     walked: SlotSet,
 }
 
-struct OpenEntry {
-    /// The number of its database at the cut.
-    db: usize,
-    slot: usize,
-    hash: u64,
-    key: Box<[u8]>,
-}
-
 impl Walk {
     /// Whether nothing of a slot of the first database is still to be seen.
     fn has_passed(&self, slot: Slot) -> bool {
-        let is_open = self.open.as_ref().is_some_and(|open| open.slot == slot.index());
-        !is_open && (self.db > 0 || self.slot > slot.index() || self.walked.contains(slot))
-    }
-
-    /// Hands out an entry that is about to change or to go, or the rest of it.
-    fn give(&mut self, db: usize, slot: Slot, entry: EntryRef<'_>, access: &AccessClock) {
-        let (index, key) = (slot.index(), entry.key());
-        if let Some(sink) = &mut self.sink {
-            match self.open.take_if(|open| open.db == db && open.slot == index && *open.key == *key) {
-                Some(_) => _ = sink.part(entry.value(), None),
-                None => _ = sink.entry(&facts(db, slot, entry, access)),
-            }
-        }
-    }
-
-    /// Hands out the rest of the entry that the sink has a part of, if it is in one of these tables.
-    fn end_open(&mut self, db: usize, first_slot: usize, tables: &mut [SlotTable], parity: bool) {
-        let (Some(open), Some(sink)) = (&self.open, &mut self.sink) else { return };
-        let table = open.slot.checked_sub(first_slot).and_then(|index| tables.get_mut(index));
-        if let Some(table) = table.filter(|_| open.db == db)
-            && let Some(place) = table.find(open.hash, &open.key)
-        {
-            sink.part(table.entry(place).value(), None);
-            table.with_entry(place, |entry| entry.set_cut(parity));
-            self.open = None;
-        }
+        !self.large.is_open_in(slot) && (self.db > 0 || self.slot > slot.index() || self.walked.contains(slot))
     }
 
     /// Goes on with what was flushed. False when nothing is left of it.
@@ -155,14 +128,16 @@ impl Walk {
             *left = left.saturating_sub(1);
             return true;
         };
-        let mut spent = VISIT_BYTES;
-        if entry.borrow().cut() != parity
-            && let Some(sink) = &mut self.sink
-        {
-            spent += sink.entry(&facts(db, slot, entry.borrow(), access));
+        *left = left.saturating_sub(VISIT_BYTES);
+        let is_unseen = entry.borrow().cut() != parity;
+        if is_unseen && self.is_large(entry.borrow()) {
+            self.take_over(db, slot, entry);
+            return true;
+        }
+        if let Some(sink) = self.sink.as_mut().filter(|_| is_unseen) {
+            *left = left.saturating_sub(sink.entry(&facts(db, slot, entry.borrow(), access)));
         }
         garbage.dispose_entry(entry, Disposal::Background);
-        *left = left.saturating_sub(spent);
         true
     }
 }
@@ -182,10 +157,16 @@ fn facts<'a>(db: usize, slot: Slot, entry: EntryRef<'a>, access: &AccessClock) -
 impl Snapshot {
     /// Takes flushed tables, if a snapshot has yet to see what is in them; else they come back. What is taken is freed in the
     /// background: whoever flushed does not wait for it, and nobody else may have to.
-    pub fn keep_tables(&mut self, db: usize, first_slot: usize, mut tables: Vec<SlotTable>) -> Option<Vec<SlotTable>> {
+    pub fn keep_tables(
+        &mut self,
+        db: usize,
+        first_slot: usize,
+        mut tables: Vec<SlotTable>,
+        hasher: &impl KeyHash,
+    ) -> Option<Vec<SlotTable>> {
         match &mut self.walk {
             Some(walk) if walk.sink.is_some() => {
-                walk.end_open(db, first_slot, &mut tables, self.parity);
+                walk.take_open(db, first_slot, &mut tables, hasher);
                 walk.flushed.keep(db, first_slot, tables);
                 None
             }
@@ -243,7 +224,7 @@ impl Keyspace {
             db: 0,
             slot: 0,
             hash: 0,
-            open: None,
+            large: LargeEntries::default(),
             flushed: FlushedTables::default(),
             urgent: VecDeque::new(),
             urgent_hash: 0,
@@ -258,9 +239,9 @@ impl Keyspace {
         self.snapshot.walk.is_some()
     }
 
-    /// Memory of keys that were flushed and are kept for a snapshot under way, as far as it is measured.
+    /// Memory of keys that were flushed or removed and are kept for a snapshot under way, as far as it is measured.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
-        self.snapshot.walk.as_ref().map_or(0, |walk| walk.flushed.measured_bytes())
+        self.snapshot.walk.as_ref().map_or(0, |walk| walk.flushed.measured_bytes() + walk.large.removed_bytes())
     }
 
     /// The same, with what its sink holds back.
@@ -273,7 +254,10 @@ impl Keyspace {
     /// more to do all the same.
     pub fn abandon_snapshot(&mut self) {
         if let Some(walk) = &mut self.snapshot.walk {
-            (walk.sink, walk.open) = (None, None);
+            walk.sink = None;
+            for entry in std::mem::take(&mut walk.large).into_removed() {
+                self.garbage.dispose_entry(entry, Disposal::Background);
+            }
             for tables in std::mem::take(&mut walk.flushed).into_tables() {
                 self.garbage.dispose_tables(tables, Disposal::Background);
             }
@@ -281,13 +265,16 @@ impl Keyspace {
     }
 
     /// Hands out entries of about `budget` bytes; whether there is more to do. When there is not the snapshot is
-    /// complete and the sink is dropped.
+    /// complete and the sink is dropped. While writes wait, it hands out only the entries that they wait for.
     pub fn snapshot_slice(&mut self, budget: usize) -> bool {
         let Some(mut walk) = self.snapshot.walk.take() else { return false };
         let mut left = budget.max(1);
-        while left > 0 {
-            if walk.open.is_some() {
-                self.open_step(&mut walk, &mut left);
+        let is_awaited = walk.large.is_awaited();
+        while left > 0 && walk.large.is_awaited() {
+            self.awaited_step(&mut walk, &mut left);
+        }
+        while left > 0 && !is_awaited {
+            if self.large_step(&mut walk, &mut left) {
                 continue;
             }
             if walk.flushed_step(self.snapshot.parity, &mut self.garbage, &self.access, &mut left) {
@@ -370,7 +357,8 @@ impl Keyspace {
             let mut spent = VISIT_BYTES;
             if let Some(sink) = sink {
                 let facts = facts(db, slot_of(slot), entry, access);
-                if sink.begin(&facts) {
+                if sink.is_large(facts.value) {
+                    sink.begin(Lane::InTurn, &facts);
                     large = Some(Box::from(facts.key));
                     return Visited::StopUnmarked;
                 }
@@ -379,28 +367,15 @@ impl Keyspace {
             *left = left.saturating_sub(spent);
             if *left > 0 { Visited::GoOn } else { Visited::Stop }
         });
-        walk.open = large.map(|key: Box<[u8]>| OpenEntry { db, slot, hash: self.hasher.hash(&key), key });
+        if let Some(key) = large {
+            walk.large.begun(Lane::InTurn, Name { db, slot: slot_of(slot), key });
+        }
         *left = left.saturating_sub(skipped * VISIT_BYTES);
         if through {
             match table.hash_behind(walk.hash) {
                 Some(hash) => walk.hash = hash,
                 None => (walk.slot, walk.hash) = (slot + 1, 0),
             }
-        }
-    }
-
-    /// Hands out a part of the entry that the sink has begun with.
-    fn open_step(&mut self, walk: &mut Walk, left: &mut usize) {
-        let (Some(open), Some(sink)) = (&walk.open, &mut walk.sink) else { return };
-        let database = self.databases.iter_mut().find(|database| database.cut_number == open.db);
-        let table = database.and_then(|database| database.table_mut(open.slot));
-        let found = table.and_then(|table| Some((table.find(open.hash, &open.key)?, table)));
-        let (place, table) = found.expect("an entry does not go before the sink has all of it");
-        let (given, more) = sink.part(table.entry(place).value(), Some(*left));
-        *left = left.saturating_sub(VISIT_BYTES + given);
-        if !more {
-            table.with_entry(place, |entry| entry.set_cut(self.snapshot.parity));
-            walk.open = None;
         }
     }
 
@@ -425,7 +400,7 @@ impl Keyspace {
 
     /// The same for an entry that has just left its table.
     #[inline]
-    pub(super) fn keep_removed(&mut self, db: usize, slot: Slot, entry: &EntryBox) {
+    fn keep_removed(&mut self, db: usize, slot: Slot, entry: &EntryBox) {
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         if entry.borrow().cut() != *parity {
             walk.give(self.databases[db].cut_number, slot, entry.borrow(), &self.access);
@@ -442,7 +417,27 @@ impl Keyspace {
         });
     }
 
-    /// Takes an entry out of its table: the one way in which entries leave one by one.
+    /// Frees an entry that has just left its table. A snapshot that has yet to see it sees it now, or takes it over.
+    #[inline]
+    pub(super) fn dispose(&mut self, db: usize, slot: Slot, entry: EntryBox, disposal: Disposal) {
+        if let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot
+            && entry.borrow().cut() != *parity
+            && walk.is_large(entry.borrow())
+        {
+            return walk.take_over(self.databases[db].cut_number, slot, entry);
+        }
+        self.keep_removed(db, slot, &entry);
+        self.garbage.dispose_entry(entry, disposal);
+    }
+
+    /// Removes an entry from its table, and frees it.
+    #[inline]
+    pub(super) fn discard(&mut self, db: usize, slot: Slot, place: EntryPlace, disposal: Disposal) {
+        let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
+        self.dispose(db, slot, entry, disposal);
+    }
+
+    /// Takes an entry out of its table, to be put elsewhere.
     #[inline]
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
         let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));

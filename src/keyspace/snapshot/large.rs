@@ -1,0 +1,228 @@
+//! The large values of a snapshot. They are handed out in parts, so that none of them stalls the core.
+//!
+//! - The walk comes to one: it stays *open* until its last part, and keeps the old parity until then.
+//! - A write waits for one ([`Keyspace::hurry_snapshot`]): it is handed out ahead of the walk, in a lane of its own. So
+//!   the write does not wait for another large value that the walk has open.
+//! - One is removed, expires, is evicted or flushed: the walk takes the entry over, and frees it when it has all of it.
+//!
+//! Only a write that has not waited makes the sink take a large value at once.
+
+use std::collections::VecDeque;
+
+use super::{VISIT_BYTES, Walk, facts};
+use crate::base::slot::Slot;
+use crate::keyspace::access::AccessClock;
+use crate::keyspace::entry::{EntryBox, EntryRef};
+use crate::keyspace::garbage::{Disposal, entry_bytes};
+use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
+use crate::keyspace::{Key, Keyspace};
+
+/// A sink can have one open entry in each lane.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// The walk has come to the entry.
+    InTurn,
+    /// A write waits for the entry.
+    Ahead,
+}
+
+/// The large entries that one walk has to do with.
+#[derive(Default)]
+pub(super) struct LargeEntries {
+    /// By lane.
+    open: [Option<Open>; 2],
+    /// Entries for which writes wait. They may have been handed out meanwhile.
+    awaited: VecDeque<Name>,
+    /// Entries that have left their tables before they were begun.
+    removed: VecDeque<(usize, Slot, EntryBox)>,
+    /// The memory of these, and of open ones that have left their tables.
+    removed_bytes: u64,
+}
+
+/// An entry of which the sink has a part.
+enum Open {
+    InTable(Name),
+    Removed(EntryBox),
+}
+
+/// Where an entry is in the keyspace.
+#[derive(PartialEq, Eq)]
+pub(super) struct Name {
+    /// The number of its database at the cut.
+    pub db: usize,
+    pub slot: Slot,
+    pub key: Box<[u8]>,
+}
+
+impl LargeEntries {
+    pub fn removed_bytes(&self) -> u64 {
+        self.removed_bytes
+    }
+
+    /// Whether a write waits for an entry.
+    #[inline]
+    pub fn is_awaited(&self) -> bool {
+        !self.awaited.is_empty() || self.open[Lane::Ahead as usize].is_some()
+    }
+
+    /// Whether an entry in a table of this slot is open.
+    pub fn is_open_in(&self, slot: Slot) -> bool {
+        self.open.iter().any(|open| matches!(open, Some(Open::InTable(name)) if name.slot == slot))
+    }
+
+    /// The sink has begun with an entry that is in its table.
+    pub fn begun(&mut self, lane: Lane, name: Name) {
+        self.open[lane as usize] = Some(Open::InTable(name));
+    }
+
+    /// The lane in which this entry of a table is open.
+    fn lane_of(&self, db: usize, key: &[u8]) -> Option<Lane> {
+        let is_it = |name: &Name| name.db == db && *name.key == *key;
+        let is_in = |lane: &Lane| matches!(&self.open[*lane as usize], Some(Open::InTable(name)) if is_it(name));
+        [Lane::InTurn, Lane::Ahead].into_iter().find(is_in)
+    }
+
+    /// The entries that have left their tables, for a snapshot that was given up.
+    pub fn into_removed(self) -> impl Iterator<Item = EntryBox> {
+        let open = self.open.into_iter().filter_map(|open| match open? {
+            Open::Removed(entry) => Some(entry),
+            Open::InTable(_) => None,
+        });
+        open.chain(self.removed.into_iter().map(|(_, _, entry)| entry))
+    }
+}
+
+impl Walk {
+    /// Hands out an entry at once, or the rest of it. It is about to change, or to go elsewhere.
+    pub(super) fn give(&mut self, db: usize, slot: Slot, entry: EntryRef<'_>, access: &AccessClock) {
+        let Some(sink) = &mut self.sink else { return };
+        match self.large.lane_of(db, entry.key()) {
+            Some(lane) => {
+                sink.part(lane, entry.value(), None);
+                self.large.open[lane as usize] = None;
+            }
+            None => _ = sink.entry(&facts(db, slot, entry, access)),
+        }
+    }
+
+    /// Whether the sink takes this entry in parts.
+    pub(super) fn is_large(&self, entry: EntryRef<'_>) -> bool {
+        self.sink.as_ref().is_some_and(|sink| sink.is_large(entry.value()))
+    }
+
+    /// Takes over a large entry that has left its table, and that the sink does not have whole.
+    pub(super) fn take_over(&mut self, db: usize, slot: Slot, entry: EntryBox) {
+        let large = &mut self.large;
+        large.removed_bytes += entry_bytes(entry.borrow());
+        match large.lane_of(db, entry.borrow().key()) {
+            Some(lane) => large.open[lane as usize] = Some(Open::Removed(entry)),
+            None => large.removed.push_back((db, slot, entry)),
+        }
+    }
+
+    /// Takes the open entries out of tables that have been flushed.
+    pub(super) fn take_open(&mut self, db: usize, first_slot: usize, tables: &mut [SlotTable], hasher: &impl KeyHash) {
+        for open in &mut self.large.open {
+            if let Some(Open::InTable(name)) = open
+                && name.db == db
+                && let Some(table) = name.slot.index().checked_sub(first_slot).and_then(|index| tables.get_mut(index))
+                && let Some(place) = table.find(hasher.hash(&name.key), &name.key)
+            {
+                let entry = table.remove(place);
+                self.large.removed_bytes += entry_bytes(entry.borrow());
+                *open = Some(Open::Removed(entry));
+            }
+        }
+    }
+}
+
+impl Keyspace {
+    /// Whether a write to this key would stall the core: its value is large, and a snapshot has still to take it.
+    pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
+        let Some(walk) = &self.snapshot.walk else { return false };
+        let Some(table) = self.databases[db].table(key.slot.index()) else { return false };
+        let found = table.find(self.hasher.hash(key.bytes), key.bytes).map(|place| table.entry(place));
+        found.is_some_and(|entry| entry.cut() != self.snapshot.parity && walk.is_large(entry))
+    }
+
+    /// A write waits until the snapshot has the value of this key. The next slices hand it out before anything else.
+    pub fn hurry_snapshot(&mut self, db: usize, key: Key<'_>) {
+        if let Some(walk) = &mut self.snapshot.walk {
+            let name = Name { db: self.databases[db].cut_number, slot: key.slot, key: key.bytes.into() };
+            if walk.large.awaited.back() != Some(&name) {
+                walk.large.awaited.push_back(name);
+            }
+        }
+    }
+
+    /// Whether the snapshot has still to hand out a value that [`Keyspace::hurry_snapshot`] has named.
+    #[inline]
+    pub fn is_snapshot_awaited(&self) -> bool {
+        self.snapshot.walk.as_ref().is_some_and(|walk| walk.large.is_awaited())
+    }
+
+    /// Goes on with the first entry for which a write waits.
+    pub(super) fn awaited_step(&mut self, walk: &mut Walk, left: &mut usize) {
+        let front = walk.large.awaited.front();
+        let is_ahead = walk.large.open[Lane::Ahead as usize].is_some().then_some(Lane::Ahead);
+        if let Some(lane) = is_ahead.or_else(|| front.and_then(|name| walk.large.lane_of(name.db, &name.key))) {
+            return self.open_step(walk, lane, left);
+        }
+        *left = left.saturating_sub(VISIT_BYTES);
+        let (parity, access) = (self.snapshot.parity, self.access);
+        if let Some(name) = walk.large.awaited.pop_front()
+            && let Some((table, place)) = self.find_named(&name)
+            && let entry = table.entry(place)
+            && let Some(sink) = walk.sink.as_mut().filter(|sink| entry.cut() != parity && sink.is_large(entry.value()))
+        {
+            sink.begin(Lane::Ahead, &facts(name.db, name.slot, entry, &access));
+            walk.large.begun(Lane::Ahead, name);
+        }
+    }
+
+    /// Goes on with the entry that is open in turn, or begins with one that was removed. False if there is none.
+    pub(super) fn large_step(&mut self, walk: &mut Walk, left: &mut usize) -> bool {
+        if walk.large.open[Lane::InTurn as usize].is_none() {
+            let (Some((db, slot, entry)), Some(sink)) = (walk.large.removed.pop_front(), &mut walk.sink) else {
+                return false;
+            };
+            sink.begin(Lane::InTurn, &facts(db, slot, entry.borrow(), &self.access));
+            walk.large.open[Lane::InTurn as usize] = Some(Open::Removed(entry));
+        }
+        self.open_step(walk, Lane::InTurn, left);
+        true
+    }
+
+    /// Hands out a part of the entry that is open in a lane.
+    fn open_step(&mut self, walk: &mut Walk, lane: Lane, left: &mut usize) {
+        let (open, parity) = (&mut walk.large.open[lane as usize], self.snapshot.parity);
+        let sink = walk.sink.as_mut().expect("nothing is open once a snapshot is given up");
+        let mut has_more = |entry: EntryRef<'_>| {
+            let (given, more) = sink.part(lane, entry.value(), Some(*left));
+            *left = left.saturating_sub(VISIT_BYTES + given);
+            more
+        };
+        match open.take() {
+            Some(Open::InTable(name)) => {
+                let (table, place) = self.find_named(&name).expect("an entry that goes is taken over");
+                match has_more(table.entry(place)) {
+                    true => *open = Some(Open::InTable(name)),
+                    false => table.with_entry(place, |entry| entry.set_cut(parity)),
+                }
+            }
+            Some(Open::Removed(entry)) if has_more(entry.borrow()) => *open = Some(Open::Removed(entry)),
+            Some(Open::Removed(entry)) => {
+                walk.large.removed_bytes -= entry_bytes(entry.borrow());
+                self.garbage.dispose_entry(entry, Disposal::Background);
+            }
+            None => {}
+        }
+    }
+
+    fn find_named(&mut self, name: &Name) -> Option<(&mut SlotTable, EntryPlace)> {
+        let database = self.databases.iter_mut().find(|database| database.cut_number == name.db)?;
+        let table = database.table_mut(name.slot.index())?;
+        let place = table.find(self.hasher.hash(&name.key), &name.key)?;
+        Some((table, place))
+    }
+}

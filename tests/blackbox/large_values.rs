@@ -1,0 +1,85 @@
+//! Writes to large values while a snapshot has still to take them. Such a write waits, and the core goes on.
+
+use std::time::Duration;
+
+use crate::support::client::{encode, split_line};
+use crate::support::{Client, Server, holds_within};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const ELEMENTS_COUNT: usize = 3000;
+
+/// Requests that follow BGSAVE at once, with their replies. The keys of a line have one slot.
+const WRITES: &[(&str, &str)] = &[
+    ("HSET {a}hash new v", ":1"),
+    ("HLEN {a}hash", ":3001"),
+    ("SET {a}small v", "+OK"),
+    ("MULTI", "+OK"),
+    ("SADD {b}set new", "+QUEUED"),
+    ("EXEC", "*1\r\n:1"),
+    ("SCARD {b}set", ":3001"),
+    ("EVAL \"return redis.call('ZADD', KEYS[1], 1, 'new')\" 1 {c}zset", ":1"),
+    ("BLMOVE {d}list {d}other LEFT RIGHT 0", "$60\r\n000000000000000000000000000000000000000000000000000000000001"),
+    ("XACK {e}stream group 1-0", ":1"),
+    ("UNLINK {f}removed", ":1"),
+    ("SADD {f}removed again", ":1"),
+    ("RENAME {g}renamed {g}name", "+OK"),
+    ("PEXPIREAT {h}expired 1", ":1"),
+];
+
+/// A node with large values of each type. Its snapshots take no key by themselves until `digest_of_file`.
+fn filled(is_cluster: bool) -> (Server, Client) {
+    let mode = if is_cluster { "yes" } else { "no" };
+    let args = ["--enable-debug-command", "yes", "--rdb-key-save-delay", "1000000000", "--cluster-enabled", mode];
+    let server = Server::slotcore(&args);
+    let mut client = server.connect();
+    if is_cluster {
+        client.must("CLUSTER ADDSLOTSRANGE 0 16383");
+        assert!(holds_within(LIMIT, || client.must("CLUSTER INFO").text().contains("cluster_state:ok")));
+    }
+    let each = |word: fn(usize) -> String| (1..=ELEMENTS_COUNT).map(word).collect::<Vec<_>>();
+    client.must(&format!("HSET {{a}}hash {}", each(|number| format!("f{number} v")).join(" ")));
+    client.must(&format!("ZADD {{c}}zset {}", each(|number| format!("{number} m{number}")).join(" ")));
+    client.must(&format!("RPUSH {{d}}list {}", each(|number| format!("{number:060}")).join(" ")));
+    for key in ["{b}set", "{f}removed", "{g}renamed", "{h}expired", "{i}untouched"] {
+        client.must(&format!("SADD {key} {}", each(|number| format!("m{number}")).join(" ")));
+    }
+    client.pipeline(&each(|number| format!("XADD {{e}}stream {number} f v")));
+    client.must("XGROUP CREATE {e}stream group 0");
+    client.must("XREADGROUP GROUP group consumer STREAMS {e}stream >");
+    (server, client)
+}
+
+/// Lets the snapshot end, loads it, and returns the digest of its data.
+fn digest_of_file(client: &mut Client) -> String {
+    client.must("CONFIG SET rdb-key-save-delay 0");
+    assert!(holds_within(LIMIT, || client.info_number("rdb_bgsave_in_progress") == 0), "the save ends");
+    client.must("DEBUG RELOAD NOSAVE");
+    client.must("DEBUG DIGEST").text()
+}
+
+#[test]
+fn writes_keep_their_order_and_the_file_has_the_old_values() {
+    for is_cluster in [false, true] {
+        let (_server, mut client) = filled(is_cluster);
+        let before = client.must("DEBUG DIGEST").text();
+        client.must("BGSAVE");
+        let lines: Vec<&str> = WRITES.iter().map(|(line, _)| *line).collect();
+        for ((line, expected), reply) in WRITES.iter().zip(client.pipeline(&lines)) {
+            assert_eq!(String::from_utf8_lossy(&reply.raw), format!("{expected}\r\n"), "{line}");
+        }
+        assert_eq!(client.info_number("rdb_bgsave_in_progress"), 1);
+        assert_eq!(digest_of_file(&mut client), before);
+        assert_eq!(client.must("XPENDING {e}stream group").items()[0].integer(), ELEMENTS_COUNT as i64);
+    }
+}
+
+#[test]
+fn a_write_runs_although_its_client_has_gone() {
+    let (server, mut client) = filled(true);
+    client.must("BGSAVE");
+    for line in ["HSET {a}hash new v", "SADD {b}set new"] {
+        server.connect().send(&encode(&split_line(line)));
+    }
+    let lengths = |client: &mut Client| ["HLEN {a}hash", "SCARD {b}set"].map(|line| client.must(line).integer());
+    assert!(holds_within(LIMIT, || lengths(&mut client) == [ELEMENTS_COUNT as i64 + 1; 2]));
+}

@@ -417,6 +417,17 @@ impl Bucket {
         self.capacity_step = step;
     }
 
+    /// Allocates the array anew if `picks` returns true for its address.
+    pub fn move_array_if(&mut self, picks: impl FnOnce(*const u8) -> bool) {
+        if self.capacity() > 0 && picks(self.words.as_ptr().cast()) {
+            let mut old = Bucket::new(self.depth);
+            old.set_capacity_step(self.capacity_step);
+            // SAFETY: two arrays of the same capacity. `old` has no entries, so dropping it frees only an array.
+            unsafe { ptr::copy_nonoverlapping(self.words.as_ptr(), old.words.as_ptr(), self.len()) };
+            std::mem::swap(&mut self.words, &mut old.words);
+        }
+    }
+
     /// The least capacity for `len` words.
     fn fit(&mut self, len: usize) {
         let step = CAPACITIES.partition_point(|&capacity| usize::from(capacity) < len);

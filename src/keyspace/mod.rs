@@ -25,6 +25,7 @@
 mod access;
 mod attention;
 mod bucket;
+mod compaction;
 mod database;
 mod dropped;
 mod entry;
@@ -181,6 +182,7 @@ pub struct Keyspace {
     eviction: EvictionPool,
     attention: Attention,
     expire_cursor: maintenance::ExpireCursor,
+    compaction: compaction::Compaction,
     snapshot: Snapshot,
     touched: Option<Box<export::Touched>>,
     /// A buffer for strings that are being changed.
@@ -208,6 +210,7 @@ impl Keyspace {
             eviction: EvictionPool::default(),
             attention: Attention::default(),
             expire_cursor: maintenance::ExpireCursor::default(),
+            compaction: compaction::Compaction::default(),
             snapshot: Snapshot::default(),
             touched: None,
             scratch: Vec::new(),

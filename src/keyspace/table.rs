@@ -124,6 +124,14 @@ impl SlotTable {
         }
     }
 
+    /// The same, for changes that leave their entries as they are.
+    pub(super) fn buckets_mut(&mut self) -> &mut [Bucket] {
+        match &mut self.root {
+            Root::One(bucket) => std::slice::from_mut(bucket),
+            Root::Many(directory) => &mut directory.buckets,
+        }
+    }
+
     /// The index in [`SlotTable::buckets`] of the bucket in which keys with `hash` belong.
     #[inline]
     pub(super) fn bucket_index(&self, hash: u64) -> usize {

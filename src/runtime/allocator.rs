@@ -15,6 +15,7 @@ use mimalloc::MiMalloc;
 
 use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
+use crate::keyspace::Keyspace;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };
@@ -162,6 +163,24 @@ pub fn figures() -> MemoryFigures {
 pub fn purge() {
     // SAFETY: takes no pointers; collects the calling thread's own heap.
     unsafe { libmimalloc_sys::mi_collect(true) }
+}
+
+/// Moves arrays of the keyspace out of this thread's pages that are partly empty. Takes some 100 microseconds at most.
+pub fn compact(keyspace: &mut Keyspace) {
+    const BUCKETS_COUNT: usize = 4096;
+    const USED_PERCENT: usize = 75;
+    keyspace.compact_some(BUCKETS_COUNT, &mut |array| {
+        use libmimalloc_sys::{
+            mi_heap_contains_block, mi_heap_get_default, mi_is_in_heap_region, mi_unsafe_heap_page_is_under_utilized,
+        };
+        // SAFETY: the array is a live allocation. The first two tests show that it is in a page of this thread.
+        unsafe {
+            let (heap, block) = (mi_heap_get_default(), array.cast_mut().cast());
+            mi_is_in_heap_region(block)
+                && mi_heap_contains_block(heap, block)
+                && mi_unsafe_heap_page_is_under_utilized(heap, block, USED_PERCENT)
+        }
+    });
 }
 
 #[cfg(test)]

@@ -1,12 +1,17 @@
 //! nodes.conf on disk: locked while the node runs, replaced whole.
 //!
-//! Called when the node starts and whenever the cluster state has changed. Of the bytes it only knows that empty lines
-//! mean nothing. Most writes are rare (an operator's command, a change of the topology) and wait for the disk.
+//! Called when the node starts and whenever the cluster state has changed. Knows nothing of what the bytes mean. Most
+//! writes are rare (an operator's command, a change of the topology) and wait for the disk.
+//!
+//! A reshard makes thousands, which do not wait. A power loss may leave such a file empty or cut. So the last file that
+//! is known to be on disk stays under the name `nodes.conf.synced` until the next one is.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 
 use crate::base::folder;
 
@@ -14,18 +19,15 @@ use crate::base::folder;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How often another process may replace the file between our opening and locking it.
 const LOCK_ATTEMPTS: usize = 16;
-/// The kernel writes so much in one step: a process that is killed has written all of it or nothing.
-const PAGE_BYTES: usize = 4096;
-/// The empty lines that `replace` adds, so that the content can grow in place.
-const PADDING_BYTES: usize = 256;
+const SYNCED_SUFFIX: &str = ".synced";
 
 /// The file and the lock on it.
 pub struct NodesFile {
     path: PathBuf,
     /// Open so that the lock holds; always the file that stands under `path`.
-    locked: File,
-    /// The length of the file with its padding, if `replace` may write over it.
-    padded_bytes: Option<usize>,
+    _locked: File,
+    /// Whether the last synced file stands beside this one.
+    has_synced_copy: bool,
 }
 
 impl NodesFile {
@@ -35,6 +37,9 @@ impl NodesFile {
     /// One line for the operator: another process uses the file, or it cannot be had.
     pub fn open(name: &str) -> Result<(NodesFile, Vec<u8>), String> {
         let path = std::path::absolute(name).map_err(|error| format!("Can't find {name}: {error}"))?;
+        let synced = with_suffix(&path, SYNCED_SUFFIX);
+        // An operator who deletes the file wants a new node.
+        let is_deleted = path.try_exists().is_ok_and(|exists| !exists);
         for _ in 0..LOCK_ATTEMPTS {
             let mut file =
                 open(&path).map_err(|error| format!("Can't open {name} in order to acquire a lock: {error}"))?;
@@ -43,10 +48,21 @@ impl NodesFile {
             if is_in_place(&file, &path) {
                 let content =
                     read(&mut file).map_err(|error| format!("Loading the cluster node config from {name}: {error}"))?;
-                return Ok((NodesFile { path, locked: file, padded_bytes: None }, content));
+                if is_deleted {
+                    let _ = std::fs::remove_file(&synced);
+                }
+                return Ok((NodesFile { path, _locked: file, has_synced_copy: synced.exists() }, content));
             }
         }
         Err(format!("Impossible to lock {name}: it is being replaced again and again"))
+    }
+
+    /// The content of the last synced file, if the node has ended between a `replace` and the next `save`.
+    ///
+    /// # Errors
+    /// When there is such a file and it cannot be read.
+    pub fn last_synced(&self) -> io::Result<Option<Vec<u8>>> {
+        self.has_synced_copy.then(|| read(&mut File::open(with_suffix(&self.path, SYNCED_SUFFIX))?)).transpose()
     }
 
     /// Replaces the content: after a crash the file has the old one or the new one. It is on disk when this returns.
@@ -54,54 +70,59 @@ impl NodesFile {
     /// # Errors
     /// When the disk says so; the old content stays.
     pub fn save(&mut self, content: &[u8]) -> io::Result<()> {
-        self.put(content, true)?;
-        sync_folder(&self.path)
+        self.put(&self.temporary(), content, true, |new, path| std::fs::rename(new, path))?;
+        sync_folder(&self.path)?;
+        if std::mem::take(&mut self.has_synced_copy) {
+            // A copy that stays does no harm: it is not used beside a complete file.
+            let _ = std::fs::remove_file(with_suffix(&self.path, SYNCED_SUFFIX));
+        }
+        Ok(())
     }
 
-    /// As `save`, without waiting for the disk: after the crash of a process the file has the new content, after that of the machine perhaps
-    /// the old. Empty lines may follow the content until the next `save`.
-    ///
-    /// A new file costs ten times as much as a write, and a reshard needs thousands. So a small file that `replace` has
-    /// made is overwritten in place. Its length never changes, and a file that `save` has made is never overwritten.
+    /// As `save`, without waiting for the disk. After the crash of a process the file has the new content. After that of
+    /// the machine it may be older or incomplete, and [`NodesFile::last_synced`] has what `save` wrote.
     ///
     /// # Errors
     /// When the system says so; the old content stays.
     pub fn replace(&mut self, content: &[u8]) -> io::Result<()> {
-        let padded = |length: usize| [content, &[b'\n'; PAGE_BYTES][content.len()..length]].concat();
-        if let Some(length) = self.padded_bytes.filter(|length| content.len() <= *length)
-            && is_in_place(&self.locked, &self.path)
-            && self.locked.write_all_at(&padded(length), 0).is_ok()
-        {
-            return Ok(());
+        let other = if self.has_synced_copy { self.temporary() } else { with_suffix(&self.path, SYNCED_SUFFIX) };
+        // The exchange leaves the old file under the other name. It is also five times as fast as a rename, at which
+        // ext4 begins to write the file. Some file systems, such as NFS, cannot exchange.
+        let is_exchanged = self.put(&other, content, false, |new, path| {
+            match renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE) {
+                Ok(()) => Ok(true),
+                Err(_) => std::fs::rename(new, path).map(|()| false),
+            }
+        })?;
+        if is_exchanged && std::mem::replace(&mut self.has_synced_copy, true) {
+            let _ = std::fs::remove_file(other);
         }
-        let length = content.len() + PADDING_BYTES;
-        if length > PAGE_BYTES {
-            return self.put(content, false);
-        }
-        self.put(&padded(length), false)?;
-        self.padded_bytes = Some(length);
         Ok(())
     }
 
-    fn put(&mut self, content: &[u8], is_synced: bool) -> io::Result<()> {
-        let mut name = self.path.clone().into_os_string();
-        name.push(format!(".tmp-{}", std::process::id()));
-        let temporary = PathBuf::from(name);
-        let written = write(&temporary, content, is_synced).and_then(|file| {
-            std::fs::rename(&temporary, &self.path)?;
-            Ok(file)
-        });
-        match written {
-            Ok(file) => {
-                (self.locked, self.padded_bytes) = (file, None);
-                Ok(())
-            }
-            Err(error) => {
-                let _ = std::fs::remove_file(&temporary);
-                Err(error)
-            }
-        }
+    fn temporary(&self) -> PathBuf {
+        with_suffix(&self.path, &format!(".tmp-{}", std::process::id()))
     }
+
+    /// Writes the file `new`, and lets `install` give it the name of the file.
+    fn put<T>(
+        &mut self,
+        new: &Path,
+        content: &[u8],
+        is_synced: bool,
+        install: impl FnOnce(&Path, &Path) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let written = write(new, content, is_synced).and_then(|file| Ok((file, install(new, &self.path)?)));
+        let (file, outcome) = written.inspect_err(|_| _ = std::fs::remove_file(new))?;
+        self._locked = file;
+        Ok(outcome)
+    }
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -200,24 +221,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_small_file_that_is_not_saved_yet_is_overwritten_in_place() {
-        let folder = Folder::new("in-place");
-        let (mut file, _) = NodesFile::open(&folder.file()).unwrap();
-        // Whether the content has gone into the file that was there.
-        let replace = |file: &mut NodesFile, length: usize| {
-            let (before, content) = (File::open(folder.file()).unwrap(), vec![b'x'; length]);
-            file.replace(&content).unwrap();
-            assert_eq!(std::fs::read(folder.file()).unwrap().trim_ascii_end(), content);
-            is_in_place(&before, &file.path)
+    fn the_last_synced_file_stays_until_the_next_one_or_until_the_file_is_deleted() {
+        let folder = Folder::new("synced");
+        let reopen = |file: NodesFile| {
+            drop(file);
+            NodesFile::open(&folder.file()).unwrap()
         };
-        let lengths = [100, 100 + PADDING_BYTES, 1, 101 + PADDING_BYTES, PAGE_BYTES, PAGE_BYTES, 10, 20];
-        let expected = [false, true, true, false, false, false, false, true];
-        assert_eq!(lengths.map(|length| replace(&mut file, length)), expected);
-        file.save(b"saved").unwrap();
-        assert_eq!(std::fs::read(folder.file()).unwrap(), b"saved");
-        assert!(!replace(&mut file, 1));
-        std::fs::remove_dir_all(&folder.0).unwrap();
-        assert!(file.replace(b"x").is_err(), "a file that has no name any more keeps nothing");
+        let files_count = || std::fs::read_dir(&folder.0).unwrap().count();
+        let (mut file, _) = NodesFile::open(&folder.file()).unwrap();
+        file.save(b"synced").unwrap();
+        [b"one", b"two", b"end"].iter().for_each(|content| file.replace(*content).unwrap());
+        assert!(NodesFile::open(&folder.file()).is_err(), "the lock holds");
+        let (mut file, content) = reopen(file);
+        assert_eq!((&*content, file.last_synced().unwrap(), files_count()), (&b"end"[..], Some(b"synced".into()), 2));
+        file.save(b"next").unwrap();
+        assert_eq!((file.last_synced().unwrap(), files_count()), (None, 1));
+        file.replace(b"more").unwrap();
+        std::fs::remove_file(folder.file()).unwrap();
+        let (file, content) = reopen(file);
+        assert_eq!((content.len(), file.last_synced().unwrap(), files_count()), (0, None, 1));
     }
 
     #[test]

@@ -70,7 +70,15 @@ impl Membership {
         ClusterSettings::check_ports(config)?;
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
-        let (mut file, content) = NodesFile::open(name)?;
+        let (mut file, mut content) = NodesFile::open(name)?;
+        let synced = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?;
+        let is_unsynced = synced.is_some();
+        if let Some(synced) =
+            synced.filter(|synced| !nodes_conf::is_complete(&content) && nodes_conf::is_complete(synced))
+        {
+            tracing::warn!("The cluster config file {name} is incomplete, as after a power loss. Using {name}.synced");
+            content = synced;
+        }
         let state = if content.is_empty() {
             let state = ClusterState::new(HexId::random(random), HexId::random(random), settings);
             tracing::info!("No cluster configuration found, I'm {}", state.myself().id);
@@ -87,7 +95,7 @@ impl Membership {
         };
         // An older version's file, or one whose announced address is another one now, is brought up to date.
         let text = nodes_conf::format(&state);
-        if text.as_bytes() != content {
+        if is_unsynced || text.as_bytes() != content {
             file.save(text.as_bytes())
                 .map_err(|error| format!("Fatal: can't update cluster config file {name}: {error}"))?;
         }
@@ -337,6 +345,29 @@ mod tests {
         assert_eq!(membership.state().myself().id, id);
         assert_eq!(membership.state().slot_counts(), [16384]);
         drop(membership);
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_file_that_a_power_loss_has_cut_gives_way_to_the_last_synced_one() {
+        let (path, config) = config("power-loss");
+        let id = open(&config).unwrap().unwrap().state().myself().id;
+        let losses: [fn(&mut Vec<u8>); 4] =
+            [|_| {}, Vec::clear, |text| text.truncate(text.len() - 2), |text| text[..50].fill(0)];
+        for (number, lose) in (0..).zip(losses) {
+            let (mut membership, clock) = (open(&config).unwrap().unwrap(), Clock::at(0, 0));
+            let slots: SlotSet = [Slot::new(number)].into_iter().collect();
+            let _ = membership.order_soon(&clock, |machine, _| machine.order_slots(SlotOrder::Assign, &slots)).unwrap();
+            membership.write_noted(&clock);
+            drop(membership);
+            let mut text = std::fs::read(&path).unwrap();
+            lose(&mut text);
+            std::fs::write(&path, text).unwrap();
+            let membership = open(&config).unwrap().unwrap();
+            // Only the first file is whole, so only its slot is kept.
+            assert_eq!((membership.state().myself().id, membership.state().slot_counts()), (id, vec![1]));
+            assert!(membership.file.last_synced().unwrap().is_none());
+        }
         std::fs::remove_file(path).unwrap();
     }
 

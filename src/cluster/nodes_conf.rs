@@ -49,6 +49,12 @@ pub fn format(state: &ClusterState) -> String {
     text
 }
 
+/// Whether this is all of a text that [`format()`] made. After a power loss a file may be cut, or have zeros in it.
+pub fn is_complete(text: &[u8]) -> bool {
+    let last_line = text.strip_suffix(b"\n").and_then(|lines| lines.rsplit(|byte| *byte == b'\n').next());
+    last_line.is_some_and(|line| line.starts_with(b"vars ")) && !text.contains(&0)
+}
+
 /// Reads a file's text. `now` becomes the time of pings and pongs that the file has, as those times mean nothing after a
 /// restart; `random` gives a shard id to nodes that an older version saved without one.
 ///

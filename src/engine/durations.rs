@@ -12,8 +12,8 @@ const STEPS_COUNT: usize = 512;
 /// The number of calls by their duration.
 #[derive(Clone)]
 pub struct Durations {
-    short: [u32; STEPS_COUNT],
-    long: Histogram<u32>,
+    short: [u64; STEPS_COUNT],
+    long: Histogram<u64>,
 }
 
 impl Durations {
@@ -28,19 +28,19 @@ impl Durations {
     #[inline]
     pub fn record(&mut self, duration_ns: u64) {
         match self.short.get_mut((duration_ns / STEP_NS) as usize) {
-            Some(count) => *count = count.saturating_add(1),
+            Some(count) => *count += 1,
             None => self.long.saturating_record(duration_ns),
         }
     }
 
     /// Adds the calls of another core.
     pub fn add(&mut self, other: &Durations) {
-        self.short.iter_mut().zip(other.short).for_each(|(ours, theirs)| *ours = ours.saturating_add(theirs));
+        self.short.iter_mut().zip(other.short).for_each(|(ours, theirs)| *ours += theirs);
         self.long.add(&other.long).expect("both have the same bounds");
     }
 
     /// All calls, by their duration in nanoseconds.
-    pub fn histogram(&self) -> Histogram<u32> {
+    pub fn histogram(&self) -> Histogram<u64> {
         let mut all = self.long.clone();
         for (step, count) in (1..).zip(self.short).filter(|(_, count)| *count > 0) {
             all.saturating_record_n(step * STEP_NS - 1, count);
@@ -63,5 +63,14 @@ mod tests {
         assert_eq!((all.len(), all.min(), all.value_at_quantile(0.5)), (6, 3, 103));
         assert_eq!([all.count_between(1024, 2047), all.count_between(2048, 2100)], [1, 1]);
         assert!(all.max() >= MAX_NS);
+    }
+
+    #[test]
+    fn counts_go_past_32_bits() {
+        let mut durations = Durations::new();
+        [100, 1500, 5000].into_iter().for_each(|duration_ns| durations.record(duration_ns));
+        (0..33).for_each(|_| durations.add(&durations.clone()));
+        let all = durations.histogram();
+        assert_eq!([all.len(), all.count_between(0, MAX_NS)], [3 << 33; 2]);
     }
 }

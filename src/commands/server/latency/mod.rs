@@ -187,7 +187,7 @@ fn with_subcommands(id: CommandId) -> Vec<CommandId> {
 }
 
 /// How many calls took at most so many microseconds, in steps that double; steps without a call are left out.
-fn distribution(reply: &mut Reply<'_>, latency: &Histogram<u32>) {
+fn distribution(reply: &mut Reply<'_>, latency: &Histogram<u64>) {
     let total = latency.len();
     reply.map(2);
     reply.bulk(b"calls");
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_distribution_counts_up_in_doubling_steps() {
-        let mut latency = Histogram::<u32>::new_with_bounds(1, 1_000_000_000, 2).unwrap();
+        let mut latency = Histogram::<u64>::new_with_bounds(1, 1_000_000_000, 2).unwrap();
         for ns in [500, 900, 3000, 40_000, 1_000_000_000] {
             latency.record(ns).unwrap();
         }

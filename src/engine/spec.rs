@@ -321,7 +321,8 @@ impl Flags {
     /// The command concerns all keys (DBSIZE, SCAN). On a core's own port, it concerns only the keys of that core.
     pub const BY_CORE: Flags = Flags(1 << 30);
 
-    /// All earlier requests of the client must have run on every core before the command begins (WAIT, SAVE).
+    /// All earlier requests of the client must have run on every core before the command begins. It reports on them
+    /// (WAIT, SAVE), or would change what they do if they still waited (SWAPDB, FUNCTION DELETE).
     pub const ABOUT_OWN_WRITES: Flags = Flags(1 << 31);
 
     /// The command changes on every core what later requests depend on (CLIENT TRACKING, ACL SETUSER). The client's next

@@ -355,3 +355,20 @@ fn cluster_commands_need_cluster_mode() {
         );
     });
 }
+
+#[test]
+fn pipelined_requests_do_not_overtake_a_change_of_slots() {
+    let server =
+        Server::slotcore(&["--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", "--cores", "2"]);
+    let client = &mut server.connect();
+    client.must("CLUSTER ADDSLOTSRANGE 0 16383");
+    state_becomes(client, "ok");
+    let mut clients = [(); 3].map(|()| server.connect());
+    for number in 0..30 {
+        let (client, key) = (&mut clients[number % 3], format!("key{number}"));
+        let (slot, set) = (client.must(&format!("CLUSTER KEYSLOT {key}")).integer(), format!("SET {key} v"));
+        let lines = [format!("CLUSTER DELSLOTS {slot}"), set.clone(), format!("CLUSTER ADDSLOTS {slot}"), set];
+        let replies: Vec<String> = client.pipeline(&lines).iter().map(|reply| reply.value.to_string()).collect();
+        assert_eq!(replies, ["+OK", "-CLUSTERDOWN Hash slot not served", "+OK", "+OK"], "{key}");
+    }
+}

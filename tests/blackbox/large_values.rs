@@ -1,5 +1,7 @@
 //! Writes to large values while a snapshot has still to take them. Such a write waits, and the core goes on.
 
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use crate::support::client::{encode, split_line};
@@ -82,4 +84,37 @@ fn a_write_runs_although_its_client_has_gone() {
     }
     let lengths = |client: &mut Client| ["HLEN {a}hash", "SCARD {b}set"].map(|line| client.must(line).integer());
     assert!(holds_within(LIMIT, || lengths(&mut client) == [ELEMENTS_COUNT as i64 + 1; 2]));
+}
+
+#[test]
+fn commands_for_the_whole_node_do_not_overtake_a_write_that_waits() {
+    const LIBRARY: &str =
+        "#!lua name=l\nredis.register_function('f', function(keys) return redis.call('SADD', keys[1], 'new') end)";
+    // One of these connections is on another core than the keys.
+    for index in 0..3 {
+        let (server, mut client) = filled(false);
+        let others = [(); 3].map(|()| server.connect());
+        let mut other = others.into_iter().nth(index).expect("one of three");
+        client.cmd(&["FUNCTION", "LOAD", LIBRARY]);
+        // Large enough for several slices.
+        client.must(&format!("SADD {{b}}set {}", (0..50_000).map(|number| format!("n{number} ")).collect::<String>()));
+        client.must("COPY {b}set copy");
+        client.must("BGSAVE");
+        assert_eq!(other.pipeline(&["FCALL f 1 {b}set", "FUNCTION DELETE l"])[0].raw, b":1\r\n");
+        assert_eq!(other.pipeline(&["SADD copy new", "SWAPDB 0 1", "DBSIZE"])[2].raw, b":0\r\n");
+    }
+}
+
+#[test]
+fn a_blocking_command_that_need_not_block_is_answered_after_the_clients_last_byte() {
+    let (server, mut client) = filled(true);
+    client.must(&format!("RPUSH {{d}}list {}", "element ".repeat(200_000)));
+    client.must("BGSAVE");
+    let mut stream = TcpStream::connect(server.address()).expect("a connection");
+    stream.set_read_timeout(Some(LIMIT)).expect("a time limit");
+    stream.write_all(b"BRPOP {d}list 0\r\nSET after v\r\n").expect("the requests are sent");
+    stream.shutdown(Shutdown::Write).expect("the end is sent");
+    let mut replies = String::new();
+    stream.read_to_string(&mut replies).expect("the replies");
+    assert_eq!(replies, "*2\r\n$7\r\n{d}list\r\n$7\r\nelement\r\n+OK\r\n");
 }

@@ -22,6 +22,8 @@ pub(super) struct HeldRequests {
     works: VecDeque<Work>,
     /// Some of it may wait for a snapshot.
     awaits_snapshot: bool,
+    /// Clients that have sent their last request meanwhile. Their blocking requests have not been tried yet.
+    ended: Vec<ClientRef>,
 }
 
 impl Requests {
@@ -70,7 +72,15 @@ impl Requests {
             let holds_writes = self.core.holds_late_writes();
             self.held_requests.awaits_snapshot = holds_writes;
             self.run_held(holds_writes);
+            std::mem::take(&mut self.held_requests.ended).into_iter().for_each(|client| self.end_wait(client));
         }
+    }
+
+    /// Whether the end of this client's held wait is put off until the snapshot lets the request run. It may not block.
+    pub(super) fn puts_off_end_of_wait(&mut self, client: ClientRef) -> bool {
+        let is_put_off = self.held_requests.awaits_snapshot && !self.core.holds_late_writes();
+        self.held_requests.ended.extend(is_put_off.then_some(client));
+        is_put_off
     }
 
     /// Drops the held writes of an import that has failed. They would run after its keys have been removed.

@@ -156,6 +156,9 @@ impl Requests {
     pub(super) fn end_wait(&mut self, client: ClientRef) {
         let is_held = self.holds_wait_of(client);
         if is_held {
+            if self.puts_off_end_of_wait(client) {
+                return;
+            }
             self.forget_held_wait(client);
         }
         if !blocking::forget(&mut self.core, client.id) && !is_held {

@@ -235,9 +235,12 @@ impl Encoder {
                 if after.is_none() {
                     self.consumer_head(consumer, out);
                 }
-                for id in consumer.pending().range(behind(after.take())) {
+                let is_last_list = list == group.consumers().len() && number + 1 == stream.groups.len();
+                let mut ids = consumer.pending().range(behind(after.take())).peekable();
+                while let Some(id) = ids.next() {
                     out.extend_from_slice(&id_bytes(*id));
-                    if out.len() >= end {
+                    // No part may be empty, so the stream's last id ends none but the last.
+                    if out.len() >= end && !(is_last_list && ids.peek().is_none()) {
                         return Some(GroupsPlace { group: number, list, after: Some(*id) });
                     }
                 }

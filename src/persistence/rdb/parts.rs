@@ -284,6 +284,7 @@ mod tests {
             while encoder.go_on(value, &mut parts, budget, &mut bytes) {
                 assert!(bytes.len() - std::mem::replace(&mut before, bytes.len()) < budget + 200);
             }
+            assert!(bytes.len() > before, "the last part is not empty");
             assert!(bytes.len() - before < budget + 200 && vec![bytes] == content(&object), "{budget}");
         }
     }

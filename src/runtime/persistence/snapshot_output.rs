@@ -191,6 +191,7 @@ impl SnapshotSink for Recorder {
             more = piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
         });
         if !more {
+            debug_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
             self.parts[lane as usize] = None;
             output.close(lane);
         }

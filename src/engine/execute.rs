@@ -268,12 +268,13 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 
 /// The size from which on a single reply exceeds the client's output limit (`client-output-buffer-limit`). A client
 /// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
-/// counts here.
+/// counts here. Replies to a script have no limit, as in Redis.
 #[inline]
 fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
+        _ if core.in_script => return None,
         (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
         (_, 0) => return None,
         (normal, subscriber) => normal.max(subscriber),

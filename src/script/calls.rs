@@ -84,7 +84,7 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
             Some(()) => !bytes.starts_with(b"-"),
             None => {
                 ffi::lua_settop(machine, 0);
-                fail("the reply is larger than the script's client may be sent")
+                fail("the reply cannot be converted")
             }
         };
         let has_succeeded = match command.reply.as_slice() {

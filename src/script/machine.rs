@@ -35,13 +35,15 @@ pub enum Job {
     Load { generation: u64, code: Vec<u8> },
     /// Forget what a library has registered.
     Unload { generation: u64 },
+    /// Free all garbage.
+    Collect,
     /// Call a function of a library.
     Call { generation: u64, function: Vec<u8>, inputs: Inputs, version: RespVersion },
 }
 
 /// How a job ended.
 pub enum Outcome {
-    /// Compiled or unloaded.
+    /// Compiled, unloaded or collected.
     Done,
     /// The text of why code could not be compiled, or a library not be loaded.
     Failed(Vec<u8>),
@@ -124,6 +126,7 @@ impl LuaState {
             Job::Run { digest, inputs, version } => self.run_script(digest, &inputs, version),
             Job::Load { generation, code } => self.load(generation, &code),
             Job::Unload { generation } => self.libraries.raw_set(generation, Value::Nil).map(|()| Outcome::Done),
+            Job::Collect => self.lua.gc_collect().map(|()| Outcome::Done),
             Job::Call { generation, function, inputs, version } => self.call(generation, &function, &inputs, version),
         };
         // Out of memory, at most.

@@ -11,7 +11,7 @@ use mlua::{Lua, Table};
 use crate::base::number::parse_i64;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
-/// How deep tables may be nested in a reply: about where Lua's own stack ends in Redis.
+/// How deep tables may be nested in a reply. Each level is a call on the core's stack.
 const DEPTH_MAX: usize = 1000;
 /// The places on the stack that one level of a value takes at most.
 const LEVEL_PLACES: c_int = 6;

@@ -42,7 +42,10 @@ pub unsafe fn read(machine: *mut ffi::lua_State, count: c_int, args: &mut ArgsBu
             _ => Word::Other,
         }
     };
-    append((-count..0).map(word), args)
+    // SAFETY: as above.
+    let end = unsafe { ffi::lua_gettop(machine) } + 1;
+    // From the bottom: negative places from -10,000 on have another meaning.
+    append((end - count..end).map(word), args)
 }
 
 #[inline]

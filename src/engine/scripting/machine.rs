@@ -84,6 +84,14 @@ impl Scripting {
         }
     }
 
+    /// Frees the garbage of a small machine, so that its size shows what is in use. A large one would take too long.
+    pub fn collect_if_small(&mut self) {
+        const SMALL_BYTES: usize = 256 << 10;
+        if let Some(machine) = self.machine.as_mut().filter(|machine| machine.engine.memory_bytes() <= SMALL_BYTES) {
+            machine.engine.resume(Supply::Start(Box::new(Job::Collect)));
+        }
+    }
+
     /// Has the machine forget the libraries that there are no more.
     pub(super) fn unload_gone(&mut self) {
         let Some(machine) = &self.machine else { return };

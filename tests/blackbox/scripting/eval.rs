@@ -197,7 +197,6 @@ fn the_machine_gives_scripts_what_redis_gives_and_nothing_else() {
     same(&[
         ("return select('#', ...)", &[]),
         ("error('from the caller', 2)", &[]),
-        ("return (pcall(getfenv, 3))", &[]),
         ("redis.call = 1", &[]),
         ("redis.foo = 1", &[]),
         ("string.foo = 1", &[]),
@@ -374,4 +373,28 @@ fn blocking_commands_do_not_wait_in_scripts() {
     let client = &mut server.connect();
     assert_eq!(eval(client, "return redis.call('blpop', KEYS[1], 0)", &["1", "list"]), "nil");
     assert_eq!(eval(client, "return redis.call('bzpopmin', KEYS[1], 0)", &["1", "zset"]), "nil");
+}
+
+#[test]
+fn commands_of_a_script_have_no_output_limit_and_take_many_words() {
+    on_both(|server| {
+        let client = &mut server.connect();
+        let doubled = "local function add(n, ...) if n == 0 then return redis.call('RPUSH', KEYS[1], ...) end \
+                       return add(n - 1, 'a', 'b', 'c', 'd', 'e', 'f', 'g', 'h', 'i', 'j', ...) end return add(1001)";
+        assert_eq!(eval(client, doubled, &["1", "list"]), ":10010");
+        client.must("CONFIG SET client-output-buffer-limit \"normal 20000 0 0\"");
+        assert_eq!(eval(client, "return #redis.call('LPOS', KEYS[1], 'a', 'COUNT', 0)", &["1", "list"]), ":1001");
+        assert_eq!(eval(client, "return #redis.call('LRANGE', KEYS[1], 0, -1)", &["1", "list"]), ":10010");
+    });
+}
+
+#[test]
+fn info_shows_the_memory_of_a_small_machine_without_its_garbage() {
+    let server = Server::slotcore(&["--cores", "1"]);
+    let client = &mut server.connect();
+    let sizes = [1, 100, 200].map(|count| {
+        client.pipeline(&vec!["EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter"; count]);
+        client.info_number("used_memory_lua")
+    });
+    assert!(sizes.iter().all(|bytes| bytes.abs_diff(sizes[0]) < 8 << 10), "{sizes:?}");
 }

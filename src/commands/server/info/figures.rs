@@ -159,6 +159,11 @@ impl Share {
     /// What the core of this context has to say.
     pub fn of(cx: &mut Context<'_>, wanted: Wanted) -> Share {
         let core = &mut *cx.core;
+        if wanted.memory {
+            // The peak must not fall below what is shown now.
+            core.ledger.note_peak(core.allocated_bytes());
+            core.scripting.collect_if_small();
+        }
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),

@@ -20,13 +20,25 @@ pub(super) struct Compaction {
 }
 
 impl Keyspace {
-    /// Looks at up to `budget` buckets, if a round is due or under way. `is_sparse` gets the address of each
-    /// array, which is a live allocation. If it returns true, the array is allocated anew.
+    /// Begins a round if none is under way and the number of keys has changed enough.
+    pub fn begin_compaction(&mut self) {
+        let keys_count: u64 = self.databases.iter().map(|database| database.len()).sum();
+        let change = keys_count.abs_diff(self.compaction.keys_count);
+        if !self.is_compacting() && change >= LEAST_CHANGE_KEYS.max(keys_count / CHANGE_DIVISOR) {
+            self.compaction = Compaction { keys_count, cursor: Some((0, 0, 0)) };
+        }
+    }
+
+    /// Whether a round is under way.
+    #[inline]
+    pub fn is_compacting(&self) -> bool {
+        self.compaction.cursor.is_some()
+    }
+
+    /// Looks at up to `budget` buckets of the round. `is_sparse` gets the address of each array, which is a live
+    /// allocation. If it returns true, the array is allocated anew.
     pub fn compact_some(&mut self, mut budget: usize, is_sparse: &mut dyn FnMut(*const u8) -> bool) {
-        let Some((mut db, mut slot, mut bucket)) = self.compaction.cursor.take().or_else(|| self.begin_compaction())
-        else {
-            return;
-        };
+        let Some((mut db, mut slot, mut bucket)) = self.compaction.cursor.take() else { return };
         while let Some(database) = self.databases.get_mut(db) {
             let Some(next) = database.next_occupied(slot) else {
                 (db, slot, bucket) = (db + 1, 0, 0);
@@ -44,15 +56,6 @@ impl Keyspace {
             (slot, bucket) = (next + 1, 0);
         }
     }
-
-    fn begin_compaction(&mut self) -> Option<(usize, usize, usize)> {
-        let keys_count: u64 = self.databases.iter().map(|database| database.len()).sum();
-        let change = keys_count.abs_diff(self.compaction.keys_count);
-        (change >= LEAST_CHANGE_KEYS.max(keys_count / CHANGE_DIVISOR)).then(|| {
-            self.compaction.keys_count = keys_count;
-            (0, 0, 0)
-        })
-    }
 }
 
 #[cfg(test)]
@@ -65,6 +68,7 @@ mod tests {
         let mut moved = 0;
         for _ in 0..10 {
             let before = moved;
+            keyspace.begin_compaction();
             keyspace.compact_some(budget, &mut |_| {
                 moved += 1;
                 true

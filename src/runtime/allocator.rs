@@ -165,9 +165,9 @@ pub fn purge() {
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
-/// Moves arrays of the keyspace out of this thread's pages that are partly empty. Takes some 100 microseconds at most.
+/// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
 pub fn compact(keyspace: &mut Keyspace) {
-    const BUCKETS_COUNT: usize = 4096;
+    const BUCKETS_COUNT: usize = 256;
     const USED_PERCENT: usize = 75;
     keyspace.compact_some(BUCKETS_COUNT, &mut |array| {
         use libmimalloc_sys::{

@@ -1,10 +1,10 @@
-//! What a core owes, worked off between turns: keys whose time has come, and memory of what was removed.
+//! What a core owes, worked off between turns: keys whose time has come, memory of what was removed, and compaction.
 //!
 //! Called after the replies of a turn have left. How long it may take is judged by [`Upkeep`](crate::runtime::upkeep::Upkeep).
 
 use super::Requests;
-use crate::runtime::tick;
 use crate::runtime::upkeep::SLICE_NS;
+use crate::runtime::{allocator, tick};
 
 /// Allocations freed between two looks at the clock: some microseconds.
 const FREED_PER_LOOK: usize = 64;
@@ -15,7 +15,7 @@ impl Requests {
     /// Whether there is something to work off: the core does not sleep then.
     #[inline]
     pub fn has_debts(&self) -> bool {
-        self.expiring.is_some() || self.has_waste()
+        self.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
     }
 
     /// Whether there is memory to free.
@@ -46,6 +46,15 @@ impl Requests {
                 self.free_for(allowed_ns);
             }
         }
+        if !is_asked {
+            allocator::compact(&mut self.core.keyspace);
+        }
+    }
+
+    /// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
+    pub(super) fn begin_compacting(&mut self) {
+        self.core.keyspace.begin_compaction();
+        allocator::compact(&mut self.core.keyspace);
     }
 
     /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.

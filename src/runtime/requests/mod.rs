@@ -441,7 +441,7 @@ impl Requests {
         let begun_ns = self.core.nanos.now_ns();
         self.begin_expiring();
         self.carry_out_effects();
-        super::allocator::compact(&mut self.core.keyspace);
+        self.begin_compacting();
         let now = self.core.clock.unix();
         let timeout_ms = i64::from(self.core.config.timeout) * 1000;
         // What clients have sent since the last tick may not have been read: this core may have been busy.

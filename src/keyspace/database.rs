@@ -92,6 +92,9 @@ impl Database {
             set_bit(&mut self.occupied[group], bit, new_len > 0);
         }
         if new_volatile != volatile {
+            if self.volatile.is_empty() {
+                self.make_room_for_expiries();
+            }
             self.volatile_len = self.volatile_len - volatile + new_volatile;
             self.volatile_by_group[group] = self.volatile_by_group[group] - volatile + new_volatile;
             set_bit(&mut self.volatile[group], bit, new_volatile > 0);
@@ -102,13 +105,17 @@ impl Database {
     /// Makes room for one more table.
     #[cold]
     fn make_room(&mut self) {
-        for words in [&mut self.occupied, &mut self.volatile, &mut self.len_by_group, &mut self.volatile_by_group] {
-            words.resize(GROUPS_COUNT, 0);
-        }
+        [&mut self.occupied, &mut self.len_by_group].into_iter().for_each(|words| words.resize(GROUPS_COUNT, 0));
         if self.few.len() >= self.few_max {
+            self.make_room_for_expiries();
             self.tables.resize_with(SLOTS_COUNT, SlotTable::new);
             std::mem::take(&mut self.few).into_iter().for_each(|(slot, table)| self.tables[slot] = table);
         }
+    }
+
+    #[cold]
+    fn make_room_for_expiries(&mut self) {
+        [&mut self.volatile, &mut self.volatile_by_group].into_iter().for_each(|words| words.resize(GROUPS_COUNT, 0));
     }
 
     /// The first slot from `from` on that has keys.
@@ -185,7 +192,7 @@ impl Database {
 
     /// Takes all tables out, in runs of consecutive slots, each with its first slot. None come of a database without keys.
     ///
-    /// The database makes room for its next key at once. Else that key could cost half a megabyte, which matters where
+    /// A low database makes room for its next key at once. Else that key could cost half a megabyte, which matters where
     /// memory is limited.
     pub fn take_tables(&mut self) -> Vec<(usize, Vec<SlotTable>)> {
         if self.len + self.hidden_len == 0 {
@@ -195,7 +202,9 @@ impl Database {
         fresh.hidden_occupied = vec![0; self.hidden_occupied.len()];
         fresh.hidden = std::mem::take(&mut self.hidden);
         let Database { tables, few, .. } = std::mem::replace(self, fresh);
-        self.make_room();
+        if self.few_max == 0 {
+            self.make_room();
+        }
         if tables.is_empty() {
             few.into_iter().map(|(slot, table)| (slot, vec![table])).collect()
         } else {
@@ -222,8 +231,9 @@ impl Database {
             if !table.is_empty() {
                 table.check(hasher);
             }
-            let is_set = |words: &[u64]| words[slot / GROUP_SLOTS] >> (slot % GROUP_SLOTS) & 1 == 1;
-            if !self.hidden.is_empty() && is_set(&self.hidden) {
+            let is_set =
+                |words: &[u64]| words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1);
+            if is_set(&self.hidden) {
                 assert!(!is_set(&self.occupied) && !is_set(&self.volatile));
                 assert_eq!(is_set(&self.hidden_occupied), !table.is_empty());
                 hidden += table.len();

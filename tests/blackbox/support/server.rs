@@ -98,8 +98,8 @@ pub struct Server {
     pub dir: PathBuf,
     config_file: Option<PathBuf>,
     args: Vec<String>,
-    /// The size of a file system of its own for its folder, see `small_disk`.
-    disk_bytes: Option<u64>,
+    /// A program that runs the server, with its arguments.
+    runner: Vec<String>,
     child: Option<Child>,
     lease: Option<Lease>,
 }
@@ -125,25 +125,36 @@ impl Server {
 
     /// Starts the server with `args` after the defaults and waits until it answers.
     pub fn start(kind: Kind, args: &[&str]) -> Self {
-        Self::start_from(kind, None, None, args)
+        Self::start_from(kind, None, |_| Vec::new(), args)
     }
 
     /// `start` with a file system of `bytes` for its folder, which ends with the process. Only where
     /// `small_disk::can_be_mounted`.
     pub fn start_on_small_disk(kind: Kind, bytes: u64, args: &[&str]) -> Self {
-        Self::start_from(kind, None, Some(bytes), args)
+        Self::start_from(kind, None, |dir| small_disk::prefix(dir, bytes), args)
+    }
+
+    /// `start` of slotcore with these words before its command line.
+    pub fn slotcore_behind(runner: &[&str], args: &[&str]) -> Self {
+        Self::start_from(Kind::Slotcore, None, |_| runner.iter().map(|word| (*word).to_owned()).collect(), args)
     }
 
     /// `start` with a configuration file before the directives.
     pub fn start_with_file(kind: Kind, file: &Path, args: &[&str]) -> Self {
-        Self::start_from(kind, Some(file.to_owned()), None, args)
+        Self::start_from(kind, Some(file.to_owned()), |_| Vec::new(), args)
     }
 
-    fn start_from(kind: Kind, config_file: Option<PathBuf>, disk_bytes: Option<u64>, args: &[&str]) -> Self {
+    fn start_from(
+        kind: Kind,
+        config_file: Option<PathBuf>,
+        runner: impl FnOnce(&Path) -> Vec<String>,
+        args: &[&str],
+    ) -> Self {
         let mut all = kind.defaults();
         all.extend(args.iter().map(|arg| (*arg).to_owned()));
+        let dir = fresh_dir();
         let mut server =
-            Self { kind, port: 0, dir: fresh_dir(), config_file, args: all, disk_bytes, child: None, lease: None };
+            Self { kind, port: 0, runner: runner(&dir), dir, config_file, args: all, child: None, lease: None };
         for attempt in 1..=START_TRIES {
             server.port = server.lease.insert(Lease::next()).port;
             match server.launch() {
@@ -184,9 +195,8 @@ impl Server {
     fn launch(&mut self) -> Result<(), String> {
         let log = File::create(self.dir.join("output.log")).expect("a log file");
         let log_too = log.try_clone().expect("a second handle of the log");
-        let before = self.disk_bytes.map(|bytes| small_disk::prefix(&self.dir, bytes)).unwrap_or_default();
         let file = self.config_file.as_deref();
-        let mut command = Self::command_behind(before, self.kind, file, self.port, &self.dir, &self.args);
+        let mut command = Self::command_behind(self.runner.clone(), self.kind, file, self.port, &self.dir, &self.args);
         let child = command.stdout(log).stderr(log_too).spawn();
         self.child = Some(child.map_err(|error| format!("{command:?} does not start: {error}"))?);
         let deadline = Instant::now() + START_LIMIT;

@@ -1,0 +1,82 @@
+//! Tests that count instructions, with valgrind's callgrind. Unlike time, a count does not depend on what else the
+//! machine does.
+//!
+//! A core enters its ring once per turn, through libc's `syscall`. Callgrind writes a file there. So each file has the
+//! instructions of one turn: the time for which other clients would wait.
+
+mod requests;
+mod stalls;
+
+use std::fs;
+use std::io::Write;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::support::{Client, Server};
+
+const FILE: &str = "counts";
+/// Callgrind slows the server down some fifty times.
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// A node with one core whose turns are counted, and a client of it.
+struct Counted {
+    server: Server,
+    client: Client,
+}
+
+/// Says past the capture of the test's output that a test is left out.
+fn skip(test: &str, why: &str) {
+    std::io::stderr().write_all(format!("SKIPPED {test}: {why}\n").as_bytes()).expect("stderr");
+}
+
+impl Counted {
+    /// `None` if this machine has no valgrind.
+    fn start(test: &str, args: &[&str]) -> Option<Counted> {
+        if Command::new("valgrind").arg("--version").output().is_err() {
+            skip(test, "valgrind is not installed");
+            return None;
+        }
+        let file = format!("--callgrind-out-file={FILE}");
+        let tool = ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--dump-before=syscall", &file];
+        let args = [&["--cores", "1", "--hz", "1", "--slowlog-log-slower-than", "-1"], args].concat();
+        let server = Server::slotcore_behind(&tool, &args);
+        let client = server.connect();
+        client.set_read_timeout(LIMIT);
+        Some(Counted { server, client })
+    }
+
+    /// The instructions of each turn while `work` runs, the largest first.
+    fn turns(&mut self, work: impl FnOnce(&mut Client)) -> Vec<u64> {
+        self.take_counts();
+        work(&mut self.client);
+        let mut counts = self.take_counts();
+        counts.sort_unstable_by(|one, other| other.cmp(one));
+        counts
+    }
+
+    /// The counts of all turns up to now. Their files are removed.
+    fn take_counts(&mut self) -> Vec<u64> {
+        // The file of a turn is written before its replies leave.
+        self.client.must("PING");
+        let mut counts = Vec::new();
+        for file in fs::read_dir(&self.server.dir).expect("the server's folder").flatten() {
+            if file.file_name().to_string_lossy().starts_with(FILE) {
+                // A file without its last line is of a later turn.
+                let text = fs::read_to_string(file.path()).expect("a file of counts");
+                if let Some(total) = text.lines().rev().find_map(|line| line.strip_prefix("totals: ")?.parse().ok()) {
+                    counts.push(total);
+                    fs::remove_file(file.path()).expect("the file can be removed");
+                }
+            }
+        }
+        counts
+    }
+}
+
+/// Sends the requests at once. None may fail.
+fn all(client: &mut Client, lines: impl IntoIterator<Item = String>) {
+    let lines: Vec<String> = lines.into_iter().collect();
+    for (line, reply) in lines.iter().zip(client.pipeline(&lines)) {
+        assert!(!reply.value.is_error(), "{line:.100}: {:?}", reply.value);
+    }
+}

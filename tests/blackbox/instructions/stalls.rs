@@ -1,0 +1,119 @@
+//! Operations that once stalled a core, or were far slower than in Redis. Each has a limit for its longest turn.
+//!
+//! The limits are about twice what a test build takes, and less than what the work would take at once.
+
+use super::{Counted, LIMIT, all};
+use crate::support::{Client, holds_within};
+
+/// The instructions of a turn that does one slice of long work.
+const SLICE: u64 = 5_000_000;
+
+impl Counted {
+    /// Asserts that no turn takes more than `limit` instructions while `work` runs.
+    #[track_caller]
+    fn check(&mut self, what: &str, limit: u64, work: impl FnOnce(&mut Client)) {
+        let longest = self.turns(work)[0];
+        println!("{what}: {longest} instructions in the longest turn, {limit} are allowed");
+        assert!(longest <= limit, "{what}: {longest} instructions in one turn, more than {limit}");
+    }
+
+    #[track_caller]
+    fn check_line(&mut self, limit: u64, line: &str) {
+        self.check(line, limit, |client| _ = client.must(line));
+    }
+}
+
+/// A request with `count` times `each` behind `head`. A `#` in `each` is the number.
+fn long(head: &str, each: &str, count: usize) -> String {
+    (0..count).fold(head.to_owned(), |line, number| line + " " + &each.replace('#', &number.to_string()))
+}
+
+fn until_zero(client: &mut Client, section: &str, field: &str) {
+    let is_zero = || client.must(&format!("INFO {section}")).text().contains(&format!("\n{field}:0\r"));
+    assert!(holds_within(LIMIT, is_zero), "{field} is not 0");
+}
+
+#[test]
+fn a_snapshot_takes_large_values_in_slices_whatever_happens_to_them() {
+    let Some(mut node) = Counted::start("instructions::stalls, snapshots", &["--rdbcompression", "no"]) else { return };
+    // Three, so that a request finds one that the snapshot has not begun with.
+    let setup = [&long("SADD a", "member#", 20_000), "COPY a b", "COPY a c", "EVAL return 0"];
+    all(&mut node.client, setup.map(String::from));
+    let script = "EVAL \"redis.call('SADD', KEYS[1], 'new')\" 1 c";
+    for (what, lines) in [
+        ("a write, a transaction and a script", &["SADD a new", "MULTI", "SADD b new", "EXEC", script][..]),
+        ("a removal, an expiry and a flush", &["DEL a", "PEXPIREAT b 1", "FLUSHALL ASYNC"]),
+    ] {
+        node.check(&format!("BGSAVE, then {what}"), SLICE, |client| {
+            all(client, ["BGSAVE"].iter().chain(lines).map(|line| line.to_string()));
+            until_zero(client, "persistence", "rdb_bgsave_in_progress");
+        });
+    }
+}
+
+#[test]
+fn tracked_keys_waiting_clients_and_databases_stall_no_core() {
+    const COUNT: usize = 4_000;
+    const TRACKED_COUNT: usize = 16_000;
+    const CLIENTS_COUNT: usize = 300;
+    let Some(mut node) = Counted::start("instructions::stalls, clients", &["--databases", "200"]) else { return };
+    let mut other = node.server.connect();
+    other.set_read_timeout(LIMIT);
+
+    all(&mut other, ["CLIENT TRACKING ON".to_owned(), long("EXISTS", "{tag}#", 2 * TRACKED_COUNT)]);
+    node.check("half of the tracked keys go", 3 * SLICE, |client| {
+        client.must(&format!("CONFIG SET tracking-table-max-keys {TRACKED_COUNT}"));
+        assert!(holds_within(LIMIT, || client.info_number("tracking_total_keys") <= TRACKED_COUNT as i64));
+    });
+    node.check_line(SLICE, "FLUSHALL ASYNC");
+
+    node.check("a key in each of 50 databases", SLICE, |client| {
+        all(client, (150..200).flat_map(|db| [format!("SELECT {db}"), "SET key value".to_owned()]));
+        all(client, ["SELECT 0", "FLUSHALL ASYNC"].map(String::from));
+    });
+
+    other.send(&crate::support::client::encode(
+        &long("BLPOP", "queue#", COUNT).split(' ').chain(["0"]).collect::<Vec<_>>(),
+    ));
+    assert!(holds_within(LIMIT, || node.client.info_number("blocked_clients") == 1));
+    node.client.must(&long("RPUSH list", "#_and_a_longer_text", COUNT));
+    node.client.must("CONFIG SET rdbcompression no");
+    let payload = node.client.must("DUMP list").bytes().to_vec();
+    node.check("RESTORE in slices beside waited keys", SLICE, |client| {
+        assert!(!client.cmd(&[&b"RESTORE"[..], b"copy", b"0", &payload]).value.is_error());
+    });
+    node.check("EXEC that fills 500 waited keys", 6 * SLICE, |client| {
+        let pushes = (0..500).map(|number| format!("RPUSH queue{number} job"));
+        all(client, ["MULTI".to_owned()].into_iter().chain(pushes).chain(["EXEC".to_owned()]));
+    });
+
+    let _idle: Vec<Client> = (0..CLIENTS_COUNT).map(|_| node.server.connect()).collect();
+    assert!(holds_within(LIMIT, || node.client.info_number("connected_clients") == CLIENTS_COUNT as i64 + 2));
+    // The tick looks at each client. It must not fall into the same turns.
+    for (line, limit) in [("CLIENT UNBLOCK 1", 35_000), ("INFO clients", 200_000)] {
+        let turns = node.turns(|client| (0..20).for_each(|_| _ = client.must(line)));
+        println!("{line}: {} instructions, {limit} are allowed", turns[10]);
+        assert!(turns[10] <= limit, "{line}: {} instructions, more than {limit}", turns[10]);
+    }
+}
+
+#[test]
+fn searches_sorts_and_libraries_take_what_their_size_needs() {
+    let Some(mut node) = Counted::start("instructions::stalls, searches", &[]) else { return };
+    let library = |number: usize| {
+        format!("FUNCTION LOAD \"#!lua name=l{number}\\nredis.register_function('f{number}', function() end)\"")
+    };
+    all(&mut node.client, (0..100).map(library));
+    node.check("FUNCTION LOAD beside 100 libraries", SLICE / 4, |client| _ = client.must(&library(100)));
+
+    let texts = long("RPUSH texts", &format!("{}#", "x".repeat(1000)), 300);
+    all(
+        &mut node.client,
+        [long("RPUSH list", "element#", 10_000), texts, "SETRANGE zeros 999999 \"\\x00\"".to_owned()],
+    );
+    node.check_line(SLICE / 20, "LREM list 1 element0");
+    node.check_line(SLICE / 20, "LREM list -1 element9999");
+    node.check_line(SLICE, "LPOS list none");
+    node.check_line(SLICE, "BITPOS zeros 1");
+    node.check_line(SLICE, "SORT texts ALPHA LIMIT 0 1");
+}

@@ -337,6 +337,15 @@ fn run_core(
     Ok(())
 }
 
+/// A core of a standalone node, without a ring, sockets or what exists once per node. For benches of the engine.
+pub fn detached_core(config: Config, users: Users) -> Core {
+    let mut random = Random::from_entropy();
+    let (facts, hash_seeds) = (facts(&mut random, 1, String::new()), std::array::from_fn(|_| random.next_u64()));
+    let (cluster, census) = (ClusterView::disabled(), Census::new(1));
+    let seed = Seed { config, users, tls: None, facts, hash_seeds, cluster, census, loads: false };
+    new_core(CoreId::FIRST, &seed, None, None)
+}
+
 /// The address of this node's primary according to nodes.conf.
 fn start_primary(membership: Option<&Membership>) -> Option<Primary> {
     let (host, port) = membership?.primary_address()?;

@@ -1,6 +1,9 @@
-//! The steps that every request goes through: parsing, hashing its key, writing its reply.
+//! The steps that every request goes through: parsing, hashing its key, writing its reply. `stages` has a whole request
+//! and a script, stage by stage.
 //!
 //! `cargo bench --bench hot_path`, or `-- slot` for a group.
+
+mod stages;
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use slotcore::base::slot::{crc16, key_slot};
@@ -83,5 +86,5 @@ fn reply(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, parser, slot, reply);
+criterion_group!(benches, parser, slot, reply, stages::all);
 criterion_main!(benches);

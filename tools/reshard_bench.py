@@ -33,9 +33,11 @@ BATCH = 500
 class Pair:
     """Two primaries; the first serves everything."""
 
-    def __init__(self, start, name, template, stack):
-        words = f"{template} --cluster-enabled yes --cluster-node-timeout 15000"
-        self.source, self.target = (stack.enter_context(start(name, words, False)) for _ in range(2))
+    def __init__(self, start, name, template, stack, source=None):
+        """`source`: the name and command line of the first, if it is another kind of server."""
+        words = "--cluster-enabled yes --cluster-node-timeout 15000 --cluster-allow-replica-migration no"
+        kinds = (source or (name, template), (name, template))
+        self.source, self.target = (stack.enter_context(start(kind, f"{line} {words}", False)) for kind, line in kinds)
         self.source.ask("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1)
         for number, node in enumerate((self.source, self.target)):
             node.ask("CLUSTER", "SET-CONFIG-EPOCH", number + 1)
@@ -49,13 +51,13 @@ class Pair:
     def ids(self):
         return [node.ask("CLUSTER", "MYID").split(b"\r\n")[1].decode() for node in (self.source, self.target)]
 
-    def fill(self, keys):
+    def fill(self, keys, big_keys=BIG_KEYS):
         with socket.create_connection(("127.0.0.1", self.source.port), timeout=LIMIT_S) as connection:
             for first in range(0, keys, BATCH):
                 count = min(BATCH, keys - first)
                 connection.sendall(b"".join(request("SET", f"key:{first + number}", VALUE) for number in range(count)))
                 drain(connection, count)
-            for number in range(BIG_KEYS):
+            for number in range(big_keys):
                 for first in range(0, BIG_ELEMENTS, BATCH):
                     pairs = [word for field in range(first, first + BATCH) for word in (f"field:{field}", f"value:{field}")]
                     connection.sendall(request("HSET", f"big:{number}", *pairs))
@@ -145,6 +147,24 @@ def moved(pair, tool, options, keys):
         "most_ms": busy[-1] if busy else 0.0,
         "grew": (peak - resident) / resident,
     }
+
+
+def take_over(start, source, target, keys):
+    """The seconds in which redis-cli moves all slots from one kind of server to another, while a client reads and writes."""
+    with contextlib.ExitStack() as stack:
+        pair = Pair(start, *target, stack, source)
+        pair.fill(keys, big_keys=0)
+        from_id, to_id = pair.ids()
+        words = ["--cluster-from", from_id, "--cluster-to", to_id, "--cluster-slots", str(SLOTS), "--cluster-yes"]
+        client = Client([pair.source.port, pair.target.port], keys)
+        client.start()
+        stack.callback(client.stop)
+        begun = time.perf_counter()
+        done = subprocess.run(["redis-cli", "--cluster", "reshard", f"127.0.0.1:{pair.source.port}", *words], capture_output=True, timeout=MOVE_LIMIT_S)
+        took = time.perf_counter() - begun
+        if done.returncode != 0 or not client.is_alive() or pair.target.ask("DBSIZE") != b":%d\r\n" % keys:
+            raise ValueError(f"reshard to {target[0]} has failed: {done.stdout[-500:]!r} {done.stderr!r}")
+        return took
 
 
 def tools_for(name):

@@ -1,8 +1,10 @@
-"""How commands grow with their data, and what long ones do to others: `tools/bench --only complexity,stalls`.
+"""How commands grow with their data, and what long ones do to others: `tools/bench --only complexity,growth,stalls`.
 
 complexity  Every command runs against values of 1,000 and of 1,000,000 elements. The ratio of the two times stands beside
             the ratio that the documented complexity allows, and beside redis-server's own. A cheap command is timed in
             batches, so that its own work counts and not the way to the server and back.
+growth      The same commands at three sizes, with small and with large elements. Prints only those that grow faster than in
+            redis-server, or are much slower.
 stalls      GETs are paced on one connection while another repeats a long command on a value of 1,000,000 elements.
 
 A request is a line of words in which {n} is the number of elements, {half} the half of it, {r} a random number below it,
@@ -21,6 +23,10 @@ ALLOWED = {"1": 3.0, "log": 6.0, "n": 3000.0}
 BATCH = 200
 SAMPLES_MIN, SAMPLES_MAX = 5, 60
 ROW_LIMIT_S = 0.4
+# Of `growth`: the bytes of an element, the numbers of elements, and from which ratio to redis-server on a row is printed.
+SWEEPS = [(16, (1_000, 10_000, 100_000)), (1_000, (1_000, 4_000, 16_000))]
+SWEEP_ROW_LIMIT_S = 0.01
+GROWTH_RATIO_MAX, TIME_RATIO_MAX = 2.0, 3.0
 MARK = b"$8\r\nthe-end!\r\n"
 
 # (documented growth, request, what is sent before each run and not timed, what undoes the run). "few": at most half as many
@@ -101,7 +107,7 @@ ROWS = [
     ("log", "ZREM zset new{i}", ("ZADD zset {r} new{i}",)),
     ("log", "ZINCRBY zset 1 {e}", ()),
     ("log", "ZRANK zset {e}", ()),
-    ("log", "ZREVRANK zset {e} WITHSCORE", ()),
+    ("log", "ZREVRANK zset {e}", ()),
     ("log", "ZCOUNT zset {r} +inf", ()),
     ("log", "ZLEXCOUNT lex [{e} +", ()),
     ("log", "ZRANGE zset {r} +9", ()),
@@ -257,8 +263,9 @@ def request(*words):
     return b"".join(parts)
 
 
-def element(number):
-    return f"e{number:015d}"
+def element_of(number, size=16):
+    """An element of so many bytes."""
+    return f"e{number:015d}".ljust(size, "x")
 
 
 class Connection:
@@ -299,9 +306,9 @@ def grouped(word, name, triples):
     ]
 
 
-def values(n, names=None):
-    """What makes every value of `n` elements; `names` picks some."""
-    chance = random.Random(5)
+def values(n, names=None, size=16):
+    """What makes every value of `n` elements of `size` bytes; `names` picks some."""
+    chance, element = random.Random(5), lambda number: element_of(number, size)
     everything = {
         "list": lambda: grouped("RPUSH", "list", ((element(number),) for number in range(n))),
         "hash": lambda: grouped("HSET", "hash", ((element(number), "v" * 16) for number in range(n))),
@@ -316,7 +323,7 @@ def values(n, names=None):
         "geo": lambda: grouped(
             "GEOADD", "geo", ((chance.uniform(-180, 180), chance.uniform(-85, 85), element(number)) for number in range(n))
         ),
-        "stream": lambda: [request("XADD", "stream", f"{number}-1", "f", "v" * 8) for number in range(1, n + 1)]
+        "stream": lambda: [request("XADD", "stream", f"{number}-1", "f", "v" * (size - 8)) for number in range(1, n + 1)]
         + [request("XGROUP", "CREATE", "stream", group, "0") for group in ("g", "fresh")]
         + [request("XREADGROUP", "GROUP", "g", "c", "COUNT", "1000", "STREAMS", "stream", ">")] * (n // 1000)
         + [request("COPY", "stream", name) for name in ("log", "log2")],
@@ -348,8 +355,8 @@ def title_of(line, before):
 class Maker:
     """Requests from lines; the same seed for every server."""
 
-    def __init__(self, n):
-        self.n, self.run, self.chance = n, 0, random.Random(11)
+    def __init__(self, n, size):
+        self.n, self.size, self.run, self.chance = n, size, 0, random.Random(11)
 
     def make(self, line):
         words = []
@@ -357,19 +364,19 @@ class Maker:
             if word.startswith("+") and word[1:].isdigit():
                 word = str(int(words[-1]) + int(word[1:]))
             while "{e}" in word:
-                word = word.replace("{e}", element(self.chance.randrange(self.n)), 1)
+                word = word.replace("{e}", element_of(self.chance.randrange(self.n), self.size), 1)
             word = word.replace("{r}", str(self.chance.randrange(self.n))).replace("{i}", str(self.run))
             word = word.replace("{n}", str(self.n)).replace("{half}", str(self.n // 2))
             word = word.replace("{p}", str(self.run % self.n + 1))
-            words.append(word.replace("{mid}", element(self.n // 2 + self.run % 100)))
+            words.append(word.replace("{mid}", element_of(self.n // 2 + self.run % 100, self.size)))
         return request(*words)
 
 
-def measure(server, n, only):
+def measure(server, n, only, size=16, limit_s=ROW_LIMIT_S):
     """Seconds of each row."""
     main, keys = Connection(server.port), Connection(server.port)
     keys.must(request("SELECT", 1))
-    maker, times = Maker(n), {}
+    maker, times = Maker(n, size), {}
     for growth, line, before, *undo in ROWS:
         title = title_of(line, before)
         if only and only.lower() not in title.lower():
@@ -396,7 +403,7 @@ def measure(server, n, only):
             samples.append(took / batch)
             if undo == ["few"] and (len(samples) + 1) * batch > n // 2:
                 break
-            if line == "@FLUSHDB SYNC" or (len(samples) >= SAMPLES_MIN and time.perf_counter() - start > ROW_LIMIT_S):
+            if line == "@FLUSHDB SYNC" or (len(samples) >= SAMPLES_MIN and time.perf_counter() - start > limit_s):
                 break
         times[title] = statistics.median(samples)
     return times
@@ -428,6 +435,31 @@ def complexity(start, servers, only=None):
         table.append((title, f"O({growth})", *cells, verdict))
         rows.append({"test": "complexity", "parameter": title, "allowed": ALLOWED[growth], "ratios": ratios})
     return table, rows
+
+
+def growth(start, servers, only=None):
+    """The table of rows that grow faster than in the first server, or are much slower."""
+    baseline, *others = [name for name, _, _ in servers]
+    table, rows, count = [("", "element bytes", "elements", "server", "us", f"{baseline} us", "")], [], 0
+    for size, sizes in SWEEPS:
+        times = {}
+        for n in sizes:
+            prepared = values(n, size=size)
+            for server in servers:
+                with start(*server) as running:
+                    fill(running, prepared)
+                    times[server[0], n] = measure(running, n, only, size, SWEEP_ROW_LIMIT_S)
+                    print(f"growth: {server[0]} at {n:,} elements of {size} bytes measured", flush=True)
+        for title, name in ((title, name) for title in times[baseline, sizes[0]] for name in others):
+            ours, theirs = ([times[which, n][title] * 1e6 for n in sizes] for which in (name, baseline))
+            ratios, count = [one / other for one, other in zip(ours, theirs)], count + 1
+            verdicts = [("grows faster", ratios[-1] > 1 and ratios[-1] / ratios[0] > GROWTH_RATIO_MAX), ("slower", min(ratios[-2:]) > TIME_RATIO_MAX)]
+            found = ", ".join(what for what, is_so in verdicts if is_so)
+            rows.append({"test": "growth", "parameter": title, "server": name, "element_bytes": size, "ratios": ratios})
+            if found:
+                joined = lambda numbers, digits: " / ".join(f"{number:,.{digits}f}" for number in numbers)
+                table.append((title, str(size), joined(sizes, 0), name, joined(ours, 1), joined(theirs, 1), found))
+    return table + [(f"{len(table) - 1} of {count} rows", *[""] * 6)], rows
 
 
 def repeat(port, line, pause):

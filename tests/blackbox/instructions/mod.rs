@@ -37,7 +37,9 @@ impl Counted {
             return None;
         }
         let file = format!("--callgrind-out-file={FILE}");
-        let tool = ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--dump-before=syscall", &file];
+        // Valgrind runs one thread at a time. Without fair scheduling, the core starves the thread that writes files.
+        let tool =
+            ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--fair-sched=yes", "--dump-before=syscall", &file];
         let args = [&["--cores", "1", "--hz", "1", "--slowlog-log-slower-than", "-1"], args].concat();
         let server = Server::slotcore_behind(&tool, &args);
         let client = server.connect();

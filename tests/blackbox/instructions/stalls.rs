@@ -12,8 +12,9 @@ impl Counted {
     /// Asserts that no turn takes more than `limit` instructions while `work` runs.
     #[track_caller]
     fn check(&mut self, what: &str, limit: u64, work: impl FnOnce(&mut Client)) {
-        let longest = self.turns(work)[0];
-        println!("{what}: {longest} instructions in the longest turn, {limit} are allowed");
+        let turns = self.turns(work);
+        let longest = turns[0];
+        println!("{what}: {longest} instructions in the longest of {} turns, {limit} are allowed", turns.len());
         assert!(longest <= limit, "{what}: {longest} instructions in one turn, more than {limit}");
     }
 
@@ -34,7 +35,7 @@ fn until_zero(client: &mut Client, section: &str, field: &str) {
 }
 
 #[test]
-fn a_snapshot_takes_large_values_in_slices_whatever_happens_to_them() {
+fn bgsave_takes_large_values_in_slices_whatever_happens_to_them() {
     let Some(mut node) = Counted::start("instructions::stalls, snapshots", &["--rdbcompression", "no"]) else { return };
     // Three, so that a request finds one that the snapshot has not begun with.
     let setup = [&long("SADD a", "member#", 20_000), "COPY a b", "COPY a c", "EVAL return 0"];

@@ -112,6 +112,12 @@ fn a_script_in_a_transaction_is_killed() {
 
 #[test]
 fn a_slow_script_in_a_transaction_leaves_it_whole() {
+    // The scripts end by themselves, and on a busy machine they may do so between two requests of the other client.
+    assert!((0..20).any(|_| is_busy_in_a_whole_transaction()), "no request has met the slow script");
+}
+
+/// Asserts that a transaction with slow scripts stays whole. Returns whether another client was told BUSY meanwhile.
+fn is_busy_in_a_whole_transaction() -> bool {
     const SLOW: &str =
         "for _ = 1, 3000000 do end redis.call('RPUSH', KEYS[1], 'script') return redis.call('LLEN', KEYS[1])";
     let server = Server::slotcore(&["--busy-reply-threshold", "5", "--appendonly", "yes"]);
@@ -129,13 +135,14 @@ fn a_slow_script_in_a_transaction_leaves_it_whole() {
         assert!([BUSY, "['first']", "['first', 'script', 'script', 'last']"].contains(&&*said), "{said}");
         said.contains("last")
     });
-    assert!(is_through && was_busy, "was busy: {was_busy}");
+    assert!(is_through, "the transaction ends");
     let replies: Vec<String> = (0..9).map(|_| runner.read().to_string()).collect();
     assert_eq!(replies[7..], ["[+OK, :1, :2, :3, :4, 'me']", "'me'"]);
     let commands = aof::commands_up_to(&server, &["EXEC"]);
     let names: Vec<String> = commands.iter().map(|words| aof::shown(words)).collect();
     let whole = ["MULTI", "RPUSH list script", "RPUSH list script", "RPUSH list last", "EXEC"];
     assert!(names.ends_with(&whole.map(str::to_owned)), "{names:?}");
+    was_busy
 }
 
 #[test]

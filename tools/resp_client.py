@@ -15,12 +15,13 @@ def request(*words):
 
 
 class Connection:
-    """Sends batches and waits for the reply of a last ECHO, without keeping what comes before it."""
+    """`exchange` and `must` send a batch and drop its replies, which is fast. `call` and `replies` parse them."""
 
     def __init__(self, port):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.room = memoryview(bytearray(1 << 20))
+        self.stream = self.socket.makefile("rb")
 
     def exchange(self, payload):
         """The time until everything was answered, in seconds, and the first bytes of the replies."""
@@ -41,3 +42,35 @@ class Connection:
         head = self.exchange(payload)[1]
         if head.startswith(b"-"):
             raise ValueError(f"refused: {payload[:100]!r}: {head!r}")
+
+    def replies(self, *requests):
+        """Sends these lists of words at once. Returns their replies."""
+        self.socket.sendall(b"".join(request(*words) for words in requests))
+        return [self.read() for _ in requests]
+
+    def call(self, *words):
+        return self.replies(words)[0]
+
+    def read(self):
+        """One RESP2 reply as bytes, a number, a list or None. An error reply raises ValueError."""
+        line = self.stream.readline()
+        kind, text = line[:1], line[1:-2]
+        if not line:
+            raise ConnectionError("the server closed the connection")
+        if kind == b"+":
+            return text
+        if kind == b":":
+            return int(text)
+        if kind not in b"$*":
+            raise ValueError(f"the server answered {line!r}")
+        if int(text) < 0:
+            return None
+        return self.stream.read(int(text) + 2)[:-2] if kind == b"$" else [self.read() for _ in range(int(text))]
+
+    def info(self, *sections):
+        """The fields of INFO, as text."""
+        return dict(line.split(":", 1) for line in self.call("INFO", *sections).decode().splitlines() if ":" in line)
+
+    def close(self):
+        self.stream.close()
+        self.socket.close()

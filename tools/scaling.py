@@ -18,7 +18,7 @@ import statistics
 import time
 
 from resp_client import Connection, request
-from scaling_rows import ROWS, element_of, values
+from scaling_rows import ROWS, element_of, sizes, values
 
 SMALL, BIG = 1_000, 1_000_000
 ALLOWED = {"1": 3.0, "log": 6.0, "n": 3000.0}
@@ -29,6 +29,21 @@ ROW_LIMIT_S = 0.4
 SWEEPS = [(16, (1_000, 10_000, 100_000)), (1_000, (1_000, 4_000, 16_000))]
 SWEEP_ROW_LIMIT_S = 0.01
 GROWTH_RATIO_MAX, TIME_RATIO_MAX = 2.0, 3.0
+# The share by which a shared value may differ from its first size.
+SIZE_CHANGE_MAX = 0.1
+# scaling_rows.py says what they mean.
+PLACEHOLDERS = {
+    "n": lambda maker: maker.n,
+    "half": lambda maker: maker.n // 2,
+    "i": lambda maker: maker.run,
+    "p": lambda maker: maker.run % maker.n + 1,
+    "r": lambda maker: maker.number,
+    "e": lambda maker: element_of(maker.chance.randrange(maker.n), maker.size),
+    "m": lambda maker: maker.n // 2 + maker.run % 100,
+    "mid": lambda maker: element_of(maker["m"], maker.size),
+    "new": lambda maker: element_of(2 * maker.n + maker.run, maker.size),
+    "v": lambda maker: f"{maker.run:016d}",
+}
 
 # (title, requests before, the request that is repeated, or several in lines that are sent at once, pause between two in seconds)
 STALLS = [
@@ -54,9 +69,10 @@ def fill(server, prepared):
             connection.must(b"".join(requests[start : start + 500]))
 
 
-def title_of(line, before):
-    """The line, with what it was made of where several rows share the line."""
-    return line.lstrip("@") + (f" ({before[0]})" if line in ("DEL tmp", "UNLINK tmp") else "")
+def title_of(row):
+    """The line, with the value that it runs on if the line does not name that."""
+    source = f"COPY {row.own} own" if row.own else row.before if row.line in ("DEL tmp", "UNLINK tmp") else None
+    return row.line.lstrip("@") + (f" ({source})" if source else "")
 
 
 class Maker:
@@ -64,55 +80,79 @@ class Maker:
 
     def __init__(self, n, size):
         self.n, self.size, self.run, self.chance = n, size, 0, random.Random(11)
+        self.number = 0
 
-    def make(self, line):
-        words = []
-        for word in line.lstrip("@").split():
-            if word.startswith("+") and word[1:].isdigit():
-                word = str(int(words[-1]) + int(word[1:]))
-            while "{e}" in word:
-                word = word.replace("{e}", element_of(self.chance.randrange(self.n), self.size), 1)
-            word = word.replace("{r}", str(self.chance.randrange(self.n))).replace("{i}", str(self.run))
-            word = word.replace("{n}", str(self.n)).replace("{half}", str(self.n // 2))
-            word = word.replace("{p}", str(self.run % self.n + 1))
-            words.append(word.replace("{mid}", element_of(self.n // 2 + self.run % 100, self.size)))
+    def next_run(self):
+        self.run, self.number = self.run + 1, self.chance.randrange(self.n)
+
+    def __getitem__(self, placeholder):
+        return PLACEHOLDERS[placeholder](self)
+
+    def make(self, lines):
+        """The requests of lines that have semicolons between them."""
+        return b"".join(map(self.make_one, lines.split(";"))) if lines else b""
+
+    def make_one(self, line):
+        words = line.lstrip("@").format_map(self).split()
+        if "+9" in words:
+            at = words.index("+9")
+            words[at] = int(words[at - 1]) + 9
         return request(*words)
+
+
+def time_row(connection, maker, row, limit_s):
+    """The median time of one run, in seconds."""
+    batch = 1 if row.growth == "n" or "tmp" in row.before or row.runs in ("single", "last") else BATCH
+    samples_max = {"last": 1, "half": min(SAMPLES_MAX, maker.n // 2 // batch)}.get(row.runs, SAMPLES_MAX)
+    if row.own:
+        connection.call("COPY", row.own, "own")
+    samples, start = [], time.perf_counter()
+    while len(samples) < samples_max:
+        runs = []
+        for _ in range(batch):
+            maker.next_run()
+            runs.append((maker.make(row.before), maker.make(row.line), maker.make(row.undo)))
+        before, timed, undo = map(b"".join, zip(*runs))
+        if before:
+            connection.exchange(before)
+        took, head = connection.exchange(timed)
+        if head.startswith(b"-"):
+            raise ValueError(f"{row.line} was refused: {head!r}")
+        if undo:
+            connection.exchange(undo)
+        samples.append(took / batch)
+        if len(samples) >= SAMPLES_MIN and time.perf_counter() - start > limit_s:
+            break
+    return statistics.median(samples)
+
+
+def check_values(connections, expected):
+    """Fails if a request got an error reply, or if a shared value is missing or has clearly another size."""
+    errors = connections[0].info("errorstats")
+    if errors:
+        raise ValueError(f"error replies: {errors}")
+    for line, found in sizes(connections).items():
+        if abs(found - expected[line]) > expected[line] * SIZE_CHANGE_MAX:
+            raise ValueError(f"{line} was {expected[line]:,} and is now {found:,}")
 
 
 def measure(server, n, only, size=16, limit_s=ROW_LIMIT_S):
     """Seconds of each row."""
-    main, keys = Connection(server.port), Connection(server.port)
-    keys.must(request("SELECT", 1))
-    maker, times = Maker(n, size), {}
-    for growth, line, before, *undo in ROWS:
-        title = title_of(line, before)
+    connections = [Connection(server.port), Connection(server.port)]
+    connections[1].call("SELECT", 1)
+    maker, times, expected = Maker(n, size), {}, sizes(connections)
+    for row in ROWS:
+        title = title_of(row)
         if only and only.lower() not in title.lower():
             continue
-        connection = keys if line.startswith("@") else main
-        batch = BATCH if growth != "n" and not any("tmp" in part for part in before) and "MOVE" not in line else 1
-        if line.startswith(("RENAME", "XGROUP CREATE", "PFMERGE")):
-            batch = 1
-        samples, start = [], time.perf_counter()
-        while len(samples) < SAMPLES_MAX:
-            payloads, prepare, after = [], [], []
-            for _ in range(batch):
-                maker.run += 1
-                prepare += [maker.make(part) for part in before]
-                payloads.append(maker.make(line))
-                after += [maker.make(part) for part in undo if part != "few"]
-            if prepare:
-                connection.exchange(b"".join(prepare))
-            took, head = connection.exchange(b"".join(payloads))
-            if head.startswith(b"-"):
-                raise ValueError(f"{server.name} refused {line}: {head!r}")
-            if after:
-                connection.exchange(b"".join(after))
-            samples.append(took / batch)
-            if undo == ["few"] and (len(samples) + 1) * batch > n // 2:
-                break
-            if line == "@FLUSHDB SYNC" or (len(samples) >= SAMPLES_MIN and time.perf_counter() - start > limit_s):
-                break
-        times[title] = statistics.median(samples)
+        connection = connections[row.line.startswith("@")]
+        try:
+            times[title] = time_row(connection, maker, row, limit_s)
+            connection.call("DEL", "own", "tmp", "out")
+            if row.runs != "last":
+                check_values(connections, expected)
+        except ValueError as error:
+            raise ValueError(f"{server.name}, {n:,} elements, row {title}: {error}") from None
     return times
 
 
@@ -130,7 +170,7 @@ def complexity(start, servers, only=None):
     table = [("", "documented", *(f"{name} {what}" for name in names for what in ("us small", "us big", "ratio")), "")]
     rows = []
     for title in times[names[0], BIG]:
-        growth = next(growth for growth, line, before, *_ in ROWS if title_of(line, before) == title)
+        growth = next(row.growth for row in ROWS if title_of(row) == title)
         ratios = {name: times[name, BIG][title] / times[name, SMALL][title] for name in names}
         cells = []
         for name in names:
@@ -148,24 +188,24 @@ def growth(start, servers, only=None):
     """The table of rows that grow faster than in the first server, or are much slower."""
     baseline, *others = [name for name, _, _ in servers]
     table, rows, count = [("", "element bytes", "elements", "server", "us", f"{baseline} us", "")], [], 0
-    for size, sizes in SWEEPS:
+    for size, counts in SWEEPS:
         times = {}
-        for n in sizes:
+        for n in counts:
             prepared = values(n, size=size)
             for server in servers:
                 with start(*server) as running:
                     fill(running, prepared)
                     times[server[0], n] = measure(running, n, only, size, SWEEP_ROW_LIMIT_S)
                     print(f"growth: {server[0]} at {n:,} elements of {size} bytes measured", flush=True)
-        for title, name in ((title, name) for title in times[baseline, sizes[0]] for name in others):
-            ours, theirs = ([times[which, n][title] * 1e6 for n in sizes] for which in (name, baseline))
+        for title, name in ((title, name) for title in times[baseline, counts[0]] for name in others):
+            ours, theirs = ([times[which, n][title] * 1e6 for n in counts] for which in (name, baseline))
             ratios, count = [one / other for one, other in zip(ours, theirs)], count + 1
             verdicts = [("grows faster", ratios[-1] > 1 and ratios[-1] / ratios[0] > GROWTH_RATIO_MAX), ("slower", min(ratios[-2:]) > TIME_RATIO_MAX)]
             found = ", ".join(what for what, is_so in verdicts if is_so)
             rows.append({"test": "growth", "parameter": title, "server": name, "element_bytes": size, "ratios": ratios})
             if found:
                 joined = lambda numbers, digits: " / ".join(f"{number:,.{digits}f}" for number in numbers)
-                table.append((title, str(size), joined(sizes, 0), name, joined(ours, 1), joined(theirs, 1), found))
+                table.append((title, str(size), joined(counts, 0), name, joined(ours, 1), joined(theirs, 1), found))
     return table + [(f"{len(table) - 1} of {count} rows", *[""] * 6)], rows
 
 

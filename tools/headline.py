@@ -107,10 +107,17 @@ def calm_save_s(server):
         if ask(connection, "DEBUG", "POPULATE", SAVED_KEYS, "key", 16)[:1] != b"+":
             raise ValueError(f"{server.name} refused DEBUG POPULATE")
         begun = time.perf_counter()
-        ask(connection, "BGSAVE")
-        while info(server.port, "persistence")["rdb_bgsave_in_progress"] != "0" and time.perf_counter() - begun < LIMIT_S:
+        reply = ask(connection, "BGSAVE")
+        if not reply.startswith(b"+Background saving started"):
+            raise ValueError(f"{server.name} answered BGSAVE with {reply!r}")
+        while (facts := info(server.port, "persistence"))["rdb_bgsave_in_progress"] != "0":
+            if time.perf_counter() - begun > LIMIT_S:
+                raise ValueError(f"BGSAVE of {server.name} did not end within {LIMIT_S} s")
             time.sleep(1 / SAVE_RATE)
-        return time.perf_counter() - begun
+        took_s = time.perf_counter() - begun
+        if facts["rdb_last_bgsave_status"] != "ok":
+            raise ValueError(f"BGSAVE of {server.name} has failed:\n{server.log()}")
+        return took_s
 
 
 class Run:

@@ -41,8 +41,8 @@ LOADS = [
     Load("eval", 1, 50_000, 0.90),
     Load("eval", 16, 200_000, 0.80),
     Load("job", 16, 200_000),
-    Load("get", 1, 60_000, clients=1_000),
-    Load("get", 1, 100_000, clients=10_000),
+    Load("get", 1, 150_000, clients=1_000),
+    Load("get", 1, 500_000, clients=10_000),
     Load("get", 1, 60_000, 0.90, value_bytes=1 << 10),
     *(Load(test, 1, requests, value_bytes=size) for size, requests in ((32 << 10, 20_000), (1 << 20, 1_000)) for test in ("get", "set")),
 ]

@@ -12,13 +12,14 @@ The commands and their values are in scaling_rows.py.
 
 import os
 import random
+import re
 import signal
 import socket
 import statistics
 import time
 
 from resp_client import Connection, request
-from scaling_rows import ROWS, element_of, sizes, values
+from scaling_rows import ROWS, WITHOUT_ROW, element_of, sizes, values
 
 SMALL, BIG = 1_000, 1_000_000
 ALLOWED = {"1": 3.0, "log": 6.0, "n": 3000.0}
@@ -27,7 +28,7 @@ SAMPLES_MIN, SAMPLES_MAX = 5, 60
 ROW_LIMIT_S = 0.4
 # Of `growth`: the bytes of an element, the numbers of elements, and from which ratio to redis-server on a row is printed.
 SWEEPS = [(16, (1_000, 10_000, 100_000)), (1_000, (1_000, 4_000, 16_000))]
-SWEEP_ROW_LIMIT_S = 0.01
+SWEEP_SAMPLES_MIN, SWEEP_ROW_LIMIT_S = 3, 0.01
 GROWTH_RATIO_MAX, TIME_RATIO_MAX = 2.0, 3.0
 # The share by which a shared value may differ from its first size.
 SIZE_CHANGE_MAX = 0.1
@@ -80,7 +81,7 @@ class Maker:
 
     def __init__(self, n, size):
         self.n, self.size, self.run, self.chance = n, size, 0, random.Random(11)
-        self.number = 0
+        self.number, self.dump = 0, None
 
     def next_run(self):
         self.run, self.number = self.run + 1, self.chance.randrange(self.n)
@@ -97,15 +98,21 @@ class Maker:
         if "+9" in words:
             at = words.index("+9")
             words[at] = int(words[at - 1]) + 9
+        if line.endswith(">") and self.dump:
+            words[-1] = self.dump
         return request(*words)
 
 
-def time_row(connection, maker, row, limit_s):
+def time_row(connection, maker, row, samples_min, limit_s):
     """The median time of one run, in seconds."""
     batch = 1 if row.growth == "n" or "tmp" in row.before or row.runs in ("single", "last") else BATCH
     samples_max = {"last": 1, "half": min(SAMPLES_MAX, maker.n // 2 // batch)}.get(row.runs, SAMPLES_MAX)
+    # A batch is short, so noise has a large share in it.
+    samples_min = SAMPLES_MIN if batch > 1 else samples_min
     if row.own:
         connection.call("COPY", row.own, "own")
+    dumped = re.search(r"<(\w+)>$", row.line)
+    maker.dump = connection.call("DUMP", dumped[1]) if dumped else None
     samples, start = [], time.perf_counter()
     while len(samples) < samples_max:
         runs = []
@@ -121,7 +128,7 @@ def time_row(connection, maker, row, limit_s):
         if undo:
             connection.exchange(undo)
         samples.append(took / batch)
-        if len(samples) >= SAMPLES_MIN and time.perf_counter() - start > limit_s:
+        if len(samples) >= samples_min and time.perf_counter() - start > limit_s:
             break
     return statistics.median(samples)
 
@@ -136,7 +143,7 @@ def check_values(connections, expected):
             raise ValueError(f"{line} was {expected[line]:,} and is now {found:,}")
 
 
-def measure(server, n, only, size=16, limit_s=ROW_LIMIT_S):
+def measure(server, n, only, size=16, samples_min=SAMPLES_MIN, limit_s=ROW_LIMIT_S):
     """Seconds of each row."""
     connections = [Connection(server.port), Connection(server.port)]
     connections[1].call("SELECT", 1)
@@ -147,7 +154,7 @@ def measure(server, n, only, size=16, limit_s=ROW_LIMIT_S):
             continue
         connection = connections[row.line.startswith("@")]
         try:
-            times[title] = time_row(connection, maker, row, limit_s)
+            times[title] = time_row(connection, maker, row, samples_min, limit_s)
             connection.call("DEL", "own", "tmp", "out")
             if row.runs != "last":
                 check_values(connections, expected)
@@ -156,8 +163,22 @@ def measure(server, n, only, size=16, limit_s=ROW_LIMIT_S):
     return times
 
 
+def check_rows(start, baseline):
+    """Fails unless each read and write command of the baseline server has either a row or a reason to have none."""
+    with start(*baseline) as server:
+        categories = Connection(server.port).replies(("ACL", "CAT", "read"), ("ACL", "CAT", "write"))
+    commands = {name.decode() for names in categories for name in names}
+    lines = [row.line.lstrip("@").lower().split() for row in ROWS]
+    timed = {"|".join(words[:count]) for words in lines for count in (1, 2)}
+    if missing := commands - timed - set(WITHOUT_ROW):
+        raise ValueError(f"scaling_rows.py has no row for {', '.join(sorted(missing))}")
+    if needless := timed & set(WITHOUT_ROW):
+        raise ValueError(f"WITHOUT_ROW names commands that have a row: {', '.join(sorted(needless))}")
+
+
 def complexity(start, servers, only=None):
     """The table of all rows: growth allowed, time at both sizes, ratio of each server."""
+    check_rows(start, servers[0])
     times = {}
     for n in (SMALL, BIG):
         prepared = values(n)
@@ -186,6 +207,7 @@ def complexity(start, servers, only=None):
 
 def growth(start, servers, only=None):
     """The table of rows that grow faster than in the first server, or are much slower."""
+    check_rows(start, servers[0])
     baseline, *others = [name for name, _, _ in servers]
     table, rows, count = [("", "element bytes", "elements", "server", "us", f"{baseline} us", "")], [], 0
     for size, counts in SWEEPS:
@@ -195,7 +217,7 @@ def growth(start, servers, only=None):
             for server in servers:
                 with start(*server) as running:
                     fill(running, prepared)
-                    times[server[0], n] = measure(running, n, only, size, SWEEP_ROW_LIMIT_S)
+                    times[server[0], n] = measure(running, n, only, size, SWEEP_SAMPLES_MIN, SWEEP_ROW_LIMIT_S)
                     print(f"growth: {server[0]} at {n:,} elements of {size} bytes measured", flush=True)
         for title, name in ((title, name) for title in times[baseline, counts[0]] for name in others):
             ours, theirs = ([times[which, n][title] * 1e6 for n in counts] for which in (name, baseline))

@@ -9,11 +9,13 @@ A request is a line of words. A line that starts with @ runs in database 1. Thes
     {m}, {mid}    an index near the middle, and the element at that index
     {new}, {v}    a new element of the same size as the others, and a new value of 16 bytes
     +9            the word before, plus 9
+    <hash>        as the last word: what DUMP returns for that key
 
 All rows share the values. A row that changes one must undo that, or work on a copy. `sizes` shows if it did not.
 """
 
 import collections
+import math
 import random
 
 from resp_client import request
@@ -27,6 +29,7 @@ from resp_client import request
 #         "last": one run, which destroys shared values.
 # The keys `own`, `tmp` and `out` are deleted after each row.
 Row = collections.namedtuple("Row", "growth line before undo own runs", defaults=("", "", None, None))
+DUMPED = ("list", "hash", "set", "zset", "stream")
 ROWS = [
     # Lists
     Row("n", "LINDEX list {half}"),
@@ -49,12 +52,24 @@ ROWS = [
     Row("1", "RPOP list", before="RPUSH list x"),
     Row("1", "LMOVE list list LEFT RIGHT", undo="LMOVE list list RIGHT LEFT"),
     Row("1", "LMPOP 1 list RIGHT COUNT 2", before="RPUSH list x y"),
+    Row("1", "LPUSHX list x", undo="LPOP list"),
+    Row("1", "RPUSHX list x", undo="RPOP list"),
+    Row("1", "RPOPLPUSH list list", undo="LMOVE list list LEFT RIGHT"),
+    # Blocking pops find an element, and so do not wait.
+    Row("1", "BLPOP list 0.01", before="LPUSH list x"),
+    Row("1", "BRPOP list 0.01", before="RPUSH list x"),
+    Row("1", "BLMPOP 0.01 1 list RIGHT COUNT 2", before="RPUSH list x y"),
+    Row("1", "BLMOVE list list LEFT RIGHT 0.01", undo="LMOVE list list RIGHT LEFT"),
+    Row("1", "BRPOPLPUSH list list 0.01", undo="LMOVE list list LEFT RIGHT"),
     # Hashes
     Row("1", "HGET hash {e}"),
     Row("1", "HSET hash {e} {v}"),
     Row("1", "HSET hash new{i} w", undo="HDEL hash new{i}"),
     Row("1", "HDEL hash new{i}", before="HSET hash new{i} w"),
     Row("1", "HINCRBY hash number{i} 1", undo="HDEL hash number{i}"),
+    Row("1", "HINCRBYFLOAT hash number{i} 1.5", undo="HDEL hash number{i}"),
+    Row("1", "HSETNX hash new{i} w", undo="HDEL hash new{i}"),
+    Row("1", "HMSET hash {e} {v} {e} {v}"),
     Row("1", "HEXISTS hash {e}"),
     Row("1", "HSTRLEN hash {e}"),
     Row("1", "HLEN hash"),
@@ -112,6 +127,11 @@ ROWS = [
     Row("log", "ZRANGE zset {r} -inf BYSCORE REV LIMIT 0 10"),
     Row("log", "ZRANGE lex [{e} + BYLEX LIMIT 0 10"),
     Row("log", "ZRANGE lex [{e} - BYLEX REV LIMIT 0 10"),
+    Row("log", "ZREVRANGE zset {r} +9"),
+    Row("log", "ZRANGEBYSCORE zset {r} +inf LIMIT 0 10"),
+    Row("log", "ZREVRANGEBYSCORE zset {r} -inf LIMIT 0 10"),
+    Row("log", "ZRANGEBYLEX lex [{e} + LIMIT 0 10"),
+    Row("log", "ZREVRANGEBYLEX lex [{e} - LIMIT 0 10"),
     Row("n", "ZRANGE zset -inf +inf BYSCORE LIMIT {half} 10"),
     Row("log", "ZRANGESTORE out zset {r} +9"),
     Row("log", "ZRANGESTORE out lex [{e} + BYLEX LIMIT 0 10"),
@@ -121,6 +141,9 @@ ROWS = [
     Row("log", "ZPOPMIN zset", before="ZADD zset -{i} new{i}"),
     Row("log", "ZPOPMAX zset", before="ZADD zset inf new{i}"),
     Row("log", "ZMPOP 1 zset MIN COUNT 2", before="ZADD zset -{i} new{i} -{i} newer{i}"),
+    Row("log", "BZPOPMIN zset 0.01", before="ZADD zset -{i} new{i}"),
+    Row("log", "BZPOPMAX zset 0.01", before="ZADD zset inf new{i}"),
+    Row("log", "BZMPOP 0.01 1 zset MIN COUNT 2", before="ZADD zset -{i} new{i} -{i} newer{i}"),
     Row("log", "ZRANDMEMBER zset 10"),
     Row("log", "ZRANDMEMBER zset -10 WITHSCORES"),
     Row("1", "ZSCAN zset 0 COUNT 10"),
@@ -167,28 +190,36 @@ ROWS = [
     Row("1", "XINFO GROUPS stream"),
     Row("1", "XINFO CONSUMERS stream g"),
     Row("1", "XGROUP CREATE stream new{i} $", undo="XGROUP DESTROY stream new{i}", runs="single"),
+    Row("1", "XGROUP CREATECONSUMER stream g new{i}", undo="XGROUP DELCONSUMER stream g new{i}"),
+    Row("1", "XGROUP SETID stream fresh {p}-1"),
     Row("1", "XSETID stream 9999999999999-1", undo="XSETID stream {n}-1"),
     Row("n", "XGROUP DELCONSUMER tmp g c", before="DEL tmp; COPY stream tmp"),
     Row("n", "XGROUP DESTROY tmp g", before="DEL tmp; COPY stream tmp"),
     # Strings of {n} bytes
     Row("1", "GETRANGE string {half} +9"),
+    Row("1", "SUBSTR string {half} +9"),
     Row("1", "SETRANGE string {half} x"),
     Row("1", "APPEND own x", own="bits"),
     Row("1", "STRLEN string"),
     Row("1", "SETBIT bits {r} 1"),
     Row("1", "GETBIT bits {r}"),
     Row("1", "BITFIELD bits INCRBY u8 {r} 1"),
+    Row("1", "BITFIELD_RO bits GET u8 {r}"),
     Row("n", "BITCOUNT string"),
     Row("1", "BITCOUNT string {half} +9"),
     Row("n", "BITPOS zeros 1"),
     Row("n", "BITOP NOT out string"),
     Row("n", "GET string"),
+    # The product of the two lengths is {n}.
+    Row("n", "LCS text othertext"),
+    Row("n", "LCS text othertext IDX"),
     Row("1", "PFADD own {e}", own="hll"),
     Row("1", "PFCOUNT own", before="PFADD own x{i}", own="hll"),
     Row("1", "PFMERGE out hll", runs="single"),
     # SORT, geo
     Row("n", "SORT list ALPHA LIMIT 0 10"),
     Row("n", "SORT ints LIMIT 0 10"),
+    Row("n", "SORT_RO ints LIMIT 0 10"),
     Row("n", "SORT ints STORE out"),
     Row("log", "SORT zset BY nosort LIMIT {half} 10"),
     Row("n", "SORT list BY nosort LIMIT {half} 10"),
@@ -196,6 +227,12 @@ ROWS = [
     Row("n", "GEOSEARCHSTORE out geo FROMLONLAT 0 0 BYBOX 9000 9000 km"),
     Row("log", "GEOADD geo 0.{r} 0.{r} new{i}", undo="ZREM geo new{i}"),
     Row("1", "GEODIST geo {e} {e}"),
+    Row("1", "GEOPOS geo {e}"),
+    Row("1", "GEOHASH geo {e}"),
+    Row("n", "GEORADIUS geo 0 0 200 km ASC COUNT 10"),
+    Row("n", "GEORADIUS_RO geo 0 0 200 km ASC COUNT 10"),
+    Row("n", "GEORADIUSBYMEMBER geo {mid} 200 km ASC COUNT 10"),
+    Row("n", "GEORADIUSBYMEMBER_RO geo {mid} 200 km ASC COUNT 10"),
     # Whole values
     Row("n", "DEL tmp", before="COPY list tmp"),
     Row("n", "DEL tmp", before="COPY hash tmp"),
@@ -214,6 +251,9 @@ ROWS = [
     Row("n", "COPY ints tmp", before="DEL tmp"),
     Row("n", "COPY zset tmp", before="DEL tmp"),
     Row("n", "COPY stream tmp", before="DEL tmp"),
+    *(Row("n", f"DUMP {name}") for name in DUMPED),
+    *(Row("n", f"RESTORE tmp 0 <{name}>", undo="DEL tmp") for name in DUMPED),
+    Row("1", "RENAMENX hash hash2", undo="RENAME hash2 hash", runs="single"),
     Row("1", "RENAME hash hash2", undo="RENAME hash2 hash", runs="single"),
     Row("1", "MOVE hash 2", undo="SELECT 2; MOVE hash 0; SELECT 0", runs="single"),
     Row("1", "MEMORY USAGE hash"),
@@ -221,6 +261,9 @@ ROWS = [
     Row("1", "MEMORY USAGE list"),
     Row("1", "MEMORY USAGE stream"),
     Row("1", "OBJECT ENCODING hash"),
+    Row("1", "OBJECT IDLETIME hash"),
+    Row("1", "OBJECT REFCOUNT hash"),
+    Row("1", "TYPE hash"),
     Row("1", "EXPIRE hash 1000", undo="PERSIST hash"),
     # The keyspace, in database 1: {n} keys k0, k1, ...
     Row("1", "@GET k{r}"),
@@ -229,12 +272,50 @@ ROWS = [
     Row("1", "@DEL new{i}", before="SET new{i} v"),
     Row("1", "@EXISTS k{r}"),
     Row("1", "@EXPIRE k{r} 1000", undo="PERSIST k{r}"),
+    Row("1", "@PEXPIRE k{r} 1000000", undo="PERSIST k{r}"),
+    Row("1", "@EXPIREAT k{r} 9999999999", undo="PERSIST k{r}"),
+    Row("1", "@PEXPIREAT k{r} 9999999999000", undo="PERSIST k{r}"),
+    Row("1", "@PERSIST k{r}", before="EXPIRE k{r} 1000"),
+    *(
+        Row("1", f"@{word} k{{r}}", before="EXPIRE k{r} 1000", undo="PERSIST k{r}")
+        for word in ("TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME")
+    ),
+    Row("1", "@TOUCH k{r}"),
+    Row("1", "@MGET k{r} k{m} none"),
+    Row("1", "@MSET k{r} v k{m} v"),
+    Row("1", "@MSETNX new{i} v newer{i} v", undo="DEL new{i} newer{i}"),
+    Row("1", "@SETNX new{i} v", undo="DEL new{i}"),
+    Row("1", "@SETEX k{r} 1000 v", undo="PERSIST k{r}"),
+    Row("1", "@PSETEX k{r} 1000000 v", undo="PERSIST k{r}"),
+    Row("1", "@GETEX k{r} EX 1000", undo="PERSIST k{r}"),
+    Row("1", "@GETSET k{r} v"),
+    Row("1", "@GETDEL new{i}", before="SET new{i} v"),
+    Row("1", "@INCR out"),
+    Row("1", "@DECR out"),
+    Row("1", "@INCRBY out 5"),
+    Row("1", "@DECRBY out 5"),
+    Row("1", "@INCRBYFLOAT out 1.5"),
+    Row("1", "@SWAPDB 1 2", undo="SWAPDB 1 2", runs="single"),
     Row("1", "@DBSIZE"),
     Row("1", "@RANDOMKEY"),
     Row("1", "@SCAN 0 COUNT 10"),
     Row("n", "@KEYS none"),
     Row("n", "@FLUSHDB SYNC", runs="last"),
+    Row("n", "FLUSHALL SYNC", runs="last"),
 ]
+
+# Commands of `ACL CAT read` and `ACL CAT write` that have no row, and why.
+WITHOUT_ROW = {
+    "function|delete": "It reads and writes no key.",
+    "function|flush": "It reads and writes no key.",
+    "function|load": "It reads and writes no key. `--only pauses` measures it.",
+    "function|restore": "It reads and writes no key.",
+    "lolwut": "It draws a picture and reads no key.",
+    "migrate": "It needs a second server. `--only reshard` measures it.",
+    "object|freq": "It needs an LFU policy, which would change all other rows.",
+    "pfdebug": "It is only for tests of the server.",
+    "restore-asking": "It is RESTORE for a slot that is being imported.",
+}
 
 # Requests whose replies show the size of the shared values, by database.
 COUNTS = {
@@ -242,7 +323,7 @@ COUNTS = {
         "LLEN list", "HLEN hash", "XLEN stream", "XLEN log", "XPENDING stream g",
         *(f"SCARD {name}" for name in ("set", "other", "few", "ints")),
         *(f"ZCARD {name}" for name in ("zset", "otherz", "fewz", "lex", "geo")),
-        *(f"STRLEN {name}" for name in ("string", "bits", "zeros", "hll")),
+        *(f"STRLEN {name}" for name in ("string", "bits", "zeros", "text", "othertext", "hll")),
     ],
     1: ["DBSIZE"],
 }
@@ -278,13 +359,19 @@ def values(n, names=None, size=16):
         "few": lambda: grouped("SADD", "few", ((element(number),) for number in range(0, 400, 2))),
         "ints": lambda: grouped("SADD", "ints", ((number,) for number in range(n))),
         "zset": lambda: grouped("ZADD", "zset", ((number, element(number)) for number in range(n))),
-        "otherz": lambda: grouped("ZADD", "otherz", ((number, element(number)) for number in range(n // 2, n + n // 2))),
+        "otherz": lambda: grouped(
+            "ZADD", "otherz", ((number, element(number)) for number in range(n // 2, n + n // 2))
+        ),
         "fewz": lambda: grouped("ZADD", "fewz", ((number, element(number)) for number in range(0, 400, 2))),
         "lex": lambda: grouped("ZADD", "lex", ((0, element(number)) for number in range(n))),
         "geo": lambda: grouped(
-            "GEOADD", "geo", ((chance.uniform(-180, 180), chance.uniform(-85, 85), element(number)) for number in range(n))
+            "GEOADD",
+            "geo",
+            ((chance.uniform(-180, 180), chance.uniform(-85, 85), element(number)) for number in range(n)),
         ),
-        "stream": lambda: [request("XADD", "stream", f"{number}-1", "f", "v" * (size - 8)) for number in range(1, n + 1)]
+        "stream": lambda: [
+            request("XADD", "stream", f"{number}-1", "f", "v" * (size - 8)) for number in range(1, n + 1)
+        ]
         + [request("COPY", "stream", "log")]
         + [request("XGROUP", "CREATE", "stream", group, "0") for group in ("g", "fresh")]
         + [request("XREADGROUP", "GROUP", "g", "c", "COUNT", "1000", "STREAMS", "stream", ">")] * (n // 1000),
@@ -292,6 +379,8 @@ def values(n, names=None, size=16):
             request("SET", "string", "v" * n),
             request("SETBIT", "bits", n, "0"),
             request("SET", "zeros", b"\0" * n),
+            request("SET", "text", "".join(chance.choices("acgt", k=math.isqrt(n)))),
+            request("SET", "othertext", "".join(chance.choices("acgt", k=math.isqrt(n)))),
             request("PFADD", "hll", *(element(number) for number in range(min(n, 10_000)))),
         ],
         "keys": lambda: [request("SELECT", 1)]

@@ -114,12 +114,14 @@ impl Moves {
                 }
             }
             (false, 1) => {
+                // A delayed claim of the last owner can mislead the target for a moment. It then refuses the slot.
+                let is_misled = self.owner_at(target, slot) != Some(source % PRIMARIES);
                 let mut is_claimed = false;
                 self.world.step(target, |machine, now| {
                     machine.begin_order();
                     is_claimed = !machine.is_handing_over() && machine.claim_slots(now, &set(slot), &source_id).is_ok();
                 });
-                assert!(is_claimed || self.has_replicas, "{target} may not claim {slot}");
+                assert!(is_claimed || is_misled || self.has_replicas, "{target} may not claim {slot}");
                 self.under_way[at].due_ms = u64::MAX;
                 if is_claimed {
                     self.keys.insert(slot, target % PRIMARIES);
@@ -219,6 +221,15 @@ fn slots_that_cross_each_other_are_not_taken_back() {
         let mut moves = Moves::new(seed, false);
         (0..ROUNDS).for_each(|_| moves.round());
     });
+}
+
+/// With these seeds a slot moved by hand and went back at once. A delayed claim took it, and its keys were lost.
+#[test]
+fn a_delayed_claim_does_not_take_a_slot_that_is_on_its_way_back() {
+    for seed in [1_798_281_926_361, 9965, 11_071, 12_443] {
+        let mut moves = Moves::new(seed, false);
+        (0..ROUNDS).for_each(|_| moves.round());
+    }
 }
 
 #[test]

@@ -313,7 +313,11 @@ impl Machine {
     }
 
     fn give_slot(&mut self, now: Now, slot: Slot, target: NodeIndex, has_keys: bool) {
-        let was_mine = self.state.owner(slot) == Some(NodeIndex::MYSELF);
+        let before = self.state.owner(slot);
+        let was_mine = before == Some(NodeIndex::MYSELF);
+        if target != NodeIndex::MYSELF && before != Some(target) {
+            self.note_unheard(slot);
+        }
         if !has_keys {
             self.state.migrating_to.remove(&slot);
         }
@@ -338,7 +342,11 @@ impl Machine {
         {
             // The slot has come by hand: a new epoch makes this node's claim the right one. Whoever has its vote may claim with that epoch.
             let has_voted = self.state.last_vote_epoch >= self.state.myself().config_epoch;
-            if has_voted {
+            let collides = self.state.node(source).config_epoch == self.state.myself().config_epoch;
+            if self.take_unheard(slot) {
+                // The source got the slot by an order whose epoch is not known here. This order must be the later one.
+                self.reclaim_slots();
+            } else if has_voted || collides {
                 self.claim_beyond(Epoch(0));
             } else if self.bump_epoch() {
                 tracing::info!("configEpoch updated after importing slot {slot}");

@@ -132,8 +132,16 @@ impl Machine {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         let is_inbound = node.is_none();
-        let link =
-            Link { node, stranger: None, is_inbound, is_up: is_inbound, created_ms: now.ms, created: now.unix, ends };
+        let link = Link {
+            node,
+            stranger: None,
+            is_inbound,
+            is_up: is_inbound,
+            unanswered_count: 0,
+            created_ms: now.ms,
+            created: now.unix,
+            ends,
+        };
         self.links.insert(id, link);
         id
     }
@@ -347,9 +355,9 @@ impl Machine {
     }
 
     pub(super) fn send_message(&mut self, link: LinkId, message: &Message) {
-        if !self.links.get(&link).is_some_and(|link| link.is_up) {
-            return;
-        }
+        let Some(Link { is_up: true, unanswered_count, .. }) = self.links.get_mut(&link) else { return };
+        *unanswered_count =
+            unanswered_count.saturating_add(matches!(message.body, Body::Ping(_) | Body::Meet(_)).into());
         if let Some(kind) = message.body.kind() {
             self.stats.sent[kind as usize] += 1;
         }

@@ -5,6 +5,7 @@
 
 use super::super::message::{Body, Header};
 use super::super::node::{Epoch, NodeFlags, NodeIndex};
+use super::taken::Claim;
 use super::{Action, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
@@ -14,7 +15,7 @@ impl Machine {
     pub(super) fn note_claims(&mut self, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
         let Some(leader) = self.state.leader_of(sender) else { return };
         if leader == sender {
-            self.note_left_out(sender, header.config_epoch, &header.slots);
+            self.note_claimed(sender, header.config_epoch, &header.slots);
         }
         let is_known = match self.state.node(leader).slots() {
             // Those that it had left out are its own again.
@@ -71,7 +72,7 @@ impl Machine {
         leader: Option<NodeIndex>,
     ) -> usize {
         let mut taken = 0;
-        let (mut has_changed, mut is_refused, mut replaced) = (false, false, None);
+        let (mut has_changed, mut is_refused, mut must_ask, mut replaced) = (false, false, false, None);
         let own = self.state.node(owner).slots.clone().unwrap_or_default();
         // What it said before it took its epoch may come late, by its other connection.
         // It may be late, or repeated (`ask_for_granted`).
@@ -93,12 +94,18 @@ impl Machine {
             if before.is_some_and(|before| !self.yields(slot, before, owner, epoch)) {
                 continue;
             }
-            if before == Some(NodeIndex::MYSELF) && self.is_just_taken_from(slot, owner) {
-                is_refused = true;
-                continue;
-            }
             if before == Some(NodeIndex::MYSELF) {
-                self.lost_slots.get_or_insert_default().insert(slot);
+                match self.judge_claim(slot, owner, epoch) {
+                    Claim::Informed => _ = self.lost_slots.get_or_insert_default().insert(slot),
+                    Claim::Outdated => {
+                        is_refused = true;
+                        continue;
+                    }
+                    Claim::Doubtful => {
+                        must_ask |= self.note_doubt(slot, owner);
+                        continue;
+                    }
+                }
             }
             taken += usize::from(before.is_some() && before == leader);
             replaced = before.filter(|before| self.is_one_shard(*before, owner)).or(replaced);
@@ -126,6 +133,9 @@ impl Machine {
                 node.human_name
             );
             self.claim_beyond(epoch);
+        }
+        if must_ask {
+            self.ping(now, owner);
         }
         taken
     }

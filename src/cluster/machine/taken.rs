@@ -9,6 +9,9 @@
 //!
 //! A later order has to win. So nodes tell each other which slots have come to them by order, and in which epoch: of two such nodes the one with
 //! the later epoch has the slot. Redis does not say that. If it has once left the slot out of its claims, it knows, and claims it by order.
+//!
+//! A slot may be leaving again when such a claim arrives. The claim may then be an old one that was delayed, or the end
+//! of the new move. This node asks the claimant, and believes its answer.
 
 use hashbrown::HashMap;
 
@@ -33,6 +36,8 @@ pub(super) struct TakenSlots {
     /// The same from earlier ticks, with their times in milliseconds. They count for half a node timeout: by then a
     /// ping of the former owner has taken the slots back.
     assigned_before: Vec<(u64, SlotSet)>,
+    /// Slots that SETSLOT has given to other nodes, whose claims have not arrived yet.
+    unheard: SlotSet,
     /// The primary in whose place this node was elected, until it says that it is a replica.
     replaced: Option<(HexId, u64)>,
     /// What other nodes say of theirs.
@@ -45,8 +50,37 @@ struct Taken {
     from_shard: Option<HexId>,
     at_ms: u64,
     epoch: Epoch,
-    /// The last primary of that shard that has shown that it knows.
-    known_to: Option<HexId>,
+    /// The last primary of that shard that has shown that it knows. Its claims count from this epoch on.
+    informed: Option<(HexId, Epoch)>,
+    /// The node whose claim is doubtful. It was sent a ping.
+    asked: Option<HexId>,
+}
+
+impl Taken {
+    fn new(from_shard: Option<HexId>, now: Now, epoch: Epoch) -> Taken {
+        Taken { from_shard, at_ms: now.ms, epoch, informed: None, asked: None }
+    }
+
+    fn is_informed(&self, claimant: HexId, epoch: Epoch) -> bool {
+        self.informed.is_some_and(|(id, from)| id == claimant && from <= epoch)
+    }
+
+    fn note_informed(&mut self, claimant: HexId, from: Epoch) {
+        if !self.is_informed(claimant, from) {
+            self.informed = Some((claimant, from));
+        }
+    }
+}
+
+/// Another node's claim of a slot of this node, with an epoch that would win.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// The slot goes to the claimant.
+    Informed,
+    /// The claimant has not heard that the slot is here. The slot stays.
+    Outdated,
+    /// Either is possible. The slot stays until the claimant has answered a ping.
+    Doubtful,
 }
 
 impl TakenSlots {
@@ -54,6 +88,7 @@ impl TakenSlots {
         self.by_order.clear();
         self.assigned = SlotSet::new();
         self.assigned_before.clear();
+        self.unheard = SlotSet::new();
         self.replaced = None;
     }
 }
@@ -62,7 +97,22 @@ impl Machine {
     /// A slot of another node has come by SETSLOT.
     pub(super) fn note_taken(&mut self, now: Now, slot: Slot, source: NodeIndex) {
         let (from_shard, epoch) = (Some(self.state.node(source).shard), self.state.myself().config_epoch);
-        self.taken.by_order.insert(slot, Taken { from_shard, at_ms: now.ms, epoch, known_to: None });
+        self.taken.by_order.insert(slot, Taken::new(from_shard, now, epoch));
+    }
+
+    /// SETSLOT has given a slot to another node before that node's claim has arrived.
+    pub(super) fn note_unheard(&mut self, slot: Slot) {
+        self.taken.unheard.insert(slot);
+    }
+
+    /// Whether the claim of the slot's last owner has not arrived. The caller then takes an epoch that beats all such
+    /// claims, so they are forgotten.
+    pub(super) fn take_unheard(&mut self, slot: Slot) -> bool {
+        let is_unheard = self.taken.unheard.contains(slot);
+        if is_unheard {
+            self.taken.unheard = SlotSet::new();
+        }
+        is_unheard
     }
 
     /// Slots were assigned to this node, or released.
@@ -88,7 +138,7 @@ impl Machine {
         // Others must hear of the order from this node: an UPDATE of a third one does not mention it.
         self.has_news |= !slots.is_empty();
         for slot in slots {
-            self.taken.by_order.insert(slot, Taken { from_shard: None, at_ms: now.ms, epoch, known_to: None });
+            self.taken.by_order.insert(slot, Taken::new(None, now, epoch));
         }
     }
 
@@ -136,16 +186,32 @@ impl Machine {
     }
 
     /// A primary claims these slots, and no others.
-    pub(super) fn note_left_out(&mut self, claimant: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
-        // What it has said before may come later, by its other connection. This node's epoch is to beat that.
-        if self.taken.by_order.is_empty() || epoch > self.state.myself().config_epoch {
-            return;
-        }
+    pub(super) fn note_claimed(&mut self, claimant: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
         let node = self.state.node(claimant);
+        if let Some(own) = node.slots().filter(|_| !self.taken.unheard.is_empty()) {
+            self.taken.unheard = self.taken.unheard.without(&own.common(claimed));
+        }
         let left_out = self.taken.by_order.iter_mut().filter(|(slot, _)| !claimed.contains(**slot));
+        // An earlier claim with the same epoch may still arrive on its other connection.
         left_out
             .filter(|(_, taken)| taken.from_shard == Some(node.shard))
-            .for_each(|(_, taken)| taken.known_to = Some(node.id));
+            .for_each(|(_, taken)| taken.note_informed(node.id, epoch.next()));
+    }
+
+    /// A claim is doubtful. Returns whether the claimant has yet to be asked.
+    pub(super) fn note_doubt(&mut self, slot: Slot, claimant: NodeIndex) -> bool {
+        let id = self.state.node(claimant).id;
+        self.taken.by_order.get_mut(&slot).is_some_and(|taken| taken.asked.replace(id) != Some(id))
+    }
+
+    /// A node has answered the last ping that it was sent. So it has made these claims after any doubt arose.
+    pub(super) fn note_answer(&mut self, sender: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
+        let id = self.state.node(sender).id;
+        for (slot, taken) in &mut self.taken.by_order {
+            if taken.asked.take_if(|asked| *asked == id).is_some() && claimed.contains(*slot) {
+                taken.note_informed(id, epoch);
+            }
+        }
     }
 
     /// This node takes over from its primary.
@@ -171,20 +237,27 @@ impl Machine {
         self.taken.replaced.take_if(|(_, at_ms)| *at_ms < since_ms);
     }
 
-    /// Whether another node's claim of a slot of this one is made in ignorance: it came from there just now, and does not go back.
-    pub(super) fn is_just_taken_from(&self, slot: Slot, claimant: NodeIndex) -> bool {
-        let goes_back = || self.is_granted(slot) || self.state.migrating_to.contains_key(&slot);
+    /// Judges another node's claim, with this epoch, of a slot of this node.
+    pub(super) fn judge_claim(&self, slot: Slot, claimant: NodeIndex, epoch: Epoch) -> Claim {
         let node = self.state.node(claimant);
-        let is_from = |taken: &Taken| {
+        if self.taken.replaced.is_some_and(|(id, _)| id == node.id) {
+            return Claim::Outdated;
+        }
+        let may_not_know = |taken: &Taken| {
             let is_former = match taken.from_shard {
                 Some(shard) => shard == node.shard,
                 // Redis would not say that a later order has given it the slot.
                 None => node.contact.is_kin && node.shard != self.state.myself().shard,
             };
-            is_former && taken.known_to != Some(node.id) && !self.was_ordered_later(slot, node.id, taken.epoch)
+            is_former && !taken.is_informed(node.id, epoch) && !self.was_ordered_later(slot, node.id, taken.epoch)
         };
-        let is_replaced = self.taken.replaced.is_some_and(|(id, _)| id == node.id);
-        (is_replaced || self.taken.by_order.get(&slot).is_some_and(is_from)) && !goes_back()
+        if !self.taken.by_order.get(&slot).is_some_and(may_not_know) {
+            Claim::Informed
+        } else if self.is_granted(slot) || self.state.migrating_to.contains_key(&slot) {
+            Claim::Doubtful
+        } else {
+            Claim::Outdated
+        }
     }
 
     /// Has everybody know that this node's claims are newer than those of `epoch`.

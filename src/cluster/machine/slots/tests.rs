@@ -209,21 +209,13 @@ fn a_slot_that_has_just_come_is_not_lost_to_a_shard_that_has_not_heard_of_it() {
 fn a_slot_that_has_come_goes_on_to_whoever_is_to_have_it() {
     let slot = Slot::new(7);
     let is_lost = |machine: &Machine| machine.state.owner(slot) != Some(NodeIndex::MYSELF);
-    // To another shard; back by hand, or at once; later.
-    let (mut machine, [source, _]) = machine_with_a_taken_slot();
+    // To another shard; back, when the source has shown that it knows; later.
+    let (mut machine, _) = machine_with_a_taken_slot();
     let other = machine.state.find(&id(4)).expect("known");
     machine.take_claims(NOW, other, Epoch(5), &slots(&[7]));
     assert!(is_lost(&machine));
-    let (mut machine, _) = machine_with_a_taken_slot();
-    machine.set_slot(NOW, slot, SetSlot::Migrating(id(2)), true).expect("it is its own");
-    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
-    assert!(is_lost(&machine));
-    let (mut machine, _) = machine_with_a_taken_slot();
-    machine.note_grants(vec![Grant { target: id(2), slots: Box::new(slots(&[7])) }]);
-    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
-    assert!(is_lost(&machine));
     let (mut machine, [source, heir]) = machine_with_a_taken_slot();
-    machine.note_left_out(source, Epoch(1), &slots(&[9]));
+    machine.note_claimed(source, Epoch(1), &slots(&[9]));
     machine.take_claims(NOW, heir, Epoch(5), &slots(&[7]));
     assert!(!is_lost(&machine), "its replica may not know");
     machine.take_claims(NOW, source, Epoch(50), &slots(&[7, 9]));
@@ -232,6 +224,26 @@ fn a_slot_that_has_come_goes_on_to_whoever_is_to_have_it() {
     machine.tick(Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW });
     machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
     assert!(is_lost(&machine));
+}
+
+#[test]
+fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it() {
+    let slot = Slot::new(7);
+    for (target, is_by_hand) in [(2, true), (2, false), (4, true), (4, false)] {
+        for (answer, is_confirmed) in [(slots(&[7, 9]), true), (slots(&[9]), false)] {
+            let (mut machine, [source, _]) = machine_with_a_taken_slot();
+            match is_by_hand {
+                true => machine.set_slot(NOW, slot, SetSlot::Migrating(id(target)), true).expect("it is its own"),
+                false => machine.note_grants(vec![Grant { target: id(target), slots: Box::new(slots(&[7])) }]),
+            }
+            machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+            assert_eq!((machine.state.owner(slot), &machine.lost_slots), (Some(NodeIndex::MYSELF), &None));
+            assert_eq!(machine.state.myself().config_epoch, Epoch(1), "the claim may be right");
+            machine.note_answer(source, Epoch(5), &answer);
+            machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+            assert_eq!(machine.state.owner(slot) == Some(source), is_confirmed);
+        }
+    }
 }
 
 /// DELSLOTS, ADDSLOTS and BUMPEPOCH, as `redis-cli --cluster fix` orders them. Whoever had the slot has taken a newer epoch a moment ago, and
@@ -289,6 +301,23 @@ fn the_later_order_wins_although_a_ping_cannot_name_all_its_slots() {
         machine.note_ordered(other, &Extensions { ordered, ..Extensions::default() });
         machine.take_claims(NOW, other, Epoch(10), &scattered);
         assert_eq!(machine.state.myself().slots_count(), kept_count);
+    }
+}
+
+#[test]
+fn a_slot_that_comes_back_before_its_claim_has_arrived_comes_with_an_epoch_beyond_it() {
+    for (is_heard, epoch) in [(true, Epoch(5)), (false, Epoch(21))] {
+        let (mut machine, [other, _]) = machine_with_a_taken_slot();
+        machine.order_slots(SlotOrder::Assign, &slots(&[8]));
+        machine.claim_beyond(Epoch(4));
+        let slot = Slot::new(7);
+        machine.set_slot(NOW, slot, SetSlot::Node(id(2)), false).expect("it has no keys");
+        if is_heard {
+            machine.note_claimed(other, Epoch(2), &slots(&[7, 9]));
+        }
+        machine.set_slot(NOW, slot, SetSlot::Importing(id(2)), false).expect("it is the other's");
+        machine.set_slot(NOW, slot, SetSlot::Node(id(1)), false).expect("it may be taken");
+        assert_eq!(machine.ordered_slots(), [OrderedSlots { epoch, first: slot, last: slot }]);
     }
 }
 

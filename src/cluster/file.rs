@@ -8,7 +8,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
@@ -19,11 +19,18 @@ use crate::base::folder;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 /// How often another process may replace the file between our opening and locking it.
 const LOCK_ATTEMPTS: usize = 16;
+/// How many symbolic links may lead to the file, as in Linux.
+const LINKS_MAX: usize = 40;
+const DEFAULT_MODE: u32 = 0o666;
 const SYNCED_SUFFIX: &str = ".synced";
+/// Only the process with the lock uses this name. It replaces what a killed one has left.
+const TEMPORARY_SUFFIX: &str = ".tmp";
 
 /// The file and the lock on it.
 pub struct NodesFile {
     path: PathBuf,
+    /// The permissions that the file had at the start. Its replacements get them, less the umask.
+    mode: u32,
     /// Open so that the lock holds; always the file that stands under `path`.
     _locked: File,
     /// Whether the last synced file stands beside this one.
@@ -37,9 +44,12 @@ impl NodesFile {
     /// One line for the operator: another process uses the file, or it cannot be had.
     pub fn open(name: &str) -> Result<(NodesFile, Vec<u8>), String> {
         let path = std::path::absolute(name).map_err(|error| format!("Can't find {name}: {error}"))?;
+        let path = follow_links(path);
         let synced = with_suffix(&path, SYNCED_SUFFIX);
-        // An operator who deletes the file wants a new node.
-        let is_deleted = path.try_exists().is_ok_and(|exists| !exists);
+        // An operator who deletes the file wants a new node. The copy must be gone before there is an empty file.
+        if path.try_exists().is_ok_and(|exists| !exists) && synced.exists() {
+            std::fs::remove_file(&synced).map_err(|error| format!("Can't remove {}: {error}", synced.display()))?;
+        }
         for _ in 0..LOCK_ATTEMPTS {
             let mut file =
                 open(&path).map_err(|error| format!("Can't open {name} in order to acquire a lock: {error}"))?;
@@ -48,13 +58,16 @@ impl NodesFile {
             if is_in_place(&file, &path) {
                 let content =
                     read(&mut file).map_err(|error| format!("Loading the cluster node config from {name}: {error}"))?;
-                if is_deleted {
-                    let _ = std::fs::remove_file(&synced);
-                }
-                return Ok((NodesFile { path, _locked: file, has_synced_copy: synced.exists() }, content));
+                let mode = file.metadata().map_or(DEFAULT_MODE, |metadata| metadata.mode());
+                return Ok((NodesFile { path, mode, _locked: file, has_synced_copy: synced.exists() }, content));
             }
         }
         Err(format!("Impossible to lock {name}: it is being replaced again and again"))
+    }
+
+    /// Whether the content may not be on the disk.
+    pub fn is_unsynced(&self) -> bool {
+        self.has_synced_copy
     }
 
     /// The content of the last synced file, if the node has ended between a `replace` and the next `save`.
@@ -70,7 +83,8 @@ impl NodesFile {
     /// # Errors
     /// When the disk says so; the old content stays.
     pub fn save(&mut self, content: &[u8]) -> io::Result<()> {
-        self.put(&self.temporary(), content, true, |new, path| std::fs::rename(new, path))?;
+        let temporary = with_suffix(&self.path, TEMPORARY_SUFFIX);
+        self.put(&temporary, content, true, |new, path| std::fs::rename(new, path))?;
         sync_folder(&self.path)?;
         if std::mem::take(&mut self.has_synced_copy) {
             // A copy that stays does no harm: it is not used beside a complete file.
@@ -85,38 +99,44 @@ impl NodesFile {
     /// # Errors
     /// When the system says so; the old content stays.
     pub fn replace(&mut self, content: &[u8]) -> io::Result<()> {
-        let other = if self.has_synced_copy { self.temporary() } else { with_suffix(&self.path, SYNCED_SUFFIX) };
+        let other = with_suffix(&self.path, if self.has_synced_copy { TEMPORARY_SUFFIX } else { SYNCED_SUFFIX });
         // The exchange leaves the old file under the other name. It is also five times as fast as a rename, at which
-        // ext4 begins to write the file. Some file systems, such as NFS, cannot exchange.
-        let is_exchanged = self.put(&other, content, false, |new, path| {
-            match renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE) {
-                Ok(()) => Ok(true),
-                Err(_) => std::fs::rename(new, path).map(|()| false),
-            }
-        })?;
-        if is_exchanged && std::mem::replace(&mut self.has_synced_copy, true) {
+        // ext4 begins to write the file.
+        let exchange =
+            |new: &Path, path: &Path| Ok(renameat2(AT_FDCWD, new, AT_FDCWD, path, RenameFlags::RENAME_EXCHANGE)?);
+        if self.put(&other, content, false, exchange).is_err() {
+            // Some file systems, such as NFS, cannot exchange. A file that is not synced must not be the only one.
+            return self.save(content);
+        }
+        if std::mem::replace(&mut self.has_synced_copy, true) {
             let _ = std::fs::remove_file(other);
         }
         Ok(())
     }
 
-    fn temporary(&self) -> PathBuf {
-        with_suffix(&self.path, &format!(".tmp-{}", std::process::id()))
-    }
-
     /// Writes the file `new`, and lets `install` give it the name of the file.
-    fn put<T>(
+    fn put(
         &mut self,
         new: &Path,
         content: &[u8],
         is_synced: bool,
-        install: impl FnOnce(&Path, &Path) -> io::Result<T>,
-    ) -> io::Result<T> {
-        let written = write(new, content, is_synced).and_then(|file| Ok((file, install(new, &self.path)?)));
-        let (file, outcome) = written.inspect_err(|_| _ = std::fs::remove_file(new))?;
-        self._locked = file;
-        Ok(outcome)
+        install: impl FnOnce(&Path, &Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let written =
+            write(new, self.mode, content, is_synced).and_then(|file| install(new, &self.path).map(|()| file));
+        self._locked = written.inspect_err(|_| _ = std::fs::remove_file(new))?;
+        Ok(())
     }
+}
+
+/// The file that a symbolic link leads to, whether it exists or not. A rename would replace the link itself.
+fn follow_links(mut path: PathBuf) -> PathBuf {
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = std::fs::read_link(&path) else { break };
+        path.pop();
+        path.push(target);
+    }
+    path
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -156,8 +176,8 @@ fn read(file: &mut File) -> io::Result<Vec<u8>> {
 }
 
 /// A complete file, on disk if it is to be, locked before it gets its name, so that there is no moment without a lock.
-fn write(path: &Path, content: &[u8], is_synced: bool) -> io::Result<File> {
-    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+fn write(path: &Path, mode: u32, content: &[u8], is_synced: bool) -> io::Result<File> {
+    let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(true).mode(mode).open(path)?;
     file.try_lock().map_err(io::Error::from)?;
     file.write_all(content)?;
     if is_synced {
@@ -240,6 +260,36 @@ mod tests {
         std::fs::remove_file(folder.file()).unwrap();
         let (file, content) = reopen(file);
         assert_eq!((content.len(), file.last_synced().unwrap(), files_count()), (0, None, 1));
+    }
+
+    /// Names cannot be exchanged on NFS, nor with a file that is missing.
+    #[test]
+    fn a_file_that_cannot_be_exchanged_is_synced() {
+        let folder = Folder::new("no-exchange");
+        let (mut file, _) = NodesFile::open(&folder.file()).unwrap();
+        file.replace(b"one").unwrap();
+        assert!(file.is_unsynced());
+        std::fs::remove_file(folder.file()).unwrap();
+        file.replace(b"two").unwrap();
+        assert_eq!((std::fs::read(folder.file()).unwrap(), file.is_unsynced()), (b"two".to_vec(), false));
+    }
+
+    #[test]
+    fn a_symbolic_link_and_the_permissions_stay() {
+        use std::os::unix::fs::{PermissionsExt, symlink};
+        let folder = Folder::new("link");
+        let target = folder.0.join("target");
+        symlink("target", folder.file()).unwrap();
+        drop(NodesFile::open(&folder.file()).unwrap());
+        std::fs::set_permissions(&target, PermissionsExt::from_mode(0o600)).unwrap();
+        let (mut file, _) = NodesFile::open(&folder.file()).unwrap();
+        file.save(b"one").unwrap();
+        file.replace(b"two").unwrap();
+        assert!(Path::new(&folder.file()).is_symlink());
+        assert_eq!(
+            (std::fs::read(&target).unwrap(), target.metadata().unwrap().mode() & 0o777),
+            (b"two".to_vec(), 0o600)
+        );
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Membership {
     /// Takes nodes.conf up, or begins one. `None` when `cluster-enabled` is off.
     ///
     /// # Errors
-    /// One line for the operator: the file is in use, damaged, or cannot be written; the port leaves no room for the bus.
+    /// One line for the operator: the file is in use or damaged; a new one cannot be written; the port leaves no room for the bus.
     pub fn open(config: &Config, clock: &Clock, random: &mut Random) -> Result<Option<Membership>, String> {
         if !config.cluster_enabled {
             return Ok(None);
@@ -71,10 +71,11 @@ impl Membership {
         let name = config.cluster_config_file.as_str();
         let settings = ClusterSettings::of(config);
         let (mut file, mut content) = NodesFile::open(name)?;
-        let synced = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?;
-        let is_unsynced = synced.is_some();
-        if let Some(synced) =
-            synced.filter(|synced| !nodes_conf::is_complete(&content) && nodes_conf::is_complete(synced))
+        if !nodes_conf::is_complete(&content)
+            && let Some(synced) = file.last_synced().map_err(|error| format!("Can't read {name}.synced: {error}"))?
+            && nodes_conf::is_complete(&synced)
+            // An operator may have put the file of another node here.
+            && nodes_conf::own_id(&content).is_none_or(|id| Some(id) == nodes_conf::own_id(&synced))
         {
             tracing::warn!("The cluster config file {name} is incomplete, as after a power loss. Using {name}.synced");
             content = synced;
@@ -95,12 +96,18 @@ impl Membership {
         };
         // An older version's file, or one whose announced address is another one now, is brought up to date.
         let text = nodes_conf::format(&state);
-        if is_unsynced || text.as_bytes() != content {
-            file.save(text.as_bytes())
-                .map_err(|error| format!("Fatal: can't update cluster config file {name}: {error}"))?;
+        let is_outdated = file.is_unsynced() || text.as_bytes() != content;
+        let saved = if is_outdated { file.save(text.as_bytes()) } else { Ok(()) };
+        let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
+        match &saved {
+            // A new node would have another id after each start.
+            Err(error) if content.is_empty() => {
+                return Err(format!("Fatal: can't update cluster config file {name}: {error}"));
+            }
+            Err(_) => machine.not_noted(),
+            Ok(()) => {}
         }
-        let machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
-        Ok(Some(Membership {
+        let mut membership = Membership {
             machine,
             bus_port: ClusterSettings::bus_port(config),
             file,
@@ -112,7 +119,9 @@ impl Membership {
             generation: 0,
             is_closed: false,
             replies: Replies::default(),
-        }))
+        };
+        membership.note_outcome(&saved);
+        Ok(Some(membership))
     }
 
     pub fn state(&self) -> &ClusterState {
@@ -218,11 +227,16 @@ impl Membership {
         clock: &Clock,
         order: impl FnOnce(&mut Machine, Now) -> T,
     ) -> io::Result<(T, Step)> {
+        let slots_count = self.state().myself().slots_count();
         self.machine.begin_order();
         let outcome = order(&mut self.machine, now(clock));
         self.machine.settle(now(clock));
         if self.machine.must_sync() || self.has_failed {
             self.write()?;
+        } else if self.state().myself().slots_count() > slots_count {
+            // At the end of the turn it would be too late to refuse the slot.
+            self.replace(clock).inspect_err(|_| _ = self.machine.not_saved())?;
+            self.machine.noted();
         } else {
             self.machine.noted();
             self.is_noted = true;
@@ -240,14 +254,28 @@ impl Membership {
 
     #[cold]
     fn replace_file(&mut self, clock: &Clock) {
-        let replaced = self.file.replace(nodes_conf::format(self.machine.state()).as_bytes());
-        match &replaced {
-            Ok(()) => _ = self.noted_ms.get_or_insert(now(clock).ms),
+        let replaced = self.replace(clock);
+        if replaced.is_err() {
             // It is tried again with each tick, and until that succeeds orders are refused.
-            Err(_) => self.machine.not_noted(),
+            self.machine.not_noted();
         }
         self.is_noted = false;
         self.note_outcome(&replaced);
+    }
+
+    fn replace(&mut self, clock: &Clock) -> io::Result<()> {
+        self.file.replace(nodes_conf::format(self.machine.state()).as_bytes())?;
+        self.noted_ms.get_or_insert(now(clock).ms);
+        self.is_noted = false;
+        Ok(())
+    }
+
+    /// The node ends: brings the file to the disk, so that no synced copy stays beside it.
+    pub fn end(&mut self) {
+        if self.is_noted || self.file.is_unsynced() {
+            let saved = self.write();
+            self.note_outcome(&saved);
+        }
     }
 
     /// CLUSTER SAVECONFIG.
@@ -355,11 +383,7 @@ mod tests {
         let losses: [fn(&mut Vec<u8>); 4] =
             [|_| {}, Vec::clear, |text| text.truncate(text.len() - 2), |text| text[..50].fill(0)];
         for (number, lose) in (0..).zip(losses) {
-            let (mut membership, clock) = (open(&config).unwrap().unwrap(), Clock::at(0, 0));
-            let slots: SlotSet = [Slot::new(number)].into_iter().collect();
-            let _ = membership.order_soon(&clock, |machine, _| machine.order_slots(SlotOrder::Assign, &slots)).unwrap();
-            membership.write_noted(&clock);
-            drop(membership);
+            assign_soon(&mut open(&config).unwrap().unwrap(), number).unwrap();
             let mut text = std::fs::read(&path).unwrap();
             lose(&mut text);
             std::fs::write(&path, text).unwrap();
@@ -368,6 +392,48 @@ mod tests {
             assert_eq!((membership.state().myself().id, membership.state().slot_counts()), (id, vec![1]));
             assert!(membership.file.last_synced().unwrap().is_none());
         }
+        std::fs::remove_file(path).unwrap();
+    }
+
+    /// Gives the node one more slot, and writes that without waiting for the disk.
+    fn assign_soon(membership: &mut Membership, slot: u16) -> io::Result<()> {
+        let slots: SlotSet = [Slot::new(slot)].into_iter().collect();
+        membership.order_soon(&Clock::at(0, 0), |machine, _| machine.order_slots(SlotOrder::Assign, &slots)).map(drop)
+    }
+
+    #[test]
+    fn the_file_of_an_operator_does_not_give_way_to_the_synced_one() {
+        let (path, config) = config("replaced");
+        let line = |id: &str| format!("{id} 127.0.0.1:7000@17000 myself,master - 0 0 0 connected 5-6\n");
+        for (id, end) in [("a", ""), ("b", "vars currentEpoch 0 lastVoteEpoch 0"), ("b", "vars currentEpoch 0\n\n")] {
+            let id = id.repeat(40);
+            assign_soon(&mut open(&config).unwrap().unwrap(), 1).unwrap();
+            std::fs::write(&path, line(&id) + end).unwrap();
+            let membership = open(&config).unwrap().unwrap();
+            assert_eq!((membership.state().myself().id.to_string(), membership.state().slot_counts()), (id, vec![2]));
+        }
+        let mut membership = open(&config).unwrap().unwrap();
+        assign_soon(&mut membership, 1).unwrap();
+        membership.end();
+        assert!(!membership.file.is_unsynced());
+        std::fs::remove_file(path).unwrap();
+    }
+
+    #[test]
+    fn a_known_node_starts_but_takes_no_slot_while_its_file_cannot_be_written() {
+        let (path, config) = config("unwritable");
+        let obstacle = format!("{}.tmp", path.display());
+        let mut membership = open(&config).unwrap().unwrap();
+        assign_soon(&mut membership, 1).unwrap();
+        std::fs::create_dir(&obstacle).unwrap();
+        assert!(assign_soon(&mut membership, 2).is_err());
+        assert_eq!(membership.state().slot_counts(), [1]);
+        drop(membership);
+        let mut membership = open(&config).unwrap().unwrap();
+        assert!(assign_soon(&mut membership, 2).is_err());
+        std::fs::remove_dir(&obstacle).unwrap();
+        assign_soon(&mut membership, 2).unwrap();
+        assert_eq!(membership.state().slot_counts(), [2]);
         std::fs::remove_file(path).unwrap();
     }
 

@@ -51,8 +51,17 @@ pub fn format(state: &ClusterState) -> String {
 
 /// Whether this is all of a text that [`format()`] made. After a power loss a file may be cut, or have zeros in it.
 pub fn is_complete(text: &[u8]) -> bool {
-    let last_line = text.strip_suffix(b"\n").and_then(|lines| lines.rsplit(|byte| *byte == b'\n').next());
-    last_line.is_some_and(|line| line.starts_with(b"vars ")) && !text.contains(&0)
+    let last_line = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next();
+    text.ends_with(b"\n") && last_line.is_some_and(|line| line.starts_with(b"vars ")) && !text.contains(&0)
+}
+
+/// The id in the line that has the flag `myself`, if there is one. The text may be incomplete.
+pub fn own_id(text: &[u8]) -> Option<HexId> {
+    text.split(|byte| *byte == b'\n').find_map(|line| {
+        let mut words = line.split(|byte| *byte == b' ');
+        let (id, flags) = (words.next()?, words.nth(1)?);
+        flags.split(|byte| *byte == b',').any(|flag| flag == b"myself").then(|| HexId::parse(id))?
+    })
 }
 
 /// Reads a file's text. `now` becomes the time of pings and pongs that the file has, as those times mean nothing after a

@@ -341,6 +341,9 @@ fn stop_if_files_are_done(requests: &mut Requests) {
     requests.core.node().persistence.saving.set_shutting_down(false);
     files::release_node(requests);
     snapshots::remove_unfinished_file(requests);
+    if let Ok(cluster) = requests.core.node().cluster() {
+        cluster.end();
+    }
     requests.send_to_others(|| Message::Stop);
     requests.stopped = Some(Some(options));
 }

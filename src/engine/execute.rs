@@ -215,10 +215,10 @@ fn timed(
     reply_bytes_max.inspect(|bytes| output.allow(*bytes));
     let reply = Reply::new(output, call.caller.resp);
     let mut cx = Context::new(core, call.caller, call.slot, reply);
-    let outcome = handler(&mut cx);
+    let mut outcome = handler(&mut cx);
     let Context { is_recorded, is_error_counted, .. } = cx;
-    if reply_bytes_max.is_some() && output.end_allowance() && outcome.is_ok() && call.caller.wants_reply {
-        core.effects.push(Effect::Overran(call.caller.client));
+    if reply_bytes_max.is_some() && output.end_allowance() && outcome.is_ok() {
+        outcome = note_cut_reply(core, &call.caller);
     }
     let failed = outcome.is_err();
     if let Err(error) = outcome {
@@ -268,18 +268,30 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 
 /// The size from which on a single reply exceeds the client's output limit (`client-output-buffer-limit`). A client
 /// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
-/// counts here. Replies to a script have no limit, as in Redis.
+/// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
 #[inline]
 fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
-        _ if core.in_script => return None,
+        (normal, _) if core.in_script => normal.max(core.config.proto_max_bulk_len),
         (normal, _) if caller.resp == crate::resp::RespVersion::V2 => normal,
         (_, 0) => return None,
         (normal, subscriber) => normal.max(subscriber),
     };
     usize::try_from(bytes).ok()
+}
+
+/// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
+#[cold]
+fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
+    if core.in_script {
+        return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
+    }
+    if caller.wants_reply {
+        core.effects.push(Effect::Overran(caller.client));
+    }
+    Ok(())
 }
 
 /// Adds the cost of a call to its slot. Calls by a script are not added, because the script's own duration includes

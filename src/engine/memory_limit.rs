@@ -45,6 +45,9 @@ pub trait Ledger {
     /// As `settle`, and remembers the largest sum that there was at a call of this.
     fn note_peak(&mut self, own_bytes: i64);
 
+    /// Raises the peak to a sum that a client is shown.
+    fn raise_peak(&self, all_bytes: i64);
+
     /// Enters what this core keeps that is no reason to evict: what waits for its append-only file, for a snapshot, and, on core 0,
     /// for replicas and for nodes that slots are on their way to.
     /// `allocated_bytes`: all that it has, so that nobody takes what is spared no more, because it is freed, for keys.
@@ -473,6 +476,7 @@ mod tests {
             own_bytes
         }
         fn note_peak(&mut self, _: i64) {}
+        fn raise_peak(&self, _: i64) {}
         fn spare(&mut self, _: i64, _: i64) {}
         fn spared_bytes(&self) -> i64 {
             0

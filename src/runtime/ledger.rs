@@ -89,7 +89,11 @@ impl Ledger for CoreLedger {
 
     fn note_peak(&mut self, own_bytes: i64) {
         let allocated_bytes = self.settle(own_bytes);
-        self.node.allocated_peak_bytes.fetch_max(allocated_bytes, Ordering::Relaxed);
+        self.raise_peak(allocated_bytes);
+    }
+
+    fn raise_peak(&self, all_bytes: i64) {
+        self.node.allocated_peak_bytes.fetch_max(all_bytes, Ordering::Relaxed);
     }
 
     fn spare(&mut self, own_bytes: i64, allocated_bytes: i64) {

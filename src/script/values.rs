@@ -2,6 +2,7 @@
 //!
 //! Both work on Lua's stack. They use no metamethods, so they run no code of a script and raise no error.
 
+use std::cell::Cell;
 use std::ffi::c_int;
 use std::slice;
 
@@ -13,6 +14,9 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
 /// How deep tables may be nested in a reply. Each level is a call on the core's stack.
 const DEPTH_MAX: usize = 1000;
+/// After so many tables that were nested too deeply, no other table is entered. A table that contains itself twice
+/// has 2^1000 of them.
+const TOO_DEEP_MAX: usize = 1000;
 /// The places on the stack that one level of a value takes at most.
 const LEVEL_PLACES: c_int = 6;
 
@@ -212,21 +216,24 @@ unsafe fn push_verbatim(machine: *mut lua_State, bytes: &[u8]) {
 /// The stack has a value.
 pub unsafe fn write_reply(machine: *mut lua_State, version: RespVersion, reply: &mut Reply<'_>) {
     // SAFETY: as above.
-    unsafe { Outgoing { machine, version }.write(reply, 0) }
+    unsafe { Outgoing { machine, version, too_deep_count: &Cell::new(0) }.write(reply, 0) }
 }
 
 /// Writes values of a machine. Each method works on the value on top of the stack, and leaves the stack as it was.
 #[derive(Clone, Copy)]
-struct Outgoing {
+struct Outgoing<'a> {
     machine: *mut lua_State,
     version: RespVersion,
+    /// How many tables were nested too deeply.
+    too_deep_count: &'a Cell<usize>,
 }
 
-impl Outgoing {
+impl Outgoing<'_> {
     /// # Safety
     /// The stack has a value.
     unsafe fn write(self, reply: &mut Reply<'_>, depth: usize) {
         let machine = self.machine;
+        let may_enter = || depth < DEPTH_MAX && self.too_deep_count.get() < TOO_DEEP_MAX;
         // SAFETY: as above. Each value is read as what it is.
         unsafe {
             match ffi::lua_type(machine, -1) {
@@ -236,7 +243,8 @@ impl Outgoing {
                     reply.boolean(ffi::lua_toboolean(machine, -1) != 0);
                 }
                 ffi::LUA_TBOOLEAN if ffi::lua_toboolean(machine, -1) != 0 => reply.integer(1),
-                ffi::LUA_TTABLE if depth >= DEPTH_MAX || ffi::lua_checkstack(machine, LEVEL_PLACES) == 0 => {
+                ffi::LUA_TTABLE if !may_enter() || ffi::lua_checkstack(machine, LEVEL_PLACES) == 0 => {
+                    self.too_deep_count.set(self.too_deep_count.get() + 1);
                     reply.error("ERR reached lua stack limit");
                 }
                 ffi::LUA_TTABLE => self.write_table(reply, depth),

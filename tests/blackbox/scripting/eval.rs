@@ -389,6 +389,32 @@ fn commands_of_a_script_have_no_output_limit_and_take_many_words() {
 }
 
 #[test]
+fn an_endless_reply_to_a_script_or_of_a_script_ends_with_an_error() {
+    let server =
+        Server::slotcore(&["--proto-max-bulk-len", "1mb", "--client-output-buffer-limit", "normal 500000 0 0"]);
+    let client = &mut server.connect();
+    client.must("SADD set member");
+    let draws = eval(client, "return #redis.call('SRANDMEMBER', KEYS[1], '-10000000000')", &["1", "set"]);
+    assert!(draws.starts_with("-ERR the reply exceeds the output limit and proto-max-bulk-len"), "{draws}");
+    // The reply is nested more deeply than the test's client reads. So it is not sent.
+    let requests = ["CLIENT REPLY SKIP", "EVAL \"local t = {} t[1] = t t[2] = t return t\" 0"];
+    client.send((requests.join("\r\n") + "\r\n").as_bytes());
+    assert_eq!(eval(client, "return 1", &["0"]), ":1");
+}
+
+#[test]
+fn the_peak_of_memory_never_falls() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    let peaks = ["everything", "memory"].repeat(5).into_iter().map(|section| {
+        let text = client.must(&format!("INFO {section}")).text();
+        text.lines().find_map(|line| line.strip_prefix("used_memory_peak:")?.parse().ok()).expect("the field")
+    });
+    let peaks: Vec<u64> = peaks.collect();
+    assert!(peaks.is_sorted(), "{peaks:?}");
+}
+
+#[test]
 fn info_shows_the_memory_of_a_small_machine_without_its_garbage() {
     let server = Server::slotcore(&["--cores", "1"]);
     let client = &mut server.connect();

@@ -160,8 +160,6 @@ impl Share {
     pub fn of(cx: &mut Context<'_>, wanted: Wanted) -> Share {
         let core = &mut *cx.core;
         if wanted.memory {
-            // The peak must not fall below what is shown now.
-            core.ledger.note_peak(core.allocated_bytes());
             core.scripting.collect_if_small();
         }
         let node = core.node.as_ref().map(|node| NodeShare {
@@ -302,6 +300,8 @@ impl<'a> Figures<'a> {
             startup_bytes: 0,
         };
         parts.into_iter().for_each(|part| figures.add(part.take()));
+        // The peak must not fall below what is shown now.
+        core.ledger.raise_peak(figures.allocated_bytes);
         figures
     }
 

@@ -368,6 +368,11 @@ impl Client {
         }
     }
 
+    /// Whether the other end is a node: a replica, the primary, or one side of a slot migration.
+    pub fn is_node(&self) -> bool {
+        self.is_replica || self.is_upstream || self.migration.is_some()
+    }
+
     /// Whether it listens to anything: in version 2 of the protocol it may then do little else.
     #[inline]
     pub fn is_listening(&self) -> bool {

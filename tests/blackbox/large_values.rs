@@ -118,3 +118,66 @@ fn a_blocking_command_that_need_not_block_is_answered_after_the_clients_last_byt
     stream.read_to_string(&mut replies).expect("the replies");
     assert_eq!(replies, "*2\r\n$7\r\n{d}list\r\n$7\r\nelement\r\n+OK\r\n");
 }
+
+/// Starts a snapshot, and sends requests whose first write cannot run before `CLIENT UNPAUSE`. Returns false if the
+/// snapshot was so fast that the write has run before the pause.
+fn hold_write(admin: &mut Client, writer: &mut Client, lines: &[&str]) -> bool {
+    admin.must(&format!("SADD {{b}}set {}", (0..100_000).map(|number| format!("n{number} ")).collect::<String>()));
+    admin.must("BGSAVE");
+    // The reply to PING shows that the node has read the requests behind it, too.
+    writer.send(&["PING"].iter().chain(lines).flat_map(|line| encode(&split_line(line))).collect::<Vec<u8>>());
+    assert_eq!(writer.read().raw, b"+PONG\r\n");
+    admin.must("CLIENT PAUSE 60000 WRITE");
+    admin.must("SISMEMBER {b}set new").integer() == 0
+}
+
+/// Calls `test` with an administrator and a writer on each core, until `hold_write` has succeeded in it.
+fn with_held_write(test: impl Fn(&mut Client, Client) -> bool) {
+    for place in 0..2 {
+        let is_held = || {
+            let (server, mut admin) = filled(false);
+            let writers = [(); 2].map(|()| server.connect());
+            test(&mut admin, writers.into_iter().nth(place).expect("one of two"))
+        };
+        assert!((0..20).any(|_| is_held()), "the write never waits");
+    }
+}
+
+/// Ends the pause. Returns when the snapshot has the set and all held writes are through.
+fn release(admin: &mut Client) {
+    admin.must("CLIENT UNPAUSE");
+    admin.must("SADD {b}set last");
+}
+
+#[test]
+fn a_killed_client_leaves_no_write_and_no_subscription() {
+    for lines in [&["SADD {b}set new", "SUBSCRIBE channel"][..], &["MULTI", "SADD {b}set new", "EXEC"]] {
+        with_held_write(|admin, mut writer| {
+            let id = writer.must("CLIENT ID").integer();
+            if !hold_write(admin, &mut writer, lines) {
+                return false;
+            }
+            admin.must(&format!("CLIENT KILL ID {id}"));
+            release(admin);
+            assert_eq!(admin.must("SISMEMBER {b}set new").integer(), 0, "{lines:?}");
+            assert!(holds_within(LIMIT, || admin.must("PUBLISH channel text").integer() == 0));
+            true
+        });
+    }
+}
+
+#[test]
+fn a_waiting_transaction_does_not_run_without_its_watches() {
+    with_held_write(|admin, mut writer| {
+        writer.must("WATCH watched");
+        if !hold_write(admin, &mut writer, &["MULTI", "SADD {b}set new", "EXEC"]) {
+            return false;
+        }
+        let clients_count = admin.info_number("connected_clients");
+        writer.reset();
+        assert!(holds_within(LIMIT, || admin.info_number("connected_clients") < clients_count));
+        release(admin);
+        assert_eq!(admin.must("SISMEMBER {b}set new").integer(), 0);
+        true
+    });
+}

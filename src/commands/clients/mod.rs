@@ -111,7 +111,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|pause",
         arity: Arity::AtLeast(3),
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::ABOUT_OWN_WRITES),
         since: "3.0.0",
         summary: "Lets clients wait for a time, all of them or those that write.",
         syntax: "timeout [WRITE | ALL]",
@@ -120,7 +120,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|unpause",
-        flags: ADMIN,
+        flags: ADMIN.and(Flags::ABOUT_OWN_WRITES),
         since: "6.2.0",
         summary: "Ends a pause.",
         complexity: "O(N) where N is the number of clients that wait",

@@ -105,7 +105,8 @@ const REPLICAOF: CommandSpec = CommandSpec {
         .and(Flags::NOSCRIPT)
         .and(Flags::STALE)
         .and(Flags::NO_ASYNC_LOADING)
-        .and(Flags::ABOUT_OWN_WRITES),
+        .and(Flags::ABOUT_OWN_WRITES)
+        .and(Flags::COMPLETES_FIRST),
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",

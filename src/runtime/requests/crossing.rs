@@ -125,6 +125,9 @@ impl Requests {
                 *reply = connection.take_messages_before(target.sequence);
             }
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
+        } else if matches!(call.command.spec().group, Group::PubSub | Group::Connection) {
+            // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
+            self.client_left(target.client);
         }
         self.finish(before, target, reply, None);
         self.carry_out_effects();
@@ -211,6 +214,7 @@ impl Requests {
                     self.forget_held(client);
                     self.core.client_left(client);
                 }
+                Message::ClientKilled(client) => self.drop_held(client),
                 Message::Slow { client, entry } => self.slow(client, *entry),
                 Message::Refused { client, refusal, client_line } => self.log_refusal(client, refusal, client_line),
                 Message::GatePaused { asker, gather } => self.gate_paused(asker, gather),

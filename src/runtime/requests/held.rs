@@ -9,10 +9,12 @@ use std::collections::VecDeque;
 
 use super::Requests;
 use super::door::Work;
+use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, SlotSet};
 use crate::engine::execute::Call;
 use crate::engine::spec::{CommandSpec, Flags};
+use crate::engine::transactions::Exec;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
 
@@ -24,6 +26,15 @@ pub(super) struct HeldRequests {
     awaits_snapshot: bool,
     /// Clients that have sent their last request meanwhile. Their blocking requests have not been tried yet.
     ended: Vec<ClientRef>,
+}
+
+impl HeldRequests {
+    fn execs_of(&mut self, client: ClientRef) -> impl Iterator<Item = &mut Exec> {
+        self.works.iter_mut().filter_map(move |work| match work {
+            Work::Exec { exec, .. } if exec.caller.client.id == client.id => Some(&mut **exec),
+            _ => None,
+        })
+    }
 }
 
 impl Requests {
@@ -125,13 +136,36 @@ impl Requests {
 
     /// A client has gone: what it has asked to be written is, and nobody hears the rest.
     pub(super) fn forget_held(&mut self, client: ClientRef) {
-        let held = self.held_requests.works.iter_mut().filter_map(|work| match work {
-            Work::Exec { exec, .. } => Some(exec),
-            _ => None,
-        });
-        let standing = self.features.slow_scripts.exec();
-        held.chain(standing).filter(|exec| exec.caller.client.id == client.id).for_each(|exec| exec.client_has_left());
+        for exec in self.held_requests.execs_of(client) {
+            // Its watches end now, so nothing would abort it.
+            if exec.watches {
+                exec.queue.clear();
+            }
+            exec.client_has_left();
+        }
+        let standing = self.features.slow_scripts.exec().filter(|exec| exec.caller.client.id == client.id);
+        standing.into_iter().for_each(|exec| exec.client_has_left());
         self.forget_held_calls(client, |spec| !spec.may_write() || spec.flags.has(Flags::BLOCKING));
+    }
+
+    /// A client of this core is killed. What it has waiting for a snapshot does not run, on any core.
+    pub(super) fn client_killed(&mut self, client: ClientRef) {
+        self.drop_held(client);
+        // The connection is not at hand while its input is being run.
+        if self.connection(client.index).is_none_or(|connection| connection.elsewhere_count() > 0) {
+            self.send_to_others(|| Message::ClientKilled(client));
+        }
+    }
+
+    /// Drops the held requests of a killed client during a snapshot. Shares stay, because other cores have done theirs.
+    ///
+    /// Writes that wait only for MIGRATE still run. Redis would run them, and only then read the CLIENT KILL.
+    pub(super) fn drop_held(&mut self, client: ClientRef) {
+        if !self.held_requests.awaits_snapshot {
+            return;
+        }
+        self.held_requests.execs_of(client).for_each(|exec| exec.queue.clear());
+        self.forget_held_calls(client, |_| true);
     }
 
     /// A client sends nothing more, and may still read: what it waits for may never come, and all else is answered.

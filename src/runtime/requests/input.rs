@@ -103,7 +103,7 @@ impl Requests {
         let Some(client) = self.core.clients.get(index as usize) else { return };
         let (who, is_blocked, is_postponed) = (client.caller(self.core.id).client, client.blocked, client.postponed);
         let has_footprint = client.has_footprint;
-        let is_node = client.is_replica || client.is_upstream || client.migration.is_some();
+        let is_node = client.is_node();
         let is_held = self.connection(index).is_some_and(|connection| connection.is_held());
         if is_node || !is_held {
             // The end of another node's connection counts at once, even if its requests wait.

@@ -131,6 +131,8 @@ pub enum Message {
     },
     /// This client has gone. The receiver forgets what it knows about it.
     ClientLeft(ClientRef),
+    /// This client was killed. The receiver drops its requests that wait for a snapshot.
+    ClientKilled(ClientRef),
     /// An entry of the slow log, for a client of the receiver.
     Slow {
         client: ClientRef,

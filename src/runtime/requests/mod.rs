@@ -308,6 +308,11 @@ impl Requests {
             // From now on no core takes an element for it (`NodeFacts::has_gone`).
             _ = shutdown(client.descriptor, Shutdown::Read);
         }
+        // What another node has sent counts as received, so it must run.
+        if reason == CloseReason::Killed && !client.is_node() {
+            let killed = client.caller(self.core.id).client;
+            self.client_killed(killed);
+        }
     }
 
     /// Returns the clients whose sockets must be shut down now. Clients that wait for their last reply stay in the

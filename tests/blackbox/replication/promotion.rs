@@ -245,3 +245,16 @@ fn a_change_of_role_keeps_clients_and_data() {
         check(&mut client, &[("GET k", "nil"), ("DBSIZE", ":100")]);
     }
 }
+
+#[test]
+fn a_write_right_behind_a_promotion_is_accepted() {
+    let primary = node(Kind::Slotcore, &[]);
+    let replica = node(Kind::Slotcore, &[]);
+    // One of these connections is not on core 0.
+    for mut client in [(); 3].map(|()| replica.connect()) {
+        follow(&replica, primary.port);
+        settle(&primary, &replica);
+        let replies = client.pipeline(&["REPLICAOF NO ONE", "SET key value"]);
+        assert_eq!(replies[1].to_string(), "+OK");
+    }
+}

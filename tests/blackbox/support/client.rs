@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
+use nix::sys::socket::{setsockopt, sockopt};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::reply::{self, Reply, Value};
@@ -61,6 +62,12 @@ impl Client {
             Stream::Tls(stream) => stream.sock.set_read_timeout(Some(limit)),
         }
         .expect("a read timeout can be set");
+    }
+
+    /// Ends a plain TCP connection with a reset, as the death of a proxy does.
+    pub fn reset(self) {
+        let at_once = nix::libc::linger { l_onoff: 1, l_linger: 0 };
+        setsockopt(&self.writer(), sockopt::Linger, &at_once).expect("lingering can be set");
     }
 
     /// A second handle for a thread that writes while this one reads.

@@ -39,6 +39,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             Happening::Created => publish(core, NotifyFlags::NEW, "new", db, &key),
             Happening::Event { class, event } => publish(core, class, event, db, &key),
             Happening::Stirred => core.blocked.key_changed(db, &key),
+            Happening::Lapsed => tracking::key_changed(core, db, &key),
         }
     }
 }

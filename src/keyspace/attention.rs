@@ -34,6 +34,8 @@ pub enum Happening {
     Event { class: u16, event: &'static str },
     /// The value is the same, but clients that wait for the key may get another answer now.
     Stirred,
+    /// An expired key was flushed or swapped. That is no change, but its readers have not heard of the expiry yet.
+    Lapsed,
 }
 
 /// Which happenings are noted whatever the key.

@@ -444,9 +444,9 @@ impl Keyspace {
             let hash = self.hasher.hash(key.bytes);
             let table = self.databases[db].table(key.slot.index());
             let found = table.and_then(|table| table.find(hash, key.bytes).map(|place| table.entry(place)));
-            let is_there = found.is_some_and(|entry| !entry.expiry().is_some_and(|expiry| self.is_due(expiry)));
-            if is_there && slot.is_none_or(|slot| slot == key.slot) {
-                self.attention.note(db, key.bytes, Happening::Changed);
+            if let Some(entry) = found.filter(|_| slot.is_none_or(|slot| slot == key.slot)) {
+                let is_due = entry.expiry().is_some_and(|expiry| self.is_due(expiry));
+                self.attention.note(db, key.bytes, if is_due { Happening::Lapsed } else { Happening::Changed });
             }
         }
     }

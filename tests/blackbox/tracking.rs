@@ -94,6 +94,19 @@ fn expiry_invalidates_too() {
 }
 
 #[test]
+fn an_expired_key_that_is_swapped_away_is_invalidated() {
+    let server = Server::slotcore(&["--enable-debug-command", "yes"]);
+    let (one, two) = (&mut server.connect(), &mut server.connect());
+    check(one, &[("HELLO 3", "..."), ("CLIENT TRACKING ON", "+OK"), ("DEBUG SET-ACTIVE-EXPIRE 0", "+OK")]);
+    // The clock stands still in a transaction, so the key is there when it is read.
+    one.pipeline(&["MULTI", "SET a 1 PX 30", "GET a", "EXEC"]);
+    check(two, &[("SELECT 2", "+OK"), ("SET clock 1 PX 31", "+OK")]);
+    assert!(holds_within(std::time::Duration::from_secs(10), || two.must("EXISTS clock").integer() == 0));
+    two.must("SWAPDB 0 1");
+    assert_eq!(invalidated(one), Some(vec!["a".into()]));
+}
+
+#[test]
 fn own_changes_count_unless_noloop() {
     on_both(|server| {
         let client = &mut server.connect();

@@ -6,12 +6,12 @@ use super::{Counted, all, skip};
 
 /// The compiler that the figures belong to.
 const RUSTC: &str = "rustc 1.95.";
-/// A request, with `#` for a number, and its instructions: built by `tools/test`, and with `--release`.
+/// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
     ("GET key:#", 8_010, 1_480),
     ("SET key:# vvvvvvvvvvvvvvvv", 8_780, 1_870),
     ("HSET hash field:# vvvvvvvvvvvvvvvv", 9_600, 2_280),
-    ("ZADD zset # member:#", 11_020, 3_400),
+    ("ZADD zset % member:#", 13_550, 3_400),
     ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 24_670, 11_040),
 ];
 const ALLOWED_PERCENT: u64 = 105;
@@ -33,7 +33,9 @@ fn requests_take_no_more_instructions_than_their_figures() {
         return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and CARGO_INCREMENTAL=0 or --release"));
     }
     let Some(mut node) = Counted::start(TEST, &["--hash-max-listpack-entries", "0"]) else { return };
-    let of = |line: &str, number: usize| line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT));
+    let of = |line: &str, number: usize| {
+        line.replace('#', &format!("{:012}", number * 7 % KEYS_COUNT)).replace('%', &(number * 7919 % 1009).to_string())
+    };
     all(&mut node.client, FIGURES.iter().flat_map(|(line, ..)| (0..KEYS_COUNT).map(|number| of(line, number))));
     let mut wrong = Vec::new();
     for (line, of_tests, of_release) in FIGURES {

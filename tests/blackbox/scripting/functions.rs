@@ -148,6 +148,28 @@ fn libraries_outlive_a_restart_in_snapshots_and_append_only_files() {
     }
 }
 
+/// Each library writes a line to the log when it is compiled.
+#[test]
+fn a_reload_and_a_full_synchronisation_compile_each_library_once() {
+    const COUNT: usize = 40;
+    let primary = Server::slotcore(&["--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0"]);
+    let source = &mut primary.connect();
+    for number in 0..COUNT {
+        let logs = "redis.log(redis.LOG_WARNING, 'compiled')";
+        let code = format!("#!lua name=l{number}\n{logs} redis.register_function('f{number}', function() end)");
+        assert_eq!(load(source, &code), format!("'l{number}'"));
+    }
+    source.must("DEBUG RELOAD");
+    let replica = Server::slotcore(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
+    let copy = &mut replica.connect();
+    assert!(holds_within(Duration::from_secs(60), || copy.info("master_link_status").as_deref() == Some("up")));
+    for (mut server, expected) in [(replica, COUNT), (primary, 2 * COUNT)] {
+        // The log is complete when the process has ended.
+        server.stop();
+        assert_eq!(server.log().lines().filter(|line| line.ends_with(" compiled")).count(), expected);
+    }
+}
+
 #[test]
 fn replicas_have_the_libraries_of_their_primary() {
     for (primary, replica) in

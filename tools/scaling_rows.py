@@ -148,8 +148,8 @@ ROWS = [
     Row("log", "ZRANDMEMBER zset -10 WITHSCORES"),
     Row("1", "ZSCAN zset 0 COUNT 10"),
     Row("1", "ZINTER 2 zset fewz"),
-    # Where the two begin to overlap is what counts here.
-    Row("n", "ZINTERCARD 2 zset otherz LIMIT 10"),
+    # The two have the same members, so it does not matter at which end a server begins.
+    Row("1", "ZINTERCARD 2 zset lex LIMIT 10"),
     Row("n", "ZRANGE zset 0 -1 WITHSCORES"),
     Row("n", "ZRANGESTORE out zset 0 -1"),
     Row("n", "ZREMRANGEBYRANK tmp 0 {half}", before="DEL tmp; COPY zset tmp"),

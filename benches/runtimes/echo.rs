@@ -1,7 +1,7 @@
 //! The same echo of RESP over glommio's executor and over slotcore's ring, each on one thread.
 //!
 //! `cargo bench --manifest-path benches/runtimes/Cargo.toml` starts both servers, lets redis-benchmark send `ECHO` to one
-//! after the other, and prints their CPU time per request. After `cargo update` it measures glommio's newest release.
+//! after the other, and prints their CPU time per request. Raise glommio's version in Cargo.toml to measure a newer release.
 
 #[path = "../../src/runtime/ring.rs"]
 #[allow(dead_code, unused_imports, reason = "an echo needs few of the ring's operations, and none of its tests")]

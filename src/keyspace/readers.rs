@@ -3,6 +3,7 @@
 //! They are in the keyspace so that a write finds them with the hash that it has, and so that they move to another core
 //! with their slot. No method takes longer for many keys than for few, unless it returns them.
 
+use hashbrown::hash_map::IntoValues;
 use hashbrown::hash_table::{Entry, IntoIter};
 use hashbrown::{HashMap, HashTable};
 
@@ -32,12 +33,41 @@ impl ReadKey {
     }
 }
 
+/// Clients by their ids, and how often each was added.
+#[derive(Default)]
+struct Tally(HashMap<u64, (ClientRef, usize)>);
+
+impl Tally {
+    /// Returns true if the client is new.
+    fn add(&mut self, client: ClientRef) -> bool {
+        let (_, count) = self.0.entry(client.id).or_insert((client, 0));
+        *count += 1;
+        *count == 1
+    }
+
+    /// Takes one `add` back. Returns true if it was the last one.
+    fn remove(&mut self, id: u64) -> bool {
+        let (_, count) = self.0.get_mut(&id).expect("every reader is counted");
+        *count -= 1;
+        let is_last = *count == 0;
+        if is_last {
+            self.0.remove(&id);
+            self.0.shrink_if_sparse();
+        }
+        is_last
+    }
+
+    fn clients(&self) -> impl Iterator<Item = ClientRef> {
+        self.0.values().map(|(client, _)| *client)
+    }
+}
+
 /// The keys of one slot that somebody has read.
 #[derive(Default)]
 pub(super) struct SlotReaders {
     keys: HashTable<ReadKey>,
-    /// Each reader by its id, with the number of its keys.
-    clients: HashMap<u64, (ClientRef, usize)>,
+    /// Each reader, counted once for each of its keys.
+    clients: Tally,
     pairs_count: usize,
     /// Where the search for a key to forget goes on.
     next_bucket: usize,
@@ -52,8 +82,11 @@ pub struct Readers {
     next_slot: usize,
     keys_count: usize,
     pairs_count: usize,
-    /// Forgotten keys whose memory is not free yet.
-    discarded: Vec<IntoIter<ReadKey>>,
+    /// Each reader, counted once for each of its slots.
+    clients: Tally,
+    /// Forgotten slots whose memory is not free yet, and the keys of the one that is being freed.
+    discarded: Vec<IntoValues<Slot, SlotReaders>>,
+    discarded_keys: IntoIter<ReadKey>,
 }
 
 impl Readers {
@@ -96,7 +129,9 @@ impl Readers {
             }
         };
         if read.readers.insert(client.id, client).is_none() {
-            slot.clients.entry(client.id).or_insert((client, 0)).1 += 1;
+            if slot.clients.add(client) {
+                self.clients.add(client);
+            }
             slot.pairs_count += 1;
             self.pairs_count += 1;
         }
@@ -134,13 +169,10 @@ impl Readers {
             return;
         }
         for id in read.readers.keys() {
-            let (_, keys_count) = slot.clients.get_mut(id).expect("every reader is counted");
-            *keys_count -= 1;
-            if *keys_count == 0 {
-                slot.clients.remove(id);
+            if slot.clients.remove(*id) {
+                self.clients.remove(*id);
             }
         }
-        slot.clients.shrink_if_sparse();
         if sparse::is_sparse(slot.keys.len(), size_of::<ReadKey>(), slot.keys.allocation_size()) {
             slot.keys.shrink_to(sparse::room_for(slot.keys.len()), |read| read.hash);
         }
@@ -151,6 +183,7 @@ impl Readers {
         self.by_slot.shrink_if_sparse();
         self.keys_count -= taken.keys.len();
         self.pairs_count -= taken.pairs_count;
+        taken.clients.clients().for_each(|client| _ = self.clients.remove(client.id));
         Some(taken)
     }
 
@@ -158,32 +191,34 @@ impl Readers {
         self.slots.insert(slot);
         self.keys_count += readers.keys.len();
         self.pairs_count += readers.pairs_count;
+        readers.clients.clients().for_each(|client| _ = self.clients.add(client));
         let before = self.by_slot.insert(slot, readers);
         assert!(before.is_none(), "a slot's keys are read on one core");
     }
 
     /// Forgets all keys, and returns each reader once.
     pub(super) fn discard_all(&mut self) -> Vec<ClientRef> {
-        let mut all = HashMap::new();
-        for slot in std::mem::take(&mut self.by_slot).into_values() {
-            all.extend(slot.clients.into_iter().map(|(id, (client, _))| (id, client)));
-            self.discarded.push(slot.keys.into_iter());
+        if !self.by_slot.is_empty() {
+            self.discarded.push(std::mem::take(&mut self.by_slot).into_values());
         }
         self.slots.clear();
         (self.keys_count, self.pairs_count) = (0, 0);
-        all.into_values().collect()
+        std::mem::take(&mut self.clients).clients().collect()
     }
 
     /// Frees up to `keys_max` keys that were discarded.
     pub(super) fn free_discarded(&mut self, mut keys_max: usize) {
-        while let Some(last) = self.discarded.last_mut() {
-            keys_max -= last.by_ref().take(keys_max).count();
-            if last.len() > 0 {
+        while let Some(slots) = self.discarded.last_mut() {
+            keys_max -= self.discarded_keys.by_ref().take(keys_max).count();
+            if self.discarded_keys.len() > 0 {
                 return;
             }
-            self.discarded.pop();
+            match slots.next() {
+                Some(slot) => self.discarded_keys = slot.keys.into_iter(),
+                None => _ = self.discarded.pop(),
+            }
         }
-        self.discarded = Vec::new();
+        (self.discarded, self.discarded_keys) = Default::default();
     }
 }
 
@@ -231,6 +266,7 @@ mod tests {
 
     use super::*;
     use crate::base::random::Random;
+    use crate::keyspace::{AccessPolicy, KeyspaceOptions};
 
     fn client(id: u64) -> ClientRef {
         ClientRef { id, ..ClientRef::default() }
@@ -283,6 +319,23 @@ mod tests {
             assert_eq!(readers.keys_count(), model.len());
             assert_eq!(readers.pairs_count(), model.values().map(BTreeSet::len).sum::<usize>());
         }
+    }
+
+    /// No key is removed or inserted: each entry stays at its address.
+    #[test]
+    fn a_slot_changes_its_core_without_a_step_for_its_keys() {
+        let options = || KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, 4], access: AccessPolicy::Lru };
+        let (mut from, mut to) = (Keyspace::new(options()), Keyspace::new(options()));
+        (0..3000).for_each(|number| from.add_reader(0, Key::new(&name(number)), client(number % 3)));
+        let slot = Key::new(&name(1)).slot;
+        let addresses = |keyspace: &Keyspace| -> Vec<*const ReadKey> {
+            keyspace.readers().by_slot[&slot].keys.iter().map(std::ptr::from_ref).collect()
+        };
+        let before = addresses(&from);
+        to.put_slots(from.take_slots(&[slot].into_iter().collect()));
+        assert_eq!((before.len(), from.readers().keys_count(), from.has_notes()), (1000, 2000, false));
+        assert_eq!(addresses(&to), before);
+        assert_eq!((ids(&from.take_all_readers()), to.take_all_readers()), ([0, 2].into(), vec![client(1)]));
     }
 
     #[test]

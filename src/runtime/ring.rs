@@ -25,7 +25,7 @@ use memmap2::MmapMut;
 pub const RECEIVE_BUFFER_BYTES: usize = 16 * 1024;
 /// Receive buffers of a core, a power of two. They are handed back within the turn that received them, so this
 /// bounds how many receives one enter can complete, not how many connections there are.
-const RECEIVE_BUFFERS_COUNT: u16 = 128;
+pub const RECEIVE_BUFFERS_COUNT: u16 = 128;
 const BUFFER_GROUP: u16 = 0;
 const SUBMISSION_ENTRIES: u32 = 1024;
 const COMPLETION_ENTRIES: u32 = 8192;

@@ -17,6 +17,7 @@
 //! slot, the request goes there through the `mesh`, and its reply comes back through `Connection::arrived`.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
@@ -31,7 +32,7 @@ use super::persistence::disk::Disk;
 use super::requests::Requests;
 use super::requests::features::{self, bus, files, key_moves, recording, replication, shutdown};
 use super::requests::message::Message;
-use super::ring::{ClientRing, Completion, Operation, Patience};
+use super::ring::{ClientRing, Completion, Operation, Patience, RECEIVE_BUFFERS_COUNT};
 use super::share::{Shares, Verdict};
 use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
@@ -50,6 +51,8 @@ const GOODBYE_MAX: Duration = Duration::from_secs(5);
 const GATHERED_BYTES: usize = 16 * 1024;
 /// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
 const TOLD_PER_TURN: usize = 512;
+/// Connections that get another chance at a receive buffer in one turn. The other buffers are for those that kept receiving.
+const RESUMED_PER_TURN: u16 = RECEIVE_BUFFERS_COUNT / 2;
 
 /// One core with everything that drives it.
 pub struct Worker {
@@ -60,6 +63,8 @@ pub struct Worker {
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
+    /// Connections whose receive has found no free buffer, in order. See [`Worker::resume_starved`].
+    starved: VecDeque<u32>,
     shares: Shares,
     /// Accepting clients has failed. The next tick tries again.
     entrance_is_stuck: bool,
@@ -97,6 +102,7 @@ impl Worker {
             entrance,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
+            starved: VecDeque::new(),
             shares: Shares::default(),
             entrance_is_stuck: false,
             sends_submitted: 0,
@@ -157,6 +163,7 @@ impl Worker {
         }
         memory_limit::enter_spared(&mut self.requests.core);
         self.adopt_connections();
+        self.resume_starved();
         self.close_connections();
         self.flush_connections();
         self.flush_bus();
@@ -164,7 +171,7 @@ impl Worker {
             self.requests.core.stats.turn_ends();
         }
         let held_back = self.requests.mesh.flush();
-        held_back || !self.completions.is_empty() || self.requests.has_more_to_do()
+        held_back || !self.completions.is_empty() || !self.starved.is_empty() || self.requests.has_more_to_do()
     }
 
     /// Whether anything except the nap timer has completed and waits for the next turn.
@@ -355,14 +362,23 @@ impl Worker {
         let Some(connection) = self.requests.connection(index) else { return };
         connection.receiving = false;
         match -completion.result {
-            // Either the core ran out of receive buffers, or it had stopped receiving from this client.
-            libc::ENOBUFS => self.resume_receiving(index),
+            libc::ENOBUFS => self.starved.push_back(index),
+            // The core had stopped receiving from this client.
             libc::ECANCELED => self.resume_receiving(index),
             0 => self.requests.peer_ended(index),
             _ if completion.result > 0 => self.resume_receiving(index),
             _ => self.requests.connection_broke(index),
         }
         self.finish_if_shut(index);
+    }
+
+    /// Lets some of the connections receive again that have found no buffer. If all did, most would fail again in each
+    /// turn, and the work would grow with the square of their number.
+    fn resume_starved(&mut self) {
+        for _ in 0..RESUMED_PER_TURN {
+            let Some(index) = self.starved.pop_front() else { return };
+            self.resume_receiving(index);
+        }
     }
 
     fn resume_receiving(&mut self, index: u32) {

@@ -11,7 +11,7 @@ use crate::base::slot::SlotSet;
 
 /// How far beyond the latest epoch that it knows of a source goes that takes slots back: a target that has claimed them, unheard,
 /// has used the next one after the latest that *it* knew of. Much less than elections go.
-const RECLAIM_BEYOND: u64 = 16;
+pub(super) const RECLAIM_BEYOND: u64 = 16;
 
 /// Why slots cannot be taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +50,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Takes an epoch beyond any with which another node can have claimed slots of this one unheard, as a failed node
-    /// may have. What this node writes from now on counts, unless it is replaced.
+    /// Takes an epoch beyond any that a failed node can have claimed slots of this one with: what this node writes from now on counts,
+    /// unless it is replaced.
     pub fn reclaim_slots(&mut self) {
         if self.state.myself().is_primary() {
             self.take_epoch(Epoch(self.state.current_epoch.0.saturating_add(RECLAIM_BEYOND)));

@@ -316,7 +316,7 @@ impl Machine {
         let before = self.state.owner(slot);
         let was_mine = before == Some(NodeIndex::MYSELF);
         if target != NodeIndex::MYSELF && before != Some(target) {
-            self.note_unheard(slot);
+            self.note_unheard(now, slot);
         }
         if !has_keys {
             self.state.migrating_to.remove(&slot);
@@ -343,9 +343,9 @@ impl Machine {
             // The slot has come by hand: a new epoch makes this node's claim the right one. Whoever has its vote may claim with that epoch.
             let has_voted = self.state.last_vote_epoch >= self.state.myself().config_epoch;
             let collides = self.state.node(source).config_epoch == self.state.myself().config_epoch;
-            if self.take_unheard(slot) {
+            if let Some(unheard) = self.unheard_epoch(slot).filter(|epoch| *epoch >= self.state.myself().config_epoch) {
                 // The source got the slot by an order whose epoch is not known here. This order must be the later one.
-                self.reclaim_slots();
+                self.claim_beyond(unheard);
             } else if has_voted || collides {
                 self.claim_beyond(Epoch(0));
             } else if self.bump_epoch() {

@@ -23,6 +23,10 @@ pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
     if part_ms > STANDSTILL_MIN_MS { part_ms } else { STANDSTILL_MIN_MS }
 }
 
+/// A node has answered one of several pings, and so long has passed since the last: the other answers are lost. A node
+/// that cannot write its nodes.conf drops packets.
+const LOST_AFTER_MS: u64 = 500;
+
 impl Machine {
     /// What is due ten times a second.
     pub fn tick(&mut self, now: Now) {
@@ -268,6 +272,13 @@ impl Machine {
     pub(super) fn ping(&mut self, now: Now, index: NodeIndex) {
         if !self.state.node(index).is_connected {
             return;
+        }
+        let contact = &self.state.node(index).contact;
+        if contact.ping_sent_ms.is_none()
+            && now.ms.saturating_sub(contact.pinged_ms) >= LOST_AFTER_MS
+            && let Some(link) = contact.link.and_then(|link| self.links.get_mut(&link))
+        {
+            link.unanswered_count = 0;
         }
         self.state.node_mut(index).note_ping(now);
         self.ask_for_granted(index);

@@ -211,7 +211,10 @@ impl Machine {
     /// Somebody thinks that this node does not know a primary's slots.
     pub(super) fn hear_update(&mut self, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
         let Some(index) = self.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
-        if self.state.node(index).config_epoch >= epoch {
+        let node = self.state.node(index);
+        // A claim of this node's slots may have been doubtful when it came first.
+        let is_open = node.is_primary() && self.state.myself().slots().is_some_and(|own| own.overlaps(slots));
+        if node.config_epoch > epoch || node.config_epoch == epoch && !is_open {
             return;
         }
         self.note_new_leader(now, index);

@@ -11,16 +11,18 @@
 //! the later epoch has the slot. Redis does not say that. If it has once left the slot out of its claims, it knows, and claims it by order.
 //!
 //! A slot may be leaving again when such a claim arrives. The claim may then be an old one that was delayed, or the end
-//! of the new move. This node asks the claimant, and believes its answer.
+//! of the new move. This node asks the claimant, unless it is Redis, and believes its answer.
 
 use hashbrown::HashMap;
 
 use super::super::message::{Extensions, OrderedSlots};
 use super::super::node::{Epoch, NodeIndex};
 use super::super::state::SlotOrder;
+use super::claims::RECLAIM_BEYOND;
 use super::{Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sparse::Sparse;
 
 /// Claims that are out of date come for so many node timeouts at most: by then whoever makes them has heard.
 const TIMEOUTS_MAX: u64 = 2;
@@ -36,8 +38,9 @@ pub(super) struct TakenSlots {
     /// The same from earlier ticks, with their times in milliseconds. They count for half a node timeout: by then a
     /// ping of the former owner has taken the slots back.
     assigned_before: Vec<(u64, SlotSet)>,
-    /// Slots that SETSLOT has given to other nodes, whose claims have not arrived yet.
-    unheard: SlotSet,
+    /// Slots that SETSLOT has given to other nodes, whose claims have not arrived yet. Each has the latest epoch that
+    /// was known then, and the time in milliseconds.
+    unheard: HashMap<Slot, (Epoch, u64)>,
     /// The primary in whose place this node was elected, until it says that it is a replica.
     replaced: Option<(HexId, u64)>,
     /// What other nodes say of theirs.
@@ -88,7 +91,7 @@ impl TakenSlots {
         self.by_order.clear();
         self.assigned = SlotSet::new();
         self.assigned_before.clear();
-        self.unheard = SlotSet::new();
+        self.unheard.clear();
         self.replaced = None;
     }
 }
@@ -101,18 +104,13 @@ impl Machine {
     }
 
     /// SETSLOT has given a slot to another node before that node's claim has arrived.
-    pub(super) fn note_unheard(&mut self, slot: Slot) {
-        self.taken.unheard.insert(slot);
+    pub(super) fn note_unheard(&mut self, now: Now, slot: Slot) {
+        self.taken.unheard.insert(slot, (self.state.current_epoch, now.ms));
     }
 
-    /// Whether the claim of the slot's last owner has not arrived. The caller then takes an epoch that beats all such
-    /// claims, so they are forgotten.
-    pub(super) fn take_unheard(&mut self, slot: Slot) -> bool {
-        let is_unheard = self.taken.unheard.contains(slot);
-        if is_unheard {
-            self.taken.unheard = SlotSet::new();
-        }
-        is_unheard
+    /// An epoch that the claim of the slot's last owner does not exceed, if that claim has not arrived.
+    pub(super) fn unheard_epoch(&self, slot: Slot) -> Option<Epoch> {
+        self.taken.unheard.get(&slot).map(|(known, _)| Epoch(known.0.saturating_add(RECLAIM_BEYOND - 1)))
     }
 
     /// Slots were assigned to this node, or released.
@@ -188,8 +186,8 @@ impl Machine {
     /// A primary claims these slots, and no others.
     pub(super) fn note_claimed(&mut self, claimant: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
         let node = self.state.node(claimant);
-        if let Some(own) = node.slots().filter(|_| !self.taken.unheard.is_empty()) {
-            self.taken.unheard = self.taken.unheard.without(&own.common(claimed));
+        if let Some(own) = node.slots() {
+            self.taken.unheard.retain(|slot, _| !own.contains(*slot) || !claimed.contains(*slot));
         }
         let left_out = self.taken.by_order.iter_mut().filter(|(slot, _)| !claimed.contains(**slot));
         // An earlier claim with the same epoch may still arrive on its other connection.
@@ -229,6 +227,8 @@ impl Machine {
     pub(super) fn forget_taken(&mut self, now: Now) {
         let since_ms = now.ms.saturating_sub(self.timeout_ms() * TIMEOUTS_MAX);
         self.taken.by_order.retain(|_, taken| taken.at_ms >= since_ms);
+        self.taken.unheard.retain(|_, (_, at_ms)| *at_ms >= since_ms);
+        self.taken.unheard.shrink_if_sparse();
         let assigned_since_ms = now.ms.saturating_sub(self.timeout_ms() / 2);
         self.taken.assigned_before.retain(|(at_ms, _)| *at_ms >= assigned_since_ms);
         if !self.taken.assigned.is_empty() {
@@ -241,7 +241,8 @@ impl Machine {
     pub(super) fn judge_claim(&self, slot: Slot, claimant: NodeIndex, epoch: Epoch) -> Claim {
         let node = self.state.node(claimant);
         if self.taken.replaced.is_some_and(|(id, _)| id == node.id) {
-            return Claim::Outdated;
+            let is_target = self.is_granted_to(slot, claimant) || self.state.migrating_to.get(&slot) == Some(&claimant);
+            return if is_target { Claim::Informed } else { Claim::Outdated };
         }
         let may_not_know = |taken: &Taken| {
             let is_former = match taken.from_shard {
@@ -254,7 +255,8 @@ impl Machine {
         if !self.taken.by_order.get(&slot).is_some_and(may_not_know) {
             Claim::Informed
         } else if self.is_granted(slot) || self.state.migrating_to.contains_key(&slot) {
-            Claim::Doubtful
+            // Redis does not defend a slot that it has just got. A new epoch of this node would take it back meanwhile.
+            if node.contact.is_kin { Claim::Doubtful } else { Claim::Informed }
         } else {
             Claim::Outdated
         }

@@ -232,6 +232,7 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it() {
     for (target, is_by_hand) in [(2, true), (2, false), (4, true), (4, false)] {
         for (answer, is_confirmed) in [(slots(&[7, 9]), true), (slots(&[9]), false)] {
             let (mut machine, [source, _]) = machine_with_a_taken_slot();
+            machine.state.node_mut(source).contact.is_kin = true;
             match is_by_hand {
                 true => machine.set_slot(NOW, slot, SetSlot::Migrating(id(target)), true).expect("it is its own"),
                 false => machine.note_grants(vec![Grant { target: id(target), slots: Box::new(slots(&[7])) }]),
@@ -244,6 +245,35 @@ fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it() {
             assert_eq!(machine.state.owner(slot) == Some(source), is_confirmed);
         }
     }
+}
+
+#[test]
+fn a_claim_that_cannot_be_confirmed_counts_in_the_end() {
+    let slot = Slot::new(7);
+    for is_kin in [false, true] {
+        let (mut machine, [source, _]) = machine_with_a_taken_slot();
+        machine.state.node_mut(source).contact.is_kin = is_kin;
+        machine.set_slot(NOW, slot, SetSlot::Migrating(id(2)), true).expect("it is its own");
+        machine.hear_update(NOW, id(2), Epoch(5), &slots(&[7, 9]));
+        assert_eq!(machine.state.owner(slot) == Some(source), !is_kin, "Redis is believed at once");
+        let later = Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW };
+        machine.tick(later);
+        machine.hear_update(later, id(2), Epoch(5), &slots(&[7, 9]));
+        assert_eq!(machine.state.owner(slot), Some(source));
+    }
+}
+
+#[test]
+fn a_replaced_primary_gets_only_the_slots_that_move_to_it() {
+    let mut machine = machine(&[2, 3]);
+    let replaced = machine.state.find(&id(2)).expect("known");
+    machine.order_slots(SlotOrder::Assign, &slots(&[7, 8]));
+    machine.note_replaced(NOW, replaced);
+    for (slot, target) in [(7, 2), (8, 3)] {
+        machine.set_slot(NOW, Slot::new(slot), SetSlot::Migrating(id(target)), true).expect("it is its own");
+    }
+    machine.take_claims(NOW, replaced, Epoch(5), &slots(&[7, 8]));
+    assert_eq!([7, 8].map(|slot| machine.state.owner(Slot::new(slot))), [Some(replaced), Some(NodeIndex::MYSELF)]);
 }
 
 /// DELSLOTS, ADDSLOTS and BUMPEPOCH, as `redis-cli --cluster fix` orders them. Whoever had the slot has taken a newer epoch a moment ago, and

@@ -48,6 +48,7 @@ mod requests;
 mod ring;
 mod send_queue;
 mod share;
+mod starved;
 pub mod supervisor;
 mod tick;
 mod transport;

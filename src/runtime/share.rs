@@ -72,6 +72,11 @@ impl Shares {
         Verdict::DeferAndStop
     }
 
+    /// Whether bytes of this connection were taken or deferred in this turn.
+    pub fn has_received(&self, connection: u32) -> bool {
+        self.seen.get(connection as usize).is_some_and(|seen| seen.turn == self.turn && seen.bytes > 0)
+    }
+
     /// Whether bytes of this connection wait for the next turn.
     pub fn is_behind(&self, connection: u32) -> bool {
         self.seen.get(connection as usize).is_some_and(|seen| seen.turn == self.turn && seen.deferred)

@@ -17,7 +17,6 @@
 //! slot, the request goes there through the `mesh`, and its reply comes back through `Connection::arrived`.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
@@ -32,8 +31,9 @@ use super::persistence::disk::Disk;
 use super::requests::Requests;
 use super::requests::features::{self, bus, files, key_moves, recording, replication, shutdown};
 use super::requests::message::Message;
-use super::ring::{ClientRing, Completion, Operation, Patience, RECEIVE_BUFFERS_COUNT};
+use super::ring::{ClientRing, Completion, Operation, Patience};
 use super::share::{Shares, Verdict};
+use super::starved::Starved;
 use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::core::Core;
@@ -51,8 +51,6 @@ const GOODBYE_MAX: Duration = Duration::from_secs(5);
 const GATHERED_BYTES: usize = 16 * 1024;
 /// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
 const TOLD_PER_TURN: usize = 512;
-/// Connections that get another chance at a receive buffer in one turn. The other buffers are for those that kept receiving.
-const RESUMED_PER_TURN: u16 = RECEIVE_BUFFERS_COUNT / 2;
 
 /// One core with everything that drives it.
 pub struct Worker {
@@ -63,8 +61,7 @@ pub struct Worker {
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
-    /// Connections whose receive has found no free buffer, in order. See [`Worker::resume_starved`].
-    starved: VecDeque<u32>,
+    starved: Starved,
     shares: Shares,
     /// Accepting clients has failed. The next tick tries again.
     entrance_is_stuck: bool,
@@ -102,7 +99,7 @@ impl Worker {
             entrance,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
-            starved: VecDeque::new(),
+            starved: Starved::default(),
             shares: Shares::default(),
             entrance_is_stuck: false,
             sends_submitted: 0,
@@ -171,7 +168,7 @@ impl Worker {
             self.requests.core.stats.turn_ends();
         }
         let held_back = self.requests.mesh.flush();
-        held_back || !self.completions.is_empty() || !self.starved.is_empty() || self.requests.has_more_to_do()
+        held_back || !self.completions.is_empty() || self.starved.is_active() || self.requests.has_more_to_do()
     }
 
     /// Whether anything except the nap timer has completed and waits for the next turn.
@@ -362,22 +359,30 @@ impl Worker {
         let Some(connection) = self.requests.connection(index) else { return };
         connection.receiving = false;
         match -completion.result {
-            libc::ENOBUFS => self.starved.push_back(index),
+            libc::ENOBUFS if self.shares.has_received(index) => self.starved.add(index),
+            libc::ENOBUFS => self.starved.add_refused(index),
             // The core had stopped receiving from this client.
-            libc::ECANCELED => self.resume_receiving(index),
+            libc::ECANCELED => self.resume_in_turn(index),
             0 => self.requests.peer_ended(index),
-            _ if completion.result > 0 => self.resume_receiving(index),
+            _ if completion.result > 0 => self.resume_in_turn(index),
             _ => self.requests.connection_broke(index),
         }
         self.finish_if_shut(index);
     }
 
-    /// Lets some of the connections receive again that have found no buffer. If all did, most would fail again in each
-    /// turn, and the work would grow with the square of their number.
+    /// Lets the next connections that wait for buffers receive again.
     fn resume_starved(&mut self) {
-        for _ in 0..RESUMED_PER_TURN {
-            let Some(index) = self.starved.pop_front() else { return };
+        if self.starved.is_active() {
+            self.starved.take_next().into_iter().for_each(|index| self.resume_receiving(index));
+        }
+    }
+
+    /// Lets a connection receive again, but not before those that wait for buffers.
+    fn resume_in_turn(&mut self, index: u32) {
+        if !self.starved.is_active() {
             self.resume_receiving(index);
+        } else if self.requests.connection(index).is_some_and(|connection| !connection.receiving) {
+            self.starved.add(index);
         }
     }
 
@@ -443,7 +448,7 @@ impl Worker {
             }
         }
         while let Some(index) = self.requests.resumed.pop() {
-            self.resume_receiving(index);
+            self.resume_in_turn(index);
         }
         while let Some(index) = self.requests.held.pop() {
             if self.requests.connection(index).is_some_and(|c| c.receiving) {

@@ -1,6 +1,9 @@
 //! Limits that protect the server: connections, idle time, buffers, where it listens.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
 
 use crate::support::client::{encode, split_line};
 use crate::support::server::cores;
@@ -233,6 +236,33 @@ fn five_hundred_connections_at_once_are_served() {
             assert_eq!(client.cmd(&["GET", &key]).text(), ((number + 250) % 500).to_string());
         }
     });
+}
+
+#[test]
+fn clients_that_send_without_a_pause_do_not_keep_others_from_being_read() {
+    // Eight of them can hold all receive buffers of a core.
+    const SENDERS_COUNT: usize = 16;
+    let server = Server::slotcore(&["--cores", "1"]);
+    let (client, end) = (&mut server.connect(), Instant::now() + Duration::from_secs(100));
+    let are_all_served = std::thread::scope(|scope| {
+        for number in 0..SENDERS_COUNT {
+            let mut sender = server.connect().writer();
+            let requests = encode(&["INCR", &format!("count:{number}")]).repeat(30_000);
+            sender.write_all(b"CLIENT REPLY OFF\r\n").expect("the request is sent");
+            scope.spawn(move || while Instant::now() < end && sender.write_all(&requests).is_ok() {});
+        }
+        // Counts the senders of which 10,000 requests have run.
+        let served = "local count = 0 for _, key in ipairs(redis.call('KEYS', '*')) do \
+                      if redis.call('STRLEN', key) > 4 then count = count + 1 end end return count";
+        let is_done = holds_within(Duration::from_secs(60), || {
+            client.send(&encode(&["EVAL", served, "0"]));
+            client.try_read().is_ok_and(|reply| reply.integer() == SENDERS_COUNT as i64)
+        });
+        // This ends the senders.
+        server.signal(Signal::SIGKILL);
+        is_done
+    });
+    assert!(are_all_served);
 }
 
 #[test]

@@ -188,9 +188,12 @@ fn writes_of_a_failed_import_do_not_run_when_the_key_has_arrived() {
     link.must_get(&["RESTORE-ASKING"]);
     // The slot leaves. On its way back the key waits for MIGRATE, until the move is given up.
     assert_eq!(moves(home, away, 0, 0), "success");
-    client.must("CONFIG SET repl-timeout 1");
     begin_move(away, home, 0, 0);
-    assert!(holds_within(LIMIT, || last_job(away, "state") == "failed" && last_job(home, "state") == "failed"));
+    assert!(holds_within(LIMIT, || last_job(away, "state") == "replicating"));
+    // The source falls silent. As long as it says each second that it is there, the timeout comes only by chance.
+    away.connect().must("CLUSTER CANCELSLOTMIGRATIONS");
+    client.must("CONFIG SET repl-timeout 1");
+    assert!(holds_within(LIMIT, || last_job(home, "state") == "failed"));
     link.send("+OK\r\n+OK\r\n");
     assert!(mover.read().to_string().starts_with("-IOERR"), "the slot's new owner has the key, too");
     assert_eq!(client.must("CLUSTER COUNTKEYSINSLOT 0").integer(), 0);

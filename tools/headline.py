@@ -1,4 +1,4 @@
-"""The figures of docs/performance.md in one table: `tools/bench --only headline --rounds 5`, about 15 minutes.
+"""The figures of docs/performance.md in one table: `tools/bench --only headline --rounds 5`, about 20 minutes.
 
 Each row is measured on all servers, one after the other, and their order turns from round to round. A ratio is taken within a round. The
 table has the median ratio to redis-server with the lowest and the highest one, and the median ratio to valkey-server if .venv has one.

@@ -450,9 +450,11 @@ fn redis_benchmark_goes_on_by_base_ports() {
     let words = format!("--cluster -p {} -c 8 -n 4000 -r 1000 -q -t set,get", one.port);
     let output = Command::new("redis-benchmark").args(words.split(' ')).output().expect("redis-benchmark runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    // The node that answers faster gets more of the requests.
+    let commands: f64 = [&one, &other].iter().flat_map(|server| of_cores(&mut server.connect(), "commands")).sum();
+    assert!(commands >= 8000.0, "{commands} commands");
     for server in [&one, &other] {
-        let commands: f64 = of_cores(&mut server.connect(), "commands").into_iter().sum();
-        assert!(commands > 3000.0, "{commands} commands");
+        assert!(server.connect().must("DBSIZE").integer() > 0, "a node has got no key");
     }
 }
 

@@ -23,7 +23,7 @@ pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
     if part_ms > STANDSTILL_MIN_MS { part_ms } else { STANDSTILL_MIN_MS }
 }
 
-/// A node has answered one of several pings, and so long has passed since the last: the other answers are lost. A node
+/// A node has answered one of several pings, and no ping or pong has followed for so long: the other answers are lost. A node
 /// that cannot write its nodes.conf drops packets.
 const LOST_AFTER_MS: u64 = 500;
 
@@ -275,7 +275,7 @@ impl Machine {
         }
         let contact = &self.state.node(index).contact;
         if contact.ping_sent_ms.is_none()
-            && now.ms.saturating_sub(contact.pinged_ms) >= LOST_AFTER_MS
+            && now.ms.saturating_sub(contact.pinged_ms.max(contact.pong_ms)) >= LOST_AFTER_MS
             && let Some(link) = contact.link.and_then(|link| self.links.get_mut(&link))
         {
             link.unanswered_count = 0;

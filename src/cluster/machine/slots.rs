@@ -212,9 +212,17 @@ impl Machine {
     pub(super) fn hear_update(&mut self, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
         let Some(index) = self.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
         let node = self.state.node(index);
-        // A claim of this node's slots may have been doubtful when it came first.
-        let is_open = node.is_primary() && self.state.myself().slots().is_some_and(|own| own.overlaps(slots));
-        if node.config_epoch > epoch || node.config_epoch == epoch && !is_open {
+        if node.config_epoch == epoch && node.is_primary() {
+            // Its claims are known. Only those that were doubtful are judged again.
+            let doubted = self.doubted_slots(id);
+            if doubted.overlaps(slots) {
+                let is_claimed = |slot: &Slot| doubted.contains(*slot) || self.state.owner(*slot) == Some(index);
+                let claimed: SlotSet = slots.iter().filter(is_claimed).collect();
+                self.take_claims(now, index, epoch, &claimed);
+            }
+            return;
+        }
+        if node.config_epoch >= epoch {
             return;
         }
         self.note_new_leader(now, index);

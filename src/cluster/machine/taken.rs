@@ -41,6 +41,8 @@ pub(super) struct TakenSlots {
     /// Slots that SETSLOT has given to other nodes, whose claims have not arrived yet. Each has the latest epoch that
     /// was known then, and the time in milliseconds.
     unheard: HashMap<Slot, (Epoch, u64)>,
+    /// Slots with a doubtful claim, each with its claimant. It was sent a ping, and has not answered yet.
+    asked: HashMap<Slot, HexId>,
     /// The primary in whose place this node was elected, until it says that it is a replica.
     replaced: Option<(HexId, u64)>,
     /// What other nodes say of theirs.
@@ -55,13 +57,11 @@ struct Taken {
     epoch: Epoch,
     /// The last primary of that shard that has shown that it knows. Its claims count from this epoch on.
     informed: Option<(HexId, Epoch)>,
-    /// The node whose claim is doubtful. It was sent a ping.
-    asked: Option<HexId>,
 }
 
 impl Taken {
     fn new(from_shard: Option<HexId>, now: Now, epoch: Epoch) -> Taken {
-        Taken { from_shard, at_ms: now.ms, epoch, informed: None, asked: None }
+        Taken { from_shard, at_ms: now.ms, epoch, informed: None }
     }
 
     fn is_informed(&self, claimant: HexId, epoch: Epoch) -> bool {
@@ -92,6 +92,7 @@ impl TakenSlots {
         self.assigned = SlotSet::new();
         self.assigned_before.clear();
         self.unheard.clear();
+        self.asked.clear();
         self.replaced = None;
     }
 }
@@ -142,6 +143,7 @@ impl Machine {
 
     pub(super) fn forget_ordered(&mut self, slot: Slot) {
         self.taken.by_order.remove(&slot);
+        self.taken.asked.remove(&slot);
         _ = self.taken.assigned.remove(slot);
         self.taken.assigned_before.iter_mut().for_each(|(_, slots)| _ = slots.remove(slot));
     }
@@ -199,14 +201,19 @@ impl Machine {
     /// A claim is doubtful. Returns whether the claimant has yet to be asked.
     pub(super) fn note_doubt(&mut self, slot: Slot, claimant: NodeIndex) -> bool {
         let id = self.state.node(claimant).id;
-        self.taken.by_order.get_mut(&slot).is_some_and(|taken| taken.asked.replace(id) != Some(id))
+        self.taken.asked.insert(slot, id) != Some(id)
+    }
+
+    /// The slots whose claim by this node is doubtful.
+    pub(super) fn doubted_slots(&self, claimant: HexId) -> SlotSet {
+        self.taken.asked.iter().filter(|(_, asked)| **asked == claimant).map(|(slot, _)| *slot).collect()
     }
 
     /// A node has answered the last ping that it was sent. So it has made these claims after any doubt arose.
     pub(super) fn note_answer(&mut self, sender: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
         let id = self.state.node(sender).id;
-        for (slot, taken) in &mut self.taken.by_order {
-            if taken.asked.take_if(|asked| *asked == id).is_some() && claimed.contains(*slot) {
+        for (slot, _) in self.taken.asked.extract_if(|_, asked| *asked == id) {
+            if let Some(taken) = self.taken.by_order.get_mut(&slot).filter(|_| claimed.contains(slot)) {
                 taken.note_informed(id, epoch);
             }
         }

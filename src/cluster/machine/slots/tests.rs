@@ -263,6 +263,16 @@ fn a_claim_that_cannot_be_confirmed_counts_in_the_end() {
     }
 }
 
+/// The third node was told by SETSLOT alone that the slot has another owner.
+#[test]
+fn an_update_with_a_known_epoch_takes_no_slot() {
+    let mut machine = machine(&[2]);
+    machine.order_slots(SlotOrder::Assign, &slots(&[7]));
+    machine.hear_update(NOW, id(2), Epoch(5), &slots(&[9]));
+    machine.hear_update(NOW, id(2), Epoch(5), &slots(&[7, 9]));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
+}
+
 #[test]
 fn a_replaced_primary_gets_only_the_slots_that_move_to_it() {
     let mut machine = machine(&[2, 3]);

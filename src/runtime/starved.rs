@@ -6,7 +6,10 @@
 
 use std::collections::VecDeque;
 
+use hashbrown::HashSet;
+
 use super::ring::RECEIVE_BUFFERS_COUNT;
+use crate::base::sparse::Sparse;
 
 /// Connections that try in one turn. The other buffers are for those whose receives have not ended.
 const TRIED_MAX: usize = RECEIVE_BUFFERS_COUNT as usize / 2;
@@ -19,6 +22,8 @@ pub struct Starved {
     tried: Vec<u32>,
     /// Those of them that have got nothing. They keep their places.
     refused: Vec<u32>,
+    /// All that are waiting or refused. None is in line twice.
+    in_line: HashSet<u32>,
 }
 
 impl Starved {
@@ -28,20 +33,28 @@ impl Starved {
         !self.waiting.is_empty() || !self.tried.is_empty()
     }
 
-    /// Adds a connection at the end of the line.
+    /// Adds a connection at the end of the line, unless it has a place.
     pub fn add(&mut self, index: u32) {
-        self.waiting.push_back(index);
+        if self.in_line.insert(index) {
+            self.waiting.push_back(index);
+        }
     }
 
     /// Adds a connection that has found no buffer and has received nothing in this turn.
     pub fn add_refused(&mut self, index: u32) {
-        if self.tried.contains(&index) { self.refused.push(index) } else { self.add(index) }
+        if !self.tried.contains(&index) {
+            self.add(index);
+        } else if self.in_line.insert(index) {
+            self.refused.push(index);
+        }
     }
 
     /// Takes the connections that try in this turn.
     pub fn take_next(&mut self) -> Vec<u32> {
         let count = TRIED_MAX.saturating_sub(self.refused.len()).min(self.waiting.len());
         self.tried = self.refused.drain(..).chain(self.waiting.drain(..count)).collect();
+        self.tried.iter().for_each(|index| _ = self.in_line.remove(index));
+        self.in_line.shrink_if_sparse();
         self.tried.clone()
     }
 }
@@ -64,5 +77,12 @@ mod tests {
         }
         while !starved.take_next().is_empty() {}
         assert!(!starved.is_active());
+    }
+
+    #[test]
+    fn no_connection_is_in_line_twice() {
+        let mut starved = Starved::default();
+        (0..1000).for_each(|number| starved.add(number % 3));
+        assert_eq!(starved.take_next(), [0, 1, 2]);
     }
 }

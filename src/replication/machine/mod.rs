@@ -32,6 +32,8 @@ use crate::config::{Config, Primary};
 pub enum Closing {
     /// The other node must come again, or is not wanted any more.
     Obsolete,
+    /// It has asked only for a snapshot, and was sent all of it.
+    Done,
     /// It has not got its snapshot.
     Failed,
     /// Nothing has come for `repl-timeout`.

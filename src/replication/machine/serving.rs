@@ -197,9 +197,13 @@ impl Serving {
     /// A replica was sent the whole file. It reads the log from now on, whatever the others do.
     pub fn file_is_sent(&mut self, cx: &mut Context<'_>, client_id: u64) {
         let Some(replica) = cx.books.replicas.get_mut(client_id) else { return };
-        replica.heard = cx.clock.unix();
-        go_online(replica);
-        cx.actions.push(Action::TellOpenSlots);
+        if replica.facts.rdb_only {
+            close_after_snapshot(cx, client_id);
+        } else {
+            replica.heard = cx.clock.unix();
+            go_online(replica);
+            cx.actions.push(Action::TellOpenSlots);
+        }
         replicas_changed(cx);
     }
 
@@ -248,6 +252,10 @@ impl Serving {
     }
 
     fn stream_is_sent(&mut self, cx: &mut Context<'_>) {
+        let done = cx.books.replicas.in_state(ReplicaState::Receives).filter(|replica| replica.facts.rdb_only);
+        for client_id in done.map(|replica| replica.client.id).collect::<Vec<_>>() {
+            close_after_snapshot(cx, client_id);
+        }
         let confirmed = std::mem::take(&mut self.confirmed);
         for replica in cx.books.replicas.list.iter_mut().filter(|replica| replica.state == ReplicaState::Receives) {
             (replica.state, replica.heard) = (ReplicaState::HasSnapshot, cx.clock.unix());
@@ -276,7 +284,7 @@ pub fn feed(books: &mut Replication, backlog_bytes: u64, outputs: &mut impl Outp
     let Replication { log, replicas, .. } = books;
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
-        if replica.state == ReplicaState::Online && !replica.facts.rdb_only {
+        if replica.state == ReplicaState::Online {
             for piece in log.pieces_from(replica.place) {
                 let piece = piece.get(..WINDOW_BYTES.saturating_sub(unsent_bytes)).unwrap_or(piece);
                 if piece.is_empty() {
@@ -311,7 +319,7 @@ fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncReque
     let (history, log) = (&books.history, &books.log);
     let (second, second_end) = history.second();
     match (id, *place) {
-        _ if id_text == b"?" => tracing::info!("Full resync requested by replica {name}"),
+        _ if id_text == b"?" || replica.facts.rdb_only => tracing::info!("Full resync requested by replica {name}"),
         (Some(id), Some(place)) if history.knows(id, place) && log.reaches_back_to(place) => {
             tracing::info!(
                 "Partial resynchronization request from {name} accepted. Sending {} bytes of backlog starting from offset \
@@ -372,6 +380,15 @@ fn give_unwanted_log_up(cx: &mut Context<'_>) {
 fn replicas_changed(cx: &mut Context<'_>) {
     cx.tell_counts();
     cx.actions.extend([Action::ReplicasChanged, Action::PublishRole]);
+}
+
+/// Closes the link of a client that has asked only for a snapshot (`REPLCONF rdb-only 1`) and was sent all of it. Such a
+/// client is never online, so neither WAIT nor `min-replicas-to-write` counts it.
+fn close_after_snapshot(cx: &mut Context<'_>, client_id: u64) {
+    if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.unix()) {
+        tracing::info!("Snapshot sent to {}, which has asked for nothing else. Closing the link.", replica.name());
+        cx.actions.push(Action::Close(replica.client, Closing::Done));
+    }
 }
 
 /// The replica reads the log from now on.

@@ -348,3 +348,30 @@ fn the_stream_follows_for_a_replica_that_asks_for_a_snapshot_without_keys() {
     primary.connect().must("SET k v");
     assert!(std::iter::repeat_with(|| link.news()).take(2).any(|words| words[0] == b"SET"));
 }
+
+/// As backup and copying tools do. Such a client holds no copy that WAIT or `min-replicas-to-write` could count on.
+#[test]
+fn a_client_that_asks_only_for_a_snapshot_gets_all_of_it_and_is_disconnected() {
+    let primary = node(Kind::Slotcore, &[]);
+    let mut client = primary.connect();
+    client.must("SET fruit pear");
+    let (replica, id, offset) = attach(&primary, "capa eof capa psync2");
+    drop(replica);
+    let has_none = || Info::of(&primary).number("connected_slaves") == 0;
+    assert!(holds_within(SYNC_LIMIT, has_none));
+    for capability in ["eof", "psync2"] {
+        // The last request could continue without a snapshot.
+        for request in ["SYNC", "PSYNC ? -1", &format!("PSYNC {id} {}", offset + 1)] {
+            let mut link = Link::to(&primary);
+            link.send(format!("REPLCONF rdb-only 1 capa {capability}\r\n{request}\r\n").as_bytes());
+            let length = std::iter::repeat_with(|| link.line()).find(|line| line.starts_with('$')).expect("a length");
+            let file = match length.strip_prefix("$EOF:") {
+                Some(mark) => link.take_until(mark.as_bytes()),
+                None => link.take(length[1..].parse().expect("a length")),
+            };
+            assert!(file.windows(4).any(|bytes| bytes == b"pear"), "{capability}, {request}");
+            assert!(link.value().is_none(), "{capability}, {request}: the link ends after the snapshot");
+            assert!(has_none(), "{capability}, {request}");
+        }
+    }
+}

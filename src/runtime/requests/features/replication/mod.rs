@@ -178,6 +178,7 @@ fn carry_out(requests: &mut Requests, action: Action) {
             requests.answer(ReplyTarget { client, sequence }, reply);
         }
         Action::Close(client, Closing::Obsolete) => requests.close(client.index, CloseReason::Killed),
+        Action::Close(client, Closing::Done) => requests.close(client.index, CloseReason::AfterReply),
         Action::Close(client, Closing::Failed) => requests.close(client.index, CloseReason::Peer),
         Action::Close(client, Closing::Silent) => requests.close(client.index, CloseReason::Timeout),
         Action::PublishRole => publish_role(requests),

@@ -71,6 +71,11 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// Whether this operation is submitted with `ClientRing::watch`.
+    const fn is_watch(self) -> bool {
+        matches!(self, Operation::Bell | Operation::Signal)
+    }
+
     const fn encode(self) -> u64 {
         let (kind, index) = match self {
             Operation::Accept => (1u64, 0),
@@ -129,7 +134,7 @@ pub struct Completion {
     pub result: i32,
     /// The receive buffer that the bytes lie in, if any; goes back with `recycle`.
     pub buffer: Option<u16>,
-    /// A multishot operation goes on; without it, it has to be submitted again.
+    /// A multishot operation goes on; without it, a receive has to be submitted again.
     pub more: bool,
 }
 
@@ -158,6 +163,8 @@ pub struct ClientRing {
     /// Entries that have found no room in the submission queue, in their order.
     waiting: VecDeque<squeue::Entry>,
     buffers: ReceiveBuffers,
+    /// The descriptors given to `watch`, so that `reap` can renew their polls.
+    watched: Vec<(Operation, RawFd)>,
     tick: Box<Timespec>,
     nap: Box<Timespec>,
     deadline: Box<Timespec>,
@@ -182,6 +189,7 @@ impl ClientRing {
             ring,
             waiting: VecDeque::new(),
             buffers,
+            watched: Vec::new(),
             tick: timer(),
             nap: timer(),
             deadline: timer(),
@@ -278,8 +286,16 @@ impl ClientRing {
         self.push(entry.build().user_data(Operation::Cancel.encode()));
     }
 
-    /// Completes with `operation` each time `fd` becomes readable.
+    /// Completes with `operation` each time `fd` becomes readable. `fd` must stay open as long as the ring is used.
+    ///
+    /// The kernel ends a multishot poll whose completion finds the queue full. `reap` then submits it again.
     pub fn watch(&mut self, operation: Operation, fd: RawFd) {
+        assert!(operation.is_watch());
+        self.watched.push((operation, fd));
+        self.submit_watch(operation, fd);
+    }
+
+    fn submit_watch(&mut self, operation: Operation, fd: RawFd) {
         let entry = opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32).multi(true);
         self.push(entry.build().user_data(operation.encode()));
     }
@@ -353,13 +369,26 @@ impl ClientRing {
 
     /// Moves what has completed into `into`.
     pub fn reap(&mut self, into: &mut Vec<Completion>) {
+        let first = into.len();
+        let mut has_watch_ended = false;
         for entry in self.ring.completion() {
-            into.push(Completion {
-                operation: Operation::decode(entry.user_data()),
-                result: entry.result(),
-                buffer: cqueue::buffer_select(entry.flags()),
-                more: cqueue::more(entry.flags()),
-            });
+            let (operation, more) = (Operation::decode(entry.user_data()), cqueue::more(entry.flags()));
+            has_watch_ended |= !more && operation.is_watch();
+            let buffer = cqueue::buffer_select(entry.flags());
+            into.push(Completion { operation, result: entry.result(), buffer, more });
+        }
+        if has_watch_ended {
+            self.renew_watches(&into[first..]);
+        }
+    }
+
+    /// Submits each poll of `watch` again that has its last completion among `completions`.
+    #[cold]
+    fn renew_watches(&mut self, completions: &[Completion]) {
+        for (operation, fd) in self.watched.clone() {
+            if completions.iter().any(|completion| completion.operation == operation && !completion.more) {
+                self.submit_watch(operation, fd);
+            }
         }
     }
 
@@ -442,7 +471,7 @@ impl AsRawFd for ClientRing {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
     use super::*;
@@ -457,6 +486,25 @@ mod tests {
             ring.reap(&mut seen);
         }
         seen
+    }
+
+    #[test]
+    fn a_watch_outlives_a_full_completion_queue() {
+        for operation in [Operation::Bell, Operation::Signal] {
+            let mut ring = ClientRing::new().unwrap();
+            let (mut ours, mut theirs) = UnixStream::pair().unwrap();
+            ring.watch(operation, ours.as_raw_fd());
+            (0..COMPLETION_ENTRIES).for_each(|_| ring.complete(Operation::Cancel));
+            ring.enter(0).unwrap();
+            theirs.write_all(b"1").unwrap();
+            ring.enter(0).unwrap();
+            let seen = until(&mut ring, |one| one.operation == operation);
+            assert!(seen.iter().any(|one| one.operation == operation && !one.more), "the queue was not full");
+            ours.read_exact(&mut [0]).unwrap();
+            ring.enter(0).unwrap();
+            theirs.write_all(b"2").unwrap();
+            until(&mut ring, |one| one.operation == operation);
+        }
     }
 
     #[test]

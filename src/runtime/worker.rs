@@ -230,11 +230,6 @@ impl Worker {
             Operation::PeerEnded(index) => self.ring.cancel(Operation::Receive(index)),
             Operation::Send(index) => self.sent(index, completion.result),
             Operation::Accept => self.let_in(),
-            Operation::Bell => {
-                if !completion.more {
-                    self.ring.watch(Operation::Bell, self.requests.mesh.bell_descriptor());
-                }
-            }
             Operation::Tick => {
                 self.arm_tick();
                 if std::mem::take(&mut self.entrance_is_stuck) {
@@ -269,7 +264,8 @@ impl Worker {
             Operation::MoveWrite(link) if completion.result != -libc::ECANCELED => {
                 key_moves::writable(&mut self.requests, link)
             }
-            Operation::Nap
+            Operation::Bell
+            | Operation::Nap
             | Operation::Cancel
             | Operation::BusRead(_)
             | Operation::BusWrite(_)

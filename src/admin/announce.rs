@@ -7,6 +7,7 @@
 //! nodes of that project alone.
 
 use std::io::{self, Read, Write};
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -100,7 +101,7 @@ fn credentials() -> Result<Credentials, String> {
 fn read(given: &ArgMatches) -> Result<Task, String> {
     let value = |name| given.get_one::<String>(name).cloned();
     let ip = value("ip").unwrap_or_else(|| std::env::var(IP_VARIABLE).unwrap_or_default());
-    if !ip.is_empty() && ip.parse::<std::net::IpAddr>().is_err() {
+    if !ip.is_empty() && ip.parse::<IpAddr>().is_err() {
         return Err(format!("'{ip}' is no IP address; nodes can announce nothing else"));
     }
     let socket = value("socket").unwrap_or_default().into();
@@ -200,19 +201,36 @@ fn id_in(mounts: &str) -> Option<&str> {
 fn read_container(container: &Value, networks: &[String], ip: &str) -> Option<Published> {
     let inside: u16 = text(at(at(container, "Labels")?, LABEL)?)?.parse().ok()?;
     let ports = array(at(container, "Ports")?);
-    let public = |private: u16| {
-        // An engine with IPv6 lists a port twice, and may give each another number.
-        let is_v4 = |port: &&Value| at(port, "IP").and_then(text).is_none_or(|ip| !ip.contains(':'));
-        let leads_there = |port: &&Value| at(port, "PrivatePort").and_then(number) == Some(private);
-        ports.iter().filter(is_v4).filter(leads_there).find_map(|port| number(at(port, "PublicPort")?))
-    };
-    let (port, bus_port) = (public(inside)?, public(inside.checked_add(BUS_PORT_OFFSET)?)?);
     let all = object(at(at(container, "NetworkSettings")?, "Networks")?)?;
     let (_, network) = all.iter().find(|(name, _)| networks.contains(name)).or_else(|| all.iter().next())?;
     let known = |name: &str| text(at(network, name)?).filter(|text| !text.is_empty()).map(str::to_owned);
-    let node = HostPort { host: known("IPAddress")?, port: inside };
-    let ip = if ip.is_empty() { known("Gateway")? } else { ip.to_owned() };
+    let node = HostPort { host: known("IPAddress").or_else(|| known("GlobalIPv6Address"))?, port: inside };
+    let ip = if ip.is_empty() { known("Gateway").or_else(|| known("IPv6Gateway"))? } else { ip.to_owned() };
+    let address = ip.parse().ok()?;
+    let port = public_port(ports, inside, address)?;
+    let bus_port = public_port(ports, inside.checked_add(BUS_PORT_OFFSET)?, address)?;
     Some(Published { node, ip, port, bus_port })
+}
+
+/// The TCP port of this machine that leads from `address` to the container's port `private`.
+///
+/// The engine lists a port once for each address that it listens on, and may give each another number. The entry for
+/// `address` itself is best, then one of its family. Engines that listen on both families with one socket list only
+/// IPv4.
+fn public_port(ports: &[Value], private: u16, address: IpAddr) -> Option<u16> {
+    let address = address.to_canonical();
+    let rank_and_number = |port: &Value| {
+        let is_tcp = at(port, "Type").and_then(text).is_none_or(|protocol| protocol == "tcp");
+        if !is_tcp || at(port, "PrivatePort").and_then(number) != Some(private) {
+            return None;
+        }
+        let listed = at(port, "IP").and_then(text).and_then(|ip| ip.parse().ok());
+        let listed: IpAddr = listed.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let is_same_family = listed.is_ipv4() == address.is_ipv4();
+        let rank = (listed != address, !is_same_family, !listed.is_unspecified());
+        (is_same_family || listed.is_ipv4()).then_some((rank, number(at(port, "PublicPort")?)?))
+    };
+    ports.iter().filter_map(rank_and_number).min_by_key(|(rank, _)| *rank).map(|(_, number)| number)
 }
 
 fn at<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
@@ -301,6 +319,22 @@ mod tests {
             assert_eq!(read_container(&container(&ports), &shared, ""), None);
         }
         assert_eq!(read_container(&json::from_str(r#"{"Labels": {}}"#).unwrap(), &shared, ""), None);
+    }
+
+    #[test]
+    fn the_port_is_the_one_that_is_published_for_the_announced_address() {
+        let entries = [("0.0.0.0", 1, "udp"), ("192.0.2.7", 2, "tcp"), ("0.0.0.0", 3, "tcp"), ("::", 4, "tcp")];
+        let ports = entries.map(|(ip, public, protocol)| {
+            let text =
+                format!(r#"{{"IP": "{ip}", "PrivatePort": 6379, "PublicPort": {public}, "Type": "{protocol}"}}"#);
+            json::from_str::<Value>(&text).unwrap()
+        });
+        let found = |ports, address: &str| public_port(ports, 6379, address.parse().unwrap());
+        for (address, port) in [("192.0.2.7", 2), ("192.0.2.1", 3), ("::ffff:192.0.2.1", 3), ("2001:db8::1", 4)] {
+            assert_eq!(found(&ports, address), Some(port), "{address}");
+        }
+        assert_eq!(found(&ports[..3], "2001:db8::1"), Some(3));
+        assert_eq!(found(&ports[3..], "192.0.2.1"), None);
     }
 
     #[test]

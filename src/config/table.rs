@@ -25,7 +25,7 @@ const LONG: i128 = i64::MAX as i128;
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
 const DEFRAG: Applies = Never("the allocator has no defragmentation");
-const CHILD: Applies = Never("there is no thread or process of that kind");
+const CHILD: Applies = Never("threads beside the cores use all CPUs of the process");
 
 /// Makes the struct, its defaults and the rows out of the table.
 macro_rules! directives {

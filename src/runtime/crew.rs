@@ -7,11 +7,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nix::sched::{CpuSet, sched_setaffinity};
-use nix::unistd::Pid;
-
-use super::preflight;
 use super::ring::ClientRing;
+use super::{placement, preflight};
 
 /// Stack of a core's thread, the kernel's usual size.
 const STACK_BYTES: usize = 8 << 20;
@@ -87,18 +84,11 @@ impl Crew {
 /// Pins the calling thread and sets its ring up.
 fn prepare(index: usize, cpu: Option<usize>, cores_count: usize) -> Result<ClientRing, String> {
     if let Some(cpu) = cpu {
-        pin_to(cpu).map_err(|error| {
+        placement::pin_to(cpu).map_err(|error| {
             format!("Core {index} could not be pinned to CPU {cpu}: {}. Change server-cpulist.", error.desc())
         })?;
     }
     patient_ring().map_err(|error| preflight::explain(&error, cores_count))
-}
-
-/// Keeps the calling thread on one CPU.
-fn pin_to(cpu: usize) -> nix::Result<()> {
-    let mut set = CpuSet::new();
-    set.set(cpu)?;
-    sched_setaffinity(Pid::from_raw(0), &set)
 }
 
 fn patient_ring() -> io::Result<ClientRing> {

@@ -5,16 +5,14 @@
 //! 50 (at worst 72 %); counting gives it half.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use nix::sys::socket::{
-    self, AddressFamily, Backlog, SockFlag, SockType, SockaddrIn, SockaddrIn6, SockaddrStorage, UnixAddr, sockopt,
-};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
-use super::process;
+use super::{process, tcp};
 use crate::base::core_id::CoreId;
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::settings::ClusterSettings;
@@ -137,12 +135,12 @@ fn open_tcp(config: &Config, port: u16, whose: &str, patience: Duration) -> Resu
 impl Listener {
     /// Takes no more connections and gives the address free; connections not yet accepted are reset.
     pub fn suspend(&self) {
-        let _ = socket::shutdown(self.descriptor.as_raw_fd(), socket::Shutdown::Both);
+        let _ = SockRef::from(&self.descriptor).shutdown(Shutdown::Both);
     }
 
     /// Takes connections again at the same address.
     pub fn resume(&self, backlog: u32) {
-        if let Err(error) = socket::listen(&self.descriptor, backlog_of(backlog)) {
+        if let Err(error) = SockRef::from(&self.descriptor).listen(backlog_of(backlog)) {
             tracing::warn!("Can't go on listening: {error}");
         }
     }
@@ -185,34 +183,29 @@ fn listen_patiently(address: &str, port: u16, backlog: u32, patience: Duration) 
 
 fn listen_tcp(address: &str, port: u16, backlog: u32) -> io::Result<Listener> {
     let address = resolve(address, port)?;
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let descriptor = socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
-    socket::setsockopt(&descriptor, sockopt::ReuseAddr, &true)?;
-    match address {
-        SocketAddr::V4(v4) => socket::bind(descriptor.as_raw_fd(), &SockaddrIn::from(v4))?,
-        SocketAddr::V6(v6) => {
-            socket::setsockopt(&descriptor, sockopt::Ipv6V6Only, &true)?;
-            socket::bind(descriptor.as_raw_fd(), &SockaddrIn6::from(v6))?;
-        }
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+    socket.set_reuse_address(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
     }
-    socket::listen(&descriptor, backlog_of(backlog))?;
-    Ok(Listener { descriptor, unix_path: None, core: None, is_tls: false })
+    socket.bind(&address.into())?;
+    socket.listen(backlog_of(backlog))?;
+    Ok(Listener { descriptor: socket.into(), unix_path: None, core: None, is_tls: false })
 }
 
 fn listen_unix(path: &str, permissions: u32, backlog: u32) -> io::Result<Listener> {
     let _ = std::fs::remove_file(path); // a socket left behind by a process that was killed
-    let descriptor =
-        socket::socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
-    socket::bind(descriptor.as_raw_fd(), &UnixAddr::new(path)?)?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
     let permissions = if permissions == 0 { process::socket_permissions() } else { permissions };
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(permissions))?;
-    socket::listen(&descriptor, backlog_of(backlog))?;
-    Ok(Listener { descriptor, unix_path: Some(path.to_owned()), core: None, is_tls: false })
+    socket.listen(backlog_of(backlog))?;
+    Ok(Listener { descriptor: socket.into(), unix_path: Some(path.to_owned()), core: None, is_tls: false })
 }
 
 /// The kernel cuts the backlog to net.core.somaxconn by itself.
-fn backlog_of(backlog: u32) -> Backlog {
-    Backlog::new(backlog.clamp(1, 4096) as i32).unwrap_or(Backlog::MAXCONN)
+fn backlog_of(backlog: u32) -> i32 {
+    i32::try_from(backlog.max(1)).unwrap_or(i32::MAX)
 }
 
 impl Accepted {
@@ -234,33 +227,28 @@ impl Accepted {
                 refusal: None,
             });
         }
-        let peer = endpoint(socket::getpeername::<SockaddrStorage>(descriptor.as_raw_fd())?)?;
-        let local = endpoint(socket::getsockname::<SockaddrStorage>(descriptor.as_raw_fd())?)?;
-        socket::setsockopt(&descriptor, sockopt::TcpNoDelay, &true)?;
-        if keepalive_s > 0 {
-            // Probes in the last third of the interval, as Redis sets them: a dead peer is found within about twice of it.
-            socket::setsockopt(&descriptor, sockopt::KeepAlive, &true)?;
-            socket::setsockopt(&descriptor, sockopt::TcpKeepIdle, &keepalive_s)?;
-            socket::setsockopt(&descriptor, sockopt::TcpKeepInterval, &(keepalive_s / 3).max(1))?;
-            socket::setsockopt(&descriptor, sockopt::TcpKeepCount, &3)?;
-        }
+        let socket = SockRef::from(&descriptor);
+        let (peer, local) = (endpoint(&socket.peer_addr()?)?, endpoint(&socket.local_addr()?)?);
+        tcp::set_options(&descriptor, keepalive_s)?;
         Ok(Accepted { descriptor, peer, local, id, port_of: listener.core, is_tls: listener.is_tls, refusal: None })
     }
 }
 
-fn endpoint(address: SockaddrStorage) -> io::Result<Endpoint> {
-    if let Some(v4) = address.as_sockaddr_in() {
-        return Ok(Endpoint::Tcp(SocketAddr::new(IpAddr::V4(v4.ip()), v4.port())));
-    }
-    if let Some(v6) = address.as_sockaddr_in6() {
-        return Ok(Endpoint::Tcp(SocketAddr::new(IpAddr::V6(v6.ip()), v6.port())));
-    }
-    Err(io::Error::from(io::ErrorKind::Unsupported))
+/// The address without the scope of IPv6, which Redis does not show either.
+fn endpoint(address: &SockAddr) -> io::Result<Endpoint> {
+    let address = address.as_socket().ok_or(io::ErrorKind::Unsupported)?;
+    Ok(Endpoint::Tcp(SocketAddr::new(address.ip(), address.port())))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_backlog_is_cut_before_the_kernel_sees_it() {
+        assert_eq!([511, 65535, i32::MAX as u32].map(backlog_of), [511, 65535, i32::MAX]);
+        listen_tcp("127.0.0.1", 0, i32::MAX as u32).unwrap();
+    }
 
     #[test]
     fn a_name_stands_for_its_ipv4_address_if_it_has_one() {

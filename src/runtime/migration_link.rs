@@ -12,11 +12,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::engine::core::MemoryFigures;
-use crate::runtime::allocator;
 use crate::runtime::bells::BellPull;
 use crate::runtime::persistence::snapshot_file::Retired;
-use crate::runtime::replication::link::connect_to;
 use crate::runtime::transport::Transport;
+use crate::runtime::{allocator, tcp, threads};
 use crate::tls::Credentials;
 
 /// Stack of the thread.
@@ -71,8 +70,7 @@ impl TargetAttempt {
         let held = Arc::<Mutex<SocketHandle>>::default();
         let (report, reports) = channel();
         let attempt = Attempt { settings, held: held.clone(), report, bell };
-        let thread = std::thread::Builder::new().name("migration".to_owned()).stack_size(STACK_BYTES);
-        let thread = thread.spawn(move || {
+        let thread = threads::spawn_with_stack("migration", STACK_BYTES, move || {
             attempt.run();
             allocator::figures()
         });
@@ -152,7 +150,7 @@ impl Attempt {
         let addresses = (settings.host.as_str(), settings.port).to_socket_addrs().map_err(|error| error.to_string())?;
         let mut failed = "the name has no address".to_owned();
         for address in addresses {
-            match connect_to(address, &settings.source, settings.patience).and_then(|socket| self.prepare(socket)) {
+            match tcp::connect(address, &settings.source, settings.patience).and_then(|socket| self.prepare(socket)) {
                 Ok(socket) => return Ok(socket),
                 Err(error) => failed = error.to_string(),
             }

@@ -50,6 +50,8 @@ mod send_queue;
 mod share;
 mod starved;
 pub mod supervisor;
+mod tcp;
+mod threads;
 mod tick;
 mod transport;
 mod upkeep;
@@ -153,7 +155,7 @@ pub fn start(
     let cpus = placement::cpus(&config.server_cpulist)?;
     let cores_count = match config.cores {
         Cores::Count(count) => usize::from(count),
-        Cores::Auto => std::thread::available_parallelism().map_or(1, |n| n.get()).min(CoreId::COUNT_MAX),
+        Cores::Auto => placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX),
     };
     preflight::check()?;
     if config.disable_thp {
@@ -186,8 +188,7 @@ pub fn start(
     tracing::info!("Server initialized");
     if let Some(companion) = companion {
         // This must come after `take_signals`, because a new thread inherits the signal mask.
-        let thread = std::thread::Builder::new().name("companion".to_owned());
-        thread.spawn(companion).map_err(|error| format!("Can't start a thread: {error}"))?;
+        threads::spawn("companion", companion).map_err(|error| format!("Can't start a thread: {error}"))?;
     }
     let entrance = Entrance::new(listeners, signals).map_err(no_entrance)?;
     let first = FirstCore { membership, entrance, bus, append_only: None, reading: None };

@@ -4,15 +4,13 @@
 //! orders, which the turn loop hands over.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
-use nix::errno::Errno;
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
-
 use super::ring::{ClientRing, Operation};
 use super::send_queue::SendQueue;
+use super::tcp;
 use super::transport::Transport;
 use crate::tls::Session;
 
@@ -46,12 +44,14 @@ impl PeerSocket {
         polls: Polls,
         orders: &mut Vec<RingOrder>,
     ) -> io::Result<PeerSocket> {
-        let stream = Transport::new(connect(address, source, keepalive_s)?, session);
+        let stream = tcp::begin_connect(address, source)?;
+        tcp::set_options(&stream, keepalive_s)?;
+        let stream = Transport::new(stream, session);
         orders.push(RingOrder::AwaitRoom(polls.write, stream.socket().as_raw_fd()));
         Ok(PeerSocket { stream, polls, is_open: false, awaits_room: true, queue: SendQueue::default() })
     }
 
-    /// Takes a connection that is open, and has been through [`prepare`].
+    /// Takes a connection that is open and does not block.
     pub fn adopt(stream: Transport, polls: Polls, orders: &mut Vec<RingOrder>) -> PeerSocket {
         let mut socket = PeerSocket { stream, polls, is_open: true, awaits_room: false, queue: SendQueue::default() };
         socket.await_input(orders);
@@ -150,44 +150,6 @@ impl PeerSocket {
 /// A socket that has to wait has not failed.
 fn unless_blocked(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) })
-}
-
-/// Begins to connect, from this address if one is given.
-///
-/// # Errors
-/// When it is known at once that this does not come about.
-fn connect(address: SocketAddr, source: &str, keepalive_s: u32) -> io::Result<TcpStream> {
-    let invalid = |_| io::Error::from(io::ErrorKind::InvalidInput);
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
-    let descriptor = socket::socket(family, SockType::Stream, flags, None)?;
-    if !source.is_empty() {
-        let source: IpAddr = source.parse().map_err(invalid)?;
-        socket::bind(descriptor.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(source, 0)))?;
-    }
-    match socket::connect(descriptor.as_raw_fd(), &SockaddrStorage::from(address)) {
-        Ok(()) | Err(Errno::EINPROGRESS) => {}
-        Err(error) => return Err(error.into()),
-    }
-    let stream = TcpStream::from(descriptor);
-    prepare(&stream, keepalive_s)?;
-    Ok(stream)
-}
-
-/// Sets what every link has: it does not wait, neither for room nor for more to send, and finds out when the other side is gone.
-///
-/// # Errors
-/// When the socket is of no use.
-pub fn prepare(stream: &TcpStream, keepalive_s: u32) -> io::Result<()> {
-    stream.set_nonblocking(true)?;
-    stream.set_nodelay(true)?;
-    if keepalive_s > 0 {
-        socket::setsockopt(stream, sockopt::KeepAlive, &true)?;
-        socket::setsockopt(stream, sockopt::TcpKeepIdle, &keepalive_s)?;
-        socket::setsockopt(stream, sockopt::TcpKeepInterval, &(keepalive_s / 3).max(1))?;
-        socket::setsockopt(stream, sockopt::TcpKeepCount, &3)?;
-    }
-    Ok(())
 }
 
 /// What the ring is to do.

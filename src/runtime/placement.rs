@@ -1,4 +1,7 @@
-//! The CPUs that the cores' threads are pinned to (`server-cpulist`). Read once at the start, before there are threads.
+//! The CPUs that the cores' threads are pinned to (`server-cpulist`). The list is read before there are threads.
+
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
@@ -7,6 +10,9 @@ use super::forbidden;
 
 /// The calling thread, as the system calls name it.
 const CALLING: Pid = Pid::from_raw(0);
+
+/// The CPUs that the process was started with. Set only when a core is pinned.
+static PROCESS_CPUS: OnceLock<CpuSet> = OnceLock::new();
 
 /// The CPUs of `server-cpulist` that this process may use, in the order of the list. Empty for no pinning.
 ///
@@ -28,6 +34,35 @@ pub fn cpus(list: &str) -> Result<Vec<usize>, String> {
         tracing::warn!("'server-cpulist' has no effect: this process may use none of the CPUs {list}.");
     }
     Ok(usable)
+}
+
+/// How many cores can run at the same time, if they are pinned to `cpus` (empty: not pinned). At least 1.
+pub fn usable_cpus_count(cpus: &[usize]) -> usize {
+    // This also obeys the CPU quota of a container.
+    let available = std::thread::available_parallelism().map_or(1, usize::from);
+    if cpus.is_empty() { available } else { available.min(BTreeSet::from_iter(cpus).len()) }
+}
+
+/// Keeps the calling thread on one CPU.
+///
+/// # Errors
+/// The process may not use this CPU.
+pub fn pin_to(cpu: usize) -> nix::Result<()> {
+    let before = sched_getaffinity(CALLING)?;
+    PROCESS_CPUS.get_or_init(|| before);
+    let mut set = CpuSet::new();
+    set.set(cpu)?;
+    sched_setaffinity(CALLING, &set)
+}
+
+/// Lets the calling thread use all CPUs that the process was started with. Makes no system call unless cores are pinned,
+/// because a filter may forbid that call.
+pub fn unpin() {
+    if let Some(cpus) = PROCESS_CPUS.get()
+        && let Err(error) = sched_setaffinity(CALLING, cpus)
+    {
+        tracing::warn!("A background thread stays on the CPU of its core: {}", error.desc());
+    }
 }
 
 /// `0-3`, `0,2`, `0-6:2` as in Redis. CPUs beyond the last that the system can number are left out.
@@ -74,6 +109,13 @@ mod tests {
         for wrong in ["x", "1-", "1:x", "-1"] {
             assert_eq!(read_list(wrong).unwrap_err(), format!("server-cpulist: '{wrong}' is no list of CPUs"));
         }
+    }
+
+    #[test]
+    fn each_cpu_of_the_list_counts_once() {
+        let available = usable_cpus_count(&[]);
+        assert_eq!(usable_cpus_count(&[3, 3]), 1);
+        assert_eq!(usable_cpus_count(&[0, 1, 0]), available.min(2));
     }
 
     #[test]

@@ -18,15 +18,15 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use link::{BusSocket, Taken};
 
 use super::arrivals::Arrivals;
 use super::listen::Listener;
-use super::peer_socket::RingOrder;
-use super::peer_socket::{self, PeerSocket, Polls};
+use super::peer_socket::{PeerSocket, Polls, RingOrder};
 use super::ring::Operation;
+use super::tcp;
 use super::transport::Transport;
 use crate::cluster::machine::{Ends, LinkId};
 use crate::cluster::message::{Damage, Message};
@@ -55,6 +55,8 @@ pub struct Bus {
     listeners: Vec<TcpListener>,
     /// By their numbers in the ring.
     links: HashMap<u32, BusSocket>,
+    /// Accepted links on which no valid message has arrived yet, such as those of port scanners.
+    silent: HashSet<u32>,
     /// In their order.
     pub orders: Vec<RingOrder>,
     /// Links with something to send.
@@ -79,6 +81,7 @@ impl Bus {
             listeners: listeners.into_iter().map(|listener| TcpListener::from(listener.descriptor)).collect(),
             arrivals,
             links: HashMap::new(),
+            silent: HashSet::new(),
             orders: Vec::new(),
             dirty: Vec::new(),
             is_stuck: false,
@@ -106,7 +109,8 @@ impl Bus {
             for _ in 0..ACCEPTS_MAX {
                 match listener.accept() {
                     Ok((stream, _)) => {
-                        if peer_socket::prepare(&stream, config.tcp_keepalive).is_ok() {
+                        let prepared = tcp::set_options(&stream, config.tcp_keepalive);
+                        if prepared.and_then(|()| stream.set_nonblocking(true)).is_ok() {
                             accepted.push(stream);
                         }
                     }
@@ -135,6 +139,7 @@ impl Bus {
         let session = core.config.tls_cluster.then(|| core.credentials().accept(Peer::Node));
         let socket = PeerSocket::adopt(Transport::new(stream, session), polls_of(id), &mut self.orders);
         self.links.insert(number_of(id), BusSocket::new(id, socket));
+        self.silent.insert(number_of(id));
     }
 
     /// Begins to connect; [`Bus::writable`] tells the outcome once the ring has said that there is one.
@@ -163,6 +168,7 @@ impl Bus {
     /// Closes a connection and forgets it.
     pub fn close(&mut self, id: LinkId) {
         let Some(link) = self.links.remove(&number_of(id)) else { return };
+        self.silent.remove(&number_of(id));
         link.socket.close(&mut self.orders);
     }
 
@@ -222,7 +228,11 @@ impl Bus {
                     return Flow::Ended;
                 }
             };
-            match link.take(&self.scratch[..count], is_known, into) {
+            let taken = link.take(&self.scratch[..count], is_known, into);
+            if !self.silent.is_empty() && into.iter().any(Result::is_ok) {
+                self.silent.remove(&number_of(id));
+            }
+            match taken {
                 // The caller closes it.
                 Taken::Lost => return Flow::GoesOn,
                 // Who the sender is may be told by what has just come.
@@ -235,9 +245,10 @@ impl Bus {
         Flow::GoesOn
     }
 
-    /// How many links there are.
+    /// How many links count against `maxclients`: those with other nodes. A connection that has sent no valid message
+    /// takes no place from a client. `features::bus` limits the number of those.
     pub fn links_count(&self) -> u32 {
-        self.links.len() as u32
+        (self.links.len() - self.silent.len()) as u32
     }
 
     /// What a link keeps.

@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use crate::engine::key_moves::Target;
 use crate::runtime::bells::BellPull;
+use crate::runtime::threads;
 
 /// Stack of the thread: the resolver's own needs.
 const STACK_BYTES: usize = 256 << 10;
@@ -17,8 +18,7 @@ impl Search {
     pub fn begin(target: &Target, bell: BellPull) -> Option<Search> {
         let (host, port) = (String::from_utf8(target.host.clone()).ok()?, target.port_number());
         let (report, reports) = channel();
-        let thread = std::thread::Builder::new().name("name".to_owned()).stack_size(STACK_BYTES);
-        let started = thread.spawn(move || {
+        let started = threads::spawn_with_stack("name", STACK_BYTES, move || {
             let addresses = (host.as_str(), port).to_socket_addrs();
             // Nobody may wait for it any more.
             let _ = report.send(addresses.map(Iterator::collect).unwrap_or_default());

@@ -22,6 +22,7 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
 use crate::runtime::allocator::{self, Uncounted};
 use crate::runtime::bells::BellPull;
+use crate::runtime::threads;
 
 /// With `rdb-save-incremental-fsync` the disk is this far behind at most.
 const SYNC_STEP_BYTES: usize = 4 << 20;
@@ -132,8 +133,7 @@ impl SnapshotFile {
         let fate = Arc::<OnceLock<Fate>>::default();
         let writer =
             Writer { file: target, path, settings, fate: fate.clone(), checksum: Checksum::new(), unsynced_bytes: 0 };
-        let thread = std::thread::Builder::new().name("snapshot".to_owned());
-        let started = thread.spawn(move || {
+        let started = threads::spawn("snapshot", move || {
             priority::lower();
             writer.run(&jobs_taken, &report, &bell);
             drop((jobs_taken, report, bell));

@@ -21,6 +21,7 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
 use crate::runtime::allocator::{self, Uncounted};
 use crate::runtime::bells::BellPull;
+use crate::runtime::threads;
 
 /// How often a thread that waits for sockets looks whether anybody still wants what it sends.
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -97,8 +98,7 @@ impl SnapshotStream {
 
 /// Starts a thread that sends a snapshot.
 pub(super) fn spawn(run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<MemoryFigures>, String> {
-    let thread = std::thread::Builder::new().name("snapshot".to_owned());
-    let started = thread.spawn(move || {
+    let started = threads::spawn("snapshot", move || {
         priority::lower();
         run();
         allocator::figures()

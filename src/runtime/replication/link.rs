@@ -7,7 +7,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,18 +17,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
-use nix::sys::time::TimeVal;
 
 use crate::base::hex::HexId;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
-use crate::runtime::allocator;
 use crate::runtime::bells::BellPull;
 use crate::runtime::persistence::snapshot_file::Retired;
 use crate::runtime::transport::Transport;
+use crate::runtime::{allocator, tcp, threads};
 use crate::tls::Credentials;
 
 /// Stack of the thread.
@@ -144,8 +142,7 @@ impl PrimaryAttempt {
         let name = format!("temp-{}.{number}.{}.{}", unix_ms() / 1000, std::process::id(), settings.file_name);
         let temporary = settings.folder.join(name);
         let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, bell };
-        let thread = std::thread::Builder::new().name("link".to_owned()).stack_size(STACK_BYTES);
-        let started = thread.spawn(move || {
+        let started = threads::spawn_with_stack("link", STACK_BYTES, move || {
             attempt.run();
             allocator::figures()
         });
@@ -259,7 +256,7 @@ impl Attempt {
         let addresses = addresses.map_err(|error| format!("Unable to connect to MASTER: {}", reason(&error)))?;
         let mut failed = "Unable to connect to MASTER: the name has no address".to_owned();
         for address in addresses {
-            match connect_to(address, &settings.source, settings.patience) {
+            match tcp::connect(address, &settings.source, settings.patience) {
                 Ok(socket) => return self.prepare(socket).map_err(|error| reason(&error)),
                 Err(error) if is_timeout(&error) => failed = "Timeout connecting to the MASTER...".to_owned(),
                 Err(error) => failed = format!("Error condition on socket for SYNC: {}", reason(&error)),
@@ -270,15 +267,9 @@ impl Attempt {
 
     fn prepare(&self, socket: TcpStream) -> io::Result<TcpStream> {
         let settings = &self.settings;
-        socket.set_nodelay(true)?;
+        tcp::set_options(&socket, settings.keepalive_s)?;
         socket.set_read_timeout(Some(settings.patience))?;
         socket.set_write_timeout(Some(settings.patience))?;
-        if settings.keepalive_s > 0 {
-            socket::setsockopt(&socket, sockopt::KeepAlive, &true)?;
-            socket::setsockopt(&socket, sockopt::TcpKeepIdle, &settings.keepalive_s)?;
-            socket::setsockopt(&socket, sockopt::TcpKeepInterval, &(settings.keepalive_s / 3).max(1))?;
-            socket::setsockopt(&socket, sockopt::TcpKeepCount, &3)?;
-        }
         let clone = socket.try_clone()?;
         *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(clone);
         if self.shared.is_cancelled.load(Ordering::Acquire) {
@@ -443,25 +434,6 @@ impl Peer<'_> {
         let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
         ready.map(|()| Made { socket, rest }).map_err(|error| reason(&error))
     }
-}
-
-/// Connects within `patience`, from the address `source` if it is one.
-pub(in crate::runtime) fn connect_to(address: SocketAddr, source: &str, patience: Duration) -> io::Result<TcpStream> {
-    if source.is_empty() {
-        return TcpStream::connect_timeout(&address, patience);
-    }
-    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let descriptor = socket::socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
-    let source: IpAddr = source.parse().map_err(|_| io::Error::from(ErrorKind::InvalidInput))?;
-    socket::bind(descriptor.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(source, 0)))?;
-    // On Linux the time for sending is the time for connecting, too.
-    let seconds = i64::try_from(patience.as_secs()).unwrap_or(i64::MAX);
-    socket::setsockopt(&descriptor, sockopt::SendTimeout, &TimeVal::new(seconds, 0))?;
-    socket::connect(descriptor.as_raw_fd(), &SockaddrStorage::from(address)).map_err(|error| match error {
-        nix::errno::Errno::EINPROGRESS => io::Error::from(ErrorKind::TimedOut),
-        other => io::Error::from(other),
-    })?;
-    Ok(TcpStream::from(descriptor))
 }
 
 /// Without the offset, which is another one each time while the primary is written to.

@@ -26,6 +26,7 @@ use crate::persistence::loading::Progress;
 use crate::runtime::bells::Bells;
 use crate::runtime::log;
 use crate::runtime::process;
+use crate::runtime::threads;
 
 pub use parcel::{Inbox, Shared};
 pub use part::{KeyRules, Part, Slice};
@@ -76,8 +77,7 @@ impl Prepared {
     /// # Errors
     /// When the thread cannot be had.
     pub fn begin(self, at_start: bool) -> std::io::Result<()> {
-        let thread = std::thread::Builder::new().name("loading".to_owned()).stack_size(STACK_BYTES);
-        thread.spawn(move || read(self.reader, at_start)).map(|_| ())
+        threads::spawn_with_stack("loading", STACK_BYTES, move || read(self.reader, at_start)).map(|_| ())
     }
 
     /// Core 0's view of the thread.

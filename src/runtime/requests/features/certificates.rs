@@ -9,6 +9,7 @@ use crate::engine::core::Publication;
 use crate::runtime::allocator;
 use crate::runtime::persistence::snapshot_file::Retired;
 use crate::runtime::requests::Requests;
+use crate::runtime::threads;
 use crate::tls::{self, Credentials, TlsError};
 
 /// Core 0's state.
@@ -50,7 +51,7 @@ fn begin(requests: &mut Requests) {
         drop((sender, config));
         allocator::figures()
     };
-    match std::thread::Builder::new().name("certificates".to_owned()).spawn(read) {
+    match threads::spawn("certificates", read) {
         Ok(thread) => {
             requests.retired_threads.push(Retired::of(thread));
             let (config, old) = (requests.core.config.clone(), requests.core.credentials().clone());

@@ -15,6 +15,7 @@ use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::persistence::append_only::Folder;
 use crate::runtime::persistence::append_only::folder::remove;
 use crate::runtime::requests::Requests;
+use crate::runtime::threads;
 
 /// What the thread sends back.
 type Done = (Folder, Result<Made, String>);
@@ -248,7 +249,7 @@ fn begin_job(requests: &mut Requests, job: FolderJob) {
     let folder = state(requests).folder.take().expect("a job begins when the folder is open and free");
     let ((give, given), (report, done)) = (channel::<Folder>(), channel());
     let (report_failure, bell) = (report.clone(), requests.mesh.bell_pull());
-    let started = std::thread::Builder::new().name("append-only".to_owned()).spawn(move || {
+    let started = threads::spawn("append-only", move || {
         let Ok(mut folder) = given.recv() else { return };
         let result = folder.work(&job).map(|files| Made { files, base_bytes: folder.base_bytes() });
         let remains = folder.take_remains();
@@ -281,7 +282,7 @@ fn delete_needless(state: &mut FilesDriver) {
         return;
     }
     let paths = state.needless.clone();
-    if std::thread::Builder::new().name("append-only".to_owned()).spawn(move || remove(paths)).is_ok() {
+    if threads::spawn("append-only", move || remove(paths)).is_ok() {
         state.needless.clear();
     }
 }

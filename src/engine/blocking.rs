@@ -392,14 +392,12 @@ fn serve_one(core: &mut Core, index: usize, place: &KeyInDb) {
     }
     core.stats.last_instant_ns = core.nanos.now_ns();
     let effects_before = core.effects.len();
-    let position_before = core.journal.position();
     execute::run(core, &call, &mut reply);
     if core.wait.take().is_some() {
         core.blocked.waiters[index].args = args;
         return;
     }
-    let recorded = core.journal.position() != position_before;
-    answer(core, index, reply, recorded);
+    answer(core, index, reply, true);
     // The reply comes before what the command tells its own client, as it does for one that did not wait.
     core.effects[effects_before..].rotate_right(1);
 }

@@ -406,6 +406,11 @@ impl Core {
         self.config.appendonly && !self.disk.replaces_files
     }
 
+    /// How many cores have keys, and so an append-only file.
+    pub fn writers_count(&self) -> usize {
+        if self.config.cluster_enabled { self.facts.cores_count } else { 1 }
+    }
+
     /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is
     /// safe (core 0 only).
     pub fn awaits_base(&self) -> bool {

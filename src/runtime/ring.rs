@@ -275,11 +275,6 @@ impl ClientRing {
         self.push(entry.build().user_data(Operation::DiskSync.encode()));
     }
 
-    /// Completes once with `operation`, and does nothing.
-    pub fn complete(&mut self, operation: Operation) {
-        self.push(opcode::Nop::new().build().user_data(operation.encode()));
-    }
-
     /// Stops a multishot operation; it completes with ECANCELED.
     pub fn cancel(&mut self, operation: Operation) {
         let entry = opcode::AsyncCancel::new(operation.encode());
@@ -494,7 +489,7 @@ mod tests {
             let mut ring = ClientRing::new().unwrap();
             let (mut ours, mut theirs) = UnixStream::pair().unwrap();
             ring.watch(operation, ours.as_raw_fd());
-            (0..COMPLETION_ENTRIES).for_each(|_| ring.complete(Operation::Cancel));
+            (0..COMPLETION_ENTRIES).for_each(|_| ring.cancel(Operation::Nap));
             ring.enter(0).unwrap();
             theirs.write_all(b"1").unwrap();
             ring.enter(0).unwrap();

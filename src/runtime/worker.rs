@@ -27,7 +27,7 @@ use super::census::Census;
 use super::connection::Outgoing;
 use super::entrance::Entrance;
 use super::mesh::Mesh;
-use super::persistence::disk::Disk;
+use super::persistence::disk::{Disk, Ended};
 use super::requests::Requests;
 use super::requests::features::{self, bus, files, key_moves, recording, replication, shutdown};
 use super::requests::message::Message;
@@ -41,7 +41,7 @@ use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
-/// an append-only file that is written to once per millisecond, and a send that found its socket full.
+/// and a send that found its socket full.
 const NAP: Duration = Duration::from_millis(1);
 /// How often a core that is stopping checks whether its append-only file can be written again.
 const LAST_NAP: Duration = Duration::from_millis(20);
@@ -243,11 +243,13 @@ impl Worker {
             }
             Operation::Signal => self.signalled(),
             Operation::DiskWrite => {
-                recording::wrote(&mut self.requests, self.disk.write_ended(completion.result));
+                self.disk.note_completion(completion.result);
+                recording::wrote(&mut self.requests, completion.result, 0);
                 self.use_disk();
             }
             Operation::DiskSync => {
-                recording::synced(&mut self.requests, self.disk.sync_ended(completion.result));
+                self.disk.note_completion(completion.result);
+                recording::synced(&mut self.requests, completion.result);
                 self.use_disk();
             }
             Operation::BusAccept => bus::accept(&mut self.requests),
@@ -274,7 +276,7 @@ impl Worker {
         }
     }
 
-    /// Ends a turn with append-only files.
+    /// Ends a turn with append-only files. No reply or message of the turn may have left before.
     fn append(&mut self) {
         if !self.requests.core.journal.has_file() {
             self.requests.core.journal.discard();
@@ -289,9 +291,18 @@ impl Worker {
 
     /// Begins what the recorder wants of the disk, and carries out its other actions.
     fn use_disk(&mut self) {
-        if let Some(operation) = recording::recorder(&mut self.requests).next_operation() {
+        loop {
+            let begun_ns = self.requests.core.nanos.now_ns();
+            let Some(operation) = recording::recorder(&mut self.requests).next_operation() else { break };
             // SAFETY: the recorder keeps the bytes until it hears that the write has ended. `end_append_only` waits for that.
-            unsafe { self.disk.begin(&mut self.ring, operation) };
+            match unsafe { self.disk.begin(&mut self.ring, operation) } {
+                Some(Ended::Write(result)) => {
+                    let blocked_ns = self.requests.core.nanos.now_ns().saturating_sub(begun_ns);
+                    recording::wrote(&mut self.requests, result, blocked_ns);
+                }
+                Some(Ended::Sync(result)) => recording::synced(&mut self.requests, result),
+                None => {}
+            }
         }
         recording::follow_recorder(&mut self.requests);
     }

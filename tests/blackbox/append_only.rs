@@ -104,7 +104,7 @@ fn a_core_that_owns_slots_has_a_file_of_its_own() {
 }
 
 #[test]
-fn with_always_a_write_waits_for_its_fsync_and_a_read_does_not() {
+fn with_always_a_write_waits_for_its_fsync_and_other_keys_are_served() {
     let server = server("always", &[]);
     let mut clients: Vec<Client> = (0..4).map(|_| server.connect()).collect();
     let mut other = server.connect();
@@ -114,14 +114,55 @@ fn with_always_a_write_waits_for_its_fsync_and_a_read_does_not() {
         send(client, &format!("SET key:{number} x"));
         send(client, "GET here");
     }
-    // It has run, and others see it.
-    assert!(holds_within(LONG, || other.must("EXISTS key:0 key:1 key:2 key:3").integer() == 4));
+    assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 5));
     check(&mut other, &[("GET here", "'before'"), ("SET here later NX", "nil"), ("PING", "+PONG")]);
     assert!(clients.iter_mut().all(waits), "a reply leaves before its fsync");
     other.must("DEBUG DISK-FAULT FSYNC NONE");
     for client in &mut clients {
         expect(client, "+OK");
         expect(client, "'before'");
+    }
+}
+
+#[test]
+fn with_always_no_reply_shows_a_change_before_its_fsync() {
+    for more in [&[][..], &["--cluster-enabled", "yes"]] {
+        let server = server("always", more);
+        let (mut writer, mut other, mut consumer) = (server.connect(), server.connect(), server.connect());
+        if !more.is_empty() {
+            own_all_slots(&mut other);
+        }
+        send(&mut consumer, "XREAD BLOCK 0 STREAMS {s}log $");
+        assert!(holds_within(LONG, || other.info_number("blocked_clients") == 1));
+        other.must("DEBUG DISK-FAULT FSYNC HOLD");
+        send(&mut writer, "SADD s member");
+        send(&mut writer, "XADD {s}log 1-1 f v");
+        assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 2));
+        let mut readers: Vec<(Client, &str)> = [
+            ("SADD s member", ":0"),
+            ("SISMEMBER s member", ":1"),
+            ("EXISTS s {s}missing", ":1"),
+            ("GET s", "-WRONGTYPE Operation against a key holding the wrong kind of value"),
+            ("DBSIZE", ":2"),
+            ("KEYS s", "['s']"),
+            ("EVAL_RO \"return redis.call('scard', KEYS[1])\" 1 s", ":1"),
+        ]
+        .map(|(line, reply)| {
+            let mut reader = server.connect();
+            send(&mut reader, line);
+            (reader, reply)
+        })
+        .into();
+        let mut transaction = server.connect();
+        check(&mut transaction, &[("MULTI", "+OK"), ("SCARD s", "+QUEUED")]);
+        send(&mut transaction, "EXEC");
+        readers.extend([(transaction, "[:1]"), (consumer, "[['{s}log', [['1-1', ['f', 'v']]]]]")]);
+        assert!(waits(&mut writer));
+        for (reader, reply) in &mut readers {
+            assert!(reader.read_what_is_there().is_none(), "{reply} leaves before the fsync");
+        }
+        other.must("DEBUG DISK-FAULT FSYNC NONE");
+        readers.iter_mut().for_each(|(reader, reply)| expect(reader, reply));
     }
 }
 

@@ -216,40 +216,35 @@ fn the_next_file_is_named_when_the_one_before_is_whole() {
             let count = increments(&server);
             other.must("DEBUG DISK-FAULT FSYNC HOLD");
             send(&mut client, "SET last 1");
-            assert!(holds_within(LONG, || other.line("GET last").to_string() == "'1'"));
+            assert!(holds_within(LONG, || other.info_number("rdb_changes_since_last_save") == 2));
             other.must("BGREWRITEAOF");
             assert!(holds_within(LONG, || other.info_number("aof_pending_bio_fsync") > 0));
             let mut third = server.connect();
             send(&mut third, "SET behind 1");
-            if fsync == "always" {
-                assert!(waits(&mut third), "acknowledged, and in no file that is named");
-            }
+            assert!(waits(&mut third), "{fsync}: acknowledged, and in no file that is named");
             assert_eq!(increments(&server), count, "{fsync}: a file stands behind one that may end anywhere");
             other.must("DEBUG DISK-FAULT FSYNC NONE");
             expect(&mut client, "+OK");
             expect(&mut third, "+OK");
             assert!(holds_within(LONG, || increments(&server) == 2 * count), "{}", manifest(&server));
-            if fsync == "always" {
-                check(&mut dies_and_starts(&mut server), &[("GET behind", "'1'"), ("GET last", "'1'")]);
-            }
+            check(&mut dies_and_starts(&mut server), &[("GET behind", "'1'"), ("GET last", "'1'")]);
         }
     }
 }
 
 #[test]
-fn replies_wait_when_writes_have_had_no_file_for_long() {
+fn reads_are_served_while_writes_wait_for_the_next_file() {
     let server = server("no", &STALLED);
     let (mut client, mut other) = (server.connect(), server.connect());
     for line in ["DEBUG POPULATE 100", "DEBUG DISK-FAULT FSYNC HOLD", "INCR count", "BGREWRITEAOF"] {
         other.must(line);
     }
+    assert!(holds_within(LONG, || other.info_number("aof_pending_bio_fsync") > 0));
     send(&mut client, "INCR count");
-    assert!(holds_within(LONG, || other.info_number("aof_delayed_fsync") > 0));
-    let mut late = server.connect();
-    send(&mut late, "INCR count");
-    assert!(waits(&mut late), "acknowledged, and only in memory");
+    assert!(holds_within(LONG, || other.line("GET count").to_string() == "'2'"));
+    assert!(waits(&mut client), "acknowledged, and only in memory");
     other.must("DEBUG DISK-FAULT FSYNC NONE");
-    expect(&mut late, ":3");
+    expect(&mut client, ":2");
 }
 
 #[test]
@@ -348,7 +343,7 @@ fn a_flush_that_waits_for_earlier_writes_runs_although_its_client_has_gone() {
     client.writer().peek(&mut [0]).expect("the first reply");
     drop(client);
     // Every core has a whole turn in which it sees the reset.
-    (0..2).for_each(|_| _ = other.must("DBSIZE"));
+    (0..2).for_each(|_| _ = other.must("INFO"));
     other.must("DEBUG DISK-FAULT FSYNC NONE");
     assert!(holds_within(LONG, || other.info_number("connected_clients") == 1));
     check(&mut other, &[("KEYS *", "['behind']")]);

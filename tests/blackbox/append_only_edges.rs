@@ -126,7 +126,7 @@ fn what_comes_after_a_flush_is_acknowledged_when_there_is_a_file_for_it() {
         let (mut server, mut client) = without_folder(fsync);
         flush_and_write(&mut client, core, 20);
         let mut other = server.connect();
-        assert!(holds_within(LONG, || other.must("DBSIZE").integer() == 20));
+        assert!(holds_within(LONG, || other.info("db0").is_some_and(|db| db.starts_with("keys=20,"))));
         assert!(waits(&mut client), "{fsync}: acknowledged, and in no file");
         fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
         expect(&mut client, &format!("[{}]", ["+OK"; 21].join(", ")));

@@ -85,8 +85,9 @@ fn a_node_that_waits_for_a_file_answers_and_ends_although_files_are_turned_off_m
         &[("SET {06S}a 1", "+OK"), ("WAITAOF 1 0 0", "[:1, :0]"), ("DEBUG DISK-FAULT FSYNC HOLD", "+OK")],
     );
     check(&mut client, &[("SET foo 1", "+OK"), ("SET bar 1", "+OK"), ("DEBUG SLOT-CORE 0 1", "+OK")]);
-    check(&mut client, &[("SET {06S}a 2", "+OK")]);
-    let mut other = server.connect();
+    let (mut writer, mut other) = (server.connect(), server.connect());
+    send(&mut writer, "SET {06S}a 2");
+    assert!(holds_within(LONG, || other.line("GET {06S}a").to_string() == "'2'"));
     send(&mut client, "SHUTDOWN NOSAVE");
     assert!(holds_within(LONG, || server.log().contains("User requested shutdown")), "{}", server.log());
     check(&mut other, &[("SAVE", "-ERR"), ("CONFIG SET appendonly no", "+OK"), ("DEBUG DISK-FAULT FSYNC NONE", "+OK")]);

@@ -1,24 +1,22 @@
 //! kill -9 at random moments under load: what was acknowledged is there after the restart, and no transaction is there by
 //! half.
 //!
-//! `SLOTCORE_CRASH_ROUNDS` is the number of rounds for each policy of `appendfsync`: a few where it is not set, 200 take about
-//! ten minutes, most of them with `everysec`, whose rounds are the longest.
+//! `SLOTCORE_CRASH_ROUNDS` is the number of rounds for each policy of `appendfsync`. The default is 10.
 //! A killed process leaves to the kernel what it has written, so that these rounds show what is written when, and
 //! what a restart makes of files that end anywhere. That replies wait for the fsync itself is shown in `append_only`.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
 use crate::support::client::encode;
 use crate::support::random::Random;
+use crate::support::server::cores;
 use crate::support::{Client, Server, Value, holds_within, kinds, number_from_env};
 
 /// Clients that write at the same time, each to slots of its own.
 const WRITERS: usize = 4;
-/// What `everysec` may lose: a second, and the fsync that is under way.
-const EVERY_SECOND_LOSES: Duration = Duration::from_millis(1500);
 
 /// What one writer knows of its keys: `set:{tag}` counts up by SET, `a:{tag}` and `b:{tag}` by one transaction, `list:{tag}`
 /// grows by its own length.
@@ -26,21 +24,8 @@ const EVERY_SECOND_LOSES: Duration = Duration::from_millis(1500);
 struct Known {
     /// The last number sent, for each of the three.
     sent: [u64; 3],
-    /// Numbers acknowledged, and when.
-    acknowledged: [Vec<(Instant, u64)>; 3],
-}
-
-impl Known {
-    /// The least number that must be there when the server was killed at `killed` and may have lost so much.
-    fn least(&self, what: usize, killed: Instant, loses: Duration) -> u64 {
-        let old_enough = |(at, _): &&(Instant, u64)| killed.saturating_duration_since(*at) >= loses;
-        self.acknowledged[what].iter().filter(old_enough).map(|(_, number)| *number).max().unwrap_or(0)
-    }
-
-    /// What was found after the restart is where the next round goes on.
-    fn goes_on_from(found: [u64; 3], at: Instant) -> Known {
-        Known { sent: found, acknowledged: found.map(|number| vec![(at, number)]) }
-    }
+    /// The last number acknowledged.
+    acknowledged: [u64; 3],
 }
 
 /// Writes until the server is gone.
@@ -76,13 +61,13 @@ fn write(mut client: Client, tag: &str, mut known: Known, mut random: Random) ->
                     Err(_) => return known,
                 }
             }
-            known.acknowledged[what].push((Instant::now(), number));
+            known.acknowledged[what] = number;
         }
     }
 }
 
 /// What is there after the restart, checked against what must and may be there.
-fn check(client: &mut Client, tag: &str, known: &Known, killed: Instant, loses: Duration) -> [u64; 3] {
+fn check(client: &mut Client, tag: &str, known: &Known) -> [u64; 3] {
     let mut number = |line: String| -> u64 {
         let reply = client.line(&line);
         match &reply.value {
@@ -99,7 +84,7 @@ fn check(client: &mut Client, tag: &str, known: &Known, killed: Instant, loses: 
     assert_eq!(length, last, "{tag}: a list has lost an element in the middle, or has one twice");
     let found = [set, a, length];
     for (what, found) in found.iter().enumerate() {
-        let least = known.least(what, killed, loses);
+        let least = known.acknowledged[what];
         assert!(*found >= least, "{tag}: of the {what}. kind {found} is there, {least} was acknowledged");
         assert!(
             *found <= known.sent[what],
@@ -110,11 +95,13 @@ fn check(client: &mut Client, tag: &str, known: &Known, killed: Instant, loses: 
     found
 }
 
-fn rounds(policy: &str, loses: Duration, round_ms: std::ops::Range<u64>, count: u64) {
+fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
+    let count = number_from_env("SLOTCORE_CRASH_ROUNDS", 10);
     let seed = number_from_env("SLOTCORE_CRASH_SEED", u64::from(std::process::id()));
     println!("{policy}: SLOTCORE_CRASH_SEED={seed} SLOTCORE_CRASH_ROUNDS={count}");
     let mut random = Random::new(seed);
-    let args = ["--appendonly", "yes", "--appendfsync", policy, "--cluster-enabled", "yes"];
+    let args =
+        ["--appendonly", "yes", "--appendfsync", policy, "--cluster-enabled", "yes", "--enable-debug-command", "yes"];
     for kind in kinds() {
         // A few against redis-server, so that what is checked is right.
         let count = if kind.is_slotcore() { count } else { count.min(3) };
@@ -125,12 +112,7 @@ fn rounds(policy: &str, loses: Duration, round_ms: std::ops::Range<u64>, count: 
         let tags: Vec<String> = (0..WRITERS).map(|writer| format!("writer-{writer}")).collect();
         let mut known = vec![Known::default(); WRITERS];
         for round in 0..count {
-            if round % 3 == 2 {
-                // A rewrite may be under way when the end comes.
-                let _ = client.line("BGREWRITEAOF");
-            }
-            let killed;
-            (known, killed) = thread::scope(|scope| {
+            known = thread::scope(|scope| {
                 let writers: Vec<_> = tags
                     .iter()
                     .zip(&known)
@@ -141,18 +123,26 @@ fn rounds(policy: &str, loses: Duration, round_ms: std::ops::Range<u64>, count: 
                     })
                     .collect();
                 thread::sleep(Duration::from_millis(round_ms.start + random.below(round_ms.end - round_ms.start)));
-                let killed = Instant::now();
+                // The end comes while the cores change their files. The server may refuse these orders for now.
+                match round % 3 {
+                    1 => _ = client.line("BGREWRITEAOF"),
+                    2 if kind.is_slotcore() => {
+                        let slot = client.must(&format!("CLUSTER KEYSLOT {}", tags[random.index(WRITERS)])).integer();
+                        _ = client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(cores())));
+                    }
+                    _ => {}
+                }
+                thread::sleep(Duration::from_micros(random.below(3000)));
                 server.signal(Signal::SIGKILL);
-                let known = writers.into_iter().map(|writer| writer.join().expect("a writer")).collect();
-                (known, killed)
+                writers.into_iter().map(|writer| writer.join().expect("a writer")).collect()
             });
             server.wait_for_exit();
             server.restart();
             client = server.connect();
             wait_until_loaded(&mut client);
             wait_for_slots(&mut client);
-            let found = tags.iter().zip(&known).map(|(tag, known)| check(&mut client, tag, known, killed, loses));
-            known = found.map(|found| Known::goes_on_from(found, killed)).collect();
+            let found = tags.iter().zip(&known).map(|(tag, known)| check(&mut client, tag, known));
+            known = found.map(|found| Known { sent: found, acknowledged: found }).collect();
         }
     }
 }
@@ -167,22 +157,18 @@ fn wait_until_loaded(client: &mut Client) {
     assert!(holds_within(Duration::from_secs(20), loaded), "the data are not loaded");
 }
 
-/// Rounds of one policy: as many as are asked for, or so few.
-fn rounds_wanted(default: u64) -> u64 {
-    number_from_env("SLOTCORE_CRASH_ROUNDS", default)
-}
-
 #[test]
 fn with_always_everything_acknowledged_survives_a_kill() {
-    rounds("always", Duration::ZERO, 10..250, rounds_wanted(10));
+    rounds("always", 10..250);
+}
+
+/// Some rounds are long enough to meet an fsync.
+#[test]
+fn with_everysec_everything_acknowledged_survives_a_kill() {
+    rounds("everysec", 10..1200);
 }
 
 #[test]
-fn with_everysec_what_a_kill_takes_is_younger_than_a_second() {
-    rounds("everysec", EVERY_SECOND_LOSES, 10..2500, rounds_wanted(3));
-}
-
-#[test]
-fn without_fsync_a_kill_leaves_whole_transactions() {
-    rounds("no", EVERY_SECOND_LOSES, 10..250, rounds_wanted(10));
+fn without_fsync_everything_acknowledged_survives_a_kill() {
+    rounds("no", 10..250);
 }

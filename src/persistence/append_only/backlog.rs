@@ -216,9 +216,9 @@ impl<F> Backlog<F> {
         self.needless > 0
     }
 
-    /// Whether bytes cannot be written yet, because they belong to a later file.
-    pub fn has_bytes_for_later(&self) -> bool {
-        self.first_end() < self.gathered_position
+    /// Whether all bytes belong to one file, and that file has come.
+    pub fn has_one_file(&self) -> bool {
+        self.parts.len() == 1 && self.parts[0].file.is_some()
     }
 
     /// Whether the first part has a file, and bytes that are to be written there.
@@ -320,9 +320,10 @@ impl<F> Backlog<F> {
 
     /// Bytes that are not written.
     pub fn unwritten_bytes(&self) -> u64 {
-        let chunks = self.parts.iter().flat_map(|part| &part.chunks);
-        let unwritten = chunks.filter(|chunk| chunk.number >= self.written.chunk).map(|chunk| chunk.bytes.len() as u64);
-        unwritten.sum::<u64>().saturating_sub(self.written.byte as u64)
+        // From the end: this runs in every turn, and most chunks are written and only wait for an fsync.
+        let chunks = self.parts.iter().flat_map(|part| &part.chunks).rev();
+        let unwritten = chunks.take_while(|chunk| chunk.number >= self.written.chunk);
+        unwritten.map(|chunk| chunk.bytes.len() as u64).sum::<u64>().saturating_sub(self.written.byte as u64)
     }
 
     /// The memory of a chunk is free, or for the next one.

@@ -78,6 +78,8 @@ pub struct AppendOnly {
     folder_failure: Option<String>,
     /// The cores whose file cannot be written, with the system's reasons.
     failing: Vec<(CoreId, String)>,
+    /// The cores whose buffer has reached its limit.
+    full: Vec<CoreId>,
 }
 
 /// What INFO tells of rewriting.
@@ -233,6 +235,7 @@ impl AppendOnly {
     pub fn forget_files(&mut self) {
         self.sizes.clear();
         self.failing.clear();
+        self.full.clear();
         (self.folder_failure, self.scheduled, self.has_base) = (None, false, false);
         (self.has_doubts, self.repairs) = (false, false);
     }
@@ -241,6 +244,18 @@ impl AppendOnly {
     pub fn core_reports(&mut self, core: CoreId, failure: Option<String>) {
         self.failing.retain(|(other, _)| *other != core);
         self.failing.extend(failure.map(|reason| (core, reason)));
+    }
+
+    /// A core's buffer has reached its limit, or is below it again.
+    pub fn note_full_buffer(&mut self, core: CoreId, is_full: bool) {
+        self.full.retain(|other| *other != core);
+        self.full.extend(is_full.then_some(core));
+    }
+
+    /// Whether the disk is so far behind that a replica must stop receiving.
+    #[inline]
+    pub fn has_full_buffer(&self) -> bool {
+        !self.full.is_empty()
     }
 
     /// Whether the files are being rewritten.

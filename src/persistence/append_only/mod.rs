@@ -9,6 +9,7 @@
 
 mod backlog;
 pub mod books;
+mod changed_slots;
 pub mod fault;
 pub mod files;
 pub mod orders;

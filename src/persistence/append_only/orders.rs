@@ -56,6 +56,10 @@ pub enum RecorderMessage {
     AwaitDurable {
         ticket: u32,
     },
+    /// The receiver sends `Durable` when a reply to everything that it has recorded so far could leave.
+    AwaitWritten {
+        ticket: u32,
+    },
     Durable {
         ticket: u32,
         has_files: bool,
@@ -71,6 +75,8 @@ pub enum FileReport {
     IsSafe { number: u64 },
     /// Its file cannot be written, for this reason, or can be again.
     Failure(Option<String>),
+    /// Its buffer has reached its limit, or is below it again.
+    IsFull(bool),
     /// The size of its file, now and at the last rewrite.
     Size { size_bytes: u64, base_bytes: u64 },
     /// Its file may have lost bytes that were written with `appendfsync no`.

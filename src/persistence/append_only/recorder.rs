@@ -3,21 +3,24 @@
 //! After each event the caller begins the [`Recorder::next_operation`] on the disk, and carries out every
 //! [`Recorder::next_action`].
 //!
-//! With `appendfsync always`, and with `everysec` while the disk does not keep up, a reply waits here until the file is
-//! durable up to the journal's position behind its request.
+//! A reply to a write waits here until the journal's position behind its request is written to the file, unless the
+//! `writer` does that within the turn. With `appendfsync always`, and with `everysec` while the disk does not keep up,
+//! it waits until that position is durable. With `always`, a reply to a read waits for the last change of its slot.
 //!
-//! Whatever `appendfsync` is, replies also wait after a flush until the file for what follows has come. Until then no
-//! manifest leads to what is recorded.
+//! After a flush, and after slots have come from another core, replies also wait for the next file. Until that has come,
+//! a start would not find the data as they are now.
 
 use std::collections::VecDeque;
 
-pub use super::writer::{Operation, Source};
+pub use super::writer::{Conditions, Operation, Source};
 
 use super::books::AppendFigures;
+use super::changed_slots::ChangedSlots;
 use super::orders::{AppendFile, FileReport, Order, SwitchKind};
 use super::writer::{News, Writer};
 use crate::base::clock::Clock;
 use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
 use crate::config::{AppendFsync, Config};
 
 /// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
@@ -44,9 +47,18 @@ pub enum Action<R> {
     Took { event: &'static str, duration_ns: u64 },
 }
 
-/// What waits for the file behind a flush.
-enum AtFlush<R> {
-    Reply(R),
+/// The keys that a reply tells about. Without a slot, they may be in any slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyScope {
+    None,
+    Read(Option<Slot>),
+    /// The command may write. Its reply counts as an acknowledgement even if it has changed nothing.
+    Write(Option<Slot>),
+}
+
+/// What waits for the next file, and then for a position of the journal.
+enum Awaiting<R> {
+    Reply(u64, R),
     Question(u64, Asker),
 }
 
@@ -56,8 +68,8 @@ struct Switches {
     count: u64,
     /// How many of the next files have come.
     files_count: u64,
-    /// The last switch because of a flush.
-    last_flush: u64,
+    /// The last switch for a flush or a relocation. The files do not lead to the data before its file has come.
+    last_required: u64,
     /// The positions at which files have ended that must be durable before the next ones are made, with their switches.
     ends: VecDeque<(u64, u64)>,
 }
@@ -71,13 +83,18 @@ pub struct Recorder<F, R> {
     /// The cut at which this core began to record, 0 for the start of the node. `None` while it does not, or is to end.
     begun_at: Option<u64>,
     switches: Switches,
-    /// Replies and askers, with the positions that they wait for. These only grow.
+    /// Replies and askers, sorted by the positions that they wait for.
     replies: VecDeque<(u64, R)>,
     askers: VecDeque<(u64, Asker)>,
     /// With the switches whose files they wait for.
-    at_flush: Vec<(u64, AtFlush<R>)>,
-    /// The disk does not keep up.
-    is_late: bool,
+    awaiting_file: Vec<(u64, Awaiting<R>)>,
+    /// Only kept with `appendfsync always`.
+    changed: ChangedSlots,
+    /// Messages may leave the core before this turn's write, so replies are held until then.
+    holds_turn: bool,
+    /// What core 0 was last told about the buffer.
+    is_full: bool,
+    released_position: u64,
     durable_position: u64,
 }
 
@@ -91,8 +108,11 @@ impl<F, R> Default for Recorder<F, R> {
             switches: Switches::default(),
             replies: VecDeque::new(),
             askers: VecDeque::new(),
-            at_flush: Vec::new(),
-            is_late: false,
+            awaiting_file: Vec::new(),
+            changed: ChangedSlots::default(),
+            holds_turn: false,
+            is_full: false,
+            released_position: 0,
             durable_position: 0,
         }
     }
@@ -136,9 +156,11 @@ impl<F, R> Recorder<F, R> {
         self.orders.push(Order::Switch { last, position });
         self.switches.count += 1;
         let number = self.switches.count;
-        match kind {
-            SwitchKind::Flush => self.switches.last_flush = number,
-            SwitchKind::Cut | SwitchKind::HandOver(_) => self.switches.ends.push_back((position, number)),
+        if kind != SwitchKind::Cut {
+            self.switches.last_required = number;
+        }
+        if kind != SwitchKind::Flush {
+            self.switches.ends.push_back((position, number));
         }
         self.report(FileReport::Switched { kind, number });
     }
@@ -155,43 +177,67 @@ impl<F, R> Recorder<F, R> {
 
     // ---- who waits ---------------------------------------------------------------------------------------------------
 
-    /// Whether the reply to a request that has recorded something must wait ([`Recorder::hold`]).
+    /// Whether replies may have to wait. If not, the caller need not ask for the [`Recorder::awaited_position`].
     #[inline]
     pub fn holds_replies(&self, policy: AppendFsync) -> bool {
-        self.awaits_fsync(policy) || self.awaits_flushed_file()
+        policy == AppendFsync::Always
+            || !self.writer.is_direct()
+            || self.holds_turn
+            || self.switches.count > self.switches.files_count
     }
 
-    /// Keeps a reply until the journal is safe up to `position`.
-    ///
-    /// # Panics
-    /// An earlier call has named a higher position.
-    pub fn hold(&mut self, policy: AppendFsync, position: u64, reply: R) {
-        if !self.awaits_fsync(policy) && self.awaits_flushed_file() {
-            return self.hold_for_flush(reply);
+    /// Whether replies to reads may have to wait.
+    #[inline]
+    pub fn holds_reads(&self, policy: AppendFsync) -> bool {
+        policy == AppendFsync::Always && self.must_wait_for(self.changed.position_of(None))
+    }
+
+    /// Makes replies wait for the write at the end of this turn, because messages leave the core before it.
+    pub fn hold_turn(&mut self) {
+        self.holds_turn = true;
+    }
+
+    /// A request has changed keys of this slot, or of any, and the journal is at `position` now.
+    pub fn note_change(&mut self, policy: AppendFsync, slot: Option<Slot>, position: u64) {
+        if policy == AppendFsync::Always {
+            self.changed.note(slot, position);
         }
-        assert!(self.replies.back().is_none_or(|(last, _)| *last <= position), "positions only grow");
-        self.replies.push_back((position, reply));
     }
 
-    /// Keeps a reply until the file behind the last flush has come.
-    pub fn hold_for_flush(&mut self, reply: R) {
-        self.at_flush.push((self.switches.last_flush, AtFlush::Reply(reply)));
+    /// The position for which a reply about these keys must wait in [`Recorder::hold`], or `None` if it may leave.
+    /// `position` is the journal's.
+    pub fn awaited_position(&self, policy: AppendFsync, keys: KeyScope, position: u64) -> Option<u64> {
+        let awaited = match keys {
+            KeyScope::Read(slot) | KeyScope::Write(slot @ Some(_)) if policy == AppendFsync::Always => {
+                self.changed.position_of(slot)
+            }
+            KeyScope::Write(_) => position,
+            KeyScope::Read(_) | KeyScope::None => return None,
+        };
+        self.must_wait_for(awaited).then_some(awaited)
+    }
+
+    /// Keeps a reply until the files lead to the data, and the journal is as safe up to `position` as replies require.
+    pub fn hold(&mut self, position: u64, reply: R) {
+        match self.requires_next_file() {
+            true => self.awaiting_file.push((self.switches.last_required, Awaiting::Reply(position, reply))),
+            false => self.queue_reply(position, reply),
+        }
     }
 
     /// Tells the asker when an fsync has covered the journal up to `position`.
     pub fn ask(&mut self, position: u64, asker: Asker) {
-        match self.awaits_flushed_file() {
-            // Until then a crash brings back what was removed.
-            true => self.at_flush.push((self.switches.last_flush, AtFlush::Question(position, asker))),
+        match self.requires_next_file() {
+            true => self.awaiting_file.push((self.switches.last_required, Awaiting::Question(position, asker))),
             false => self.tell_when_synced(position, asker),
         }
     }
 
     // ---- events ------------------------------------------------------------------------------------------------------
 
-    /// A turn ends: carries out the orders, and takes what the journal has recorded. With `spares_disk` there are no
-    /// fsyncs, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
-    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, spares_disk: bool) {
+    /// A turn ends: carries out the orders, and takes what the journal has recorded.
+    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, node: Conditions) {
+        self.holds_turn = false;
         for order in std::mem::take(&mut self.orders) {
             match order {
                 Order::Open { file, position } => self.writer.open(*file, position),
@@ -207,7 +253,7 @@ impl<F, R> Recorder<F, R> {
                 Order::End => {
                     // Before any reply leaves: what it leads to must not be recorded.
                     self.actions.push_front(Action::StopRecording);
-                    let news = self.writer.turn_ends(journal, clock, config, false);
+                    let news = self.writer.turn_ends(journal, clock, config, Conditions { spares_disk: false, ..node });
                     self.conclude(news, journal.position());
                     self.close();
                 }
@@ -216,13 +262,14 @@ impl<F, R> Recorder<F, R> {
                 Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
             }
         }
-        let news = self.writer.turn_ends(journal, clock, config, spares_disk);
+        let news = self.writer.turn_ends(journal, clock, config, node);
         self.conclude(news, journal.position());
     }
 
-    /// The write under way has ended. `result` is a number of bytes, or a negated error number.
-    pub fn wrote(&mut self, result: i32, journal: &impl Source, clock: &Clock) {
-        let news = self.writer.wrote(result, clock.monotonic_us() / 1000);
+    /// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has waited
+    /// `blocked_ns` for it since `clock` was read.
+    pub fn wrote(&mut self, result: i32, blocked_ns: u64, journal: &impl Source, clock: &Clock) {
+        let news = self.writer.wrote(result, clock.monotonic_us() / 1000, blocked_ns);
         self.conclude(news, journal.position());
     }
 
@@ -234,7 +281,7 @@ impl<F, R> Recorder<F, R> {
 
     // ---- what follows ------------------------------------------------------------------------------------------------
 
-    /// Returns what the disk must do now. The caller must report its end.
+    /// Returns what the disk must do now. The caller must report its end, and ask again until there is nothing.
     pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
         self.writer.next_operation()
     }
@@ -249,21 +296,9 @@ impl<F, R> Recorder<F, R> {
         !self.orders.is_empty()
     }
 
-    /// Whether bytes wait for the next millisecond to be written.
-    #[inline]
-    pub fn writes_soon(&self) -> bool {
-        self.writer.writes_soon()
-    }
-
     /// Whether the end of the node must wait: an operation is under way, or is still to be tried.
     pub fn delays_end(&self) -> bool {
         self.writer.has_more_to_do()
-    }
-
-    /// The journal's position up to which an fsync has covered it.
-    #[inline]
-    pub fn durable_position(&self) -> u64 {
-        self.durable_position
     }
 
     /// The system's reason why nothing can be written.
@@ -276,13 +311,18 @@ impl<F, R> Recorder<F, R> {
     }
 
     #[inline]
-    fn awaits_fsync(&self, policy: AppendFsync) -> bool {
-        policy == AppendFsync::Always || self.is_late
+    fn must_wait_for(&self, position: u64) -> bool {
+        position > self.released_position || self.requires_next_file()
     }
 
     #[inline]
-    fn awaits_flushed_file(&self) -> bool {
-        self.switches.last_flush > self.switches.files_count
+    fn requires_next_file(&self) -> bool {
+        self.switches.last_required > self.switches.files_count
+    }
+
+    fn queue_reply(&mut self, position: u64, reply: R) {
+        let place = self.replies.partition_point(|(other, _)| *other <= position);
+        self.replies.insert(place, (position, reply));
     }
 
     fn report(&mut self, report: FileReport) {
@@ -301,11 +341,11 @@ impl<F, R> Recorder<F, R> {
     fn file_came(&mut self) {
         self.switches.files_count += 1;
         let files_count = self.switches.files_count;
-        let due: Vec<_> = self.at_flush.extract_if(.., |(switch, _)| *switch <= files_count).collect();
+        let due: Vec<_> = self.awaiting_file.extract_if(.., |(switch, _)| *switch <= files_count).collect();
         for (_, waiting) in due {
             match waiting {
-                AtFlush::Reply(reply) => self.actions.push_back(Action::Release(reply)),
-                AtFlush::Question(position, asker) => self.tell_when_synced(position, asker),
+                Awaiting::Reply(position, reply) => self.queue_reply(position, reply),
+                Awaiting::Question(position, asker) => self.tell_when_synced(position, asker),
             }
         }
     }
@@ -316,11 +356,13 @@ impl<F, R> Recorder<F, R> {
         self.actions.push_back(Action::Reached(u64::MAX));
         self.switches.ends.clear();
         self.switches.files_count = self.switches.count;
-        self.actions.extend(self.at_flush.drain(..).map(|(_, waiting)| match waiting {
-            AtFlush::Reply(reply) => Action::Release(reply),
-            // The files still have what was removed.
-            AtFlush::Question(_, asker) => Action::Tell { asker, is_durable: false },
-        }));
+        for (_, waiting) in std::mem::take(&mut self.awaiting_file) {
+            match waiting {
+                Awaiting::Reply(position, reply) => self.queue_reply(position, reply),
+                // The files do not lead to the data.
+                Awaiting::Question(_, asker) => self.actions.push_back(Action::Tell { asker, is_durable: false }),
+            }
+        }
         self.actions.extend(self.askers.drain(..).map(|(_, asker)| Action::Tell { asker, is_durable: false }));
     }
 
@@ -335,18 +377,21 @@ impl<F, R> Recorder<F, R> {
         if news.has_doubts {
             self.report(FileReport::HasDoubts);
         }
-        self.is_late = self.writer.is_late();
-        self.release(self.writer.durable_position(), self.writer.released_position());
+        if self.is_full != self.writer.is_full() {
+            self.is_full = !self.is_full;
+            self.report(FileReport::IsFull(self.is_full));
+        }
+        self.release(self.writer.durable_position(), self.writer.safe_position(), self.writer.released_position());
         if self.writer.has_closed() {
             // Everything has been done that could be, so nobody waits for the disk any more.
-            self.is_late = false;
-            self.release(position, position);
+            self.is_full = false;
+            self.release(position, position, position);
             self.report(FileReport::Closed);
         }
     }
 
-    fn release(&mut self, durable_position: u64, safe_position: u64) {
-        self.durable_position = durable_position;
+    fn release(&mut self, durable_position: u64, safe_position: u64, released_position: u64) {
+        (self.durable_position, self.released_position) = (durable_position, released_position);
         self.actions.push_back(Action::Reached(safe_position));
         while let Some((_, asker)) = self.askers.pop_front_if(|(wanted, _)| *wanted <= durable_position) {
             self.actions.push_back(Action::Tell { asker, is_durable: true });
@@ -354,7 +399,7 @@ impl<F, R> Recorder<F, R> {
         while let Some((_, number)) = self.switches.ends.pop_front_if(|(end, _)| *end <= durable_position) {
             self.report(FileReport::IsSafe { number });
         }
-        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= safe_position) {
+        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= released_position) {
             self.actions.push_back(Action::Release(reply));
         }
     }
@@ -363,6 +408,8 @@ impl<F, R> Recorder<F, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NODE: Conditions = Conditions { spares_disk: false, writers_count: 1 };
 
     /// A journal that has recorded nothing.
     struct Empty;
@@ -385,7 +432,7 @@ mod tests {
         for (order, is_expected) in [(Order::File { file: file(), replaces: true }, true), (Order::End, false)] {
             let mut recorder = Recorder::<(), ()>::default();
             let end_turn = |recorder: &mut Recorder<(), ()>| -> Vec<bool> {
-                recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), false);
+                recorder.turn_ends(&mut Empty, &Clock::at(0, 0), &Config::default(), NODE);
                 let told = |action| if let Action::Tell { is_durable, .. } = action { Some(is_durable) } else { None };
                 std::iter::from_fn(|| recorder.next_action()).filter_map(told).collect()
             };

@@ -5,10 +5,14 @@
 //! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
 //! written again before the next. (With `appendfsync no` nothing is promised, and nothing kept.)
 //!
-//! With `everysec` and `no`, a write begins at most once per millisecond, and replies do not wait for it. On most file systems the ring hands
-//! a write to the page cache to a kernel thread. If replies waited for the write, each would wait for that thread. If the core wrote by itself,
-//! it would wait for the file system: 1 to 3 us in the median on ext4, but sometimes milliseconds, in which it could not serve reads. So a
-//! process that is killed may lose the last milliseconds. With `always` it loses nothing.
+//! With `everysec` and `no`, a change is in the kernel before its reply leaves, so `kill -9` cannot lose it. There are
+//! two ways to write:
+//!
+//! - A *direct* write is a `write(2)` of the core at the end of a turn, before that turn's replies are sent. It takes a
+//!   few microseconds, and no reply has to be held for it.
+//! - Otherwise the ring hands the write to a kernel thread, and the recorder holds replies to writes until it has ended.
+//!   This costs more CPU time, but the core serves reads meanwhile. It is used whenever the file system may block: during
+//!   an fsync, after a slow write, and while files change.
 //!
 //! Files change while bytes go on coming: [`Writer::switch`] ends one file, and what follows waits in memory until core 0 has
 //! made the next. It does that when this one is durable: so only the last file of a core can end in the middle of a command. Where the
@@ -30,15 +34,19 @@ use crate::base::folder::reason;
 use crate::config::{AppendFsync, Config};
 use crate::persistence::aof;
 
-/// With `everysec`, an fsync begins early when so much waits for one.
-const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
 /// `everysec`: the oldest byte that waits is at most this old when an fsync begins.
 const SYNC_EVERY_MS: u64 = 1000;
-/// When it is older than this, the disk does not keep up, and replies wait. With `no` they wait, too, when bytes have
-/// waited so long for the next file.
+/// When it is older than this, the disk does not keep up, and replies wait for the fsync.
 const LATE_AFTER_MS: u64 = 2000;
-/// Replies wait, too, when so much is kept in memory because the disk has not taken it.
-const BACKLOG_BYTES_MAX: u64 = 256 << 20;
+/// The buffers of a node are full when they keep this much that the disk has not taken. Each core has an equal part,
+/// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
+const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
+const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
+/// After a write that has taken this long, there are no direct writes for `INDIRECT_AFTER_SLOW_MS`.
+const SLOW_WRITE_NS: u64 = 5_000_000;
+const INDIRECT_AFTER_SLOW_MS: u64 = 1000;
+/// Direct writes resume when no more than this is left to write.
+const DIRECT_REST_BYTES_MAX: u64 = 1 << 20;
 /// After a failure the next attempt comes so much later.
 const RETRY_AFTER_MS: u64 = 1000;
 /// An end gives up after so many failures, and makes such a pause after each.
@@ -79,7 +87,8 @@ pub struct News {
 /// What the disk is to do. One write and one fsync may be under way at a time.
 pub enum Operation<'a, F> {
     /// Write `bytes` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
-    Write { file: &'a F, bytes: &'a [u8], offset: u64 },
+    /// A direct write must end, and be reported, before any reply or message of this turn leaves the core.
+    Write { file: &'a F, bytes: &'a [u8], offset: u64, is_direct: bool },
     /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
     Sync { file: &'a F },
 }
@@ -93,6 +102,15 @@ pub trait Source {
 
     /// Appends its bytes to `into`, and forgets them. If `into` is empty, it may get another buffer.
     fn take_into(&mut self, into: &mut Vec<u8>);
+}
+
+/// What the node's state adds to the settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Conditions {
+    /// There are no fsyncs now, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
+    pub spares_disk: bool,
+    /// How many cores of the node have a file. At least 1.
+    pub writers_count: usize,
 }
 
 /// What the writer is there for.
@@ -119,18 +137,22 @@ pub struct Writer<F> {
     wanted_position: u64,
     /// Since when an fsync is owed, in monotonic milliseconds: for as long as the oldest byte waits that is not durable.
     oldest_ms: Option<u64>,
-    /// Since when bytes wait in memory for the next file. A process that is killed loses them.
-    stuck_since_ms: Option<u64>,
+    /// Replies are not held for the write, so the next one must be direct.
+    is_direct: bool,
+    /// No write is direct before this time, in monotonic milliseconds.
+    direct_from_ms: u64,
     failure: Option<Failure>,
     /// How many more failures the end bears.
     tries_left: u32,
     is_late: bool,
+    is_full: bool,
+    buffer_bytes_max: u64,
     timestamp_s: i64,
     tick_ms: u64,
+    /// `appendfsync` as it is set, and as it is in effect.
+    setting: AppendFsync,
     policy: AppendFsync,
     now_ms: u64,
-    /// When the last write began.
-    wrote_ms: u64,
     before_bytes: u64,
     base_bytes: u64,
     syncs_delayed: u64,
@@ -147,15 +169,18 @@ impl<F> Writer<F> {
             rewinds: false,
             wanted_position: 0,
             oldest_ms: None,
-            stuck_since_ms: None,
+            is_direct: false,
+            direct_from_ms: 0,
             failure: None,
             tries_left: 0,
             is_late: false,
+            is_full: false,
+            buffer_bytes_max: NODE_BUFFER_BYTES_MAX,
             timestamp_s: 0,
             tick_ms: 0,
+            setting: AppendFsync::No,
             policy: AppendFsync::No,
             now_ms: 0,
-            wrote_ms: 0,
             before_bytes: 0,
             base_bytes: 0,
             syncs_delayed: 0,
@@ -250,7 +275,19 @@ impl<F> Writer<F> {
     }
 
     /// Replies to writes up to this position may leave.
+    ///
+    /// Without `always`, a write that the disk refuses is acknowledged, as in Redis. It is kept and tried again, and the
+    /// node refuses further writes.
     pub fn released_position(&self) -> u64 {
+        match () {
+            () if self.setting == AppendFsync::Always || self.is_late => self.safe_position(),
+            () if self.failure.is_some() => self.backlog.gathered_position(),
+            () => self.backlog.written_position(),
+        }
+    }
+
+    /// Up to here the file is as safe as the policy will ever make it.
+    pub fn safe_position(&self) -> u64 {
         match self.policy {
             AppendFsync::No => self.backlog.written_position(),
             AppendFsync::Always | AppendFsync::EverySecond => self.backlog.durable_position(),
@@ -262,9 +299,15 @@ impl<F> Writer<F> {
         self.backlog.durable_position()
     }
 
-    /// Whether replies to writes must wait although `appendfsync` is not `always`.
-    pub fn is_late(&self) -> bool {
-        self.is_late
+    /// Whether the changes of this turn will be written before its replies leave.
+    #[inline]
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Whether the buffer has reached its limit, because the disk does not keep up.
+    pub fn is_full(&self) -> bool {
+        self.is_full
     }
 
     /// The system's reason why nothing can be written.
@@ -286,9 +329,11 @@ impl<F> Writer<F> {
     }
 
     /// Takes what the journal has recorded.
-    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, spares_disk: bool) -> News {
+    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, node: Conditions) -> News {
         self.now_ms = clock.monotonic_us() / 1000;
-        self.policy = if spares_disk { AppendFsync::No } else { config.appendfsync };
+        self.setting = config.appendfsync;
+        self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
+        self.buffer_bytes_max = (NODE_BUFFER_BYTES_MAX / node.writers_count as u64).max(CORE_BUFFER_BYTES_MIN);
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         if !journal.is_empty() && matches!(self.duty, Duty::Records | Duty::Ends) {
             self.gather(journal, clock, config);
@@ -322,6 +367,8 @@ impl<F> Writer<F> {
     /// Draws the conclusions from an event.
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
+        let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max;
+        self.is_full = is_behind && self.backlog.kept_bytes() > self.buffer_bytes_max;
         if !self.rests() {
             self.look_whether_late();
         }
@@ -351,20 +398,34 @@ impl<F> Writer<F> {
         self.is_ending() && self.tries_left == 0
     }
 
-    /// Begins one operation, if any is due.
-    ///
-    /// Where no reply waits for it, a write begins once in a millisecond at most: one in each of thousands of turns would cost
-    /// more than the requests in them. Whoever sleeps meanwhile is woken by the turn loop's nap (`writes_soon`), which is as long.
+    /// Begins one operation, if any is due. The caller must ask until there is none.
     pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
-        if self.rests() || self.backlog.is_needless() {
-            return None;
+        let may_be_direct = self.may_be_direct();
+        let is_usable = !self.rests() && !self.backlog.is_needless();
+        if (self.is_direct || may_be_direct) && is_usable && self.backlog.has_to_write() {
+            return self.begin_write(true);
         }
         let batches = self.policy == AppendFsync::Always || self.is_ending();
-        if self.syncing.is_none() && self.is_sync_due() && !(batches && self.writing.is_some()) {
+        let syncs = is_usable && self.syncing.is_none() && self.is_sync_due() && !(batches && self.writing.is_some());
+        self.is_direct = may_be_direct && !syncs;
+        if syncs {
             return self.begin_sync();
         }
-        let may_write = self.writing.is_none() && !(batches && self.syncing.is_some());
-        if may_write && (batches || self.wrote_ms != self.now_ms) { self.begin_write() } else { None }
+        let may_write = is_usable && self.writing.is_none() && !(batches && self.syncing.is_some());
+        if may_write { self.begin_write(false) } else { None }
+    }
+
+    /// Whether the core can write by itself without a likely wait for the file system.
+    fn may_be_direct(&self) -> bool {
+        let is_idle = self.writing.is_none() && self.syncing.is_none();
+        let is_healthy = self.failure.is_none() && !self.is_late && self.now_ms >= self.direct_from_ms;
+        let rest_bytes = self.backlog.gathered_position() - self.backlog.written_position();
+        self.duty == Duty::Records
+            && self.setting != AppendFsync::Always
+            && is_idle
+            && is_healthy
+            && self.backlog.has_one_file()
+            && rest_bytes <= DIRECT_REST_BYTES_MAX
     }
 
     fn is_sync_due(&self) -> bool {
@@ -385,16 +446,15 @@ impl<F> Writer<F> {
             AppendFsync::No => false,
             AppendFsync::EverySecond => {
                 let is_old = self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + SYNC_EVERY_MS);
-                is_old || backlog.gathered_position() - backlog.durable_position() > UNSYNCED_BYTES_MAX
+                is_old || backlog.gathered_position() - backlog.durable_position() > self.buffer_bytes_max / 4
             }
         }
     }
 
-    fn begin_write(&mut self) -> Option<Operation<'_, F>> {
+    fn begin_write(&mut self, is_direct: bool) -> Option<Operation<'_, F>> {
         let Piece { file, bytes, offset, reach } = self.backlog.next_piece()?;
         self.writing = Some(UnderWay { reach, began_ms: self.now_ms });
-        self.wrote_ms = self.now_ms;
-        Some(Operation::Write { file, bytes, offset })
+        Some(Operation::Write { file, bytes, offset, is_direct })
     }
 
     /// One fsync covers the written part of the first file.
@@ -404,11 +464,12 @@ impl<F> Writer<F> {
         Some(Operation::Sync { file })
     }
 
-    /// The write under way has ended: bytes, or a negated error number.
-    pub fn wrote(&mut self, result: i32, now_ms: u64) -> News {
+    /// The write under way has ended: bytes, or a negated error number. The core has waited `blocked_ns` for it, which
+    /// `now_ms` does not include.
+    pub fn wrote(&mut self, result: i32, now_ms: u64, blocked_ns: u64) -> News {
         self.now_ms = now_ms;
         let mut news = News::default();
-        self.write_ended(result, &mut news);
+        self.write_ended(result, blocked_ns, &mut news);
         self.advance(news)
     }
 
@@ -420,9 +481,12 @@ impl<F> Writer<F> {
         self.advance(news)
     }
 
-    fn write_ended(&mut self, result: i32, news: &mut News) {
+    fn write_ended(&mut self, result: i32, blocked_ns: u64, news: &mut News) {
         let Some(under_way) = self.writing.take() else { unreachable!("one write is under way at a time") };
-        let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000;
+        let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000 + blocked_ns;
+        if duration_ns >= SLOW_WRITE_NS {
+            self.direct_from_ms = self.now_ms + blocked_ns / 1_000_000 + INDIRECT_AFTER_SLOW_MS;
+        }
         news.latency = Some((self.write_event(), duration_ns));
         if self.backlog.is_needless() {
             return;
@@ -467,7 +531,8 @@ impl<F> Writer<F> {
         if self.policy == AppendFsync::Always {
             news.latency = Some(("aof-fsync-always", (self.now_ms - under_way.began_ms) * 1_000_000));
         }
-        if self.backlog.is_needless() {
+        // The kernel cancels an fsync for which it has no thread. It has not run, so it is due again.
+        if self.backlog.is_needless() || result == -libc::ECANCELED {
             return;
         }
         if result < 0 {
@@ -519,15 +584,9 @@ impl<F> Writer<F> {
 
     /// A disk that does not keep up: more than two seconds would be at risk, or memory fills.
     fn look_whether_late(&mut self) {
-        self.stuck_since_ms = self.backlog.has_bytes_for_later().then(|| self.stuck_since_ms.unwrap_or(self.now_ms));
-        let since_ms = match self.policy {
-            AppendFsync::Always => None,
-            AppendFsync::EverySecond => self.oldest_ms,
-            AppendFsync::No => self.stuck_since_ms,
-        };
+        let since_ms = self.oldest_ms.filter(|_| self.policy == AppendFsync::EverySecond);
         let is_old = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
-        let is_behind = self.backlog.gathered_position() - self.released_position() > BACKLOG_BYTES_MAX;
-        let is_late = is_old || is_behind && self.backlog.kept_bytes() > BACKLOG_BYTES_MAX;
+        let is_late = is_old || self.is_full;
         if is_late && !self.is_late && self.failure.is_none() {
             self.syncs_delayed += 1;
             tracing::warn!(
@@ -543,11 +602,6 @@ impl<F> Writer<F> {
         if self.duty == Duty::Records {
             self.end_for(Duty::Ends);
         }
-    }
-
-    /// Whether something waits for the next millisecond to be written.
-    pub fn writes_soon(&self) -> bool {
-        self.backlog.has_to_write() && self.writing.is_none() && self.failure.is_none()
     }
 
     /// Whether the end waits for something under way, or has something left to try.

@@ -1,18 +1,32 @@
-//! The disk as a core's append-only file meets it: writes and fsyncs through the core's own ring, and the seam where tests put
-//! faults in.
+//! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
 //!
-//! The turn loop gives it the operations of the core's recorder. One write and one fsync
-//! are under way at a time; nothing here waits.
+//! The turn loop gives it the operations of the core's recorder. They go through the core's ring, one write and one fsync
+//! at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
+//! that run the ring's file operations.
 
 use std::fs::File;
+use std::io;
 use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
 
 use crate::persistence::append_only::fault::{DiskFault, DiskOperation, FaultKind};
 use crate::persistence::append_only::recorder;
-use crate::runtime::ring::{ClientRing, Operation};
+use crate::runtime::ring::ClientRing;
 
 /// Bytes of one write: the rest is another.
 const WRITE_BYTES_MAX: usize = 64 << 20;
+/// After the kernel has had no thread for an operation, the ring is not used for this long.
+const WITHOUT_RING: Duration = Duration::from_secs(30);
+
+/// An operation that has ended within [`Disk::begin`]. Errors are negated error numbers, as the ring reports them.
+#[derive(Clone, Copy, Debug)]
+pub enum Ended {
+    /// The number of bytes written, or an error.
+    Write(i32),
+    /// 0, or an error.
+    Sync(i32),
+}
 
 /// One core's way to its file.
 #[derive(Default)]
@@ -21,61 +35,55 @@ pub struct Disk {
     sync_fault: Option<DiskFault>,
     /// An fsync that a fault holds back.
     held_sync: Option<RawFd>,
-    /// How the write and the fsync under way end, where a fault says so.
-    write_error: Option<i32>,
-    sync_error: Option<i32>,
+    /// When the kernel last cancelled an operation for lack of a thread.
+    cancelled: Option<Instant>,
 }
 
 impl Disk {
-    /// Begins an operation, which ends with `Operation::DiskWrite` or `Operation::DiskSync`.
+    /// Begins an operation. Returns its result if it has ended already. Otherwise it ends with the ring's
+    /// `Operation::DiskWrite` or `Operation::DiskSync`.
     ///
     /// # Safety
     /// The bytes of a write must stay where they are until it has ended.
-    pub unsafe fn begin(&mut self, ring: &mut ClientRing, operation: recorder::Operation<'_, File>) {
+    pub unsafe fn begin(&mut self, ring: &mut ClientRing, operation: recorder::Operation<'_, File>) -> Option<Ended> {
         match operation {
-            // SAFETY: as the caller promises.
-            recorder::Operation::Write { file, bytes, offset } => unsafe { self.write(ring, file, bytes, offset) },
-            recorder::Operation::Sync { file } => self.sync(ring, file),
+            recorder::Operation::Write { file, bytes, offset, is_direct } => {
+                let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
+                match take(&mut self.write_fault) {
+                    FaultKind::Error(number) => return Some(Ended::Write(-number)),
+                    FaultKind::Short => bytes = bytes.get(..bytes.len().div_ceil(2)).unwrap_or(bytes),
+                    FaultKind::Hold | FaultKind::None => {}
+                }
+                if is_direct || self.lacks_threads() {
+                    return Some(Ended::Write(file.write_at(bytes, offset).map_or_else(negated, |count| count as i32)));
+                }
+                // SAFETY: as the caller promises.
+                unsafe { ring.write_file(file.as_raw_fd(), bytes, offset) };
+            }
+            recorder::Operation::Sync { file } => match take(&mut self.sync_fault) {
+                FaultKind::Error(number) => return Some(Ended::Sync(-number)),
+                FaultKind::Hold => self.held_sync = Some(file.as_raw_fd()),
+                _ if self.lacks_threads() => return Some(Ended::Sync(file.sync_data().map_or_else(negated, |()| 0))),
+                FaultKind::Short | FaultKind::None => ring.sync_file(file.as_raw_fd()),
+            },
+        }
+        None
+    }
+
+    /// Notes the result of a write or an fsync of the ring. The kernel cancels them if the process may start no more
+    /// threads (`pids.max`, `RLIMIT_NPROC`). The recorder then repeats the operation.
+    pub fn note_completion(&mut self, result: i32) {
+        if result == -libc::ECANCELED && !self.lacks_threads() {
+            tracing::warn!(
+                "The kernel cannot start a thread for the AOF file, so clients wait for the disk. Raise the limit of \
+                 threads (pids.max, TasksMax, RLIMIT_NPROC)."
+            );
+            self.cancelled = Some(Instant::now());
         }
     }
 
-    unsafe fn write(&mut self, ring: &mut ClientRing, file: &File, bytes: &[u8], offset: u64) {
-        let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
-        match take(&mut self.write_fault) {
-            FaultKind::Error(number) => {
-                self.write_error = Some(-number);
-                return ring.complete(Operation::DiskWrite);
-            }
-            FaultKind::Short => bytes = bytes.get(..bytes.len().div_ceil(2)).unwrap_or(bytes),
-            FaultKind::Hold | FaultKind::None => {}
-        }
-        // SAFETY: as the caller of `begin` promises.
-        unsafe { ring.write_file(file.as_raw_fd(), bytes, offset) };
-    }
-
-    fn sync(&mut self, ring: &mut ClientRing, file: &File) {
-        match take(&mut self.sync_fault) {
-            FaultKind::Error(number) => {
-                self.sync_error = Some(-number);
-                return ring.complete(Operation::DiskSync);
-            }
-            FaultKind::Hold => {
-                self.held_sync = Some(file.as_raw_fd());
-                return;
-            }
-            FaultKind::Short | FaultKind::None => {}
-        }
-        ring.sync_file(file.as_raw_fd());
-    }
-
-    /// What became of the write that has ended with this result: bytes written, or a negated error number.
-    pub fn write_ended(&mut self, result: i32) -> i32 {
-        self.write_error.take().unwrap_or(result)
-    }
-
-    /// What became of the fsync that has ended with this result: 0, or a negated error number.
-    pub fn sync_ended(&mut self, result: i32) -> i32 {
-        self.sync_error.take().unwrap_or(result)
+    fn lacks_threads(&self) -> bool {
+        self.cancelled.is_some_and(|cancelled| cancelled.elapsed() < WITHOUT_RING)
     }
 
     /// An fsync is held back no longer, since nobody can say so any more.
@@ -99,6 +107,10 @@ impl Disk {
             }
         }
     }
+}
+
+fn negated(error: io::Error) -> i32 {
+    -error.raw_os_error().unwrap_or(libc::EIO)
 }
 
 /// The fault for one operation.

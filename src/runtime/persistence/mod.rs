@@ -1,9 +1,8 @@
 //! Persistence at work: the files behind `commands::persistence` and `persistence`.
 //!
 //! **A change on its way to the disk** (`append_only`): a handler changes keys and `execute` records the change in its core's
-//! `Journal`. At the end of a turn that core takes the bytes and writes them to its own incremental file through its client ring,
-//! one write under way at a time; an fsync follows as `appendfsync` says. With `always` a reply waits on its core,
-//! by the journal's position, until an fsync covers it; replies to reads, and to writes of other cores, go at once.
+//! `Journal`. At the end of a turn that core takes the bytes and writes them to its own incremental file (`disk`). An fsync
+//! follows as `appendfsync` says. The reply leaves after the write, or with `always` after the fsync.
 //!
 //! The files of all cores stand in one manifest, which core 0 changes (`persistence::append_only::files`) when a core goes on to another file.
 //!

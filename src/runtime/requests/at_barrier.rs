@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 
 use super::Requests;
-use super::features::{bus, replication};
+use super::features::{bus, recording, replication};
 use super::message::Message;
 use super::pieces::Pieces;
 use crate::base::clock::TurnClock;
@@ -83,6 +83,7 @@ impl Requests {
     /// Takes part in one call of the barrier. This is the only place where a core waits for other cores.
     #[cold]
     pub fn attend_barrier(&mut self, clock: &mut TurnClock) {
+        recording::recorder(self).hold_turn();
         let barrier = self.mesh.barrier();
         let (call, is_new) = barrier.join_or_call();
         if is_new {

@@ -2,6 +2,7 @@
 
 use super::door::{WatchingExec, Work};
 use super::features::{self, bus, loading, recording, relocation, replication, snapshots};
+use super::finish::ReplyScope;
 use super::message::Message;
 use super::{Gather, PREFETCH_MIN, Requests};
 use crate::base::core_id::CoreId;
@@ -13,6 +14,7 @@ use crate::engine::keys::likely_key;
 use crate::engine::routing;
 use crate::engine::spec::{Flags, Group};
 use crate::keyspace::Key;
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::allocator;
 use crate::runtime::batch::{OwnedCall, ReplyTarget, RequestBatch};
@@ -27,13 +29,13 @@ impl Requests {
         if call.command.spec().name == "debug" && debug::relocates(&call.args) {
             return relocation::ask(self, connection, call, wanted);
         }
-        let before = self.core.journal.position();
+        let scope = self.scope_of_call(call);
         let own = self.run_part(call);
         let target = ReplyTarget { client: call.caller.client, sequence: connection.await_reply(wanted) };
         if call.is_for_own_core() || self.mesh.others().next().is_none() {
             let mut reply = Box::new(ReplyBuffer::new());
             execute::merge(&mut self.core, call, vec![own], &mut reply);
-            return self.finish(before, target, reply, Some(connection));
+            return self.finish(scope, target, reply, Some(connection));
         }
         let spec = call.command.spec();
         // The pieces of a transaction wait for each other anyway.
@@ -42,7 +44,7 @@ impl Requests {
             true if spec.is_subscription() => connection.begin_unsubscribing(target.sequence),
             true => connection.hold_until(target.sequence),
         }
-        self.gather_shares(call, target, own, before);
+        self.gather_shares(call, target, own, scope);
     }
 
     /// Runs a command of all cores on this one alone. If it leaves the effect that `is_meant`, returns that and where the
@@ -67,13 +69,13 @@ impl Requests {
         Some((ReplyTarget { client: call.caller.client, sequence }, self.core.effects.remove(at)))
     }
 
-    /// Asks the other cores for their shares. The journal was at `before` when this core had not done its own.
-    pub(super) fn gather_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, before: u64) {
+    /// Asks the other cores for their shares. `scope` was taken before this core did its own.
+    pub(super) fn gather_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, scope: ReplyScope) {
         let others: Vec<CoreId> = self.mesh.others().collect();
         let shares: Vec<Option<Share>> = (0..=others.len()).map(|_| None).collect();
         let (owned, missing) = (Box::new(OwnedCall::new(call)), shares.len());
         let gather = self.gathers.insert(Gather { call: owned.clone(), target, shares, missing }) as u32;
-        self.finish_share(before, self.core.id, gather, call.command, own);
+        self.finish_share(scope, self.core.id, gather, call.command, own);
         for core in others {
             self.mesh.send(core, Message::Part { gather, call: owned.clone() });
         }
@@ -113,11 +115,12 @@ impl Requests {
         }
         let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
         let shares: Vec<Share> = shares.into_iter().flatten().collect();
-        let before = self.core.journal.position();
+        // The shares have waited for the disk already.
+        let scope = self.scope(KeyScope::None);
         let mut reply = Box::new(ReplyBuffer::new());
         if call.command.spec().run.is_for_first_core() {
             execute::merge(&mut self.core, &call.as_call(), shares, &mut reply);
-            return self.finish_for_node(before, target, reply, None);
+            return self.finish_for_node(scope, target, reply, None);
         }
         // The client may have gone; its books are kept all the same.
         if self.core.own_client(target.client).is_some() {
@@ -129,7 +132,7 @@ impl Requests {
             // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
             self.client_left(target.client);
         }
-        self.finish(before, target, reply, None);
+        self.finish(scope, target, reply, None);
         self.carry_out_effects();
     }
 

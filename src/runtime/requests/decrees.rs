@@ -2,9 +2,11 @@
 
 use super::Requests;
 use super::features::replication;
+use super::finish::ReplyScope;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::allocator;
@@ -12,8 +14,8 @@ use crate::runtime::batch::ReplyTarget;
 
 /// Decrees that core 0 has sent, until every core has applied them.
 pub(super) struct Publishing {
-    /// The reply that waits until then, and the journal's position before its command ran. `None` if no client waits.
-    answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
+    /// The reply that waits until then. `None` if no client waits.
+    answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>,
     missing: usize,
 }
 
@@ -34,7 +36,7 @@ impl Requests {
     pub(super) fn publish(
         &mut self,
         publications: Vec<Publication>,
-        answer: Option<(u64, ReplyTarget, Box<ReplyBuffer>)>,
+        answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>,
     ) {
         assert!(self.core.id == CoreId::FIRST || publications.is_empty(), "only core 0 gives decrees their order");
         let others: Vec<CoreId> = self.mesh.others().collect();
@@ -58,7 +60,7 @@ impl Requests {
         reply: Box<ReplyBuffer>,
     ) {
         if self.mesh.others().next().is_some() {
-            return self.publish(publications, Some((self.core.journal.position(), to, reply)));
+            return self.publish(publications, Some((self.scope(KeyScope::None), to, reply)));
         }
         self.publish(publications, None);
         self.answer(to, reply);
@@ -110,9 +112,9 @@ impl Requests {
         let waiting = &mut self.publishing[ticket as usize];
         waiting.missing -= 1;
         if waiting.missing == 0
-            && let Some((before, target, reply)) = self.publishing.remove(ticket as usize).answer
+            && let Some((scope, target, reply)) = self.publishing.remove(ticket as usize).answer
         {
-            self.finish(before, target, reply, None);
+            self.finish(scope, target, reply, None);
         }
     }
 }

@@ -33,9 +33,11 @@ impl Requests {
         let mut place = 0;
         while place < keys.len() && self.core.clients[index as usize].closing.is_none() {
             let first = place;
-            // With `appendfsync always`, the reply to a write waits for the disk.
+            // A pass cannot make a reply wait for the disk.
+            let holds_replies = recording::holds_replies(self);
             if !connection.is_held()
-                && let Some(pass) = &mut Pass::of(&self.core, index, !recording::holds_replies(self))
+                && !(holds_replies && recording::holds_reads(self))
+                && let Some(pass) = &mut Pass::of(&self.core, index, !holds_replies)
             {
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = pass.admit(&self.core, ahead.request(place, data), *key)
@@ -297,7 +299,7 @@ impl Requests {
             self.run_on_first(call, target, connection);
             return true;
         }
-        let before = self.before_call(&call.caller);
+        let scope = self.scope_of_call(call);
         let mut reply = Box::new(ReplyBuffer::new());
         if spec.runs_script() {
             // Within a transaction that is run in pieces, the next piece would overtake a script that stands still.
@@ -314,13 +316,13 @@ impl Requests {
             self.wait_begun(target);
             return false;
         }
-        self.finish(before, target, reply, connection);
+        self.finish(scope, target, reply, connection);
         true
     }
 
     /// Runs a command of core 0. If it concerns all cores, they do their shares first.
     fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget, connection: Option<&mut Connection>) {
-        let before = self.core.journal.position();
+        let scope = self.scope_of_call(call);
         let mut reply = Box::new(ReplyBuffer::new());
         if let Run::OnFirstCoreAfterAll { prepare, .. } = call.command.spec().run {
             let has_others = self.mesh.others().next().is_some();
@@ -331,13 +333,13 @@ impl Requests {
             }
             let own = self.run_part(call);
             if has_others {
-                return self.gather_shares(call, target, own, before);
+                return self.gather_shares(call, target, own, scope);
             }
             execute::merge(&mut self.core, call, vec![own], &mut reply);
         } else {
             execute::run(&mut self.core, call, &mut reply);
         }
-        self.finish_for_node(before, target, reply, connection);
+        self.finish_for_node(scope, target, reply, connection);
     }
 }
 

@@ -9,7 +9,6 @@ use super::exec_state::SharedState;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::accounts;
-use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
@@ -18,6 +17,7 @@ use crate::engine::large_writes;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::{self, Exec};
 use crate::keyspace::Key;
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::connection::Connection;
@@ -221,9 +221,9 @@ impl Requests {
                 self.run_exec(target, exec, connection);
             }
             Work::Share { from, gather, call } => {
-                let before = self.core.journal.position();
+                let scope = self.scope_of_call(&call.as_call());
                 let share = self.run_part(&call.as_call());
-                self.finish_share(before, from, gather, call.command, share);
+                self.finish_share(scope, from, gather, call.command, share);
             }
             Work::EndWatches { client_id, exec: None } => _ = transactions::end_watches(&mut self.core, client_id),
             Work::EndWatches { client_id, exec: Some(WatchingExec { from, ticket, number, state }) } => {
@@ -239,10 +239,10 @@ impl Requests {
             Work::Call { call, sequence } => {
                 // A redirection may lead to keys that have just left, so it waits like any reply about an open slot.
                 let is_slot_open = call.caller.is_slot_open || matches!(error, CommandError::Moved { .. });
-                let before = self.before_call(&Caller { is_slot_open, ..call.caller });
+                let scope = self.scope(if is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
                 let mut reply = Box::new(ReplyBuffer::new());
                 execute::refuse_late(&mut self.core, &call.as_call(), &error, &mut reply);
-                self.finish(before, ReplyTarget { client: call.caller.client, sequence }, reply, connection);
+                self.finish(scope, ReplyTarget { client: call.caller.client, sequence }, reply, connection);
             }
             Work::Exec { target, exec } => self.refuse_exec(target, exec, &error, connection),
             Work::Share { from, gather, call } => {

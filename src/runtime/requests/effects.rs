@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::Requests;
 use super::features::{bus, files, migration, recording, relocation, replication, shutdown, snapshots};
+use super::finish::ReplyScope;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -15,6 +16,7 @@ use crate::engine::core::Effect;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking::{self, Told};
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::persistence::append_only::waits::Waiter;
 use crate::replication::state::Hold;
 use crate::resp::RespVersion;
@@ -56,8 +58,11 @@ impl Requests {
             Effect::Deliver { to, delivery } => self.deliver_to_all(&to, &delivery),
             Effect::Gone(client) => self.end_wait(client),
             Effect::Answer { to, sequence, reply, recorded } => {
-                let before = if recorded { 0 } else { self.core.journal.position() };
-                self.finish(before, ReplyTarget { client: to, sequence }, reply, None);
+                let scope = match recorded {
+                    true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
+                    false => self.scope(KeyScope::None),
+                };
+                self.finish(scope, ReplyTarget { client: to, sequence }, reply, None);
             }
             Effect::Unwatch { client, cores } => self.unwatch(client.id, &cores),
             Effect::Untrack { client, prefixes } => {

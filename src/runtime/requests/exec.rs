@@ -26,6 +26,7 @@ use crate::engine::routing;
 use crate::engine::spec::Flags;
 use crate::engine::transactions::{self, Exec, Plan, Queued, Ran};
 use crate::engine::watch::ExecState;
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
@@ -264,21 +265,21 @@ impl Requests {
         error: &CommandError,
         connection: Option<&mut Connection>,
     ) {
-        let before = self.before_call(&exec.caller);
+        let scope = self.scope(if exec.caller.is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
         let mut reply = Box::new(ReplyBuffer::new());
         transactions::refuse_late(&mut self.core, &exec, error, &mut reply);
-        self.exec_has_ended(BegunExec::new(target, exec, reply, before), connection);
+        self.exec_has_ended(BegunExec::new(target, exec, reply, scope), connection);
     }
 
     /// Runs a transaction that the door has admitted.
     pub(super) fn run_exec(&mut self, target: ReplyTarget, mut exec: Box<Exec>, connection: Option<&mut Connection>) {
-        let before = self.before_call(&exec.caller);
+        let scope = self.scope_of_exec(&exec);
         let mut reply = Box::new(ReplyBuffer::new());
         if target.client.core == self.core.id && self.core.own_client(target.client).is_some() {
             exec.guest = None; // it has waited, and its client is still here
         }
         let ran = transactions::run(&mut self.core, &mut exec, &mut reply);
-        let transaction = BegunExec::new(target, exec, reply, before);
+        let transaction = BegunExec::new(target, exec, reply, scope);
         match ran {
             Ran::ToItsEnd => self.exec_has_ended(transaction, connection),
             Ran::UpToScript => self.stand_still(transaction, connection),
@@ -287,12 +288,12 @@ impl Requests {
 
     /// Answers a transaction that has run, or will not.
     pub(super) fn exec_has_ended(&mut self, ended: BegunExec, connection: Option<&mut Connection>) {
-        let BegunExec { target, mut exec, reply, before, .. } = ended;
+        let BegunExec { target, mut exec, reply, scope, .. } = ended;
         if let Some(guest) = exec.guest.take().filter(|_| target.client.core != self.core.id) {
             self.mesh.send(target.client.core, Message::ClientChanged(guest));
         }
         self.let_watched_go(&exec);
-        self.finish_for_node(before, target, reply, connection);
+        self.finish_for_node(scope, target, reply, connection);
     }
 
     /// The transaction has run, or will not: other cores need not watch its keys any more.

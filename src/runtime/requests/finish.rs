@@ -1,20 +1,31 @@
-//! Releases replies: when they are durable, in the order of their client's requests, and once.
+//! Releases replies: when the append-only file allows it, in the order of their client's requests, and once.
 //!
 //! Most handlers write their reply straight to where it goes (`Requests::replies_at_once`). Every other reply to a
 //! request that has run goes through [`Requests::finish`].
 
 use super::Requests;
-use super::features::{recording, snapshots};
+use super::features::recording::{self, Unreleased};
+use super::features::snapshots;
 use super::message::Message;
 use crate::base::core_id::CoreId;
-use crate::engine::client::Caller;
+use crate::base::slot::{Slot, key_slot};
 use crate::engine::error::CommandError;
 use crate::engine::execute::{Call, Share};
-use crate::engine::spec::Flags;
+use crate::engine::spec::{Flags, Keys, Run};
 use crate::engine::table::CommandId;
+use crate::engine::transactions::Exec;
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::connection::Connection;
+
+/// What decides whether a reply waits for the append-only file. It is taken before the request runs.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyScope {
+    /// The journal's position before the request.
+    pub start_position: u64,
+    pub keys: KeyScope,
+}
 
 impl Requests {
     /// Whether the reply is complete and may leave as soon as the handler returns. The call must not be one that may
@@ -22,33 +33,46 @@ impl Requests {
     #[inline]
     pub(super) fn replies_at_once(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
-        let awaits_disk = (spec.flags.has(Flags::WRITE) || call.caller.is_slot_open) && recording::holds_replies(self);
+        let awaits_disk = recording::holds_replies(self) && self.may_await_disk(call);
         !(awaits_disk || spec.run.is_for_first_core() || spec.runs_script())
     }
 
-    /// Returns the journal's position before a call, for [`Requests::finish`].
-    ///
-    /// If the slot is open, the reply must also wait for everything that is not durable yet. It may redirect the client
-    /// to a key that has just left. If this node came back from a crash with that key, it would hide what the other
-    /// node has acknowledged.
-    #[inline]
-    pub(super) fn before_call(&self, caller: &Caller) -> u64 {
-        let position = self.core.journal.position();
-        let waits = caller.is_slot_open && recording::holds_replies(self);
-        if waits { position.min(recording::durable_position(self)) } else { position }
+    fn may_await_disk(&self, call: &Call<'_>) -> bool {
+        acts_as_write(call)
+            || recording::holds_reads(self) && recording::awaited_position(self, keys_of(call)).is_some()
     }
 
-    /// Releases a reply: at once, or when everything is durable that the journal has recorded since `before`.
-    /// `connection` is the client's, if its input is being run.
+    /// The scope of the reply to a request about these keys that is about to run.
+    #[inline]
+    pub(super) fn scope(&self, keys: KeyScope) -> ReplyScope {
+        ReplyScope { start_position: self.core.journal.position(), keys }
+    }
+
+    /// The scope of the reply to a call that is about to run.
+    pub(super) fn scope_of_call(&self, call: &Call<'_>) -> ReplyScope {
+        self.scope(keys_of(call))
+    }
+
+    /// The scope of the reply to a transaction that is about to run.
+    pub(super) fn scope_of_exec(&self, exec: &Exec) -> ReplyScope {
+        self.scope(if exec.may_write() || exec.caller.is_slot_open {
+            KeyScope::Write(None)
+        } else {
+            KeyScope::Read(None)
+        })
+    }
+
+    /// Releases a reply: at once, or when the append-only file has what the reply tells about. `connection` is the
+    /// client's, if its input is being run.
     pub(super) fn finish(
         &mut self,
-        before: u64,
+        scope: ReplyScope,
         target: ReplyTarget,
         mut reply: Box<ReplyBuffer>,
         connection: Option<&mut Connection>,
     ) {
-        if self.core.journal.position() != before && recording::holds_replies(self) {
-            return recording::hold_reply(self, target, reply);
+        if let Some(position) = recording::end_request(self, scope) {
+            return recording::hold(self, position, Unreleased::Reply { target, reply });
         }
         match connection {
             Some(connection) => connection.arrived(target.sequence, reply.len_bytes(), &mut reply),
@@ -60,7 +84,7 @@ impl Requests {
     /// or shutdown that it has asked for, or until every core has its decrees.
     pub(super) fn finish_for_node(
         &mut self,
-        before: u64,
+        scope: ReplyScope,
         target: ReplyTarget,
         reply: Box<ReplyBuffer>,
         connection: Option<&mut Connection>,
@@ -70,17 +94,24 @@ impl Requests {
             return self.publish(publications, None);
         };
         if !publications.is_empty() && self.mesh.others().next().is_some() {
-            return self.publish(publications, Some((before, target, reply)));
+            return self.publish(publications, Some((scope, target, reply)));
         }
         publications.into_iter().for_each(|publication| self.take_published(publication));
-        self.finish(before, target, reply, connection);
+        self.finish(scope, target, reply, connection);
     }
 
     /// Like [`Requests::finish`], for this core's share of a command of all cores. The core `to` gathers the shares.
-    pub(super) fn finish_share(&mut self, before: u64, to: CoreId, gather: u32, command: CommandId, share: Share) {
-        match recording::must_hold_share(self, before) {
-            true => recording::hold_share(self, to, gather, share),
-            false => self.give_share(to, gather, command, share),
+    pub(super) fn finish_share(
+        &mut self,
+        scope: ReplyScope,
+        to: CoreId,
+        gather: u32,
+        command: CommandId,
+        share: Share,
+    ) {
+        match recording::end_share(self, scope) {
+            Some(position) => recording::hold(self, position, Unreleased::Share { to, gather, share }),
+            None => self.give_share(to, gather, command, share),
         }
     }
 
@@ -128,6 +159,38 @@ impl Requests {
             }
             None => buffer.advance(length), // the client has gone
         }
+    }
+}
+
+/// Whether the reply must wait like that to a write. Any reply about an open slot must: it may redirect the client to a
+/// key that has just left. If this node came back from a crash with that key, it would hide what the other node has
+/// acknowledged.
+fn acts_as_write(call: &Call<'_>) -> bool {
+    let spec = call.command.spec();
+    spec.flags.has(Flags::WRITE) || spec.runs_script() && spec.may_write() || call.caller.is_slot_open
+}
+
+/// The keys that the reply to a call tells about.
+fn keys_of(call: &Call<'_>) -> KeyScope {
+    let spec = call.command.spec();
+    match () {
+        () if call.caller.is_slot_open => KeyScope::Write(None),
+        () if acts_as_write(call) => KeyScope::Write(only_slot(call)),
+        () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
+            KeyScope::Read(only_slot(call))
+        }
+        () => KeyScope::None,
+    }
+}
+
+/// The slot of all keys that a call can use, if it is known. Scripts and SORT can use keys that are not their arguments.
+fn only_slot(call: &Call<'_>) -> Option<Slot> {
+    let spec = call.command.spec();
+    match spec.keys {
+        _ if spec.runs_script() || spec.flags.has(Flags::SORTS) => None,
+        // Outside of cluster mode, the gate computes no slot.
+        Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
+        _ => call.slot,
     }
 }
 

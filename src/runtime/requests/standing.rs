@@ -2,6 +2,7 @@
 
 use super::Requests;
 use super::features::Feature;
+use super::finish::ReplyScope;
 use super::message::Message;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -51,8 +52,7 @@ pub(super) struct BegunExec {
     pub exec: Box<Exec>,
     /// The replies so far.
     pub reply: Box<ReplyBuffer>,
-    /// The journal's position before it.
-    pub before: u64,
+    pub scope: ReplyScope,
     /// A script of it has changed something.
     pub has_written: bool,
     /// This node has been a replica since it began.
@@ -61,8 +61,8 @@ pub(super) struct BegunExec {
 
 impl BegunExec {
     /// A transaction that has run, or is about to.
-    pub fn new(target: ReplyTarget, exec: Box<Exec>, reply: Box<ReplyBuffer>, before: u64) -> BegunExec {
-        BegunExec { target, exec, reply, before, has_written: false, is_stale: false }
+    pub fn new(target: ReplyTarget, exec: Box<Exec>, reply: Box<ReplyBuffer>, scope: ReplyScope) -> BegunExec {
+        BegunExec { target, exec, reply, scope, has_written: false, is_stale: false }
     }
 }
 

@@ -66,13 +66,18 @@ impl Disk {
         self.files.len() - 1
     }
 
-    pub fn begin(&mut self, operation: Operation<'_, usize>, now_ms: u64, random: &mut Random) {
+    /// Begins an operation. A direct write ends at once, and its result is returned.
+    pub fn begin(&mut self, operation: Operation<'_, usize>, now_ms: u64, random: &mut Random) -> Option<i32> {
         // Most operations are quick.
         let delay_ms_max = if random.below(10) == 0 { self.faults.delay_ms_max } else { 3 };
         let ends_ms = now_ms + random.below(delay_ms_max + 1);
         let was_free = match operation {
-            Operation::Write { file, bytes, offset } => {
+            Operation::Write { file, bytes, offset, is_direct } => {
                 let write = Write { file: *file, bytes: bytes.to_vec(), offset: offset as usize, ends_ms };
+                if is_direct {
+                    assert!(self.write.is_none() && self.sync.is_none(), "a direct write would wait for the disk");
+                    return Some(self.end_write(&write, random));
+                }
                 self.write.replace(write).is_none()
             }
             Operation::Sync { file } => {
@@ -81,6 +86,7 @@ impl Disk {
             }
         };
         assert!(was_free, "two operations of one kind are under way");
+        None
     }
 
     /// Ends an operation whose time has come.
@@ -109,6 +115,11 @@ impl Disk {
         copy(&write.bytes[..count], &mut file.cached, write.offset);
         file.dirty.push(write.offset..write.offset + count);
         count as i32
+    }
+
+    /// What a file would have if the process were killed now.
+    pub fn after_kill(&self, file: usize) -> &[u8] {
+        &self.files[file].cached
     }
 
     /// What a file would have if the power failed now: what is stored, and of the rest everything up to some byte.

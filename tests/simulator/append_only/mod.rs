@@ -1,4 +1,5 @@
-//! One core's append-only files on a simulated disk: a crash at any byte loses nothing that was promised.
+//! One core's append-only files on a simulated disk: neither `kill -9` nor a power loss at any byte loses what was
+//! promised.
 //!
 //! The core records numbered commands. This test plays core 0, which makes the files and keeps the manifest.
 
@@ -13,7 +14,7 @@ use slotcore::config::{AppendFsync, Config};
 use slotcore::engine::journal::Journal;
 use slotcore::persistence::aof::{CommandReader, Step};
 use slotcore::persistence::append_only::orders::{AppendFile, FileReport, Order, SwitchKind};
-use slotcore::persistence::append_only::recorder::{Action, Asker, Recorder};
+use slotcore::persistence::append_only::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
 
 use disk::{Disk, Ended, Faults};
 
@@ -26,6 +27,7 @@ const HEALING_TURNS_MAX: usize = 20_000;
 #[derive(Debug)]
 enum Reply {
     Write(u32),
+    Read(u32),
     Flush(u32),
 }
 
@@ -52,6 +54,8 @@ struct World {
     recorded: u32,
     promised: u32,
     removed: u32,
+    /// How many commands must survive `kill -9`, once the replies of this turn have left.
+    acknowledged: u32,
     /// Replies and askers that wait.
     waiting_count: u32,
 }
@@ -83,6 +87,7 @@ impl World {
             recorded: 0,
             promised: 0,
             removed: 0,
+            acknowledged: 0,
             waiting_count: 0,
         }
     }
@@ -98,7 +103,7 @@ impl World {
         let clock = self.clock();
         while let Some(ended) = self.disk.next_ended(self.now_ms, &mut self.random) {
             match ended {
-                Ended::Write(result) => self.recorder.wrote(result, &self.journal, &clock),
+                Ended::Write(result) => self.recorder.wrote(result, 0, &self.journal, &clock),
                 Ended::Sync(result) => self.recorder.synced(result, &self.journal, &clock),
             }
             self.follow_recorder();
@@ -107,7 +112,12 @@ impl World {
         if self.random.below(4) == 0 {
             self.make_file();
         }
-        self.recorder.turn_ends(&mut self.journal, &clock, &self.config, false);
+        self.recorder.turn_ends(
+            &mut self.journal,
+            &clock,
+            &self.config,
+            Conditions { spares_disk: false, writers_count: 1 },
+        );
         self.follow_recorder();
     }
 
@@ -120,7 +130,10 @@ impl World {
                 self.waiting_count += 1;
                 self.recorder.ask(self.journal.position(), Asker { core: CoreId::FIRST, ticket: self.recorded });
             }
-            10..=60 => (0..=self.random.below(3)).for_each(|_| self.write()),
+            10..=15 => self.reply(KeyScope::Read(None), Reply::Read(self.recorded)),
+            // A write that changes nothing.
+            16..=20 => self.reply(KeyScope::Write(None), Reply::Write(self.recorded)),
+            21..=70 => (0..=self.random.below(3)).for_each(|_| self.write()),
             _ => {}
         }
     }
@@ -132,11 +145,17 @@ impl World {
         self.journal.record(0, [b"SET", number.as_bytes(), &value].into_iter());
         self.journal.close_unit();
         self.recorded += 1;
+        self.recorder.note_change(self.config.appendfsync, None, self.journal.position());
+        self.reply(KeyScope::Write(None), Reply::Write(self.recorded));
+    }
+
+    fn reply(&mut self, keys: KeyScope, reply: Reply) {
         self.waiting_count += 1;
-        let (policy, reply) = (self.config.appendfsync, Reply::Write(self.recorded));
-        match self.recorder.holds_replies(policy) {
-            true => self.recorder.hold(policy, self.journal.position(), reply),
-            false => self.release(reply),
+        let policy = self.config.appendfsync;
+        let awaited = self.recorder.awaited_position(policy, keys, self.journal.position());
+        match awaited.filter(|_| self.recorder.holds_replies(policy)) {
+            Some(position) => self.recorder.hold(position, reply),
+            None => self.release(reply),
         }
     }
 
@@ -145,7 +164,7 @@ impl World {
         self.journal.restart();
         if kind == SwitchKind::Flush {
             self.waiting_count += 1;
-            self.recorder.hold_for_flush(Reply::Flush(self.recorded));
+            self.recorder.hold(0, Reply::Flush(self.recorded));
         }
         self.take_actions();
     }
@@ -167,8 +186,12 @@ impl World {
     }
 
     fn follow_recorder(&mut self) {
-        if let Some(operation) = self.recorder.next_operation() {
-            self.disk.begin(operation, self.now_ms, &mut self.random);
+        let clock = self.clock();
+        while let Some(operation) = self.recorder.next_operation() {
+            if let Some(result) = self.disk.begin(operation, self.now_ms, &mut self.random) {
+                let blocked_ns = if self.random.below(50) == 0 { 20_000_000 } else { 2000 };
+                self.recorder.wrote(result, blocked_ns, &self.journal, &clock);
+            }
         }
         self.take_actions();
     }
@@ -189,7 +212,9 @@ impl World {
                 Action::Report(FileReport::IsSafe { number }) => {
                     self.switches.iter_mut().for_each(|switch| switch.is_safe |= switch.number == number);
                 }
-                Action::Report(FileReport::Failure(_)) | Action::Reached(_) | Action::Took { .. } => {}
+                Action::Report(FileReport::Failure(_) | FileReport::IsFull(_))
+                | Action::Reached(_)
+                | Action::Took { .. } => {}
                 Action::Report(FileReport::HasDoubts | FileReport::Closed | FileReport::Size { .. })
                 | Action::StopRecording => {
                     panic!("{action:?} has no cause")
@@ -201,10 +226,11 @@ impl World {
     fn release(&mut self, reply: Reply) {
         self.waiting_count -= 1;
         match reply {
-            Reply::Write(count) if self.config.appendfsync == AppendFsync::Always => {
+            Reply::Write(count) | Reply::Read(count) if self.config.appendfsync == AppendFsync::Always => {
                 self.promised = self.promised.max(count);
             }
-            Reply::Write(_) => {}
+            Reply::Write(count) => self.acknowledged = self.acknowledged.max(count),
+            Reply::Read(_) => {}
             Reply::Flush(count) => self.removed = count,
         }
     }
@@ -222,6 +248,18 @@ impl World {
             assert!(is_whole || place + 1 == self.manifest.len(), "file {file} is damaged, and another follows");
         }
         assert!(next >= self.promised, "{} commands were promised, and {next} are there", self.promised);
+    }
+
+    /// Looks at what a start would find if the process were killed now. A write that the disk has refused is exempt.
+    fn check_kill(&self) {
+        let mut next = self.first;
+        self.manifest.iter().for_each(|file| _ = read_on(self.disk.after_kill(*file), &mut next));
+        let has_failures = self.disk.faults.failed_writes + self.disk.faults.failed_syncs > 0;
+        let acknowledged = self.acknowledged;
+        assert!(
+            next >= acknowledged || has_failures,
+            "{acknowledged} commands were acknowledged, and {next} are there"
+        );
     }
 
     fn run_until(&mut self, what: &str, holds: impl Fn(&World) -> bool) {
@@ -253,7 +291,11 @@ fn live(seed: u64) {
     let mut world = World::new(seed);
     for _ in 0..TURNS {
         let promised = (world.promised, world.removed, world.manifest.len());
-        world.turn(World::do_anything);
+        let acknowledged = world.acknowledged;
+        world.turn(|world| (0..=world.random.below(2)).for_each(|_| world.do_anything()));
+        if acknowledged != world.acknowledged && world.random.below(4) == 0 {
+            world.check_kill();
+        }
         if promised != (world.promised, world.removed, world.manifest.len()) || world.random.below(30) == 0 {
             world.check_crash();
         }

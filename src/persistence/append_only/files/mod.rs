@@ -261,6 +261,7 @@ impl Files {
                 cx.books.core_reports(core, failure);
                 cx.actions.push(Action::PublishRefusal);
             }
+            FileReport::IsFull(is_full) => cx.books.note_full_buffer(core, is_full),
             FileReport::Size { size_bytes, base_bytes } => cx.books.core_size(core, size_bytes, base_bytes),
             FileReport::HasDoubts => cx.books.doubt(),
             FileReport::Closed => unreachable!("a core that was not told to end goes on"),

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use super::Feature;
 use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::key_moves::Links;
 use crate::runtime::peer_socket::RingOrder;
@@ -126,9 +127,9 @@ fn go_on_moving(requests: &mut Requests) -> bool {
 fn answer_ended(requests: &mut Requests) -> bool {
     let mut has_ended = false;
     while let Some((number, moved, outcome)) = requests.features.key_moves.mover.next_ended() {
-        let before = requests.core.journal.position();
+        let scope = requests.scope(KeyScope::None);
         let answer = key_moves::end(&mut requests.core, number, &moved, outcome);
-        requests.finish(before, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply, None);
+        requests.finish(scope, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply, None);
         has_ended = true;
     }
     has_ended

@@ -1,23 +1,24 @@
 //! The driver of every core's `Recorder` (`persistence::append_only`). It connects the recorder with the core's journal,
 //! its clients and core 0. The turn loop carries out the recorder's writes, because it has the ring.
 //!
-//! The recorder decides which replies wait for the disk. Replies to reads never do, except behind an earlier reply of the
-//! same connection.
+//! The recorder decides which replies wait for the disk.
 
 use std::fs::File;
 
 use super::{Feature, Tell, files, migration, relocation, replication, snapshots};
 use crate::base::core_id::CoreId;
+use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::execute::Share;
 use crate::engine::journal::JournalReader;
 use crate::persistence::append_only::fault::DiskFault;
 use crate::persistence::append_only::orders::{FileReport, RecorderMessage, SwitchKind};
-use crate::persistence::append_only::recorder::{Action, Asker, Recorder};
+use crate::persistence::append_only::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
 use crate::persistence::append_only::waits::{DurableWaits, Waiter};
 use crate::resp::ReplyBuffer;
 use crate::runtime::batch::ReplyTarget;
 use crate::runtime::requests::Requests;
+use crate::runtime::requests::finish::ReplyScope;
 
 /// What waits for the disk.
 pub enum Unreleased {
@@ -31,6 +32,8 @@ pub enum Unreleased {
         gather: u32,
         share: Share,
     },
+    /// This core's answer to `AwaitWritten`.
+    Answer(Asker),
 }
 
 /// This core's part in the append-only files.
@@ -61,6 +64,7 @@ impl Feature for RecordingDriver {
             }
             RecorderMessage::Order { begun_at, order } => recorder(requests).take_order(begun_at, order),
             RecorderMessage::AwaitDurable { ticket } => tell_when_durable(requests, Asker { core: from, ticket }),
+            RecorderMessage::AwaitWritten { ticket } => tell_when_written(requests, Asker { core: from, ticket }),
             RecorderMessage::Durable { ticket, has_files } => core_is_durable(requests, ticket, has_files),
         }
     }
@@ -92,11 +96,6 @@ impl Feature for RecordingDriver {
         let own = &requests.features.recording;
         own.recorder.has_orders() || !own.faults.is_empty() || !own.own_answers.is_empty()
     }
-
-    #[inline]
-    fn naps(requests: &Requests) -> bool {
-        requests.features.recording.recorder.writes_soon()
-    }
 }
 
 fn state(requests: &mut Requests) -> &mut RecordingDriver {
@@ -109,22 +108,40 @@ pub fn recorder(requests: &mut Requests) -> &mut Recorder<File, Unreleased> {
 
 // ---- replies that wait -----------------------------------------------------------------------------------------------
 
-/// Whether the replies to requests that record something must wait.
+/// Whether replies may have to wait.
 #[inline]
 pub fn holds_replies(requests: &Requests) -> bool {
     requests.core.journal.is_for(JournalReader::File)
         && requests.features.recording.recorder.holds_replies(requests.core.config.appendfsync)
 }
 
-/// The journal's position up to which an fsync has covered it.
+/// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
 #[inline]
-pub fn durable_position(requests: &Requests) -> u64 {
-    requests.features.recording.recorder.durable_position()
+pub fn holds_reads(requests: &Requests) -> bool {
+    requests.features.recording.recorder.holds_reads(requests.core.config.appendfsync)
 }
 
-/// Holds a reply until everything is safe that the journal has recorded so far.
-pub fn hold_reply(requests: &mut Requests, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-    hold(requests, Unreleased::Reply { target, reply });
+/// The journal position that a reply about these keys would have to wait for, or `None` if it could leave.
+#[inline]
+pub fn awaited_position(requests: &Requests, keys: KeyScope) -> Option<u64> {
+    let (core, recorder) = (&requests.core, &requests.features.recording.recorder);
+    holds_replies(requests)
+        .then(|| recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()))?
+}
+
+/// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.
+pub fn end_request(requests: &mut Requests, scope: ReplyScope) -> Option<u64> {
+    if !holds_replies(requests) {
+        return None;
+    }
+    let (policy, position) = (requests.core.config.appendfsync, requests.core.journal.position());
+    let has_recorded = position != scope.start_position;
+    let keys = if has_recorded && scope.keys == KeyScope::None { KeyScope::Write(None) } else { scope.keys };
+    // A read records only the removal of expired keys, which a start would repeat.
+    if let (true, KeyScope::Write(slot)) = (has_recorded, keys) {
+        recorder(requests).note_change(policy, slot, position);
+    }
+    awaited_position(requests, keys)
 }
 
 /// This core is about to do its share of a command.
@@ -132,24 +149,15 @@ pub fn begin_share(requests: &mut Requests) {
     state(requests).has_flushed = false;
 }
 
-/// Whether this core's share of a command must wait. `before` is the journal's position before it.
-pub fn must_hold_share(requests: &Requests, before: u64) -> bool {
-    let has_flushed = requests.features.recording.has_flushed;
-    (requests.core.journal.position() != before || has_flushed) && holds_replies(requests)
+/// Like [`end_request`], for this core's share of a command.
+pub fn end_share(requests: &mut Requests, scope: ReplyScope) -> Option<u64> {
+    // The next file replaces all that was recorded before a flush, so no position matters.
+    if std::mem::take(&mut state(requests).has_flushed) { Some(0) } else { end_request(requests, scope) }
 }
 
-/// Like [`hold_reply`], for a share that the core `to` gathers.
-pub fn hold_share(requests: &mut Requests, to: CoreId, gather: u32, share: Share) {
-    let share = Unreleased::Share { to, gather, share };
-    match std::mem::take(&mut state(requests).has_flushed) {
-        true => recorder(requests).hold_for_flush(share),
-        false => hold(requests, share),
-    }
-}
-
-fn hold(requests: &mut Requests, reply: Unreleased) {
-    let (policy, position) = (requests.core.config.appendfsync, requests.core.journal.position());
-    recorder(requests).hold(policy, position, reply);
+/// Holds a reply or a share until the journal is safe up to `position`.
+pub fn hold(requests: &mut Requests, position: u64, reply: Unreleased) {
+    recorder(requests).hold(position, reply);
 }
 
 // ---- files -----------------------------------------------------------------------------------------------------------
@@ -212,12 +220,14 @@ pub fn take_faults(requests: &mut Requests) -> Vec<DiskFault> {
 pub fn record_turn(requests: &mut Requests) {
     let spares_disk = requests.core.config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(requests);
     let (core, recorder) = (&mut requests.core, &mut requests.features.recording.recorder);
-    recorder.turn_ends(&mut core.journal, &core.clock, &core.config, spares_disk);
+    let node = Conditions { spares_disk, writers_count: core.writers_count() };
+    recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
 }
 
-/// The write under way has ended. `result` is a number of bytes, or a negated error number.
-pub fn wrote(requests: &mut Requests, result: i32) {
-    requests.features.recording.recorder.wrote(result, &requests.core.journal, &requests.core.clock);
+/// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has
+/// waited `blocked_ns` for it.
+pub fn wrote(requests: &mut Requests, result: i32, blocked_ns: u64) {
+    requests.features.recording.recorder.wrote(result, blocked_ns, &requests.core.journal, &requests.core.clock);
 }
 
 /// The fsync under way has ended. `result` is 0, or a negated error number.
@@ -237,6 +247,7 @@ fn act(requests: &mut Requests) {
         match action {
             Action::Release(Unreleased::Reply { target, reply }) => requests.answer(target, reply),
             Action::Release(Unreleased::Share { to, gather, share }) => requests.send_share(to, gather, share),
+            Action::Release(Unreleased::Answer(asker)) => tell_durable(requests, asker, true),
             Action::Tell { asker, is_durable } => tell_durable(requests, asker, is_durable),
             Action::Report(report) => files::report(requests, report),
             Action::Reached(position) => relocation::journal_is_safe(requests, position),
@@ -264,6 +275,23 @@ pub fn await_durable(requests: &mut Requests, waiter: Waiter) {
     let cores_count = requests.core.facts.cores_count;
     let ticket = state(requests).waits.begin(waiter, cores_count);
     RecordingDriver::tell_all(requests, || RecorderMessage::AwaitDurable { ticket });
+}
+
+/// Asks all cores to answer when everything that they have recorded so far is as safe as an acknowledged write.
+pub fn await_written(requests: &mut Requests, waiter: Waiter) {
+    if requests.core.config.appendfsync == AppendFsync::Always {
+        return await_durable(requests, waiter);
+    }
+    let cores_count = requests.core.facts.cores_count;
+    let ticket = state(requests).waits.begin(waiter, cores_count);
+    RecordingDriver::tell_all(requests, || RecorderMessage::AwaitWritten { ticket });
+}
+
+fn tell_when_written(requests: &mut Requests, asker: Asker) {
+    match awaited_position(requests, KeyScope::Write(None)) {
+        Some(position) => hold(requests, position, Unreleased::Answer(asker)),
+        None => tell_durable(requests, asker, true),
+    }
 }
 
 /// Answers the asker when everything is durable that this core has recorded so far.

@@ -23,7 +23,6 @@ use crate::base::slot::SlotSet;
 use crate::cluster::migration::traffic::Traffic;
 use crate::cluster::migration::{Act, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
-use crate::config::AppendFsync;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Effect, Publication};
 use crate::engine::error::CommandError;
@@ -200,11 +199,10 @@ fn attend_jobs(requests: &mut Requests) -> bool {
 fn hear_word(requests: &mut Requests, client: ClientRef, words: &ArgsBuf) {
     let args = words.as_args();
     let said = args.get(2).unwrap_or_default();
-    // Clients of such a node are promised that every write is on the disk, so the keys of the slots must be too.
-    let must_be_durable = requests.core.records_in_files() && requests.core.config.appendfsync == AppendFsync::Always;
     let refusal = match (state(requests).traffic.job_of(client), Word::parse(said)) {
-        (Some(job), Some(Word::Paused)) if must_be_durable => {
-            return recording::await_durable(requests, Waiter::Import(job));
+        // The source is about to delete the keys, so they must be as safe here as an acknowledged write.
+        (Some(job), Some(Word::Paused)) if requests.core.records_in_files() => {
+            return recording::await_written(requests, Waiter::Import(job));
         }
         (Some(job), Some(Word::RequestFailover)) => return export::target_asks(requests, job),
         (Some(job), Some(word)) => return step(requests, job, Event::Heard(word)),

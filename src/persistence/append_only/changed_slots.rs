@@ -1,0 +1,47 @@
+//! The journal position of each slot's last change. With `appendfsync always`, a read waits until that position is
+//! durable, so that its reply shows nothing that a crash would undo. Reads of other slots do not wait.
+
+use crate::base::slot::{SLOTS_COUNT, Slot};
+
+/// Positions of one core's journal. 0 stands for no change.
+#[derive(Default)]
+pub struct ChangedSlots {
+    /// Empty until the first change of a single slot.
+    by_slot: Vec<u64>,
+    /// The last change that may concern any slot, such as that of a script.
+    of_any: u64,
+    last: u64,
+}
+
+impl ChangedSlots {
+    /// Notes a change that ends at `position`. Without `slot`, it may concern any slot. Positions must not decrease.
+    pub fn note(&mut self, slot: Option<Slot>, position: u64) {
+        self.last = position;
+        let Some(slot) = slot else { return self.of_any = position };
+        self.by_slot.resize(SLOTS_COUNT, 0);
+        self.by_slot[usize::from(slot.get())] = position;
+    }
+
+    /// The position of the last change that may concern `slot`. Without `slot`, that of the last change of all.
+    #[inline]
+    pub fn position_of(&self, slot: Option<Slot>) -> u64 {
+        let of_slot = |slot: Slot| self.by_slot.get(usize::from(slot.get())).copied().unwrap_or(0);
+        slot.map_or(self.last, |slot| of_slot(slot).max(self.of_any))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_depends_on_its_own_changes_and_on_those_of_any_slot() {
+        let (mut changed, [a, b]) = (ChangedSlots::default(), [0, 16383].map(|slot| Some(Slot::new(slot))));
+        assert_eq!([a, b, None].map(|slot| changed.position_of(slot)), [0, 0, 0]);
+        changed.note(a, 10);
+        assert_eq!([a, b, None].map(|slot| changed.position_of(slot)), [10, 0, 10]);
+        changed.note(None, 20);
+        changed.note(b, 30);
+        assert_eq!([a, b, None].map(|slot| changed.position_of(slot)), [20, 30, 30]);
+    }
+}

@@ -19,6 +19,7 @@ use super::view::ClusterView;
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
+use crate::base::slot::SlotSet;
 use crate::config::Config;
 
 /// The file is brought to the disk this often at most, but for what nobody may know before: the core waits for the disk meanwhile, and a
@@ -99,6 +100,8 @@ impl Membership {
         let is_outdated = file.is_unsynced() || text.as_bytes() != content;
         let saved = if is_outdated { file.save(text.as_bytes()) } else { Ok(()) };
         let mut machine = Machine::new(state, Random::new(random.next_u64()), now(clock));
+        // A node without data files loads nothing, so nothing else would tell the machine.
+        machine.note_start(&SlotSet::new());
         match &saved {
             // A new node would have another id after each start.
             Err(error) if content.is_empty() => {

@@ -20,6 +20,7 @@ pub mod nodes_conf;
 pub mod replies;
 mod routes;
 pub mod settings;
+pub mod slot_changes;
 pub mod standing;
 pub mod state;
 mod unclaimed;

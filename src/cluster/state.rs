@@ -245,12 +245,10 @@ impl ClusterState {
         self.importing_from.contains_key(&slot)
     }
 
-    /// If slots are moving to or from the node `before`, they now move to or from its successor. Returns whether there
-    /// were any.
-    pub(super) fn replace_partner(&mut self, before: NodeIndex, successor: NodeIndex) -> bool {
+    /// If slots are moving to or from the node `before`, they now move to or from its successor.
+    pub(super) fn replace_partner(&mut self, before: NodeIndex, successor: NodeIndex) {
         let partners = self.migrating_to.values_mut().chain(self.importing_from.values_mut());
-        let replaced = partners.filter(|partner| **partner == before).map(|partner| *partner = successor);
-        replaced.count() > 0
+        partners.filter(|partner| **partner == before).for_each(|partner| *partner = successor);
     }
 
     pub fn owner(&self, slot: Slot) -> Option<NodeIndex> {

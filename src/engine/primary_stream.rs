@@ -11,6 +11,7 @@ use super::flush;
 use super::replay::{Destination, Routes};
 use super::table::{CommandId, table};
 use crate::base::slot::Slot;
+use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::{CommandReader, Step};
 use crate::resp::{Args, Span};
 
@@ -28,6 +29,8 @@ pub enum Action {
     Node(CommandId),
     /// CLUSTER SETSLOT: which of the primary's slots are open, for when this node takes over.
     SlotState,
+    /// The same in the form that other servers ignore: REPLCONF capa.
+    SlotChanges(Box<SlotChanges>),
     /// REPLCONF GETACK: the primary wants to know how far the replica is.
     Acknowledge,
     /// It cannot be run, for this reason. The primary has run it all the same.
@@ -232,6 +235,12 @@ pub enum Data<'a> {
 fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
     let name = args.get(0).unwrap_or_default();
     if is_word(name, "REPLCONF") {
+        if let Some(text) = args.get(2).filter(|text| SlotChanges::has_prefix(text)) {
+            return Some(match SlotChanges::parse(text) {
+                Some(changes) => Action::SlotChanges(Box::new(changes)),
+                None => Action::Wrong("the list of open slots is damaged".to_owned()),
+            });
+        }
         return args.get(1).is_some_and(|word| is_word(word, "GETACK")).then_some(Action::Acknowledge);
     }
     match routes.destination(args) {

@@ -9,6 +9,7 @@ use std::panic::{catch_unwind, resume_unwind};
 use slotcore::base::slot::Slot;
 use slotcore::cluster::machine::{FailoverKind, SetSlot};
 use slotcore::cluster::node::NodeIndex;
+use slotcore::cluster::slot_changes::SlotChanges;
 
 use crate::chaos::{self, Plan};
 use crate::world::{Order, Weather, World};
@@ -27,8 +28,7 @@ const SPAN_MS: u64 = 150;
 struct Told {
     at_ms: u64,
     primary: usize,
-    slot: Slot,
-    form: SetSlot,
+    changes: SlotChanges,
 }
 
 struct Move {
@@ -43,6 +43,11 @@ struct Move {
 
 fn shard_of(node: usize) -> usize {
     node % PLAN.primaries
+}
+
+/// The other node of a node's shard.
+fn sibling_of(node: usize) -> usize {
+    (node + PLAN.primaries) % PLAN.nodes_count()
 }
 
 impl Move {
@@ -70,13 +75,14 @@ impl Move {
         let failover = self.failover.take_if(|(at_ms, _)| *at_ms <= now_ms);
         // All comes before writes are held; what is said meanwhile may come too late for whoever takes over.
         let is_due = |told: &mut Told| told.at_ms <= now_ms || failover.is_some();
-        for Told { primary, slot, form, .. } in self.told.extract_if(.., is_due).collect::<Vec<_>>() {
-            self.world.step(primary + PLAN.primaries, |machine, _| machine.follow_set_slot(slot, form));
+        for Told { primary, changes, .. } in self.told.extract_if(.., is_due).collect::<Vec<_>>() {
+            self.world.step(sibling_of(primary), |machine, _| machine.apply_slot_changes(&changes));
         }
         if let Some((_, replica)) = failover {
             self.world.order(replica, Order::FailOver(FailoverKind::Ordered));
         }
         self.world.run(1);
+        self.send_reports();
         for (node, slots) in std::mem::take(&mut self.world.dropped) {
             // Whoever has taken over from it has them.
             let has_heir = |other: usize| other != node && self.world.state(other).myself().is_primary();
@@ -88,6 +94,17 @@ impl Move {
         }
     }
 
+    /// Puts what primaries have reported of their open slots on its way to their replicas.
+    fn send_reports(&mut self) {
+        for (node, changes) in std::mem::take(&mut self.world.reported) {
+            let last_ms = self.told.iter().filter(|told| told.primary == node).map(|told| told.at_ms).max();
+            let may_be_late = self.failover.is_some() || self.world.nodes[node].holds_writes;
+            let delay_ms = if may_be_late { self.world.random.below(4) } else { 0 };
+            let at_ms = (self.world.now_ms + delay_ms).max(last_ms.unwrap_or(0));
+            self.told.push(Told { at_ms, primary: node, changes });
+        }
+    }
+
     /// SETSLOT. False when it is refused.
     fn set_slot(&mut self, node: usize, slot: Slot, form: SetSlot) -> bool {
         let has_keys = self.keys[&slot] == shard_of(node);
@@ -96,13 +113,7 @@ impl Move {
             machine.begin_order();
             is_done = machine.set_slot(now, slot, form, has_keys).is_ok();
         });
-        if is_done {
-            let last_ms = self.told.iter().filter(|told| told.primary == node).map(|told| told.at_ms).max();
-            let may_be_late = self.failover.is_some() || self.world.nodes[node].holds_writes;
-            let delay_ms = if may_be_late { self.world.random.below(4) } else { 0 };
-            let at_ms = (self.world.now_ms + delay_ms).max(last_ms.unwrap_or(0));
-            self.told.push(Told { at_ms, primary: node, slot, form });
-        }
+        self.send_reports();
         self.wait();
         is_done
     }
@@ -142,6 +153,16 @@ impl Move {
             self.pass_a_millisecond();
         }
         assert!(chaos::agrees(&self.world), "{}", chaos::disagreement(&self.world));
+        let primaries: Vec<_> = self.world.up().filter(|node| self.world.state(*node).myself().is_primary()).collect();
+        for primary in primaries {
+            let open = self.world.open_slots(primary);
+            // After a failover the old primary connects as a replica, and is sent the whole set.
+            if primary >= PLAN.primaries {
+                let whole_set = SlotChanges::whole_set(open.clone());
+                self.world.step(sibling_of(primary), |machine, _| machine.apply_slot_changes(&whole_set));
+            }
+            assert_eq!(self.world.open_slots(sibling_of(primary)), open, "the replica of node {primary}");
+        }
         for node in 0..PLAN.nodes_count() {
             let state = self.world.state(node);
             let leader = state.leader_of(NodeIndex::MYSELF);

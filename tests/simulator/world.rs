@@ -17,6 +17,7 @@ use slotcore::cluster::membership::SAVE_INTERVAL_MS;
 use slotcore::cluster::message::{self, Body};
 use slotcore::cluster::nodes_conf;
 use slotcore::cluster::settings::ClusterSettings;
+use slotcore::cluster::slot_changes::SlotChanges;
 use slotcore::cluster::state::ClusterState;
 use slotcore::config::Config;
 
@@ -169,6 +170,8 @@ pub struct World {
     pub traffic: Traffic,
     /// Slots whose keys primaries have dropped, since somebody looked.
     pub dropped: Vec<(usize, SlotSet)>,
+    /// What primaries have written to their streams about open slots, since a test last took it.
+    pub reported: Vec<(usize, SlotChanges)>,
     /// Data of a full synchronisation take so long to begin at most, and as long to come.
     pub sync_max_ms: u64,
     /// What replicas have confirmed must be with whoever takes over.
@@ -192,6 +195,7 @@ impl World {
             checks: Checks::default(),
             traffic: Traffic::default(),
             dropped: Vec::new(),
+            reported: Vec::new(),
             sync_max_ms: 0,
             checks_confirmed: false,
             queue: BinaryHeap::new(),
@@ -511,7 +515,8 @@ impl World {
             }
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
             Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
-            Action::DropKeys(_) | Action::TellOpenSlots | Action::Publish { .. } => {}
+            Action::ReportSlots(changes) => self.reported.push((index, changes)),
+            Action::DropKeys(_) | Action::Publish { .. } => {}
         }
     }
 

@@ -5,6 +5,7 @@
 //! are told the true place as well: when a new primary dies before anybody has synchronised with it, that decides.
 
 use super::Machine;
+use crate::base::slot::SlotSet;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Standing};
 
@@ -35,7 +36,7 @@ pub(super) struct OwnData {
     is_lacking: bool,
     /// The history of this node's primary, as the link or the bus has told it last.
     primary_history: Option<HistoryMark>,
-    /// This replica comes from another shard, or has started without a key, and has had nothing of this shard yet.
+    /// This node comes from another shard, or has started without a key of this one, and has not synchronised yet.
     is_new_here: bool,
 }
 
@@ -57,14 +58,20 @@ impl Machine {
                 self.data.primary_history = Some(place.history);
             }
         }
+        // A primary's offset grows only after a replica has asked for its data. They are the shard's data then.
+        if facts.upstream.is_none() && self.state.myself().is_primary() {
+            self.data.is_new_here &= facts.place.is_none_or(|place| place.offset == 0);
+        }
         // Others show a replica to clients, and reckon with it, from now on.
         self.has_news |= before == 0 && self.state.myself().is_replica() && self.standing().offset != 0;
         self.is_paused_place_reached()
     }
 
-    /// This node has started and has no key. A replica was stopped before it had copied anything, perhaps.
-    pub fn note_empty_start(&mut self) {
-        self.data.is_new_here = self.state.myself().is_replica();
+    /// This node has started, and has keys of these slots. If none of them belongs to its shard,
+    /// it is not elected before it has synchronised. This holds for a primary too: it may have been replaced.
+    pub fn note_start(&mut self, with_keys: &SlotSet) {
+        let shard_slots = self.state.leader_of(NodeIndex::MYSELF).and_then(|leader| self.state.node(leader).slots());
+        self.data.is_new_here = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys));
     }
 
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
@@ -100,13 +107,17 @@ impl Machine {
 
     /// A packet of a node that may be this one's primary. Where there is a link, that knows better.
     pub(super) fn note_history_of(&mut self, sender: NodeIndex, told: &Standing) {
-        let is_linked = self.data.facts.upstream.is_some_and(|upstream| upstream.is_linked);
         if let Some(place) = told.place
             && self.state.myself().primary == Some(sender)
-            && !is_linked
+            && !self.is_linked_to_primary()
         {
             self.data.primary_history = Some(place.history);
         }
+    }
+
+    /// Whether this replica receives its primary's replication stream.
+    pub(super) fn is_linked_to_primary(&self) -> bool {
+        self.data.facts.upstream.is_some_and(|upstream| upstream.is_linked)
     }
 
     /// Where this node's data are, if they are its shard's.

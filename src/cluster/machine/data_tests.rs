@@ -117,13 +117,50 @@ fn a_replica_that_has_started_without_keys_takes_over_once_it_has_synchronised()
     for has_synced in [false, true] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
-        case.machine.note_empty_start();
+        case.machine.note_start(&SlotSet::new());
         case.machine.note_data(facts(at(BEFORE, 0), false));
         if has_synced {
             case.machine.note_data(facts(at(PRESENT, 5), true));
         }
         case.fail_primary(2_000);
         assert_eq!(case.asks_at_ms(2_000).is_some(), has_synced);
+    }
+}
+
+#[test]
+fn a_replica_that_has_started_with_keys_of_another_shard_is_not_elected() {
+    for (slot, is_elected) in [(7, true), (8, false)] {
+        let mut case = Case::new(true);
+        case.machine.state.settings.validity_factor = 0;
+        case.machine.note_start(&[Slot::new(slot)].into_iter().collect());
+        case.machine.note_data(facts(at(BEFORE, 9), false));
+        case.fail_primary(2_000);
+        assert_eq!(case.asks_at_ms(2_000).is_some(), is_elected);
+    }
+}
+
+#[test]
+fn a_primary_that_has_started_empty_and_was_replaced_is_elected_only_if_its_data_were_copied() {
+    for offset in [0, 14] {
+        let mut case = Case::new(true);
+        case.machine.state.settings.validity_factor = 0;
+        case.machine.set_as_primary(NodeIndex::MYSELF);
+        case.machine.note_start(&SlotSet::new());
+        case.machine.note_data(DataFacts { place: at(BEFORE, offset), upstream: None });
+        case.machine.become_replica_of(now(0), case.primary);
+        case.machine.note_data(facts(at(BEFORE, offset), false));
+        case.fail_primary(2_000);
+        assert_eq!(case.asks_at_ms(2_000).is_some(), offset > 0);
+    }
+}
+
+#[test]
+fn failover_is_accepted_while_only_the_replication_link_is_up() {
+    for is_linked in [false, true] {
+        let mut case = Case::new(true);
+        case.machine.note_data(facts(at(PRESENT, 5), is_linked));
+        assert!(!case.machine.state.node(case.primary).is_connected);
+        assert_eq!(case.machine.fail_over(now(0), FailoverKind::Ordered).is_ok(), is_linked);
     }
 }
 

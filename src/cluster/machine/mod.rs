@@ -27,6 +27,7 @@ mod failure;
 mod gossip;
 mod grants;
 mod manual_failover;
+mod open_slots;
 mod orders;
 mod packets;
 mod peers;
@@ -53,6 +54,7 @@ use bytes::Bytes;
 
 use super::message::KINDS_COUNT;
 use super::node::NodeIndex;
+use super::slot_changes::SlotChanges;
 use super::state::ClusterState;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
@@ -61,6 +63,7 @@ use crate::base::slot::{Slot, SlotSet};
 use data::OwnData;
 use election::Election;
 use manual_failover::ManualFailover;
+use open_slots::Reported;
 use taken::TakenSlots;
 
 /// The time of an event.
@@ -144,8 +147,8 @@ pub enum Action {
     ReleaseWrites,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
-    /// Tell this node's replicas which slots are moving key by key. This has changed since they were last told.
-    TellOpenSlots,
+    /// Write these changes of open slots to the replication stream.
+    ReportSlots(SlotChanges),
     /// Send a message to the subscribers on this node. A client of another node has published it.
     Publish {
         channel: Bytes,
@@ -203,6 +206,8 @@ pub struct Machine {
     given_away_before: Option<Box<SlotSet>>,
     /// Slots of this replica's primary that move key by key to or from nodes which this node does not know yet.
     unknown_partners: BTreeMap<Slot, SetSlot>,
+    /// The open slots as this primary's replicas know them.
+    reported: Reported,
     /// This node has another role or has got slots. It must tell all nodes at the end of the step.
     has_news: bool,
     /// The state before this step's first change that must be on the disk before other nodes hear of it.
@@ -220,6 +225,7 @@ pub struct Machine {
 struct Copy {
     state: ClusterState,
     following: Option<Following>,
+    reported: Reported,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -260,6 +266,7 @@ impl Machine {
             lost_slots: None,
             given_away_before: None,
             unknown_partners: BTreeMap::new(),
+            reported: Reported::default(),
             has_news: false,
             copy: None,
             is_unsaved: false,
@@ -338,7 +345,7 @@ impl Machine {
     /// hear of them. The other changes are saved later. Returns true if the step's actions were dropped.
     pub fn not_saved(&mut self) -> bool {
         let Some(copy) = self.copy.take() else { return false };
-        (self.state, self.following) = (copy.state, copy.following);
+        (self.state, self.following, self.reported) = (copy.state, copy.following, copy.reported);
         self.relink();
         self.actions.retain(|action| matches!(action, Action::Connect { .. } | Action::Close(_)));
         (self.is_unjudged, self.is_unpublished) = (true, true);
@@ -358,7 +365,8 @@ impl Machine {
     /// Must be called before a change that must be on the disk before other nodes hear of it.
     fn keep_copy(&mut self) {
         if self.copy.is_none() {
-            self.copy = Some(Box::new(Copy { state: self.state.clone(), following: self.following.clone() }));
+            let (state, following, reported) = (self.state.clone(), self.following.clone(), self.reported.clone());
+            self.copy = Some(Box::new(Copy { state, following, reported }));
         }
         self.is_unsaved = true;
     }

@@ -174,7 +174,9 @@ impl Machine {
         }
         let primary = myself.primary.ok_or(FailoverRefusal::PrimaryUnknown)?;
         let leader = self.state.node(primary);
-        if kind == FailoverKind::Ordered && (leader.has_failed() || !leader.is_connected) {
+        // The bus link may be a moment late, or be reopened. The request to the primary is repeated until it arrives.
+        let is_reachable = leader.is_connected || self.is_linked_to_primary();
+        if kind == FailoverKind::Ordered && (leader.has_failed() || !is_reachable) {
             return Err(FailoverRefusal::PrimaryDown);
         }
         self.begin_manual_failover(now, kind);
@@ -210,10 +212,7 @@ impl Machine {
                 let partner = self.slot_target(id)?;
                 self.open_slot(slot, form, partner);
             }
-            SetSlot::Stable => {
-                self.state.migrating_to.remove(&slot);
-                self.state.importing_from.remove(&slot);
-            }
+            SetSlot::Stable => self.close_slot(slot),
             SetSlot::Node(id) => {
                 let target = self.slot_target(id)?;
                 if target == NodeIndex::MYSELF && self.state.importing_from.contains_key(&slot) {
@@ -228,83 +227,16 @@ impl Machine {
                     return Err(SetSlotRefusal::HasKeys);
                 }
                 self.give_slot(now, slot, target, has_keys);
+                self.reported.assign(slot, id);
             }
         }
         self.changed();
         Ok(())
     }
 
-    /// What was said to this replica's primary about a slot. It counts when this node takes over.
-    pub fn follow_set_slot(&mut self, slot: Slot, form: SetSlot) {
-        if self.state.myself().is_primary() {
-            return;
-        }
-        self.unknown_partners.remove(&slot);
-        match form {
-            SetSlot::Migrating(id) | SetSlot::Importing(id) => match self.state.find(&id) {
-                // Whoever was to get it has claimed it by now: that comes by the bus, and may be faster than the stream.
-                Some(partner) if matches!(form, SetSlot::Migrating(_)) && self.state.owner(slot) == Some(partner) => {}
-                Some(partner) => self.open_slot(slot, form, partner),
-                None => _ = self.unknown_partners.insert(slot, form),
-            },
-            SetSlot::Stable | SetSlot::Node(_) => {
-                self.state.migrating_to.remove(&slot);
-                self.state.importing_from.remove(&slot);
-            }
-        }
-        // Whoever was meant may be a replica by now: this comes by the stream, what others claim by the bus.
-        if let SetSlot::Node(id) = form
-            && let Some(owner) = self.state.find(&id).and_then(|owner| self.state.leader_of(owner))
-        {
-            self.give_to(slot, owner);
-        }
-        self.changed();
-    }
-
-    /// A replica that has come late may hear of open slots before it has heard of who is at their other end.
-    pub(super) fn find_partners(&mut self) {
-        let state = &self.state;
-        let is_known = |_: &Slot, form: &mut SetSlot| match form {
-            SetSlot::Migrating(id) | SetSlot::Importing(id) => state.find(id).is_some(),
-            SetSlot::Stable | SetSlot::Node(_) => true,
-        };
-        let found: Vec<_> = self.unknown_partners.extract_if(.., is_known).collect();
-        found.into_iter().for_each(|(slot, form)| self.follow_set_slot(slot, form));
-    }
-
-    fn open_slot(&mut self, slot: Slot, form: SetSlot, partner: NodeIndex) {
-        let list = match form {
-            SetSlot::Importing(_) => {
-                // Its keys are new ones from now on.
-                _ = self.state.given_away.remove(slot);
-                &mut self.state.importing_from
-            }
-            _ => &mut self.state.migrating_to,
-        };
-        list.insert(slot, partner);
-    }
-
-    /// This replica will hear anew which of its primary's slots are open.
-    pub fn forget_followed_slots(&mut self) {
-        if !self.state.myself().is_primary() {
-            self.unknown_partners.clear();
-            self.state.migrating_to.clear();
-            self.state.importing_from.clear();
-            self.changed();
-        }
-    }
-
     /// The node that this one should copy, if it is a replica.
     pub fn primary_id(&self) -> Option<HexId> {
         self.state.myself().primary.map(|primary| self.state.node(primary).id)
-    }
-
-    /// The slots that are open here, as they were ordered to be.
-    pub fn open_slots(&self) -> Vec<(Slot, SetSlot)> {
-        let id = |index: &NodeIndex| self.state.node(*index).id;
-        let migrating = self.state.migrating_to.iter().map(|(slot, to)| (*slot, SetSlot::Migrating(id(to))));
-        let importing = self.state.importing_from.iter().map(|(slot, from)| (*slot, SetSlot::Importing(id(from))));
-        migrating.chain(importing).collect()
     }
 
     fn slot_target(&self, id: HexId) -> Result<NodeIndex, SetSlotRefusal> {
@@ -397,6 +329,7 @@ impl Machine {
         self.banned.clear();
         self.lost_slots = None;
         self.taken.clear();
+        self.close_all_slots();
         self.state.reset(reset);
         if was_replica {
             self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));

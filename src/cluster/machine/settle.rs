@@ -11,6 +11,9 @@ impl Machine {
         self.tend_election(now);
         self.drop_lost_slots();
         self.follow_primary();
+        if self.is_unpublished {
+            self.report_open_slots();
+        }
         if std::mem::take(&mut self.is_unjudged) && self.state.evaluate(now.ms) {
             self.is_unpublished = true;
         }

@@ -6,7 +6,7 @@
 use super::super::message::{Body, Header};
 use super::super::node::{Epoch, NodeFlags, NodeIndex};
 use super::taken::Claim;
-use super::{Action, LinkId, Machine, Now};
+use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -109,7 +109,10 @@ impl Machine {
             }
             taken += usize::from(before.is_some() && before == leader);
             replaced = before.filter(|before| self.is_one_shard(*before, owner)).or(replaced);
-            self.state.migrating_to.remove(&slot);
+            // A move goes on after a failover within this shard.
+            if !self.is_one_shard(NodeIndex::MYSELF, owner) || self.state.migrating_to.get(&slot) == Some(&owner) {
+                self.state.migrating_to.remove(&slot);
+            }
             self.give_to(slot, owner);
             has_changed = true;
         }
@@ -119,7 +122,7 @@ impl Machine {
             self.state.unclaimed.leave_out(&left_out, Epoch(0));
         }
         if let Some(before) = replaced.filter(|before| self.state.node(*before).slots_count() == 0) {
-            self.replace_partner(before, owner);
+            self.state.replace_partner(before, owner);
         }
         if has_changed {
             self.changed();
@@ -164,13 +167,6 @@ impl Machine {
             Some(_) => true,
         };
         is_free || self.state.node(owner).config_epoch < epoch
-    }
-
-    /// Replicas see that too, but only if they know by now who is of one shard: they are told.
-    pub(super) fn replace_partner(&mut self, before: NodeIndex, successor: NodeIndex) {
-        if self.state.replace_partner(before, successor) && self.state.myself().is_primary() {
-            self.actions.push(Action::TellOpenSlots);
-        }
     }
 
     /// Whether one may have taken over from the other.
@@ -276,6 +272,10 @@ impl Machine {
 
     /// This node, which serves nothing, copies another from now on.
     pub(super) fn become_replica_of(&mut self, _: Now, primary: NodeIndex) {
+        // Open slots stay with the shard's data. But only a slotcore primary reports when they are closed.
+        if !self.is_one_shard(NodeIndex::MYSELF, primary) || !self.state.node(primary).contact.is_kin {
+            self.close_all_slots();
+        }
         self.note_new_primary(primary);
         self.has_handed_over = self.is_handing_over_to(&self.state.node(primary).id);
         let shard = self.state.node(primary).shard;
@@ -283,11 +283,6 @@ impl Machine {
         if myself.is_primary() {
             myself.flags = myself.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
         }
-        // A replica knows what another primary had open.
-        self.state.migrating_to.clear();
-        self.state.importing_from.clear();
-        self.unknown_partners.clear();
-        let myself = self.state.myself_mut();
         (myself.primary, myself.shard) = (Some(primary), shard);
         (self.lost_slots, self.state.given_away) = (None, SlotSet::new());
         self.taken.clear();
@@ -316,4 +311,4 @@ impl Machine {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

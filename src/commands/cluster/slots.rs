@@ -197,12 +197,6 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     if matches!(form, SetSlot::Node(_)) {
         cx.core.node().closing_slots.remove(&slot);
     }
-    // What replicas are told leaves before the reply does.
-    if cx.core.node().replication.replicas.know_slot_states() {
-        let mut bytes = Vec::new();
-        write_request(&mut bytes, args.iter());
-        cx.core.effects.push(Effect::ForReplicas(bytes));
-    }
     cx.reply.ok();
     Ok(())
 }

@@ -39,6 +39,9 @@ pub struct ReplicationFacts<'a> {
 /// opcode for this, at which a Redis node would stop; a fact that it does not know it passes over.
 pub const SLOT_IMPORT_FACT: &str = "slotcore-slot-import";
 
+/// The auxiliary field with the slots that were moving key by key (`cluster::slot_changes`). Absent if there were none.
+pub const OPEN_SLOTS_FACT: &str = "slotcore-open-slots";
+
 /// Magic and facts.
 pub fn header(facts: &FileFacts<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("REDIS{WRITTEN_VERSION:04}").as_bytes());

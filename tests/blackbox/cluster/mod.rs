@@ -24,6 +24,7 @@ mod migrate_slots_large;
 mod migrate_slots_replicas;
 pub mod moving;
 pub mod nodes;
+mod open_slots;
 mod partitions;
 mod pieces;
 mod publishing;

@@ -1,23 +1,24 @@
 //! Claims of slots, one event after the other.
 
 use super::super::super::message::{Extensions, OrderedSlots};
-use super::super::{Grant, SetSlot, SetSlotRefusal};
+use super::super::{Action, Grant, SetSlot, SetSlotRefusal};
 use super::*;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::cluster::node::ClusterNode;
 use crate::cluster::settings::ClusterSettings;
+use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::{ClusterState, SlotOrder};
 use crate::config::Config;
 
-const NOW: Now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
+pub(in super::super) const NOW: Now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
 
-fn id(number: u8) -> HexId {
+pub(in super::super) fn id(number: u8) -> HexId {
     HexId::random(&mut Random::new(u64::from(number)))
 }
 
 /// A machine that knows these others, primaries each in a shard of its own.
-fn machine(others: &[u8]) -> Machine {
+pub(in super::super) fn machine(others: &[u8]) -> Machine {
     let config = Config { port: 7000, ..Config::default() };
     let mut state = ClusterState::new(id(1), id(101), ClusterSettings::of(&config));
     for other in others {
@@ -26,7 +27,7 @@ fn machine(others: &[u8]) -> Machine {
     Machine::new(state, Random::new(1), NOW)
 }
 
-fn slots(numbers: &[u16]) -> SlotSet {
+pub(in super::super) fn slots(numbers: &[u16]) -> SlotSet {
     numbers.iter().map(|slot| Slot::new(*slot)).collect()
 }
 
@@ -35,9 +36,9 @@ fn a_replica_hears_of_open_slots_before_it_knows_their_other_end() {
     let mut machine = machine(&[2]);
     machine.become_replica_of(NOW, machine.state.find(&id(2)).expect("known"));
     let (left, closed) = (Slot::new(7), Slot::new(8));
-    machine.follow_set_slot(left, SetSlot::Importing(id(3)));
-    machine.follow_set_slot(closed, SetSlot::Migrating(id(3)));
-    machine.follow_set_slot(closed, SetSlot::Stable);
+    machine.apply_slot_changes(&SlotChanges::one(left, SetSlot::Importing(id(3))));
+    machine.apply_slot_changes(&SlotChanges::one(closed, SetSlot::Migrating(id(3))));
+    machine.apply_slot_changes(&SlotChanges::one(closed, SetSlot::Stable));
     machine.tick(NOW);
     assert_eq!(machine.open_slots(), []);
     machine.state.add(ClusterNode::new(id(3), id(103), NodeFlags::PRIMARY));
@@ -52,7 +53,7 @@ fn a_replica_that_hears_late_of_a_slot_gives_it_to_whoever_has_taken_over() {
     machine.become_replica_of(NOW, primary);
     let node = machine.state.node_mut(old);
     (node.flags, node.primary) = (NodeFlags::REPLICA, Some(new));
-    machine.follow_set_slot(Slot::new(7), SetSlot::Node(id(3)));
+    machine.apply_slot_changes(&SlotChanges::one(Slot::new(7), SetSlot::Node(id(3))));
     assert_eq!(machine.state.owner(Slot::new(7)), Some(new));
 }
 
@@ -67,7 +68,7 @@ fn a_replica_that_hears_late_that_a_slot_goes_does_not_take_it_for_open_when_it_
         if is_late {
             machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
         }
-        machine.follow_set_slot(slot, SetSlot::Migrating(id(3)));
+        machine.apply_slot_changes(&SlotChanges::one(slot, SetSlot::Migrating(id(3))));
         assert_eq!(machine.open_slots().is_empty(), is_late);
         machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
         assert_eq!((machine.open_slots(), machine.state.owner(slot)), (vec![], Some(target)));
@@ -84,7 +85,7 @@ fn a_slot_that_nobody_claimed_any_more_is_not_lost_to_the_primary_that_was() {
     machine.take_claims(NOW, primary, Epoch(2), &slots(&[1]));
     // The source has given it away; by the stream this replica hears to whom, and takes over.
     machine.take_claims(NOW, source, Epoch(1), &slots(&[8]));
-    machine.follow_set_slot(slot, SetSlot::Node(id(2)));
+    machine.apply_slot_changes(&SlotChanges::one(slot, SetSlot::Node(id(2))));
     machine.state.myself_mut().config_epoch = Epoch(3);
     machine.replace_primary(NOW);
     machine.take_claims(NOW, primary, Epoch(2), &slots(&[1, 7]));
@@ -379,7 +380,9 @@ fn a_primary_tells_its_replicas_who_has_taken_over_from_the_source() {
     machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is the source's");
     machine.take_claims(NOW, heir, Epoch(2), &slots(&[7, 9]));
     assert_eq!(machine.open_slots(), [(Slot::new(7), SetSlot::Importing(id(3)))]);
-    assert!(machine.take_actions().contains(&Action::TellOpenSlots));
+    machine.settle(NOW);
+    let report = Action::ReportSlots(SlotChanges::one(Slot::new(7), SetSlot::Importing(id(3))));
+    assert!(machine.take_actions().contains(&report));
 }
 
 #[test]

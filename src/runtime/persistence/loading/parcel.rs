@@ -15,6 +15,7 @@ use rtrb::{Consumer, Producer, PushError, RingBuffer};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
+use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::table::CommandId;
 use crate::keyspace::StoredAccess;
 use crate::persistence::append_only::orders::AppendFile;
@@ -50,6 +51,8 @@ pub struct Shared {
     imports: Mutex<Vec<String>>,
     /// What the snapshot says of the history that it belongs to, left for core 0.
     history: Mutex<HistoryFacts>,
+    /// The slots that were open when the snapshot was made, if there were any.
+    pub open_slots: OnceLock<SlotChanges>,
     reader: OnceLock<Thread>,
 }
 
@@ -68,6 +71,7 @@ impl Shared {
             folder: Mutex::new(None),
             imports: Mutex::new(Vec::new()),
             history: Mutex::new(HistoryFacts::default()),
+            open_slots: OnceLock::new(),
             reader: OnceLock::new(),
         }
     }

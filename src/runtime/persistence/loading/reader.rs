@@ -15,9 +15,10 @@ use super::window::Window;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::key_slot;
+use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::{CommandReader, Mark, Step, Units, import_fact};
-use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
+use crate::persistence::rdb::file::{OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
 use crate::persistence::rdb::{
     ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
 };
@@ -304,6 +305,10 @@ impl FileReader {
                 self.dealer.shared.note_history(|history| history.db = u16::try_from(number()).ok());
             }
             name if name == SLOT_IMPORT_FACT.as_bytes() => self.dealer.shared.note_import(text.into_owned()),
+            name if name == OPEN_SLOTS_FACT.as_bytes() => match SlotChanges::parse(value) {
+                Some(open) => _ = self.dealer.shared.open_slots.set(open),
+                None => tracing::warn!("RDB AUX field '{OPEN_SLOTS_FACT}' is damaged, and is ignored"),
+            },
             name if name == active_times::FACT.as_bytes() => self.active_times = Some(text.into_owned()),
             b"aof-preamble" if number() != 0 => tracing::info!("RDB has an AOF tail"),
             b"aof-base" if number() != 0 => tracing::info!("RDB is base AOF"),

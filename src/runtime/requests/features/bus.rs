@@ -458,7 +458,7 @@ pub fn act(requests: &mut Requests, actions: Vec<Action>) {
             Action::HoldWrites { for_ms } => replication::holds::begin_for_cluster(requests, for_ms),
             Action::ReleaseWrites => replication::holds::release(requests, Hold::Cluster),
             Action::DropKeys(slots) => dropped = Some(slots),
-            Action::TellOpenSlots => replication::cluster::tell_open_slots(requests),
+            Action::ReportSlots(changes) => replication::cluster::report_slots(requests, &changes),
             Action::Publish { channel, message, is_sharded: false } => {
                 pubsub::publish(&mut requests.core, &channel, &message);
             }

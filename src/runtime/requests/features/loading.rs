@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use super::{Feature, Tell, bus, files, migration, replication, shutdown, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::core::{Core, Effect, Publication};
 use crate::engine::error::CommandError;
 use crate::engine::execute::Call;
@@ -364,6 +365,10 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
     match purpose {
         LoadFor::Start => finish_start(requests, &reading, slots, view),
         LoadFor::Primary => {
+            if failure.is_none() {
+                let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
+                replication::cluster::apply_slot_changes(requests, &open);
+            }
             requests.publish_disk(view);
             replication::primary::loaded(requests, failure.map_or(Ok(shared.history()), Err));
         }
@@ -384,11 +389,7 @@ fn finish_start(requests: &mut Requests, reading: &Reading, slots: &SlotSet, vie
     let publications = [Publication::Disk(view)].into_iter().chain(bus::claim_slots(requests, slots));
     requests.publish(publications.collect(), None);
     bus::drop_strays(requests, slots);
-    // A node without files starts empty each time.
-    let has_files = requests.core.config.appendonly || !requests.core.config.save.is_empty();
-    if has_files && slots.is_empty() {
-        bus::step(requests, |machine, _| machine.note_empty_start());
-    }
+    bus::step(requests, |machine, _| machine.note_start(slots));
     migration::import::end_those_of_before(requests);
     process::log_readiness(&requests.core.config);
     supervisor::ready();

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::base::slot::Slot;
+use crate::cluster::machine::SetSlot;
 use crate::cluster::migration::{End, Job};
+use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::core::Core;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Encoder};
@@ -19,6 +22,7 @@ pub struct Front {
     /// The code of all libraries.
     functions: Vec<Bytes>,
     slot_imports: Vec<String>,
+    open_slots: Vec<(Slot, SetSlot)>,
 }
 
 impl Front {
@@ -27,6 +31,7 @@ impl Front {
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().values().map(|library| library.code.clone()).collect(),
             slot_imports: core.node().migrations.open(End::Import).map(Job::fact).collect(),
+            open_slots: core.node().cluster.as_deref().map_or(Vec::new(), |cluster| cluster.machine().open_slots()),
         }
     }
 
@@ -49,6 +54,10 @@ impl Front {
         };
         let mut header = Vec::new();
         file::header(&facts, &mut header);
+        if !self.open_slots.is_empty() {
+            let text = SlotChanges::whole_set(self.open_slots).to_string();
+            file::auxiliary(file::OPEN_SLOTS_FACT.as_bytes(), text.as_bytes(), &mut header);
+        }
         let mut encoder = Encoder::new(core.config.rdbcompression);
         for code in &self.functions {
             file::function(code, &mut encoder, &mut header);

@@ -2,12 +2,14 @@
 
 use super::log;
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
+use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::standing::{HistoryMark, HistoryPlace};
 use crate::commands::cluster::{set_slot_of, set_slot_words};
 use crate::commands::replication::upstream;
 use crate::config::Primary;
 use crate::engine::core::Core;
-use crate::resp::Args;
+use crate::replication::state::Hold;
+use crate::resp::{Args, write_request};
 use crate::runtime::requests::Requests;
 use crate::runtime::requests::features::bus;
 
@@ -38,23 +40,47 @@ pub fn tell_of_data(core: &mut Core) -> bool {
     cluster.note_data(data, core.disk.replaces_files)
 }
 
-/// The primary's stream says that one of its slots was opened or closed.
+/// Applies CLUSTER SETSLOT from the primary's stream.
 pub(super) fn follow_set_slot(requests: &mut Requests, args: &Args<'_>) {
     if let Some((slot, form)) = set_slot_of(args) {
-        bus::step(requests, |machine, _| machine.follow_set_slot(slot, form));
+        apply_slot_changes(requests, &SlotChanges::one(slot, form));
     }
 }
 
-/// Tells all replicas which slots are open. One of them has just begun to read the log, or a slot's other node has changed.
+/// Applies what the primary's stream or snapshot says of its open slots.
+pub fn apply_slot_changes(requests: &mut Requests, changes: &SlotChanges) {
+    bus::step(requests, |machine, _| machine.apply_slot_changes(changes));
+}
+
+/// Writes the whole set of open slots to the stream, because a replica has begun to read it. The replica may have
+/// another set: after a restart, either node has its set from nodes.conf.
 pub fn tell_open_slots(requests: &mut Requests) {
     let node = requests.core.node();
     let Some(cluster) = node.cluster.as_deref() else { return };
     let open = cluster.machine().open_slots();
-    if open.is_empty() || !node.replication.replicas.know_slot_states() {
+    let has_reader = node.replication.replicas.list.iter().any(|replica| replica.facts.slot_states);
+    // A redis-server takes over only at exactly the offset that it was told, so the stream must not grow needlessly.
+    let can_wait = open.is_empty() && node.replication.are_writes_held_for(Hold::Cluster);
+    if has_reader && !can_wait {
+        report_slots(requests, &SlotChanges::whole_set(open));
+    }
+}
+
+/// Writes changes of open slots to the stream, also while no replica is connected: one may continue from the backlog.
+pub fn report_slots(requests: &mut Requests, changes: &SlotChanges) {
+    let replication = &requests.core.node().replication;
+    if replication.upstream.is_some() {
         return;
     }
+    // Earlier releases of slotcore understand only CLUSTER SETSLOT, which is an error on a redis-server replica.
+    let uses_set_slot = replication.replicas.know_slot_states();
     let mut bytes = Vec::new();
-    open.into_iter().for_each(|(slot, form)| set_slot_words(slot, form, &mut bytes));
+    if changes.is_whole_set || !uses_set_slot {
+        write_request(&mut bytes, [b"REPLCONF", &b"capa"[..], changes.to_string().as_bytes()].into_iter());
+    }
+    if uses_set_slot {
+        changes.slots.iter().for_each(|(slot, form)| set_slot_words(*slot, *form, &mut bytes));
+    }
     log::feed_beside(requests, bytes);
 }
 

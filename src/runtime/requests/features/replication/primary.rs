@@ -18,7 +18,7 @@ use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::persistence::loading::Plan;
 use crate::runtime::replication::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::features::{bus, files, loading, shutdown, snapshots};
+use crate::runtime::requests::features::{files, loading, shutdown, snapshots};
 
 /// What there is of the link before it is a connection.
 #[derive(Default)]
@@ -162,10 +162,7 @@ fn reported(requests: &mut Requests, report: Report) {
         requests.retired_threads.extend(attempt.map(PrimaryAttempt::retire));
     }
     match report {
-        Report::Full => {
-            step(requests, |machines, cx| machines.following.full_sync_begins(cx));
-            bus::step(requests, |machine, _| machine.forget_followed_slots());
-        }
+        Report::Full => step(requests, |machines, cx| machines.following.full_sync_begins(cx)),
         Report::Received(received) => {
             let own = state(requests);
             own.machines.following.received(FullSync { id: received.id, place: received.place });

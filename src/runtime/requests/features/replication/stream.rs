@@ -257,6 +257,7 @@ fn deal_item(
             }
         }
         Action::SlotState => cluster::follow_set_slot(requests, args),
+        Action::SlotChanges(changes) => cluster::apply_slot_changes(requests, changes),
         Action::Data(Destination::Nowhere) | Action::Acknowledge => {}
         Action::Wrong(reason) => {
             apply::complain(requests, format!("ERR {reason}").as_bytes(), args.get(0).unwrap_or_default());

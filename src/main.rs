@@ -4,9 +4,12 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+use slotcore::acl::DEFAULT_USER;
 use slotcore::admin;
 use slotcore::commands::FAMILIES;
-use slotcore::config::{Applies, Arguments, Environment, Loaded, Sources, load};
+use slotcore::config::{
+    Applies, Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables,
+};
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::table;
 use slotcore::runtime;
@@ -191,18 +194,17 @@ fn fail(line: &str) -> ExitCode {
 
 /// Returns the configuration and the absolute path of its file, which is empty if there is none.
 fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String), String> {
-    let arguments = Arguments::parse(arguments);
+    let arguments = Arguments::parse(arguments)?;
     let mut stdin = Vec::new();
     if arguments.stdin {
         std::io::stdin().read_to_end(&mut stdin).map_err(|error| format!("Can't read standard input: {error}"))?;
     }
-    let variables = std::env::vars_os().map(|(name, value)| (name.into_vec(), value.into_vec()));
-    let environment = Environment::read(variables)?;
+    let environment = Environment::read(process_variables())?;
     let sources = Sources {
         folder: "",
         file: arguments.file.as_deref(),
         stdin: arguments.stdin.then_some(stdin.as_slice()),
-        environment: &environment.lines,
+        environment: &environment.variables,
         options: &arguments.options,
     };
     let loaded = load(sources).map_err(|error| error.to_string())?;
@@ -211,7 +213,10 @@ fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String), String>
     let users = loaded.config.users_with(&loaded.aclfile_rows, check_rule).map_err(|error| error.to_string())?;
     let file = arguments.file.as_deref().map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
     let file = file.map_or_else(String::new, |path| path.display().to_string());
-    let warnings = environment.warnings.into_iter().chain(loaded.warnings).collect();
+    let mut warnings = [environment.warnings, arguments.warnings, loaded.warnings].concat();
+    if users[DEFAULT_USER].is_open() {
+        warnings.extend(check_ignored_passwords(&environment.ignored_passwords, loaded.config.protected_mode)?);
+    }
     Ok((Loaded { users, warnings, ..loaded }, file))
 }
 

@@ -1,6 +1,7 @@
 //! A user as a line of a file: `user NAME RULE...`.
 
-use super::{Dialect, User};
+use super::{Dialect, User, has_blank};
+use crate::base::text::trim;
 use crate::base::words::{quote_into, split_words};
 
 /// How a file splits its lines into words.
@@ -8,17 +9,20 @@ use crate::base::words::{quote_into, split_words};
 pub enum Notation {
     /// As in every line of a configuration file: with quotes.
     Configuration,
-    /// At blanks alone, so that a password may contain quotes. Only a line that makes no sense that way is read with quotes.
+    /// At blanks and tabs, so that a password may contain quotes. Only a line that makes no sense that way is read with
+    /// quotes.
     AclFile,
 }
 
 /// The words of a line. Empty if its quotes are unbalanced.
 pub fn read_line(line: &[u8], notation: Notation) -> Vec<Vec<u8>> {
+    let line = trim(line);
     let with_quotes = split_words(line);
     if notation == Notation::Configuration {
         return with_quotes.unwrap_or_default();
     }
-    let plain: Vec<Vec<u8>> = line.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).map(Vec::from).collect();
+    let plain: Vec<Vec<u8>> =
+        line.split(|byte| has_blank(&[*byte])).filter(|word| !word.is_empty()).map(Vec::from).collect();
     with_quotes.filter(|words| user_in(&plain).is_none() && user_in(words).is_some()).unwrap_or(plain)
 }
 

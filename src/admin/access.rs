@@ -1,8 +1,6 @@
 //! How the tools get into a node when the command line does not say it: with the TLS files and the accounts of a
 //! node's configuration, or of the variables that a node would read.
 
-use std::os::unix::ffi::OsStringExt;
-
 use super::client::Credentials;
 use crate::acl::User;
 use crate::config::{self, Config, Environment, Sources};
@@ -23,12 +21,12 @@ const VARIABLES: [&str; 6] = [
 /// # Errors
 /// One line: a variable is wrong. To go on would mean to send a password without the TLS that was asked for.
 pub fn configuration_of_variables() -> Result<Config, String> {
-    let variables = std::env::vars_os().map(|(name, value)| (name.into_vec(), value.into_vec()));
     let is_wanted = |name: &[u8]| VARIABLES.iter().any(|start| name.starts_with(start.as_bytes()));
-    let variables: Vec<_> = variables.filter(|(name, _)| is_wanted(name)).collect();
-    let environment = Environment::read(variables.into_iter())?;
-    let loaded = config::load(Sources { environment: &environment.lines, ..Sources::default() });
-    loaded.map(|loaded| loaded.config).map_err(|error| format!("a SLOTCORE_ variable is wrong: {}", error.reason))
+    let environment = Environment::read(config::process_variables().filter(|(name, _)| is_wanted(name)))?;
+    let loaded = config::load(Sources { environment: &environment.variables, ..Sources::default() });
+    loaded.map(|loaded| loaded.config).map_err(|error| {
+        format!("{} is wrong: {}", error.file.as_deref().unwrap_or("a SLOTCORE_ variable"), error.reason)
+    })
 }
 
 /// Whether nodes with this configuration are reached with TLS: their cluster uses it, or they have no other port.

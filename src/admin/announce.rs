@@ -21,6 +21,7 @@ use super::client::{Client, Credentials, HostPort, Trouble};
 use super::output::Output;
 use super::reply::Reply;
 use super::{EXIT_FAILED, EXIT_OK, EXIT_USAGE};
+use crate::config::process_variable;
 
 /// The address to announce, where the command line has none.
 const IP_VARIABLE: &str = "SLOTCORE_ANNOUNCE_IP";
@@ -100,7 +101,8 @@ fn credentials() -> Result<Credentials, String> {
 
 fn read(given: &ArgMatches) -> Result<Task, String> {
     let value = |name| given.get_one::<String>(name).cloned();
-    let ip = value("ip").unwrap_or_else(|| std::env::var(IP_VARIABLE).unwrap_or_default());
+    let variable = || String::from_utf8_lossy(&process_variable(IP_VARIABLE).unwrap_or_default()).into_owned();
+    let ip = value("ip").unwrap_or_else(variable);
     if !ip.is_empty() && ip.parse::<IpAddr>().is_err() {
         return Err(format!("'{ip}' is no IP address; nodes can announce nothing else"));
     }

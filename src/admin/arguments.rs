@@ -17,6 +17,7 @@ use super::client::{Credentials, HostPort};
 use super::plan::PRIMARIES_MIN;
 use super::repair::Extent;
 use super::reshard::{Balance, Wish};
+use crate::base::text::trim_line_ends;
 use crate::tls::ConnectorOptions;
 
 /// How long waiting for agreement may take, unless `--cluster-wait` says otherwise.
@@ -143,11 +144,23 @@ pub enum Words {
 /// # Errors
 /// One line with the word that is wrong.
 pub fn read(grammar: clap::Command, words: &[Vec<u8>]) -> Result<Words, String> {
-    match grammar.try_get_matches_from(words.iter().cloned().map(OsString::from_vec)) {
+    match grammar.try_get_matches_from(without_line_ends(words).map(|word| OsString::from_vec(word.to_vec()))) {
         Ok(given) => Ok(Words::Given(given)),
         Err(error) if !error.use_stderr() => Ok(Words::Help(error.render().to_string().trim_end().to_owned())),
         Err(error) => Err(one_line(&error.render().to_string())),
     }
+}
+
+/// Removes the CR that a script with CRLF line ends adds to its last word, and the line end of a password from a file.
+/// The command that `call` sends is data, and stays as it is.
+fn without_line_ends(words: &[Vec<u8>]) -> impl Iterator<Item = &[u8]> {
+    let is_call = words.first().is_some_and(|name| name == b"call");
+    // `order` has put `--` and the node before the command.
+    let command_at = words.iter().position(|word| is_call && word == b"--").map_or(words.len(), |at| at + 2);
+    words.iter().enumerate().filter_map(move |(at, word)| {
+        let clean = if at < command_at { trim_line_ends(word) } else { word };
+        (!clean.is_empty() || word.is_empty()).then_some(clean)
+    })
 }
 
 /// What is wrong and what may be meant. Left out are the usage that follows, and advice that is of no use where `order` decides.
@@ -178,7 +191,8 @@ pub fn parse(words: &[Vec<u8>], environment: Environment) -> Result<Invocation, 
     };
     let (name, given) = given.subcommand().expect("the grammar wants a subcommand");
     let bytes = |name| given.get_one::<OsString>(name).map(|value| value.clone().into_vec());
-    let (user, password) = (bytes("user"), bytes("password").or(environment.password));
+    let password = bytes("password").map(|password| trim_line_ends(&password).to_vec());
+    let (user, password) = (bytes("user"), password.or(environment.password));
     if user.is_some() && password.is_none() {
         return Err(usage("--user needs a password: give it with -a or in REDISCLI_AUTH"));
     }

@@ -10,6 +10,7 @@ use super::names::Names;
 use super::own_node::ListenAddress;
 use super::reply::{Reply, read_reply};
 use super::stream::Stream;
+use crate::base::text::trim_value;
 use crate::resp::write_request;
 use crate::tls::{Connector, Fault};
 
@@ -275,6 +276,9 @@ impl Client {
     fn auth(&mut self, user: Option<&[u8]>, password: &[u8]) -> Result<(), Trouble> {
         let words: Vec<&[u8]> = [b"AUTH".as_slice()].into_iter().chain(user).chain([password]).collect();
         let reply = match self.raw(&words)? {
+            Reply::Error(text) if trim_value(password) != password => {
+                Reply::Error([&without_arguments(text)[..], b" (the password ends with white space)"].concat())
+            }
             Reply::Error(text) => Reply::Error(without_arguments(text)),
             other => other,
         };

@@ -150,11 +150,10 @@ fn own_configuration() -> Config {
 }
 
 fn configuration_of(words: &[Vec<u8>]) -> Option<Config> {
-    let arguments = Arguments::parse(words);
-    let variables = std::env::vars_os().map(|(name, value)| (name.into_vec(), value.into_vec()));
-    let environment = Environment::read(variables).ok()?;
+    let arguments = Arguments::parse(words).ok()?;
+    let environment = Environment::read(config::process_variables()).ok()?;
     let (file, options) = (arguments.file.as_deref(), arguments.options.as_slice());
-    config::load_for_tool(Sources { file, environment: &environment.lines, options, ..Sources::default() }).ok()
+    config::load_for_tool(Sources { file, environment: &environment.variables, options, ..Sources::default() }).ok()
 }
 
 fn liveness(client: &mut Client) -> Result<String, String> {

@@ -57,10 +57,9 @@ mod transfer;
 mod turns;
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use crate::config::{PASSWORD_FILE_VARIABLE, password_in};
+use crate::config::{password_file, password_in, process_variable};
 use arguments::{Command, Environment, Invocation, Words, grammar};
 pub use discovery::Discoverer;
 pub use health::arguments_to_leave;
@@ -175,16 +174,15 @@ fn given_or_helped(grammar: clap::Command, words: &[Vec<u8>]) -> Result<Option<c
 }
 
 fn environment() -> Result<Environment, Failure> {
-    let yes = std::env::var_os(YES_VARIABLE).is_some_and(|value| value == "1");
+    let yes = process_variable(YES_VARIABLE).is_some_and(|value| value == b"1");
     Ok(Environment { password: password_variable().map_err(Failure::Failed)?, yes })
 }
 
 /// The password that the environment has: in a variable that redis-cli reads too, or in the file that a container is given.
 /// Empty variables count as none.
 fn password_variable() -> Result<Option<Vec<u8>>, Vec<String>> {
-    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    match (variable(PASSWORD_VARIABLE).map(OsString::into_vec), variable(PASSWORD_FILE_VARIABLE)) {
-        (None, Some(file)) => password_in(Path::new(&file)).map_err(|line| vec![line]),
+    match (process_variable(PASSWORD_VARIABLE), password_file()) {
+        (None, Some(file)) => password_in(&file).map_err(|line| vec![line]),
         (password, _) => Ok(password),
     }
 }

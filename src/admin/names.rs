@@ -3,9 +3,9 @@
 //! `SLOTCORE_RENAME_COMMAND` has them in the form that a node reads: `CLUSTER its-name`, further ones on lines of their own that begin
 //! with `rename-command`.
 
-use std::os::unix::ffi::OsStringExt;
-
+use crate::base::text::{lines, trim};
 use crate::base::words::split_words;
+use crate::config::process_variable;
 
 const VARIABLE: &str = "SLOTCORE_RENAME_COMMAND";
 
@@ -16,7 +16,7 @@ pub struct Names(Vec<[Vec<u8>; 2]>);
 impl Names {
     /// What the environment says.
     pub fn from_environment() -> Names {
-        std::env::var_os(VARIABLE).map_or_else(Names::default, |text| Names::read(&text.into_vec()))
+        process_variable(VARIABLE).map_or_else(Names::default, |text| Names::read(&text))
     }
 
     /// Lines that name no two words are passed over: the node complains about them.
@@ -26,7 +26,7 @@ impl Names {
             words.retain(|word| !word.eq_ignore_ascii_case(b"rename-command"));
             <[Vec<u8>; 2]>::try_from(words).ok()
         };
-        Names(text.split(|byte| *byte == b'\n').filter_map(pair).collect())
+        Names(lines(text).map(trim).filter_map(pair).collect())
     }
 
     /// A request with the name that its command has at the nodes.

@@ -1,7 +1,8 @@
 //! What everything else stands on: slots, cores, time, numbers, globs, words, randomness, ids, bits, tables that shrink, folders.
 //!
 //! Pure values and functions. Nothing here knows of connections, commands or keys beyond their bytes, and nothing
-//! here does I/O but `clock` (reads the clock), `random` (reads a seed once) and `folder` (syncs one).
+//! here does I/O but `clock` (reads the clock), `random` (reads a seed once), `folder` (syncs one) and `text` (reads a
+//! file).
 pub mod bits;
 pub mod block_size;
 pub mod client_ref;
@@ -19,4 +20,5 @@ pub mod random;
 pub mod slot;
 pub mod sparse;
 pub mod tally;
+pub mod text;
 pub mod words;

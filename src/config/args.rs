@@ -4,7 +4,8 @@
 //! file and standard input, so that the command line wins.
 
 use super::include::path_of;
-use super::line::{quoted, split_words};
+use super::line::{clean_value, quoted, split_words};
+use crate::base::text::{trim, trim_line_ends};
 use std::path::PathBuf;
 
 /// What the command line says.
@@ -16,6 +17,8 @@ pub struct Arguments {
     pub stdin: bool,
     /// The directives as lines of a file.
     pub options: Vec<u8>,
+    /// Values that were cleaned: one line each.
+    pub warnings: Vec<String>,
 }
 
 impl Arguments {
@@ -23,24 +26,45 @@ impl Arguments {
     ///
     /// An argument that begins with `--` starts a directive, unless the one before is still without a value (so that
     /// `--requirepass --secret` works); `--save` may stay without one and clears the save points.
-    pub fn parse(arguments: &[Vec<u8>]) -> Arguments {
+    /// `--name=value` is read as `--name value`.
+    ///
+    /// # Errors
+    /// One line: a password has only white space.
+    pub fn parse(arguments: &[Vec<u8>]) -> Result<Arguments, String> {
         let mut parsed = Arguments::default();
-        let mut has_value = true;
+        let (mut name, mut has_value) = (&b""[..], true);
         for (index, argument) in arguments.iter().enumerate() {
-            let next = arguments.get(index.saturating_add(1));
-            if index == 0 && !argument.starts_with(b"-") {
-                parsed.file = Some(path_of(argument));
-            } else if argument == b"-" && (index == 0 || next.is_none()) {
+            let (word, next) = (trim_line_ends(argument), arguments.get(index.saturating_add(1)));
+            if has_value && word.is_empty() && !argument.is_empty() {
+                // The CR of a script's line that ends with a blank.
+            } else if index == 0 && !word.starts_with(b"-") {
+                parsed.file = Some(path_of(word));
+            } else if word == b"-" && (index == 0 || next.is_none()) {
                 parsed.stdin = true;
-            } else if has_value && let Some(directive) = argument.strip_prefix(b"--") {
-                has_value = parsed.start(directive, next.map(Vec::as_slice));
+            } else if has_value && let Some(directive) = word.strip_prefix(b"--") {
+                let value;
+                (name, value) = split_at_equals_sign(directive);
+                has_value = parsed.start(name, value.map(|_| &b""[..]).or(next.map(Vec::as_slice)));
+                if let Some(value) = value {
+                    parsed.push_value(name, value)?;
+                    has_value = true;
+                }
             } else {
-                parsed.options.extend_from_slice(&quoted(argument));
-                parsed.options.push(b' ');
+                parsed.push_value(name, argument)?;
                 has_value = true;
             }
         }
-        parsed
+        Ok(parsed)
+    }
+
+    fn push_value(&mut self, name: &[u8], value: &[u8]) -> Result<(), String> {
+        // The option may have brought a first value along, which must not be shown.
+        let name = trim(name).split(u8::is_ascii_whitespace).next().unwrap_or_default();
+        let source = format!("the option --{}", String::from_utf8_lossy(name));
+        let value = clean_value(&source, name, value, &mut self.warnings)?;
+        self.options.extend_from_slice(&quoted(value));
+        self.options.push(b' ');
+        Ok(())
     }
 
     /// Begins the line of a directive; says whether it already has a value.
@@ -63,14 +87,23 @@ impl Arguments {
     }
 }
 
+/// Splits `name=value`. Without a value it is not split, and so refused later: `--requirepass=$UNSET` starts no node.
+fn split_at_equals_sign(option: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let name_len = option.iter().take_while(|byte| **byte != b'=' && !byte.is_ascii_whitespace()).count();
+    match option.split_at(name_len) {
+        (name, [b'=', value @ ..]) if !value.is_empty() => (name, Some(value)),
+        _ => (option, None),
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::file::{Sources, load};
+    use super::super::{Sources, Variable, load};
     use super::*;
 
     fn parse(arguments: &[&str]) -> (Option<String>, bool, String) {
         let arguments: Vec<Vec<u8>> = arguments.iter().map(|one| one.as_bytes().to_vec()).collect();
-        let parsed = Arguments::parse(&arguments);
+        let parsed = Arguments::parse(&arguments).unwrap();
         let file = parsed.file.map(|path| path.to_string_lossy().into_owned());
         (file, parsed.stdin, String::from_utf8(parsed.options).unwrap())
     }
@@ -94,7 +127,12 @@ mod tests {
             (&["--requirepass", "--port", "--port", "1"], None, false, "requirepass \"--port\" \nport \"1\" "),
             (&["--save", ""], None, false, "save \"\" "),
             (&["--sentinel", "--port", "1"], None, false, "sentinel \nport \"1\" "),
-            (&["--logfile", "a b\n"], None, false, "logfile \"a b\\n\" "),
+            (&["--logfile", "a\nb"], None, false, "logfile \"a\\nb\" "),
+            (&["--requirepass=a.b=", "--port", "1"], None, false, "requirepass \"a.b=\" \nport \"1\" "),
+            (&["--save=5 5", "--replicaof=a.b", "1"], None, false, "save \"5 5\" \nreplicaof \"a.b\" \"1\" "),
+            (&["--requirepass a=b"], None, false, "requirepass a=b "),
+            (&["a.conf\r"], Some("a.conf"), false, ""),
+            (&["--requirepass", "a b \r", "\r"], None, false, "requirepass \"a b\" "),
         ];
         for (arguments, file, stdin, options) in table {
             let expected = (file.map(str::to_owned), *stdin, (*options).to_owned());
@@ -107,7 +145,7 @@ mod tests {
         let (_, _, options) = parse(&["--port", "3", "--bind", "127.0.0.1 -::1"]);
         let loaded = load(Sources {
             stdin: Some(b"port 2"),
-            environment: b"port 4",
+            environment: &[Variable { name: "SLOTCORE_PORT".to_owned(), lines: b"port 4".to_vec() }],
             options: options.as_bytes(),
             ..Sources::default()
         })

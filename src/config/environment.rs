@@ -3,40 +3,67 @@
 //!
 //! A variable is read like an option of the command line with one value: `SLOTCORE_SAVE="900 1 300 10"` is
 //! `--save "900 1 300 10"`. One that is empty is none, because compose files write `${NAME:-}` for what the user has not set; `""` is
-//! a value that is empty. Called by `main` and by `admin`, for passwords. It reads no variable itself: they are handed in.
+//! a value that is empty. Called by `main` and by `admin`, for passwords.
 
-use std::fs::File;
-use std::io::Read;
-use std::os::unix::fs::FileTypeExt;
-use std::path::Path;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
 
 use super::DIRECTIVES;
-use super::line::quoted;
-use super::words::system_reason;
+use super::include::path_of;
+use super::line::{clean_value, quoted};
+use super::passwords::{PASSWORD_FILE_VARIABLE, asks_for_password, password_in};
+use crate::base::text::{trim, trim_line_ends, trim_value};
 
 /// What all variables of ours begin with.
 const PREFIX: &[u8] = b"SLOTCORE_";
 /// Directives that protect, though CONFIG knows nothing of them.
 const ONLY_IN_FILES: [&str; 2] = ["rename-command", "user"];
-/// Names the file that the password is read from.
-pub const PASSWORD_FILE_VARIABLE: &str = "SLOTCORE_PASSWORD_FILE";
-/// The longest password that is read from a file.
-const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// What the environment says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {
-    /// The directives as lines of a file, in the order of the variables' names; the password's come first.
-    pub lines: Vec<u8>,
-    /// Variables that look like ours and set nothing: one line each.
+    /// Those that set directives, in the order of their names; the password file comes first.
+    pub variables: Vec<Variable>,
+    /// Variables that look like ours and set nothing, and values that were cleaned: one line each.
     pub warnings: Vec<String>,
+    /// The names of variables that ask for a password and have no effect, such as `REDIS_PASSWORD`.
+    pub ignored_passwords: Vec<String>,
+}
+
+/// A variable that sets directives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Variable {
+    pub name: String,
+    /// The directives as lines of a file.
+    pub lines: Vec<u8>,
+}
+
+/// The variables of this process, names and values. An env file with a byte order mark, or with blanks around `=`, gives
+/// names with these. They are removed.
+pub fn process_variables() -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
+    std::env::vars_os().map(|(name, value)| {
+        let (name, value) = (name.into_vec(), value.into_vec());
+        let value = if name.ends_with(b" ") { value.trim_ascii_start().to_vec() } else { value };
+        (trim(&name).to_vec(), value)
+    })
+}
+
+/// The value of a variable of this process, without line ends. `None` if it is not set, or empty.
+pub fn process_variable(name: &str) -> Option<Vec<u8>> {
+    let (_, value) = process_variables().find(|(found, _)| found == name.as_bytes())?;
+    Some(trim_line_ends(&value).to_vec()).filter(|value| !value.is_empty())
+}
+
+/// The path in `SLOTCORE_PASSWORD_FILE` of this process.
+pub fn password_file() -> Option<PathBuf> {
+    process_variable(PASSWORD_FILE_VARIABLE).map(|path| path_of(trim_value(&path)))
 }
 
 impl Environment {
     /// Reads the variables, names and values.
     ///
     /// # Errors
-    /// One line: the file of the password cannot be read.
+    /// One line: the file of the password cannot be read, or a value is damaged.
     pub fn read(variables: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Environment, String> {
         Environment::read_in(Path::new(""), variables)
     }
@@ -46,47 +73,73 @@ impl Environment {
     /// # Errors
     /// As `read`.
     pub fn read_in(folder: &Path, variables: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Environment, String> {
-        let mut variables: Vec<_> = variables.filter(|(name, _)| name.starts_with(PREFIX)).collect();
+        let mut variables: Vec<_> = variables.filter(|(_, value)| !value.is_empty()).collect();
         variables.sort_unstable();
         let mut environment = Environment::default();
-        if let Some(password) = password_of(folder, &variables)? {
-            environment.set("requirepass", &password);
-            environment.set("masterauth", &password);
+        if let Some((_, path)) = variables.iter().find(|(name, _)| name == PASSWORD_FILE_VARIABLE.as_bytes()) {
+            environment.take_password_file(folder, path)?;
         }
-        for (name, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
-            environment.take(name, value);
+        for (name, value) in variables.iter().filter(|(name, _)| name != PASSWORD_FILE_VARIABLE.as_bytes()) {
+            environment.take(name, value)?;
         }
         Ok(environment)
     }
 
-    fn take(&mut self, name: &[u8], value: &[u8]) {
+    fn take_password_file(&mut self, folder: &Path, path: &[u8]) -> Result<(), String> {
+        let path = self.clean(PASSWORD_FILE_VARIABLE, "requirepass", path)?;
+        let Some(password) = password_in(&folder.join(path_of(path)))? else { return Ok(()) };
+        if str::from_utf8(&password).is_err() {
+            self.warnings.push(format!(
+                "the encoding of the password in {PASSWORD_FILE_VARIABLE} is not UTF-8: clients must send the same bytes"
+            ));
+        }
+        self.set(PASSWORD_FILE_VARIABLE, "requirepass", &quoted(&password));
+        self.set(PASSWORD_FILE_VARIABLE, "masterauth", &quoted(&password));
+        Ok(())
+    }
+
+    fn take(&mut self, name: &[u8], value: &[u8]) -> Result<(), String> {
         let shown = String::from_utf8_lossy(name);
         match directive_of(name) {
             Some(_) if is_address_of_service(name, value) => self.warnings.push(format!(
                 "{shown} is passed over: it is what Kubernetes sets for a service named 'slotcore...', and no setting"
             )),
             // Images and scripts name the system's user so, who is no account.
-            Some("user") if !value.contains(&b' ') => {
+            Some("user") if !trim(value).iter().any(u8::is_ascii_whitespace) => {
                 self.warnings.push(format!("{shown} is passed over: it has a name and no rules"))
             }
             // Their words stand as in a file.
-            Some(directive) if ONLY_IN_FILES.contains(&directive) => {
-                let line = [directive.as_bytes(), b" ", value, b"\n"].concat();
-                self.lines.extend_from_slice(&line);
-            }
-            Some(directive) => self.set(directive, value),
-            None if name == PASSWORD_FILE_VARIABLE.as_bytes() || is_about_service(name, value) => {}
+            Some(directive) if ONLY_IN_FILES.contains(&directive) => self.set(&shown, directive, trim(value)),
+            Some(directive) => match self.clean(&shown, directive, value)? {
+                [] => {}
+                value => self.set(&shown, directive, &quoted(value)),
+            },
             None => {
-                self.warnings.push(format!("the environment variable {shown} names no directive and is passed over"))
+                if asks_for_password(name, value) {
+                    self.ignored_passwords.push(shown.to_string());
+                }
+                if name.starts_with(PREFIX) && !is_about_service(name, value) {
+                    self.warnings
+                        .push(format!("the environment variable {shown} names no directive and is passed over"))
+                }
             }
         }
+        Ok(())
     }
 
-    fn set(&mut self, directive: &str, value: &[u8]) {
-        self.lines.extend_from_slice(directive.as_bytes());
-        self.lines.push(b' ');
-        self.lines.extend_from_slice(&quoted(value));
-        self.lines.push(b'\n');
+    fn clean<'v>(&mut self, name: &str, directive: &str, value: &'v [u8]) -> Result<&'v [u8], String> {
+        let source = format!("the variable {name}");
+        let value = clean_value(&source, directive.as_bytes(), value, &mut self.warnings)?;
+        // An env file with CR line ends becomes one variable, which has all further lines in its value.
+        if value.contains(&b'\r') {
+            return Err(format!("{source} has a line end (CR) inside its value. Save its file with LF line ends"));
+        }
+        Ok(value)
+    }
+
+    fn set(&mut self, name: &str, directive: &str, words: &[u8]) {
+        let lines = [directive.as_bytes(), b" ", words, b"\n"].concat();
+        self.variables.push(Variable { name: name.to_owned(), lines });
     }
 }
 
@@ -117,38 +170,6 @@ fn directive_of(variable: &[u8]) -> Option<&'static str> {
     DIRECTIVES.iter().flat_map(super::Directive::names).chain(ONLY_IN_FILES).find(is_wanted)
 }
 
-fn password_of(folder: &Path, variables: &[(Vec<u8>, Vec<u8>)]) -> Result<Option<Vec<u8>>, String> {
-    let file = variables.iter().find(|(name, _)| name == PASSWORD_FILE_VARIABLE.as_bytes()).map(|(_, path)| path);
-    match file.filter(|path| !path.is_empty()) {
-        Some(path) => password_in(&folder.join(super::include::path_of(path))),
-        None => Ok(None),
-    }
-}
-
-/// The password in a file: its first line. `/dev/null`, by whatever name, says that there is none.
-///
-/// # Errors
-/// One line with the file and the reason. A first line that is empty is one: who names a file wants a password.
-pub fn password_in(path: &Path) -> Result<Option<Vec<u8>>, String> {
-    let cannot =
-        |why: &str| format!("Can't read the password in '{}' ({PASSWORD_FILE_VARIABLE}): {why}", path.display());
-    let mut content = Vec::new();
-    let limit = u64::try_from(PASSWORD_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);
-    let opened = File::open(path).and_then(|file| Ok((file.metadata()?.file_type().is_char_device(), file)));
-    let (is_device, file) = opened.map_err(|error| cannot(&system_reason(&error)))?;
-    file.take(limit).read_to_end(&mut content).map_err(|error| cannot(&system_reason(&error)))?;
-    if content.len() > PASSWORD_BYTES_MAX {
-        return Err(cannot(&format!("it is longer than {PASSWORD_BYTES_MAX} bytes")));
-    }
-    let line = content.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let line = line.strip_suffix(b"\r").unwrap_or(line);
-    match line.is_empty() {
-        false => Ok(Some(line.to_vec())),
-        true if is_device => Ok(None),
-        true => Err(cannot("its first line is empty")),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::file::{Sources, load};
@@ -157,6 +178,10 @@ mod tests {
     fn read(variables: &[(&str, &str)]) -> Environment {
         let bytes = variables.iter().map(|(name, value)| (name.as_bytes().to_vec(), value.as_bytes().to_vec()));
         Environment::read(bytes).unwrap()
+    }
+
+    fn lines(environment: &Environment) -> Vec<u8> {
+        environment.variables.iter().flat_map(|variable| variable.lines.clone()).collect()
     }
 
     #[test]
@@ -179,14 +204,15 @@ mod tests {
             ("HOME", "/root"),
             ("SLOTCORE_PORT", "7000"),
             ("SLOTCORE_CLUSTER_ANNOUNCE_PORT", ""),
-            ("SLOTCORE_REQUIREPASS", "two \"words\"\n"),
+            ("SLOTCORE_REQUIREPASS", "two\n\"words\""),
         ]);
-        let expected = "port \"7000\"\nrequirepass \"two \\\"words\\\"\\n\"\nsave \"900 1 300 10\"\n";
-        assert_eq!(environment, Environment { lines: expected.as_bytes().to_vec(), warnings: Vec::new() });
-        let loaded = load(Sources { environment: &environment.lines, ..Sources::default() }).unwrap();
-        assert_eq!((loaded.config.port, loaded.config.requirepass.as_slice()), (7000, &b"two \"words\"\n"[..]));
+        let expected = "port \"7000\"\nrequirepass \"two\\n\\\"words\\\"\"\nsave \"900 1 300 10\"\n";
+        assert_eq!((lines(&environment), environment.warnings.len()), (expected.as_bytes().to_vec(), 0));
+        let loaded = load(Sources { environment: &environment.variables, ..Sources::default() }).unwrap();
+        assert_eq!((loaded.config.port, loaded.config.requirepass.as_slice()), (7000, &b"two\n\"words\""[..]));
         assert_eq!(loaded.config.save.len(), 2);
-        let cleared = load(Sources { environment: &read(&[("SLOTCORE_SAVE", "\"\"")]).lines, ..Sources::default() });
+        let cleared =
+            load(Sources { environment: &read(&[("SLOTCORE_SAVE", "\"\"")]).variables, ..Sources::default() });
         assert_eq!(cleared.unwrap().config.save, []);
     }
 
@@ -194,7 +220,7 @@ mod tests {
     fn what_names_nothing_is_said() {
         let environment = read(&[("SLOTCORE_PROT", "1"), ("SLOTCORE_X", "")]);
         let [unknown] = environment.warnings.as_slice() else { panic!("{:?}", environment.warnings) };
-        assert!(environment.lines.is_empty() && unknown.contains("SLOTCORE_PROT names no"));
+        assert!(environment.variables.is_empty() && unknown.contains("SLOTCORE_PROT names no"));
     }
 
     #[test]
@@ -214,22 +240,22 @@ mod tests {
             let environment = read(&variables.each_ref().map(|(name, value)| (name.as_str(), *value)));
             let is_directive = service != "SLOTCORE_A";
             assert_eq!(
-                (environment.lines.len(), environment.warnings.len()),
+                (environment.variables.len(), environment.warnings.len()),
                 (0, usize::from(is_directive)),
                 "{service}"
             );
         }
         let environment = read(&[("SLOTCORE_REQUIREPASS", "tcp://x"), ("SLOTCORE_PORT", "7000")]);
-        assert_eq!(environment.lines, b"port \"7000\"\nrequirepass \"tcp://x\"\n");
+        assert_eq!(lines(&environment), b"port \"7000\"\nrequirepass \"tcp://x\"\n");
     }
 
     #[test]
     fn what_only_files_have_is_read_from_variables_too() {
         let environment = read(&[("SLOTCORE_RENAME_COMMAND", "FLUSHALL ''"), ("SLOTCORE_USER", "default on >x")]);
-        assert_eq!(environment.lines, b"rename-command FLUSHALL ''\nuser default on >x\n");
+        assert_eq!(lines(&environment), b"rename-command FLUSHALL ''\nuser default on >x\n");
         for system_user in ["redis", "1000:1000", "default"] {
             let environment = read(&[("SLOTCORE_USER", system_user)]);
-            assert_eq!((environment.lines.len(), environment.warnings.len()), (0, 1), "{system_user}");
+            assert_eq!((environment.variables.len(), environment.warnings.len()), (0, 1), "{system_user}");
         }
     }
 
@@ -240,13 +266,13 @@ mod tests {
         std::fs::write(&path, "se cret\r\nrest\n").unwrap();
         let (name, value) = variable(&path);
         let both = read(&[(&name, &value), ("SLOTCORE_MASTERAUTH", "other")]);
-        assert_eq!(both.lines, b"requirepass \"se cret\"\nmasterauth \"se cret\"\nmasterauth \"other\"\n");
+        assert_eq!(lines(&both), b"requirepass \"se cret\"\nmasterauth \"se cret\"\nmasterauth \"other\"\n");
         for none in ["", "\n", "\r\nsecret\n"] {
             std::fs::write(&path, none).unwrap();
             assert!(password_in(&path).unwrap_err().ends_with("its first line is empty"));
         }
         assert_eq!(read(&[(&name, "/dev/null")]), Environment::default());
-        std::fs::write(&path, vec![b'x'; PASSWORD_BYTES_MAX + 1]).unwrap();
+        std::fs::write(&path, vec![b'x'; (64 << 10) + 1]).unwrap();
         assert!(password_in(&path).unwrap_err().contains("longer than"));
         std::fs::remove_file(&path).unwrap();
         let missing = password_in(&path).unwrap_err();

@@ -7,15 +7,20 @@ use std::path::Path;
 
 use hashbrown::HashSet;
 
+use super::environment::Variable;
 use super::include::{self, Included};
-use super::line::{split_words, trim};
+use super::line::split_words;
 use super::value::Origin;
 use super::words::system_reason;
 use super::{Config, Flags, lookup};
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
+use crate::base::text::{decode, lines, trim};
 
 /// Redis's reason for a line that cannot be split.
 const UNBALANCED: &str = "Unbalanced quotes in configuration line";
+/// Redis's reason for a line that names no directive.
+const BAD_DIRECTIVE: &str = "Bad directive or wrong number of arguments";
+const EQUALS_SIGN: &str = "a blank separates a directive from its value, not an equals sign ('=')";
 /// How deep `include` may nest; Redis has no limit and dies of a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
 /// How many files may be read in all.
@@ -30,8 +35,8 @@ pub struct Sources<'a> {
     pub file: Option<&'a Path>,
     /// What was read from standard input, if the command line has a `-`.
     pub stdin: Option<&'a [u8]>,
-    /// The directives of environment variables, one a line: [`super::Environment::lines`].
-    pub environment: &'a [u8],
+    /// The directives of environment variables: [`super::Environment::variables`].
+    pub environment: &'a [Variable],
     /// The directives of the command line, one a line: [`super::Arguments::options`].
     pub options: &'a [u8],
 }
@@ -49,7 +54,7 @@ pub struct Loaded {
 /// Where a line stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LineOrigin {
-    /// The path as it was given, or words for standard input, the environment and the command line.
+    /// The path as it was given, or words for standard input, a variable and the command line.
     pub file: Option<String>,
     /// Counted from 1 in each file; 0 where it is no line that is wrong.
     pub line: u64,
@@ -98,6 +103,11 @@ pub struct ConfigError {
 impl ConfigError {
     pub(super) fn at(place: LineOrigin, reason: &str) -> ConfigError {
         ConfigError { file: place.file, line: place.line, text: place.text, reason: reason.to_owned() }
+    }
+
+    /// An error of a file as a whole.
+    pub(super) fn of_file(name: &str, reason: &str) -> ConfigError {
+        ConfigError { file: Some(name.to_owned()), ..ConfigError::whole(reason) }
     }
 
     /// An error of the configuration as a whole.
@@ -160,23 +170,22 @@ fn read(sources: Sources<'_>) -> Result<(Config, Vec<Vec<u8>>), ConfigError> {
         reader.files(file, &place, 0)?;
     }
     if let Some(text) = sources.stdin {
-        reader.text("standard input", text, 0)?;
+        reader.file("standard input", text, 0)?;
     }
     let rows_of_files_count = reader.config.file_rows.len();
-    reader.text("the environment", sources.environment, 0)?;
+    let said_in_files = reader.passwords.len();
+    for variable in sources.environment {
+        reader.text(&format!("the variable {}", variable.name), &variable.lines, 0)?;
+    }
     let said_before = reader.passwords.len();
     reader.text("the command line", sources.options, 0)?;
-    if sets_password(sources.environment) {
+    if said_before > said_in_files {
         // As it replaces the requirepass of a file. Redis leaves a line of a user behind wherever it rewrites one.
         reader.config.give_requirepass_to_lines(rows_of_files_count);
     }
     reader.config.options = sources.options.to_vec();
     reader.config.option_password = reader.passwords[said_before..].last().cloned();
     Ok((reader.config, reader.passwords))
-}
-
-fn sets_password(lines: &[u8]) -> bool {
-    lines.split(|byte| *byte == b'\n').any(|line| trim(line).starts_with(b"requirepass "))
 }
 
 /// The checks and corrections that need all directives. Returns warnings.
@@ -210,13 +219,33 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
 /// What an error may show of a line. Its directive may be mistyped.
 fn without_secrets(line: &[u8]) -> String {
     let line = String::from_utf8_lossy(line);
-    let name = line.split([' ', '\t', '=']).next().unwrap_or_default();
+    let ends_name = |character: char| !character.is_ascii_alphanumeric() && !"-_.\"'".contains(character);
+    let name = line.split(ends_name).next().unwrap_or_default();
     let bare = name.trim_matches(['"', '\'']).to_ascii_lowercase();
+    let first_word = line.split([' ', '\t']).next().unwrap_or_default().to_ascii_lowercase();
     let is_secret = match lookup(bare.as_bytes()) {
         Some((directive, _)) => directive.is_sensitive(),
-        None => bare == "user" || bare.contains("pass") || bare.contains("auth") || line.contains('>'),
+        None => bare == "user" || ["pass", "auth"].iter().any(|part| first_word.contains(part)) || line.contains('>'),
     };
     if is_secret { format!("{name} (redacted)") } else { line.into_owned() }
+}
+
+/// Whether a name that is no directive has the form `module.setting`. Such a line is ignored, so a mistyped directive
+/// with a dot in its value must not pass for one.
+fn is_setting_of_module(name: &[u8]) -> bool {
+    name.contains(&b'.') && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
+}
+
+/// The reason for a line that begins with `name` and is no directive, with the likely cause.
+fn bad_directive(name: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name);
+    match name.chars().find(|character| *character == '=' || !character.is_ascii_graphic()) {
+        Some('=') => format!("{BAD_DIRECTIVE}: {EQUALS_SIGN}"),
+        Some(odd) if odd != ' ' => {
+            format!("{BAD_DIRECTIVE}: the name has the character U+{:04X}. Check the encoding", u32::from(odd))
+        }
+        _ => BAD_DIRECTIVE.to_owned(),
+    }
 }
 
 impl Config {
@@ -263,13 +292,19 @@ impl ConfigReader {
                 return Err(ConfigError::at(place.clone(), &format!("More than {FILES_MAX} files of configuration")));
             }
             let text = include::read(&path).map_err(|error| cannot_open(&path, &error))?;
-            self.text(&path.to_string_lossy(), &text, depth)?;
+            self.file(&path.to_string_lossy(), &text, depth)?;
         }
         Ok(())
     }
 
+    /// Reads the contents of a file, in whichever encoding it was saved.
+    fn file(&mut self, name: &str, contents: &[u8], depth: usize) -> Result<(), ConfigError> {
+        let text = decode(contents).map_err(|reason| ConfigError::of_file(name, reason))?;
+        self.text(name, &text, depth)
+    }
+
     fn text(&mut self, name: &str, text: &[u8], depth: usize) -> Result<(), ConfigError> {
-        for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
+        for (number, line) in (1..).zip(lines(text)) {
             let line = trim(line);
             if line.is_empty() || line.starts_with(b"#") {
                 continue;
@@ -284,6 +319,9 @@ impl ConfigReader {
         let Some(mut words) = split_words(line) else {
             return Err(ConfigError::at(place, UNBALANCED));
         };
+        if matches!(words.as_slice(), [name, sign, _, ..] if sign == b"=" && !name.eq_ignore_ascii_case(b"user")) {
+            return Err(ConfigError::at(place, &format!("wrong number of arguments: {EQUALS_SIGN}")));
+        }
         let Some(name) = words.first_mut() else {
             return Ok(());
         };
@@ -340,16 +378,16 @@ impl ConfigReader {
                 self.config.file_rows.push(FileRow { place, words, is_elsewhere: depth > 0 });
                 Ok(())
             }
-            (setting, 0) if setting.contains(&b'.') => {
+            (setting, 0) if is_setting_of_module(setting) => {
                 Err(ConfigError::at(place, "Module config specified without value"))
             }
-            (setting, _) if setting.contains(&b'.') => {
+            (setting, _) if is_setting_of_module(setting) => {
                 self.config.file_rows.push(FileRow { place, words, is_elsewhere: depth > 0 });
                 Ok(())
             }
             (b"sentinel", 0) => Ok(()),
             (b"sentinel", _) => Err(ConfigError::at(place, "sentinel directive while not in sentinel mode")),
-            _ => Err(ConfigError::at(place, "Bad directive or wrong number of arguments")),
+            _ => Err(ConfigError::at(place, &bad_directive(name))),
         }
     }
 }

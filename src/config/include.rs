@@ -2,9 +2,8 @@
 //!
 //! Called by the file reader alone. It decides nothing about what the files say.
 
-use crate::base::glob;
+use crate::base::{glob, text};
 use std::ffi::OsStr;
-use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -61,12 +60,7 @@ fn is_pattern(path: &[u8]) -> bool {
     path.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
-/// The whole file; an error if it is larger than any configuration.
+/// The whole file, not yet decoded; an error if it is larger than any configuration.
 pub fn read(path: &Path) -> std::io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    let length = std::fs::File::open(path)?.take(FILE_BYTES_MAX.saturating_add(1)).read_to_end(&mut text)?;
-    if length as u64 > FILE_BYTES_MAX {
-        return Err(std::io::Error::other("the file is too large"));
-    }
-    Ok(text)
+    text::read_bytes(path, FILE_BYTES_MAX)
 }

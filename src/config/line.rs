@@ -1,16 +1,32 @@
 //! A line of configuration: its words, the quotes around them, and how a word is quoted to be read back.
 //!
-//! The notation is that of redis.conf. Called by the file reader, the command line and CONFIG REWRITE. It knows no directive.
+//! The notation is that of redis.conf. Called by the readers of files, variables and options, and by CONFIG REWRITE.
 
+use super::lookup;
+use crate::base::text::trim_value;
 use crate::base::words::quote_into;
 pub use crate::base::words::split_words;
 
-/// Without blanks and line ends on both sides.
-pub fn trim(line: &[u8]) -> &[u8] {
-    let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
-    let start = line.iter().position(|byte| !blank(byte)).unwrap_or(line.len());
-    let end = line.iter().rposition(|byte| !blank(byte)).map_or(start, |last| last.saturating_add(1));
-    line.get(start..end).unwrap_or_default()
+/// The value of an option or a variable, without a byte order mark and without white space at its end. Scripts with
+/// CRLF line ends and secrets made with `echo` add these. `source` names the option or variable in messages.
+///
+/// # Errors
+/// One line: the value is a password, and nothing is left of it. The node would be open.
+pub fn clean_value<'v>(
+    source: &str,
+    directive: &[u8],
+    value: &'v [u8],
+    warnings: &mut Vec<String>,
+) -> Result<&'v [u8], String> {
+    let clean = trim_value(value);
+    if clean.len() == value.len() {
+        return Ok(value);
+    }
+    if clean.is_empty() && lookup(directive).is_some_and(|(row, _)| row.is_sensitive()) {
+        return Err(format!("{source} has only white space or a line end. Give it a value, or leave it out"));
+    }
+    warnings.push(format!("{source} is read without the white space, line end or byte order mark around its value"));
+    Ok(clean)
 }
 
 /// A word in double quotes, with what is not printable escaped, so that the line splitter reads the same bytes again.

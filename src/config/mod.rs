@@ -18,7 +18,10 @@ mod include;
 mod line;
 mod notify;
 mod number;
+mod passwords;
 mod rewrite;
+#[cfg(test)]
+mod saved_tests;
 mod set;
 mod table;
 mod value;
@@ -33,11 +36,12 @@ pub use choice::{
     TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
-pub use environment::{Environment, PASSWORD_FILE_VARIABLE, password_in};
+pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
 pub use file::{ConfigError, FileRow, LineOrigin, Loaded, Sources, load, load_for_tool};
 pub use line::split_words;
 pub use notify::NotifyFlags;
 pub use number::bytes_of;
+pub use passwords::{check_ignored_passwords, password_in};
 pub use set::{Change, Requester, SetError};
 pub use table::{Config, DIRECTIVES};
 pub use value::{BytesOrPercent, Line, Origin, Rewrite};

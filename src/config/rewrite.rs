@@ -4,10 +4,11 @@
 //! longer; adds what is missing at the end, below a signature. Called by the handler of CONFIG REWRITE, which reads
 //! the old file and replaces it with the text (write, fsync, rename): no file is touched here.
 
-use super::line::{split_words, trim};
+use super::line::split_words;
 use super::value::{Line, Rewrite};
 use super::{Config, DIRECTIVES, lookup};
 use crate::acl::Users;
+use crate::base::text::{decode, lines, trim};
 use hashbrown::HashMap;
 use std::collections::VecDeque;
 
@@ -18,15 +19,16 @@ const KEPT: [&[u8]; 5] = [b"include", b"rename-command", USER, b"loadmodule", b"
 const USER: &[u8] = b"user";
 
 impl Config {
-    /// The new text of the file, given its old one (empty if there is no file).
+    /// The new text of the file, given its old one (empty if there is no file). It is UTF-8 with LF line ends.
     ///
     /// `users` get their lines, unless there is an `aclfile`. The default user gets none if `requirepass` says all about it.
     ///
     /// # Errors
-    /// The reason, if the next start would have other users or passwords whatever the file says.
+    /// The reason, if the old text cannot be decoded, or if the next start would have other users or passwords
+    /// whatever the file says.
     pub fn rewrite(&self, old: &[u8], users: &Users) -> Result<Vec<u8>, &'static str> {
         let default = Config::default();
-        let mut text = Text::read(old);
+        let mut text = Text::read(&decode(old)?);
         for directive in DIRECTIVES {
             let in_cluster = directive.name == "replicaof" && self.cluster_enabled;
             let rewrite =
@@ -56,7 +58,7 @@ impl Text {
         if old.is_empty() {
             return text;
         }
-        for line in old.split(|byte| *byte == b'\n').map(trim) {
+        for line in lines(old).map(trim) {
             if line.is_empty() || line.starts_with(b"#") {
                 text.signed |= line == SIGNATURE;
                 text.lines.push(line.to_vec());

@@ -112,7 +112,7 @@ fn a_wrong_variable_or_password_file_ends_the_start_with_its_name() {
     };
     let said = |output: &Output| String::from_utf8_lossy(&output.stderr).into_owned();
     let wrong = refused("SLOTCORE_APPENDONLY", "maybe");
-    assert!(said(&wrong).contains("of the environment\n>>> 'appendonly \"maybe\"'\nargument must be 'yes' or 'no'"));
+    assert!(said(&wrong).contains("SLOTCORE_APPENDONLY\n>>> 'appendonly \"maybe\"'\nargument must be 'yes' or 'no'"));
     let missing = refused("SLOTCORE_PASSWORD_FILE", "/no/such/secret");
     let expected = "Can't read the password in '/no/such/secret' (SLOTCORE_PASSWORD_FILE): No such file or directory\n";
     assert_eq!(said(&missing), expected);

@@ -9,6 +9,7 @@ pub mod access;
 use slotcore::base::clock::UnixMillis;
 use slotcore::base::long_double::LongDouble;
 use slotcore::base::random::Random;
+use slotcore::base::text::{decode, lines, trim};
 use slotcore::base::{glob, number, slot, words};
 use slotcore::cluster::message;
 use slotcore::cluster::nodes_conf as cluster_file;
@@ -230,7 +231,10 @@ impl Connection {
 
 /// Text of the command line's notation is read or refused, and what was read survives CONFIG REWRITE.
 pub fn config(text: &[u8]) {
-    if text.split(|byte| *byte == b'\n').any(names_a_file_to_open) {
+    let Ok(text) = decode(text) else { return };
+    let text = &*text;
+    // A second decoding, as CONFIG REWRITE does it, must find the same lines.
+    if decode(text).is_ok_and(|again| *again != *text) || lines(text).map(trim).any(names_a_file_to_open) {
         return;
     }
     let read = |options: &[u8]| load(Sources { options, ..Sources::default() });

@@ -20,6 +20,21 @@ fn words(line: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
+fn line_ends_are_removed_except_from_the_command_of_call() {
+    let read = |line: &str| parse(&words(line), Environment::default()).unwrap();
+    let clean = read("check a:1 -a secret --tls --cacert ca.crt");
+    for line in [
+        "check -a secret\n --tls --cacert ca.crt a:1\r",
+        "check a:1 --pass=secret --tls --cacert=ca.crt\r",
+        "check a:1 -a \u{feff}secret --cacert ca.crt --tls \r",
+    ] {
+        assert_eq!(read(line), clean, "{line:?}");
+    }
+    let Command::Call { words: sent, .. } = read("call a:1 SET key value\n").command else { panic!() };
+    assert_eq!(sent, words("SET key value\n"));
+}
+
+#[test]
 fn options_stand_anywhere_and_in_their_long_and_short_forms() {
     for line in [
         "create a:1 b:2 c:3 d:4 e:5 f:6 --cluster-replicas 1 --cluster-yes",

@@ -3,7 +3,6 @@
 //! The passwords of a line win over `requirepass`, as in Redis, but its `nopass` does not. Of two lines for one user in different files, the later one
 //! counts. No error shows a password.
 
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
@@ -11,12 +10,12 @@ use hashbrown::HashSet;
 
 use super::file::{ConfigError, FileRow, LineOrigin, Sources, load};
 use super::include;
-use super::line::trim;
 use super::words::system_reason;
-use super::{AclPubsubDefault, Config, Environment, PASSWORD_FILE_VARIABLE};
+use super::{AclPubsubDefault, Config, Environment, password_file, process_variables};
 use crate::acl::{
     self, CommandCheck, DEFAULT_USER, Dialect, KeyPattern, KeyUse, Notation, PasswordDigest, Selector, User, Users,
 };
+use crate::base::text::{decode, is_invisible, lines, trim};
 
 const BOTH_PLACES: &str = "Users are defined in the configuration and in an aclfile. Move this line to the aclfile";
 const OTHER_PASSWORD: &str = "the command line, the environment, the aclfile or an included file has another password, which would be back after a restart. Change it there first";
@@ -102,7 +101,10 @@ impl Config {
             let reason = format!("Error loading ACLs, opening file '{}': {}", self.aclfile, system_reason(&error));
             self.error_at("aclfile", &reason)
         })?;
-        let lines = (1..).zip(text.split(|byte| *byte == b'\n').map(trim));
+        let text = decode(&text).map_err(|reason| {
+            self.error_at("aclfile", &format!("Error loading ACLs from '{}': {reason}", self.aclfile))
+        })?;
+        let lines = (1..).zip(lines(&text).map(trim));
         let row = |(number, line)| FileRow {
             // Any word of a wrong line may be a password, so the text is not shown.
             place: LineOrigin { file: Some(self.aclfile.clone()), line: number, text: String::new() },
@@ -176,13 +178,12 @@ impl Config {
     /// # Errors
     /// One of them has other users or passwords, or the password file cannot be read. A pipe is not read again.
     pub(super) fn check_users_of(&self, text: &[u8], users: &Users) -> Result<(), &'static str> {
-        let variables = std::env::vars_os().map(|(name, value)| (name.into_vec(), value.into_vec()));
         let folder = self.started_in.as_str();
         if password_is_piped(Path::new(folder)) || self.aclfile_is_piped() {
             return Ok(());
         }
-        let environment = Environment::read_in(Path::new(folder), variables).map_err(|_| NO_PASSWORD_FILE)?;
-        let (environment, options) = (&environment.lines[..], &self.options[..]);
+        let environment = Environment::read_in(Path::new(folder), process_variables()).map_err(|_| NO_PASSWORD_FILE)?;
+        let (environment, options) = (&environment.variables[..], &self.options[..]);
         let Ok(next) = load(Sources { folder, file: None, stdin: Some(text), environment, options }) else {
             return Ok(());
         };
@@ -204,6 +205,12 @@ fn read_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigErr
     if !acl::is_valid_name(name) {
         return Err(row.error("Spaces not allowed in ACL usernames"));
     }
+    if let Some(odd) = rules.iter().find_map(|rule| odd_blank_in_password(rule)) {
+        return Err(row.error(&format!(
+            "A password has the invisible character U+{:04X}. Replace it with a blank, or give the password's SHA-256",
+            u32::from(odd)
+        )));
+    }
     let user = User::new(dialect).with_rules(rules, dialect).map_err(|error| {
         let place = match error.harmless_rule() {
             Some(rule) => format!("Error in applying operation '{rule}'"),
@@ -212,6 +219,12 @@ fn read_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigErr
         row.error(&format!("{place}: {}", error.fault.text()))
     })?;
     Ok((name, user))
+}
+
+/// A character in a rule `>password` that looks like the end of the rule and is not, such as a no-break space.
+fn odd_blank_in_password(rule: &[u8]) -> Option<char> {
+    let password = String::from_utf8_lossy(rule.strip_prefix(b">")?);
+    password.chars().find(|character| !character.is_ascii() && is_invisible(*character))
 }
 
 /// Whether a user is on and has all commands and keys. Redis 6.0 writes no rule for channels.
@@ -224,8 +237,7 @@ fn is_only_about_passwords(user: &User) -> bool {
 
 /// Whether `SLOTCORE_PASSWORD_FILE` names something else than a file that is there.
 fn password_is_piped(folder: &Path) -> bool {
-    let path = std::env::var_os(PASSWORD_FILE_VARIABLE).filter(|path| !path.is_empty());
-    path.is_some_and(|path| !folder.join(path).is_file())
+    password_file().is_some_and(|path| !folder.join(path).is_file())
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 use super::*;
-use crate::config::Loaded;
+use crate::config::{Loaded, Variable};
 
 const SECRET: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
 
@@ -185,6 +185,7 @@ fn a_password_from_the_environment_replaces_only_the_passwords_of_the_default_us
     let file = b"requirepass old\nuser default on >old ~a &* +get\nuser alice on >x\n";
     let plain = read(file, b"").unwrap();
     for (environment, accepted) in [(&b"requirepass new"[..], [false, true]), (b"port 1", [true, false])] {
+        let environment = &[Variable { name: "NAME".to_owned(), lines: environment.to_vec() }];
         let loaded = load(Sources { stdin: Some(file), environment, ..Sources::default() }).unwrap();
         assert_eq!(["old", "new"].map(|word| accepts(&loaded, word)), accepted);
         assert_eq!((loaded.users.len(), &loaded.users[DEFAULT_USER].root), (2, &plain.users[DEFAULT_USER].root));

@@ -7,7 +7,8 @@
 //! extension:   { identifier, [critical], value }
 //! ```
 
-use super::der::{self, BIT_STRING, BOOLEAN, Element, INTEGER, OCTET_STRING, OID, Reader, SEQUENCE, SET};
+use super::der::{self, BIT_STRING, BOOLEAN, Element, INTEGER, OCTET_STRING, OID, Reader, SEQUENCE};
+use super::name::Name;
 
 const VERSION_3: &[u8] = b"\xa0\x03\x02\x01\x02";
 const EXTENSIONS: u8 = 0xa3;
@@ -17,7 +18,6 @@ const URI: u8 = 0x86;
 /// Bounds the search for duplicates.
 const MAX_EXTENSIONS: usize = 64;
 
-const COMMON_NAME: &[u8] = b"\x55\x04\x03";
 const SUBJECT_KEY_ID: &[u8] = b"\x55\x1d\x0e";
 const AUTHORITY_KEY_ID: &[u8] = b"\x55\x1d\x23";
 const POLICIES: &[u8] = b"\x55\x1d\x20";
@@ -42,12 +42,12 @@ pub struct Certificate<'a> {
     pub signed: &'a [u8],
     /// Algorithm and signature.
     signature: &'a [u8],
-    /// From the serial to the key.
-    fields: [&'a [u8]; 6],
+    /// Serial, algorithm and validity, each with tag and length.
+    fields: [&'a [u8]; 3],
     serial: &'a [u8],
     pub is_version_1: bool,
-    pub issuer: &'a [u8],
-    pub subject: &'a [u8],
+    pub issuer: Name<'a>,
+    pub subject: Name<'a>,
     /// SubjectPublicKeyInfo, with tag and length.
     pub public_key: &'a [u8],
     not_before_s: i64,
@@ -93,11 +93,11 @@ impl<'a> Certificate<'a> {
         Some(Certificate {
             signed: signed.whole,
             signature: outer.0,
-            fields: [serial, algorithm, issuer, validity, subject, key].map(|field| field.whole),
+            fields: [serial, algorithm, validity].map(|field| field.whole),
             serial: serial.contents,
             is_version_1: after_version.is_none(),
-            issuer: issuer.contents,
-            subject: subject.contents,
+            issuer: Name(issuer.contents),
+            subject: Name(subject.contents),
             public_key: key.whole,
             not_before_s: seconds(times.any()?)?,
             not_after_s: seconds(times.any()?)?,
@@ -130,16 +130,12 @@ impl<'a> Certificate<'a> {
 
     /// The first CN of the subject, as UTF-8. `None` also if it is not text.
     pub fn common_name(&self) -> Option<Vec<u8>> {
-        let mut parts = Reader(self.subject);
-        loop {
-            let mut part = Reader(parts.take(SET)?);
-            while !part.is_empty() {
-                let mut attribute = part.sequence()?;
-                if attribute.take(OID)? == COMMON_NAME {
-                    return text(attribute.any()?).map(String::into_bytes);
-                }
-            }
-        }
+        self.subject.common_name().map(String::into_bytes)
+    }
+
+    /// Whether it names itself as its issuer.
+    pub fn is_self_issued(&self) -> bool {
+        self.issuer == self.subject
     }
 
     /// The URIs of subjectAltName, in their order.
@@ -173,8 +169,8 @@ impl<'a> Certificate<'a> {
         Some(der::wrap(SEQUENCE, &[&der::wrap(OID, &[SUBJECT_ALT_NAME]), &der::wrap(OCTET_STRING, &[&names])]))
     }
 
-    /// The same certificate in the form that webpki demands of a peer: version 3, and not marked as a CA.
-    /// nsCertType and policies are left out too, since webpki refuses them if they are critical.
+    /// The same certificate in the form that webpki demands of a peer: version 3, canonical names, and not marked as a
+    /// CA. nsCertType and policies are left out too, since webpki refuses them if they are critical.
     pub fn stand_in(&self) -> StandIn {
         let names = self.alternative_names_with_host();
         let is_left_out = |oid| {
@@ -182,17 +178,32 @@ impl<'a> Certificate<'a> {
         };
         let kept = self.extensions.iter().filter(|extension| !is_left_out(extension.oid));
         let kept: Vec<&[u8]> = kept.map(|extension| extension.whole).chain(names.as_deref()).collect();
+        self.with_extensions(&kept)
+    }
+
+    /// The same certificate with canonical names, for an intermediate CA. webpki compares names byte by byte.
+    pub fn stand_in_as_ca(&self) -> StandIn {
+        self.with_extensions(&self.extensions.iter().map(|extension| extension.whole).collect::<Vec<_>>())
+    }
+
+    fn with_extensions(&self, list: &[&[u8]]) -> StandIn {
         let extensions =
-            if kept.is_empty() { Vec::new() } else { der::wrap(EXTENSIONS, &[&der::wrap(SEQUENCE, &kept)]) };
-        let signed = der::wrap(SEQUENCE, &[VERSION_3, &self.fields.concat(), &extensions]);
-        StandIn { whole: der::wrap(SEQUENCE, &[&signed, self.signature]), signed }
+            if list.is_empty() { Vec::new() } else { der::wrap(EXTENSIONS, &[&der::wrap(SEQUENCE, list)]) };
+        let [serial, algorithm, validity] = self.fields;
+        let [issuer, subject] = [self.issuer, self.subject].map(|name| der::wrap(SEQUENCE, &[&name.canonical()]));
+        let fields = [VERSION_3, serial, algorithm, &issuer, validity, &subject, self.public_key, &extensions];
+        let signed = der::wrap(SEQUENCE, &fields);
+        StandIn { whole: der::wrap(SEQUENCE, &[&signed, self.signature]), signed, original: self.signed.to_vec() }
     }
 }
 
 /// See [`Certificate::stand_in`]. It carries the signature of the original, which does not fit its own signed part.
+#[derive(Debug)]
 pub struct StandIn {
     pub whole: Vec<u8>,
     pub signed: Vec<u8>,
+    /// The signed part of the original.
+    pub original: Vec<u8>,
 }
 
 fn extensions(list: &[u8]) -> Option<Vec<Extension<'_>>> {
@@ -231,21 +242,6 @@ fn first_bits(value: &[u8]) -> Option<u8> {
         [0] => Some(0),
         [unused @ 0..8, bits] => Some(bits & (0xff << unused)),
         [0..8, bits, ..] => Some(bits),
-        _ => None,
-    }
-}
-
-fn text(string: Element<'_>) -> Option<String> {
-    match string.tag {
-        // UTF8String, PrintableString, IA5String.
-        0x0c | 0x13 | 0x16 => String::from_utf8(string.contents.to_vec()).ok(),
-        // TeletexString, which is Latin-1 in practice.
-        0x14 => Some(string.contents.iter().copied().map(char::from).collect()),
-        // BMPString.
-        0x1e => match string.contents.as_chunks() {
-            (pairs, []) => char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect(),
-            _ => None,
-        },
         _ => None,
     }
 }

@@ -1,8 +1,9 @@
 //! The side of TLS that connects.
 
-use std::fmt;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::Arc;
+use std::{env, fmt};
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
@@ -14,9 +15,6 @@ use super::trust::Trust;
 use super::verifier::ServerVerifier;
 use super::{Session, TlsError};
 use crate::config::Config;
-
-/// The CAs of the system, where Linux distributions have them for OpenSSL.
-const SYSTEM_CAS: &str = "/etc/ssl/certs";
 
 /// Makes sessions with servers. Clones are cheap, and only clones are equal.
 #[derive(Clone)]
@@ -48,7 +46,8 @@ impl Connector {
     pub fn load(options: &ConnectorOptions) -> Result<Connector, TlsError> {
         let mut files = Files::on_disk("");
         let uses_system = options.cacert.is_empty() && options.cacertdir.is_empty() && !options.insecure;
-        let trust = files.trust(&options.cacert, if uses_system { SYSTEM_CAS } else { &options.cacertdir })?;
+        let trust =
+            if uses_system { system_trust(&mut files) } else { files.trust(&options.cacert, &options.cacertdir)? };
         let identity = match options.cert.as_str() {
             "" => None,
             cert => Some(files.identity(("tls-cert-file", cert), ("tls-key-file", &options.key), "", &trust)?),
@@ -99,6 +98,19 @@ impl Connector {
         let name = ServerName::try_from(self.sni.as_deref().unwrap_or(host).to_owned());
         Session::client(self.client.clone(), name.unwrap_or(Ipv4Addr::UNSPECIFIED.into()))
     }
+}
+
+/// The CAs that OpenSSL trusts by default: those of the system's bundle file and of its folder. SSL_CERT_FILE replaces
+/// the file, and SSL_CERT_DIR, a list with colons, the folder.
+fn system_trust(files: &mut Files<'_>) -> Trust {
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let file = env::var(openssl_probe::ENV_CERT_FILE).ok();
+    let file = file.or_else(|| openssl_probe::probe().cert_file.as_deref().map(text));
+    let folders: Vec<String> = match env::var(openssl_probe::ENV_CERT_DIR) {
+        Ok(list) => list.split(':').filter(|folder| !folder.is_empty()).map(str::to_owned).collect(),
+        Err(_) => openssl_probe::candidate_cert_dirs().map(text).collect(),
+    };
+    files.system_trust(file, &folders)
 }
 
 impl PartialEq for Connector {

@@ -1,7 +1,7 @@
 //! Reads the files that the `tls-*` directives name, and makes of them our identities and the CAs that we trust.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use super::certificate::{Certificate, CertificateFacts};
 use super::trust::Trust;
 use super::{TlsError, key, now_s, pem};
 use crate::base::folder::reason;
+use crate::base::text;
 use crate::config::Config;
 
 /// Far more than all public CAs in one file. It ends the reading of something like `/dev/zero`.
@@ -112,6 +113,20 @@ impl<'a> Files<'a> {
         Ok(trust)
     }
 
+    /// Loads the CAs of the system from a bundle `file` and from `folders`. Like OpenSSL, it skips files and
+    /// certificates that it cannot read: one of hundreds must not make all others useless.
+    pub fn system_trust(&mut self, file: Option<String>, folders: &[String]) -> Trust {
+        let in_folders: Vec<_> = folders.iter().flat_map(|folder| self.hashed_names(folder)).flatten().collect();
+        let contents = file.into_iter().chain(in_folders).flat_map(|name| self.read(&name));
+        let mut certificates: Vec<_> = contents.flat_map(|contents| pem::certificates(&contents)).flatten().collect();
+        // The bundle and the folder usually have the same CAs.
+        certificates.sort_unstable_by(|one, other| one.as_ref().cmp(other.as_ref()));
+        certificates.dedup();
+        let mut trust = Trust::default();
+        certificates.into_iter().for_each(|der| _ = trust.add(der));
+        trust
+    }
+
     /// Checks that `name` has DH parameters. No cipher of ours uses them. Errors: it has none, or cannot be read.
     pub fn check_dh_parameters(&mut self, name: &str) -> Result<(), TlsError> {
         let bad = |reason| TlsError::new("tls-dh-params-file", reason);
@@ -142,22 +157,14 @@ impl<'a> Files<'a> {
         Ok(names)
     }
 
+    /// The file's text in UTF-8.
     fn read(&mut self, name: &str) -> Result<Vec<u8>, String> {
-        let mut contents = Vec::new();
-        match self.memory {
-            Some(files) => {
-                contents.extend_from_slice(files.iter().find(|file| file.0 == name).ok_or("no such file")?.1)
-            }
-            None => {
-                let file = File::open(self.folder.join(name)).map_err(|error| reason(&error))?;
-                file.take(MAX_FILE_BYTES + 1).read_to_end(&mut contents).map_err(|error| reason(&error))?;
-            }
-        }
-        if contents.len() as u64 > MAX_FILE_BYTES {
-            return Err("the file is too large".to_owned());
-        }
+        let contents = match self.memory {
+            Some(files) => files.iter().find(|file| file.0 == name).ok_or("no such file")?.1.to_vec(),
+            None => text::read_bytes(&self.folder.join(name), MAX_FILE_BYTES).map_err(|error| reason(&error))?,
+        };
         self.digest.update(&contents.len().to_be_bytes());
         self.digest.update(&contents);
-        Ok(contents)
+        Ok(text::to_utf8(&contents)?.into_owned())
     }
 }

@@ -13,6 +13,7 @@ mod credentials;
 mod der;
 mod files;
 mod key;
+mod name;
 mod pem;
 mod resumption;
 mod session;

@@ -4,6 +4,8 @@
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
+use crate::base::text;
+
 /// What stands between a `BEGIN` line and its `END` line.
 pub struct Section {
     /// Such as `CERTIFICATE`.
@@ -15,8 +17,8 @@ pub struct Section {
 
 /// All sections of a file. Text around them is ignored. Errors: a section has no end, or is not base64.
 pub fn sections(file: &[u8]) -> Result<Vec<Section>, &'static str> {
-    let text = String::from_utf8_lossy(file);
-    let mut lines = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
+    let lines: Vec<_> = text::lines(file).map(|line| String::from_utf8_lossy(text::trim(line))).collect();
+    let mut lines = lines.iter().map(|line| &**line);
     let mut found = Vec::new();
     while let Some(label) = lines.find_map(|line| line.strip_prefix("-----BEGIN ")?.strip_suffix("-----")) {
         let end = format!("-----END {label}-----");

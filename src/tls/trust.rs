@@ -1,11 +1,13 @@
 //! Whether a peer's certificate comes from one of our CAs, and is meant for what the peer does.
 //!
 //! webpki builds the chain, and checks signatures, times, extendedKeyUsage, and the constraints of intermediate CAs.
-//! It differs from OpenSSL in two ways, which this file makes up for:
+//! It differs from OpenSSL in three ways, which this file makes up for:
 //!
 //! - It refuses a peer's certificate of version 1, or one that is marked as a CA. So it gets a stand-in, which differs
-//!   only in these marks. When it checks the stand-in's signature, the original bytes are checked instead. A stand-in
-//!   is never a CA, so it cannot vouch for another certificate.
+//!   only in these marks. When it checks the stand-in's signature, the original bytes are checked instead. This
+//!   stand-in is never a CA, so it cannot vouch for another certificate.
+//! - It compares names byte by byte. So all stand-ins and roots have their names in canonical form (`name.rs`), and
+//!   intermediate CAs get stand-ins too, which differ in nothing else.
 //! - It ignores keyUsage and nsCertType, and takes from a root only name, key and name constraints. The rest is
 //!   checked here.
 
@@ -17,7 +19,7 @@ use rustls::pki_types::{
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
-use super::certificate::{Certificate, CertificateFacts};
+use super::certificate::{Certificate, CertificateFacts, StandIn};
 
 const DIGITAL_SIGNATURE: u8 = 0x80;
 const KEY_ENCIPHERMENT: u8 = 0x20;
@@ -63,6 +65,8 @@ pub struct Trust {
     anchors: Vec<TrustAnchor<'static>>,
     /// The others. They only fill gaps in a chain.
     intermediates: Vec<CertificateDer<'static>>,
+    /// `intermediates` for webpki.
+    stand_ins: Vec<StandIn>,
 }
 
 impl Trust {
@@ -70,10 +74,12 @@ impl Trust {
     pub fn add(&mut self, der: CertificateDer<'static>) -> Result<(), &'static str> {
         const DAMAGED: &str = "a certificate is damaged";
         let certificate = Certificate::parse(&der).ok_or(DAMAGED)?;
-        if certificate.issuer == certificate.subject {
-            self.anchors.push(webpki::anchor_from_trusted_cert(&der).map_err(|_| DAMAGED)?.to_owned());
+        if certificate.is_self_issued() {
+            let anchor = webpki::anchor_from_trusted_cert(&der).map_err(|_| DAMAGED)?.to_owned();
+            self.anchors.push(TrustAnchor { subject: certificate.subject.canonical().into(), ..anchor });
             self.roots.push(der);
         } else {
+            self.stand_ins.push(certificate.stand_in_as_ca());
             self.intermediates.push(der);
         }
         Ok(())
@@ -113,11 +119,13 @@ impl Trust {
             return Err(CertificateError::InvalidPurpose);
         }
         let stand_in = certificate.stand_in();
-        let on_original = |inner| OnOriginal { inner, stand_in: &stand_in.signed, original: certificate.signed };
+        let sent: Vec<StandIn> = worth_trying(sent).iter().map(Certificate::stand_in_as_ca).collect();
+        let stand_ins: Vec<&StandIn> = [&stand_in].into_iter().chain(&self.stand_ins).chain(&sent).collect();
+        let on_original = |inner| OnOriginal { inner, stand_ins: &stand_ins };
         let algorithms: Vec<_> = algorithms.iter().copied().map(on_original).collect();
         let algorithms: Vec<_> = algorithms.iter().map(|one| one as &dyn SignatureVerificationAlgorithm).collect();
-        let intermediates = self.intermediates.iter().chain(worth_trying(sent));
-        let intermediates: Vec<_> = intermediates.map(|der| CertificateDer::from(der.as_ref())).collect();
+        let intermediates = self.stand_ins.iter().chain(&sent);
+        let intermediates: Vec<_> = intermediates.map(|ca| CertificateDer::from(ca.whole.as_slice())).collect();
         let der = CertificateDer::from(stand_in.whole.as_slice());
         let end = EndEntityCert::try_from(&der).map_err(reason)?;
         let usage = KeyUsage::required_if_present(purpose.oid);
@@ -135,10 +143,12 @@ impl Trust {
         purpose: &Purpose,
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
+        // As in RFC 5280, a CA's certificate for its own new key does not make the path longer.
+        let mut path_length = 0;
         for intermediate in path.intermediate_certificates() {
-            if !Certificate::parse(&intermediate.der()).is_some_and(|ca| has(ca.key_usage, KEY_CERT_SIGN)) {
-                return Err(webpki::Error::EndEntityUsedAsCa);
-            }
+            let der = intermediate.der();
+            let ca = Certificate::parse(&der).filter(|ca| has(ca.key_usage, KEY_CERT_SIGN));
+            path_length += u32::from(!ca.ok_or(webpki::Error::EndEntityUsedAsCa)?.is_self_issued());
         }
         // By address, since a renewed root has the name and the key of the old one.
         let root = self.anchors.iter().zip(&self.roots).find(|(anchor, _)| std::ptr::eq(*anchor, path.anchor()));
@@ -153,7 +163,7 @@ impl Trust {
             return Err(webpki::Error::EndEntityUsedAsCa);
         }
         let limit = root.constraints.and_then(|marks| marks.max_intermediates);
-        if limit.is_some_and(|limit| path.intermediate_certificates().count() > limit as usize) {
+        if limit.is_some_and(|limit| path_length > limit) {
             return Err(webpki::Error::PathLenConstraintViolated);
         }
         if !root.is_valid_at(now.as_secs()) {
@@ -165,13 +175,11 @@ impl Trust {
 
 /// The CAs that a peer has sent, within limits. webpki tries every order of those with one name before it checks a
 /// signature, so eight of them would take seconds.
-fn worth_trying<'s, 'd>(sent: &'s [CertificateDer<'d>]) -> Vec<&'s CertificateDer<'d>> {
-    let (mut names, mut kept) = (Vec::new(), Vec::new());
-    for der in sent.iter().take(MAX_INTERMEDIATES) {
-        let Some(Certificate { subject, .. }) = Certificate::parse(der) else { continue };
-        if names.iter().filter(|name| **name == subject).count() < MAX_OF_ONE_NAME {
-            names.push(subject);
-            kept.push(der);
+fn worth_trying<'s>(sent: &'s [CertificateDer<'_>]) -> Vec<Certificate<'s>> {
+    let mut kept: Vec<Certificate<'s>> = Vec::new();
+    for ca in sent.iter().take(MAX_INTERMEDIATES).filter_map(|der| Certificate::parse(der)) {
+        if kept.iter().filter(|other| other.subject == ca.subject).count() < MAX_OF_ONE_NAME {
+            kept.push(ca);
         }
     }
     kept
@@ -201,17 +209,19 @@ fn reason(error: webpki::Error) -> CertificateError {
     }
 }
 
-/// A signature algorithm that checks the original when it is asked about the stand-in.
+/// A signature algorithm that checks the original when it is asked about a stand-in.
 #[derive(Debug)]
 struct OnOriginal<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,
-    stand_in: &'a [u8],
-    original: &'a [u8],
+    /// The peer's stand-in is first, and the first match counts. So the peer's own bytes are always checked, even if it
+    /// sends another certificate with an equal stand-in: its CN, which can name a user, may differ in case.
+    stand_ins: &'a [&'a StandIn],
 }
 
 impl SignatureVerificationAlgorithm for OnOriginal<'_> {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        self.inner.verify_signature(key, if message == self.stand_in { self.original } else { message }, signature)
+        let stand_in = self.stand_ins.iter().find(|stand_in| stand_in.signed == message).ok_or(InvalidSignature)?;
+        self.inner.verify_signature(key, &stand_in.original, signature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
@@ -234,6 +244,7 @@ mod tests {
         let folder = Folder::new("worth-trying");
         let [ca, node] = ["ca.crt", "node.crt"].map(|file| pem::certificates(&folder.read(file)).unwrap().remove(0));
         let sent = [ca.clone(), b"damaged".to_vec().into(), ca.clone(), ca.clone(), node.clone()];
-        assert_eq!(worth_trying(&sent), [&ca, &ca, &node]);
+        let names: Vec<_> = worth_trying(&sent).iter().filter_map(|kept| kept.subject.common_name()).collect();
+        assert_eq!(names, ["ca", "ca", "node"]);
     }
 }

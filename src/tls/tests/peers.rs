@@ -8,6 +8,7 @@ use rustls::client::{Resumption, Tls12Resumption};
 use rustls::pki_types::{ServerName, UnixTime};
 
 use super::{CA, Folder, shake_hands};
+use crate::base::text::tests::saved_forms;
 use crate::config::{Config, TlsAuthClients, TlsClientUser};
 use crate::tls::files::Files;
 use crate::tls::trust::{self, Trust};
@@ -107,6 +108,81 @@ fn a_chain_must_reach_a_root_that_we_have() {
     folder.append("peer", "middle");
     folder.append("short", "ca");
     assert_eq!(verdicts(&folder, "peer", "short"), NEITHER);
+}
+
+/// Makes `name`.crt, a CA with the key of `like`.crt and this common name, written in the string types of `mask`.
+fn renew(folder: &Folder, name: &str, like: &str, issuer: &str, common_name: &str, mask: &str) {
+    let settings =
+        format!("[req]\nprompt=no\ndistinguished_name=dn\nstring_mask={mask}\n[dn]\nO=test\nCN={common_name}\n");
+    folder.write("settings", settings.as_bytes());
+    folder.write("extensions", CA.as_bytes());
+    folder.openssl(&format!("req -new -config settings -key {like}.key -out request"));
+    let signer =
+        if issuer == like { format!("-signkey {like}.key") } else { format!("-CA {issuer}.crt -CAkey {issuer}.key") };
+    folder.openssl(&format!("x509 -req -in request {signer} -set_serial 7 -extfile extensions -out {name}.crt"));
+}
+
+#[test]
+fn names_are_compared_as_openssl_compares_them() {
+    let folder = Folder::new("names-compared");
+    folder.issue("middle", "ca", CA);
+    folder.issue("peer", "middle", "");
+    let alone = folder.read("peer.crt");
+    // PrintableString, BMPString, other case, another name.
+    let table =
+        [("", "nombstr", BOTH), ("", "MASK:0x800", BOTH), ("upper", "utf8only", BOTH), ("x", "utf8only", NEITHER)];
+    for (change, mask, expected) in table {
+        let changed = |name: &str| if change == "upper" { name.to_uppercase() } else { format!("{name}{change}") };
+        renew(&folder, "new-ca", "ca", "ca", &changed("ca"), mask);
+        assert_eq!(verdicts(&folder, "node", "new-ca"), expected, "the root: {change} {mask}");
+        renew(&folder, "new-middle", "middle", "ca", &changed("middle"), mask);
+        folder.write("peer.crt", &[alone.clone(), folder.read("new-middle.crt")].concat());
+        assert_eq!(verdicts(&folder, "peer", "ca"), expected, "a CA that is sent: {change} {mask}");
+        folder.write("peer.crt", &alone);
+        folder.append("new-middle", "ca");
+        assert_eq!(verdicts(&folder, "peer", "new-middle"), expected, "a CA that we have: {change} {mask}");
+        let (completed, judge) = (folder.credentials("peer", "new-middle"), folder.credentials("node", "ca"));
+        assert_eq!(shake_hands(completed.connect("a"), judge.accept(Peer::Node)).is_ok(), expected.0);
+    }
+}
+
+#[test]
+fn a_peer_cannot_change_the_case_of_its_name() {
+    let folder = Folder::new("changed-case");
+    folder.issue("peer", "ca", "subjectKeyIdentifier=hash");
+    let trust = Files::on_disk(folder.0.to_str().unwrap()).trust("ca.crt", "").unwrap();
+    let genuine = pem::certificates(&folder.read("peer.crt")).unwrap().remove(0);
+    let mut changed = genuine.to_vec();
+    let at = changed.windows(4).position(|bytes| bytes == b"peer").unwrap();
+    changed[at] = b'P';
+    let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all;
+    let sent = [genuine.clone()];
+    let is_trusted = |peer: &[u8]| trust.verify(peer, &sent, &trust::CLIENT, UnixTime::now(), algorithms).is_ok();
+    assert!(is_trusted(&genuine) && !is_trusted(&changed));
+}
+
+#[test]
+fn the_cas_of_the_system_come_from_a_bundle_and_from_folders() {
+    let folder = Folder::new("system");
+    let damaged = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    folder.write("bundle", &[damaged, &folder.read("ca.crt")[..]].concat());
+    folder.write("00000000.0", b"no certificate");
+    folder.write("00000001.0", &folder.read("ca.crt"));
+    let has_ca = |file: &str, folders: &[&str]| {
+        let folders: Vec<String> = folders.iter().map(|name| (*name).to_owned()).collect();
+        Files::on_disk(folder.0.to_str().unwrap()).system_trust(Some(file.to_owned()), &folders).facts().is_some()
+    };
+    assert!(has_ca("bundle", &["missing"]) && has_ca("missing", &["missing", "."]) && !has_ca("missing", &[]));
+}
+
+#[test]
+fn pem_files_are_read_as_any_editor_saves_them() {
+    let folder = Folder::new("saved");
+    let files = ["ca.crt", "node.crt", "node.key"].map(|name| (name, String::from_utf8(folder.read(name)).unwrap()));
+    for form in 0..saved_forms("").len() {
+        files.iter().for_each(|(name, text)| folder.write(name, &saved_forms(text)[form]));
+        super::pair(&folder.credentials("node", "ca"));
+    }
 }
 
 #[test]

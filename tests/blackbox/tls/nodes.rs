@@ -158,6 +158,14 @@ fn the_own_tools_create_and_check_a_cluster_that_has_only_tls() {
     run(&["cluster", "create", &addresses[0], &addresses[1], &addresses[2], "--yes"]);
     run(&["cluster", "check", &addresses[1]]);
     run(&["health", &addresses[2]]);
+
+    // Without --cacert, the CAs of the system count.
+    let is_trusted_with = |bundle: &str| {
+        let mut command = Command::new(&Kind::Slotcore.command_line()[0]);
+        command.args(["health", &addresses[2], "--tls", "--cert", &certificate, "--key", &key]);
+        command.env("SSL_CERT_FILE", bundle).env("SSL_CERT_DIR", "").output().expect("slotcore starts").status.success()
+    };
+    assert!(is_trusted_with(&ca) && !is_trusted_with("/dev/null"));
 }
 
 #[test]

@@ -4,6 +4,8 @@ use crate::config::{Config, EndpointType};
 
 /// The bus listens this much above the port unless cluster-port says otherwise.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
+/// About 50 days. A longer `cluster-node-timeout` acts as this one, so that its multiples and sums do not overflow.
+const NODE_TIMEOUT_MAX_MS: u64 = u32::MAX as u64;
 
 /// What this node announces of itself and how it judges the cluster; compared whole to see whether anything moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +53,7 @@ impl ClusterSettings {
             human_name: config.cluster_announce_human_nodename.clone(),
             no_failover: config.cluster_replica_no_failover,
             require_full_coverage: config.cluster_require_full_coverage,
-            node_timeout_ms: config.cluster_node_timeout,
+            node_timeout_ms: config.cluster_node_timeout.min(NODE_TIMEOUT_MAX_MS),
             ping_interval_ms: config.cluster_ping_interval,
             migration_barrier: config.cluster_migration_barrier as usize,
             allow_replica_migration: config.cluster_allow_replica_migration,

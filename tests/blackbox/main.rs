@@ -59,6 +59,7 @@ mod start;
 mod stream_waits;
 mod streams;
 mod strings;
+mod system;
 mod tls;
 mod tracking;
 mod transactions;

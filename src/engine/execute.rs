@@ -270,7 +270,7 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 /// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
 /// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
 #[inline]
-fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
+pub(super) fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,
@@ -284,7 +284,7 @@ fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
 
 /// A reply has exceeded [`reply_bytes_max`]. A script gets an error in its place, and a client is disconnected.
 #[cold]
-fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
+pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), CommandError> {
     if core.in_script {
         return Err(CommandError::text_static("ERR the reply exceeds the output limit and proto-max-bulk-len"));
     }

@@ -4,16 +4,17 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
 
-use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, MultiValue, Table, Value, Variadic};
+use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use super::calls::{self, OnError};
 use super::digest::Digest;
 use super::engine::{Command, Demand, Edge, Replication, Supply};
+use super::entry::Checked;
 use super::library::Registry;
-use super::values;
+use super::memory::STRING_BYTES_MAX;
+use super::native::until_nul;
 use super::words::Words;
-use super::{bits, json, msgpack, native, packing};
+use super::{bits, json, msgpack, native, packing, values, watchdog};
 use crate::resp::RespVersion;
 
 /// The version of Redis whose commands there are, as text and as a number.
@@ -40,9 +41,6 @@ const BUILTINS: &[&str] = &[
 ];
 
 const WRONG_ARGUMENTS: &[u8] = b"ERR wrong number or type of arguments";
-
-/// The longest pattern that is matched: Lua takes some 200 bytes of the stack for each of its items.
-const PATTERN_BYTES_MAX: usize = 16 << 10;
 
 /// What `redis.set_repl` takes.
 const REPL_AOF: i64 = 1;
@@ -73,10 +71,6 @@ impl Context {
             random: RefCell::new(Random::new(seed)),
             is_loading: Cell::new(false),
         }))
-    }
-
-    pub fn edge(&self) -> Edge {
-        self.0.edge.clone()
     }
 
     /// Scripts begin with version 2 of the protocol, and all they change goes everywhere.
@@ -157,14 +151,15 @@ fn caller_position(lua: &Lua) -> String {
 /// The table that `prelude.lua` is given.
 pub(super) fn functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
     let raw = lua.create_table()?;
-    raw.set("describe", lua.create_function(|lua, value: Value| described(lua, value))?)?;
-    raw.set("where", lua.create_function(|lua, ()| Ok(position(lua)))?)?;
-    raw.set("compile", lua.create_function(compile)?)?;
+    raw.set("describe", lua.create_function(|lua, Checked(mut values)| described(lua, values.pop_front()))?)?;
+    raw.set("where", lua.create_function(|lua, Checked(_)| position(lua))?)?;
     let state = context.clone();
-    raw.set("random", lua.create_function(move |lua, limits: MultiValue| state.random(lua, &limits))?)?;
+    raw.set("random", lua.create_function(move |lua, Checked(limits)| state.random(lua, &limits))?)?;
     let state = context.clone();
-    raw.set("randomseed", lua.create_function(move |lua, seed: Value| state.seed(lua, &seed))?)?;
-    raw.set("pattern_bytes_max", PATTERN_BYTES_MAX)?;
+    raw.set(
+        "randomseed",
+        lua.create_function(move |lua, Checked(values)| state.seed(lua, values.front().unwrap_or(&Value::Nil)))?,
+    )?;
     raw.set("globals", lua.globals())?;
     raw.set("builtins", lua.create_sequence_from(BUILTINS.iter().copied())?)?;
     raw.set("redis", redis_functions(lua, context)?)?;
@@ -203,7 +198,7 @@ fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let add = |name: &str, f: fn(&Context, &Lua, &[Value]) -> Answer| {
         let state = context.clone();
-        let function = lua.create_function(move |lua, values: Variadic<Value>| f(&state, lua, &values))?;
+        let function = lua.create_function(move |lua, Checked(values)| f(&state, lua, &values.into_vec()))?;
         table.set(name, function)
     };
     table.set("call", calls::function(lua, context.0.clone(), OnError::Raise)?)?;
@@ -212,11 +207,16 @@ fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
     table.set("acl_check_cmd", lua.create_function(move |_, words: Words| state.check(words))?)?;
     add("log", Context::log)?;
     add("sha1hex", |_, lua, values| match values {
-        [value] => lua.create_string(Digest::of(&text_of(value).unwrap_or_default()).as_bytes()).map(Value::String),
+        [value] => {
+            let digest = text_of(lua, value).map_or_else(|| Digest::of(b""), |text| Digest::of(&text.as_bytes()));
+            lua.create_string(digest.as_bytes()).map(Value::String)
+        }
         _ => bad("wrong number of arguments"),
     })?;
     add("error_reply", |_, lua, values| match values {
-        [Value::String(text)] => values::error_table(lua, &error_line_of(&text.as_bytes())).map(Value::Table),
+        [Value::String(text)] => {
+            values::error_table(lua, &error_line_of(until_nul(&text.as_bytes()))).map(Value::Table)
+        }
         _ => values::error_table(lua, WRONG_ARGUMENTS).map(Value::Table),
     })?;
     add("status_reply", |_, lua, values| match values {
@@ -235,9 +235,9 @@ fn redis_functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
 /// What only scripts have; the debugger, to which these belong, is not there.
 pub(super) fn for_scripts(lua: &Lua) -> mlua::Result<Function> {
     lua.create_function(|lua, redis: Table| {
-        redis.set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
-        redis.set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
-        redis.set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)
+        redis.set("replicate_commands", lua.create_function(|_, Checked(_)| Ok(true))?)?;
+        redis.set("breakpoint", lua.create_function(|_, Checked(_)| Ok(false))?)?;
+        redis.set("debug", lua.create_function(|_, Checked(_)| Ok(()))?)
     })
 }
 
@@ -246,7 +246,7 @@ pub(super) fn for_libraries(lua: &Lua, registry: &Registry) -> mlua::Result<Func
     let registry = registry.clone();
     lua.create_function(move |lua, redis: Table| {
         let registry = registry.clone();
-        let function = lua.create_function(move |_, values: Variadic<Value>| match registry.register(&values) {
+        let function = lua.create_function(move |_, Checked(values)| match registry.register(&values.into_vec()) {
             Ok(()) => Ok(Value::Nil),
             Err(text) => bad(&text),
         })?;
@@ -268,7 +268,11 @@ impl Context {
         if !(0.0..4.0).contains(&level) {
             return bad("Invalid debug level.");
         }
-        let parts: Vec<Vec<u8>> = parts.iter().filter_map(text_of).collect();
+        let parts = || parts.iter().filter_map(|part| text_of(lua, part));
+        if parts().map(|part| part.as_bytes().len()).sum::<usize>() > STRING_BYTES_MAX {
+            return bad("not enough memory");
+        }
+        let parts: Vec<Vec<u8>> = parts().map(|part| part.as_bytes().to_vec()).collect();
         self.0.edge.ask(Demand::Log { level: level as u8, line: parts.join(&b' ') });
         Ok(Value::Nil)
     }
@@ -352,12 +356,10 @@ fn number_of(lua: &Lua, value: &Value) -> Option<f64> {
     lua.coerce_number(value.clone()).ok().flatten()
 }
 
-/// What Lua takes for a string.
-fn text_of(value: &Value) -> Option<Vec<u8>> {
+/// A string, or a number as `tostring` writes it.
+fn text_of(lua: &Lua, value: &Value) -> Option<LuaString> {
     match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        Value::Integer(number) => Some(number.to_string().into_bytes()),
-        Value::Number(_) => value.to_string().ok().map(String::into_bytes),
+        Value::String(_) | Value::Integer(_) | Value::Number(_) => lua.coerce_string(value.clone()).ok().flatten(),
         _ => None,
     }
 }
@@ -376,59 +378,47 @@ pub(super) fn message(error: &mlua::Error) -> Vec<u8> {
 }
 
 /// Any value that was raised: errors of ours as a table with their line, Lua's own as their text.
-fn described(lua: &Lua, value: Value) -> mlua::Result<Value> {
-    let Value::Error(error) = &value else { return Ok(value) };
+fn described(lua: &Lua, value: Option<Value>) -> mlua::Result<Value> {
+    let Some(Value::Error(error)) = &value else { return Ok(value.unwrap_or(Value::Nil)) };
     if let Some(error) = error.downcast_ref::<ScriptError>() {
         return values::error_table(lua, &error.line).map(Value::Table);
     }
     lua.create_string(message(error)).map(Value::String)
 }
 
-/// The script's line that runs now, functions of ours left aside.
-fn position(lua: &Lua) -> (Option<String>, Option<usize>) {
-    for level in 0.. {
-        let found = lua.inspect_stack(level, |frame| {
-            let source = frame.source();
-            (source.what, source.source.map(|source| source.into_owned()), frame.current_line())
-        });
-        match found {
-            None => break,
-            Some((what, Some(source), Some(line))) if what != "C" && source != "=prelude" => {
-                return (Some(source), Some(line));
-            }
-            Some(_) => {}
+/// The name of the chunk and the line of the script that runs now, or two nils.
+fn position(lua: &Lua) -> mlua::Result<(Option<LuaString>, Option<i32>)> {
+    let Some(position) = watchdog::script_position(lua) else { return Ok((None, None)) };
+    Ok((Some(lua.create_string(position.source)?), Some(position.line)))
+}
+
+/// The line of an error that has ended a script, and whether the error statistics have it already.
+pub(super) fn error_line(lua: &Lua, problem: &Value) -> mlua::Result<(Vec<u8>, bool)> {
+    const UNKNOWN: &[u8] = b"ERR execution failure";
+    match problem {
+        Value::Table(table) => {
+            let text = text_of(lua, &table.raw_get("err")?);
+            let line = text.map_or_else(|| UNKNOWN.to_vec(), |text| until_nul(&text.as_bytes()).to_vec());
+            Ok((line, matches!(table.raw_get("ignore_error_stats_update")?, Value::Boolean(true))))
         }
-    }
-    (None, None)
-}
-
-/// `loadstring`, for text.
-fn compile(lua: &Lua, (code, name): (mlua::LuaString, Option<mlua::LuaString>)) -> mlua::Result<(Value, Value)> {
-    let code = code.as_bytes().to_vec();
-    let name = name.map_or_else(|| String::from_utf8_lossy(&code).into_owned(), |name| name.to_string_lossy());
-    match lua.load(code).set_name(name).set_mode(ChunkMode::Text).into_function() {
-        Ok(function) => Ok((Value::Function(function), Value::Nil)),
-        Err(error) => Ok((Value::Nil, Value::String(lua.create_string(message(&error))?))),
+        // Lua calls no error handler for a memory error, or for an error in the handler.
+        Value::String(text) => Ok(([b"ERR ", &*text.as_bytes()].concat(), false)),
+        _ => Ok((UNKNOWN.to_vec(), false)),
     }
 }
 
-/// The line of an error that has ended a script, and whether it is in the books already.
-pub(super) fn error_line(problem: &Value) -> mlua::Result<(Vec<u8>, bool)> {
-    let Value::Table(table) = problem else {
-        return Ok((b"ERR execution failure".to_vec(), false));
-    };
-    let line: Value = table.raw_get("err")?;
-    let is_counted = matches!(table.raw_get("ignore_error_stats_update")?, Value::Boolean(true));
-    Ok((text_of(&line).unwrap_or_else(|| b"ERR execution failure".to_vec()), is_counted))
-}
-
-/// Adds which script it was, and where.
-pub(super) fn add_position(line: &mut Vec<u8>, problem: &Value, name: &[u8]) -> mlua::Result<()> {
+/// Appends the script's name and the position that the error handler has put into `problem`, if there is one.
+pub(super) fn add_position(lua: &Lua, line: &mut Vec<u8>, problem: &Value, name: &[u8]) -> mlua::Result<()> {
     let Value::Table(table) = problem else { return Ok(()) };
-    if let (Some(source), Some(at)) = (text_of(&table.raw_get("source")?), text_of(&table.raw_get("line")?)) {
-        for part in [b" script: ", name, b", on ", &source, b":", &at, b"."] {
-            line.extend_from_slice(part);
-        }
+    if let (Some(source), Some(at)) = (text_of(lua, &table.raw_get("source")?), text_of(lua, &table.raw_get("line")?)) {
+        append_position(line, name, &source.as_bytes(), &at.as_bytes());
     }
     Ok(())
+}
+
+/// Appends the script's name, the name of the chunk and a line number to an error's line.
+pub(super) fn append_position(line: &mut Vec<u8>, name: &[u8], source: &[u8], line_number: &[u8]) {
+    for part in [b" script: ", name, b", on ", source, b":", line_number, b"."] {
+        line.extend_from_slice(part);
+    }
 }

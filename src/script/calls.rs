@@ -8,7 +8,7 @@ use mlua::{Function, Lua, ffi};
 use super::api::State;
 use super::engine::{Command, Demand, Supply};
 use super::values::{self, Incoming};
-use super::words;
+use super::{entry, memory, words};
 
 /// The memory of a command's words that is kept for the next one.
 const KEPT_BYTES: usize = 16 << 10;
@@ -60,6 +60,7 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
     unsafe {
         let words = match state.is_loading.get() {
             true => Err("redis.call/pcall can only be called inside a script invocation"),
+            false if !entry::has_room_for_call(machine) => Err("stack overflow"),
             false => words::read(machine, ffi::lua_gettop(machine), &mut command.args),
         };
         ffi::lua_settop(machine, 0);
@@ -80,6 +81,9 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
             }
             _ => unreachable!("a call is answered with a reply"),
         };
+        if command.was_slow {
+            memory::watchdog_of(machine).tick_soon();
+        }
         let push = |bytes: &[u8]| match Incoming::new(bytes).push(machine) {
             Some(()) => !bytes.starts_with(b"-"),
             None => {

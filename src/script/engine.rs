@@ -23,7 +23,7 @@ pub enum Demand {
     Check(ArgsBuf),
     /// A line for the log, of a level from 0 (debug) to 3 (warning).
     Log { level: u8, line: Vec<u8> },
-    /// So many instructions have gone by: supply `GoOn` or `Kill`.
+    /// The script has done some work (`watchdog`): supply `GoOn` or `Kill`.
     Tick,
     /// The job is done, and the next one may come. `memory_bytes`: what the machine takes now.
     Done { outcome: Outcome, memory_bytes: usize },
@@ -38,6 +38,8 @@ pub struct Command {
     pub replication: Replication,
     /// Empty until the command has run.
     pub reply: ReplyBuffer,
+    /// The command has taken so long that a tick is due.
+    pub was_slow: bool,
 }
 
 /// Where the changes of a command go (`redis.set_repl`).

@@ -1,36 +1,35 @@
 //! The Lua machine itself: its globals, the scripts and functions that it has compiled, and the jobs that it does.
 
 use std::cell::Cell;
+use std::ffi::CStr;
 use std::rc::Rc;
 
 use hashbrown::HashMap;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, RegistryKey, StdLib, Table, Value};
 
 use super::api::{self, Context};
 use super::digest::Digest;
 use super::engine::{Demand, Edge, Supply};
 use super::library::{FunctionFacts, Registered, Registry, key_of};
 use super::memory::{self, Apart, Counter};
+use super::reply::{ReplyFormat, Stopped};
 use super::running::{Callee, Inputs, Runner};
-use super::values;
-use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use super::watchdog::{Kill, Watchdog};
+use super::{compiler, stdlib, values};
+use crate::resp::ReplyBuffer;
 
-/// Instructions between two looks at the clock. With 100,000, as in Redis, a script that mostly calls commands is found slow late.
-const TICK_INSTRUCTIONS: u32 = 10_000;
 /// After so many scripts the machine collects garbage for a while, rather than all of it at once some time.
 const COLLECT_PERIOD: u32 = 50;
 /// A smaller machine leaves that to Lua. Each time it would go through all that it has.
 const COLLECT_FROM_BYTES: usize = 1 << 20;
-/// Enough for the reply of most scripts, so that its buffer does not grow.
-const REPLY_ROOM_BYTES: usize = 256;
 
 /// What a machine can be asked to do.
 pub enum Job {
     /// Compile a script and keep it under its digest.
     Compile { digest: Digest, code: Vec<u8> },
-    /// Run a script that was compiled. `version` is the client's.
-    Run { digest: Digest, inputs: Inputs, version: RespVersion },
+    /// Run a script that was compiled.
+    Run { digest: Digest, inputs: Inputs, format: ReplyFormat },
     /// Run the code of a library, which registers functions; they are kept under `generation`.
     Load { generation: u64, code: Vec<u8> },
     /// Forget what a library has registered.
@@ -38,7 +37,7 @@ pub enum Job {
     /// Free all garbage.
     Collect,
     /// Call a function of a library.
-    Call { generation: u64, function: Vec<u8>, inputs: Inputs, version: RespVersion },
+    Call { generation: u64, function: Vec<u8>, inputs: Inputs, format: ReplyFormat },
 }
 
 /// How a job ended.
@@ -52,13 +51,15 @@ pub enum Outcome {
     /// What the script has returned, or the error that has ended it. `is_counted`: the error is one that a command was answered
     /// with, and in the books already.
     Reply { reply: ReplyBuffer, failed: bool, is_counted: bool },
+    /// The script has ended, but its reply is longer than its `ReplyFormat` allows.
+    ReplyTooLong,
 }
 
 /// Whatever Rust holds of the machine's values takes a place on one stack of 8000. So what there can be any number of stands in tables of
 /// the machine or in its registry, and here is only what there is once.
 pub(super) struct LuaState {
     lua: Lua,
-    _apart: Apart,
+    apart: Apart,
     context: Context,
     /// Compiled scripts by their digests.
     scripts: HashMap<Digest, RegistryKey>,
@@ -72,8 +73,6 @@ pub(super) struct LuaState {
     runner: Runner,
     registry: Registry,
     runs_count: Cell<u32>,
-    /// The hook of [`LuaState::set_tick`] is in place. It stays there from script to script, until one is killed.
-    is_ticking: Rc<Cell<bool>>,
 }
 
 impl LuaState {
@@ -82,15 +81,22 @@ impl LuaState {
     }
 
     fn build(edge: &Edge, seed: u32, counter: Counter) -> mlua::Result<LuaState> {
-        let options = LuaOptions::new().catch_rust_panics(true);
-        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
-        let apart = Apart::new(&lua, counter)?;
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let tick_edge = edge.clone();
+        let watchdog = Rc::new(Watchdog::new(move || match tick_edge.ask(Demand::Tick) {
+            Supply::Kill(text) => Some(text),
+            _ => None,
+        }));
+        lua.set_app_data(watchdog.clone());
+        let apart = Apart::new(&lua, counter, watchdog)?;
+        let read_only = lua.create_table()?;
+        stdlib::install(&apart, &read_only)?;
         let context = Context::new(edge.clone(), seed);
         let registry = Registry::default();
         let raw = api::functions(&lua, &context)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=prelude").set_mode(ChunkMode::Text);
         let (make_globals, make_library_globals, explain, settle_strings): (Function, Function, Function, Function) =
-            prelude.call(raw)?;
+            prelude.call((raw, read_only))?;
         let extend_scripts = api::for_scripts(&lua)?;
         let extend_libraries = api::for_libraries(&lua, &registry)?;
         let (globals, script_env): (Table, Table) = make_globals.call(extend_scripts)?;
@@ -102,7 +108,7 @@ impl LuaState {
         let (runner, libraries) = (Runner::new(&lua, explain, globals)?, lua.create_table()?);
         Ok(LuaState {
             lua,
-            _apart: apart,
+            apart,
             context,
             scripts: HashMap::new(),
             libraries,
@@ -112,7 +118,6 @@ impl LuaState {
             runner,
             registry,
             runs_count: Cell::new(0),
-            is_ticking: Rc::default(),
         })
     }
 
@@ -123,18 +128,18 @@ impl LuaState {
     pub fn run(&mut self, job: Job) -> Outcome {
         let outcome = match job {
             Job::Compile { digest, code } => self.compile(digest, &code),
-            Job::Run { digest, inputs, version } => self.run_script(digest, &inputs, version),
+            Job::Run { digest, inputs, format } => self.run_script(digest, &inputs, format),
             Job::Load { generation, code } => self.load(generation, &code),
             Job::Unload { generation } => self.libraries.raw_set(generation, Value::Nil).map(|()| Outcome::Done),
             Job::Collect => self.lua.gc_collect().map(|()| Outcome::Done),
-            Job::Call { generation, function, inputs, version } => self.call(generation, &function, &inputs, version),
+            Job::Call { generation, function, inputs, format } => self.call(generation, &function, &inputs, format),
         };
         // Out of memory, at most.
         outcome.unwrap_or_else(|error| Outcome::Failed(api::message(&error)))
     }
 
     fn compile(&mut self, digest: Digest, code: &[u8]) -> mlua::Result<Outcome> {
-        match self.chunk(code, "@user_script", &self.script_env) {
+        match self.chunk(code, c"@user_script", &self.script_env) {
             Ok(function) => {
                 self.scripts.insert(digest, self.lua.create_registry_value(function)?);
                 Ok(Outcome::Done)
@@ -143,31 +148,34 @@ impl LuaState {
         }
     }
 
-    fn chunk(&self, code: &[u8], name: &str, env: &Table) -> mlua::Result<Function> {
-        let function = self.lua.load(code).set_name(name).set_mode(ChunkMode::Text).into_function()?;
+    fn chunk(&self, code: &[u8], name: &CStr, env: &Table) -> mlua::Result<Function> {
+        let function = match self.apart.watch(|| compiler::compile(&self.apart, code, name)) {
+            (_, Some(kill)) => return Err(mlua::Error::runtime(String::from_utf8_lossy(&kill.text))),
+            (compiled, None) => compiled?,
+        };
         function.set_environment(env.clone())?;
         Ok(function)
     }
 
     /// The script must have been compiled.
-    fn run_script(&mut self, digest: Digest, inputs: &Inputs, version: RespVersion) -> mlua::Result<Outcome> {
+    fn run_script(&mut self, digest: Digest, inputs: &Inputs, format: ReplyFormat) -> mlua::Result<Outcome> {
         match self.scripts.get(&digest) {
-            Some(script) => self.watched(version, digest.as_bytes(), Callee::Script(script, inputs)),
+            Some(script) => self.execute(format, digest.as_bytes(), Callee::Script(script, inputs)),
             None => Ok(Outcome::Failed(b"the script is not there".to_vec())),
         }
     }
 
-    fn call(&mut self, generation: u64, name: &[u8], inputs: &Inputs, version: RespVersion) -> mlua::Result<Outcome> {
+    fn call(&mut self, generation: u64, name: &[u8], inputs: &Inputs, format: ReplyFormat) -> mlua::Result<Outcome> {
         let library: Option<Table> = self.libraries.raw_get(generation)?;
         let function = library.map_or(Ok(None), |functions| functions.raw_get::<Option<Function>>(key_of(name)))?;
         let Some(function) = function else {
             return Ok(Outcome::Failed(b"the function is not there".to_vec()));
         };
-        self.watched(version, name, Callee::Function(&function, inputs))
+        self.execute(format, name, Callee::Function(&function, inputs))
     }
 
     fn load(&mut self, generation: u64, code: &[u8]) -> mlua::Result<Outcome> {
-        let function = match self.chunk(code, "@user_function", &self.library_env) {
+        let function = match self.chunk(code, c"@user_function", &self.library_env) {
             Ok(function) => function,
             Err(error) => {
                 return Ok(Outcome::Failed([b"Error compiling function: ", &*api::message(&error)].concat()));
@@ -175,21 +183,15 @@ impl LuaState {
         };
         self.registry.begin(self.lua.create_table()?);
         self.context.begin_loading();
-        self.remove_hooks();
         self.switch_library.call::<()>(true)?;
-        self.set_tick()?;
-        let ended = self.runner.run(&self.lua, Callee::Library(&function));
+        let (ended, kill) = self.apart.watch(|| self.runner.run(&self.lua, Callee::Library(&function)));
         let result = ended.and_then(|ended| Ok((ended.has_returned, ended.value()?)));
-        self.remove_hooks();
         self.context.end_loading();
         self.switch_library.call::<()>(false)?;
         let Registered { facts, functions } = self.registry.end();
-        let result = match result {
+        let result = match kill.map_or_else(|| result.map_err(|error| api::message(&error)), |kill| Err(kill.text)) {
             Ok(result) => result,
-            Err(error) => {
-                let text = api::message(&error);
-                return Ok(Outcome::Failed([b"Error registering functions: ERR ", &*text].concat()));
-            }
+            Err(text) => return Ok(Outcome::Failed([b"Error registering functions: ERR ", &*text].concat())),
         };
         match result {
             (true, _) if facts.is_empty() => Ok(Outcome::Failed(b"No functions registered".to_vec())),
@@ -198,66 +200,44 @@ impl LuaState {
                 Ok(Outcome::Loaded(facts))
             }
             (false, problem) => {
-                let (line, _) = api::error_line(&problem)?;
+                let (line, _) = api::error_line(&self.lua, &problem)?;
                 Ok(Outcome::Failed([b"Error registering functions: ", &*line].concat()))
             }
         }
     }
 
-    /// Every so many instructions whoever drives the engine may look at the clock. A script that is to end is told so before each of
-    /// its lines, so that it cannot go on by catching the error.
-    fn set_tick(&self) -> mlua::Result<()> {
-        let (edge, is_ticking) = (self.context.edge(), self.is_ticking.clone());
-        is_ticking.set(true);
-        let every = HookTriggers::new().every_nth_instruction(TICK_INSTRUCTIONS);
-        self.lua.set_global_hook(every, move |lua, _| match edge.ask(Demand::Tick) {
-            Supply::Kill(text) => {
-                is_ticking.set(false);
-                let error = move || mlua::Error::runtime(String::from_utf8_lossy(&text));
-                let raised = error();
-                let _ = lua.set_hook(HookTriggers::EVERY_LINE, move |_, frame| {
-                    // Lines of ours must get through, so that it is said where the script was.
-                    let is_ours = frame.source().source.is_some_and(|source| source == "=prelude");
-                    if is_ours { Ok(VmState::Continue) } else { Err(error()) }
-                });
-                Err(raised)
-            }
-            _ => Ok(VmState::Continue),
-        })
-    }
-
-    fn remove_hooks(&self) {
-        self.lua.remove_global_hook();
-        self.lua.remove_hook();
-        self.is_ticking.set(false);
-    }
-
-    /// Calls a script or function, and makes a reply of what comes back.
-    fn watched(&self, version: RespVersion, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
+    /// Calls a script or function, and makes a reply of what comes back. `name` is for error messages.
+    fn execute(&self, format: ReplyFormat, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
         self.context.begin_run();
-        if !self.is_ticking.get() {
-            self.set_tick()?;
-        }
-        let ended = self.runner.run(&self.lua, callee);
-        if !self.is_ticking.get() {
-            self.remove_hooks();
-        }
+        let (outcome, kill) = self.apart.watch(|| self.call_and_reply(format, name, callee));
         self.runs_count.set(self.runs_count.get().wrapping_add(1));
         if self.runs_count.get().is_multiple_of(COLLECT_PERIOD) && self.memory_bytes() >= COLLECT_FROM_BYTES {
             memory::collect_some(&self.lua)?;
         }
-        let ended = ended?;
+        let Some(Kill { text, position }) = kill else { return outcome };
+        let mut line = [b"ERR ", &*text].concat();
+        if let Some(position) = position {
+            api::append_position(&mut line, name, &position.source, position.line.to_string().as_bytes());
+        }
+        Ok(Outcome::Reply { reply: values::error_reply(&line), failed: true, is_counted: false })
+    }
+
+    /// The outcome has no meaning if the script was killed.
+    #[inline]
+    fn call_and_reply(&self, format: ReplyFormat, name: &[u8], callee: Callee<'_>) -> mlua::Result<Outcome> {
+        let ended = self.runner.run(&self.lua, callee)?;
         if ended.has_returned {
-            let mut reply = ReplyBuffer::new();
-            reply.append(|bytes| bytes.reserve(REPLY_ROOM_BYTES));
-            ended.write(self.context.version(), &mut Reply::new(&mut reply, version));
+            let reply = match ended.reply(self.apart.watchdog(), self.context.version(), format) {
+                Ok(reply) => reply,
+                Err(Stopped) => return Ok(Outcome::ReplyTooLong),
+            };
             let failed = reply.slices(1).next().is_some_and(|bytes| bytes.first() == Some(&b'-'));
-            let is_counted = failed && api::error_line(&ended.value()?)?.1;
+            let is_counted = failed && api::error_line(&self.lua, &ended.value()?)?.1;
             return Ok(Outcome::Reply { reply, failed, is_counted });
         }
         let value = ended.value()?;
-        let (mut line, is_counted) = api::error_line(&value)?;
-        api::add_position(&mut line, &value, name)?;
+        let (mut line, is_counted) = api::error_line(&self.lua, &value)?;
+        api::add_position(&self.lua, &mut line, &value, name)?;
         Ok(Outcome::Reply { reply: values::error_reply(&line), failed: true, is_counted })
     }
 }
@@ -265,8 +245,12 @@ impl LuaState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resp::ArgsBuf;
+    use crate::resp::{ArgsBuf, Reply, RespVersion};
     use crate::script::Engine;
+
+    fn format(version: RespVersion) -> ReplyFormat {
+        ReplyFormat { version, bytes_max: None }
+    }
 
     /// Does a job on an engine whose commands answer how many words they had, and returns what it came to.
     fn run(engine: &mut Engine, job: Job) -> Outcome {
@@ -285,7 +269,7 @@ mod tests {
 
     fn reply(engine: &mut Engine, digest: &str, argv: Vec<Vec<u8>>) -> String {
         let inputs = Inputs::new(&argv.iter().collect::<ArgsBuf>().as_args(), 0, 0);
-        let job = Job::Run { digest: Digest::of(digest.as_bytes()), inputs, version: RespVersion::V3 };
+        let job = Job::Run { digest: Digest::of(digest.as_bytes()), inputs, format: format(RespVersion::V3) };
         let Outcome::Reply { reply, .. } = run(engine, job) else { panic!("a script that is there has a reply") };
         String::from_utf8(reply.to_vec()).unwrap()
     }
@@ -331,7 +315,7 @@ mod tests {
         };
         assert_eq!(facts.len(), 9000);
         let inputs = Inputs::default();
-        let job = Job::Call { generation: 1, function: b"F8999".to_vec(), inputs, version: RespVersion::V2 };
+        let job = Job::Call { generation: 1, function: b"F8999".to_vec(), inputs, format: format(RespVersion::V2) };
         let Outcome::Reply { reply, .. } = run(engine, job) else { panic!("the function is there") };
         assert_eq!(reply.to_vec(), b":8999\r\n");
     }

@@ -2,17 +2,29 @@
 //!
 //! A script's memory is no reason to evict keys or to refuse writes. mlua takes what Lua wants from the program's allocator, which counts
 //! it. [`Apart`] stands between the two and takes it off again. It also keeps small blocks that Lua has freed, because each script
-//! allocates the same sizes as the one before.
+//! allocates the same sizes as the one before. It refuses huge blocks, and reports large ones to the watchdog.
 
 use std::cell::Cell;
 use std::ffi::c_void;
 use std::ops::RangeInclusive;
 use std::ptr;
+use std::rc::Rc;
 
 use mlua::{Lua, ffi};
 
+use super::watchdog::{Kill, LARGE_BLOCK_BYTES, Watchdog};
+
 /// Adds to the bytes that this thread has allocated, and returns how many they are then.
 pub type Counter = fn(i64) -> i64;
+
+/// The longest string that a function of Lua's library makes, and the longest code that is compiled.
+pub const STRING_BYTES_MAX: usize = 1 << 30;
+/// A larger block is refused with Lua's memory error: `..` or a stack could ask for any size, and a failed allocation
+/// ends the process. No table that grows gets there: Lua allows it 2^26 entries of 40 bytes.
+const BLOCK_BYTES_MAX: usize = 3 << 30;
+/// The longest string and the longest array that Rust code may push, because it must not meet that error.
+pub const PUSHED_BYTES_MAX: usize = BLOCK_BYTES_MAX - 64;
+pub const PUSHED_ELEMENTS_MAX: usize = BLOCK_BYTES_MAX / 16;
 
 /// Kilobytes that the collector goes on by at a time, as in Redis.
 const STEP_KILOBYTES: i32 = 50;
@@ -25,10 +37,12 @@ const SPARE_BYTES_MAX: usize = 256 << 10;
 /// Stands between a machine and its allocator, for as long as this is kept.
 pub(super) struct Apart {
     lua: Lua,
+    main_thread: *mut ffi::lua_State,
     allocator: Box<Allocator>,
 }
 
 struct Allocator {
+    watchdog: Rc<Watchdog>,
     counter: Counter,
     allocate: ffi::lua_Alloc,
     state: *mut c_void,
@@ -46,6 +60,12 @@ impl Allocator {
     /// As for `allocate`.
     #[inline(never)]
     unsafe fn pass_on(&self, block: *mut c_void, old_bytes: usize, new_bytes: usize) -> *mut c_void {
+        if old_bytes.max(new_bytes) >= LARGE_BLOCK_BYTES {
+            if new_bytes > BLOCK_BYTES_MAX {
+                return ptr::null_mut();
+            }
+            self.watchdog.on_large_block(old_bytes, new_bytes);
+        }
         let before = (self.counter)(0);
         // SAFETY: as above.
         let block = unsafe { (self.allocate)(self.state, block, old_bytes, new_bytes) };
@@ -76,8 +96,8 @@ impl Allocator {
 }
 
 impl Apart {
-    /// From now on what the machine allocates is not counted.
-    pub fn new(lua: &Lua, counter: Counter) -> mlua::Result<Apart> {
+    /// From now on what the machine allocates is not counted, and [`watchdog_of`] finds its watchdog.
+    pub fn new(lua: &Lua, counter: Counter, watchdog: Rc<Watchdog>) -> mlua::Result<Apart> {
         let mut allocator = None;
         // SAFETY: the function leaves the stack as it is. The machine allocates through the box, which does not move, until `drop`.
         unsafe {
@@ -86,12 +106,29 @@ impl Apart {
                 let allocate = ffi::lua_getallocf(machine, &mut state);
                 let (spare, spare_bytes) = (std::array::from_fn(|_| Cell::new(ptr::null_mut())), Cell::new(0));
                 let taken_off_bytes = Cell::new(0);
-                let own = Box::new(Allocator { counter, allocate, state, taken_off_bytes, spare, spare_bytes });
+                let own =
+                    Box::new(Allocator { watchdog, counter, allocate, state, taken_off_bytes, spare, spare_bytes });
                 ffi::lua_setallocf(machine, allocate_apart, ptr::from_ref(&*own).cast_mut().cast());
                 allocator = Some(own);
             })?;
         }
-        Ok(Apart { lua: lua.clone(), allocator: allocator.expect("the function was called") })
+        let main_thread = lua.exec_raw_lua(|raw| raw.state());
+        Ok(Apart { lua: lua.clone(), main_thread, allocator: allocator.expect("the function was called") })
+    }
+
+    pub fn lua(&self) -> &Lua {
+        &self.lua
+    }
+
+    pub fn watchdog(&self) -> &Watchdog {
+        &self.allocator.watchdog
+    }
+
+    /// Runs `job` with ticks. Returns its result, and the kill if there was one.
+    #[inline]
+    pub fn watch<R>(&self, job: impl FnOnce() -> R) -> (R, Option<Kill>) {
+        // SAFETY: the watchdog is this machine's, and the main thread lives as long as the machine.
+        unsafe { self.watchdog().watch(self.main_thread, job) }
     }
 }
 
@@ -104,6 +141,20 @@ impl Drop for Apart {
         ended.expect("there is nothing in this that fails");
         self.allocator.free_spare();
         counter(taken_off_bytes.take());
+    }
+}
+
+/// The watchdog of the machine that this thread belongs to.
+///
+/// # Safety
+/// The machine has an [`Apart`], which outlives the reference.
+#[inline]
+pub(super) unsafe fn watchdog_of<'a>(state: *mut ffi::lua_State) -> &'a Watchdog {
+    let mut allocator = ptr::null_mut();
+    // SAFETY: as above, so the data of the machine's allocator are an `Allocator`.
+    unsafe {
+        ffi::lua_getallocf(state, &mut allocator);
+        &(*allocator.cast::<Allocator>()).watchdog
     }
 }
 
@@ -155,7 +206,7 @@ mod tests {
     fn what_a_machine_takes_is_counted_neither_while_it_lives_nor_after() {
         let before = allocator::count(0);
         let lua = Lua::new();
-        let apart = Apart::new(&lua, allocator::count).unwrap();
+        let apart = Apart::new(&lua, allocator::count, Rc::new(Watchdog::new(|| None))).unwrap();
         let with_machine = allocator::count(0);
         lua.load("all = {} for number = 1, 10000 do all[number] = 'text ' .. number end").exec().unwrap();
         assert!(lua.used_memory() > 500_000, "{}", lua.used_memory());

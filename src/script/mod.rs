@@ -7,16 +7,21 @@
 //! core that it runs on, and one that takes too long can be left standing while the core tells its clients so.
 //!
 //! `prelude.lua` is the part of the machine that is best said in Lua: errors with the position of the script, and tables that cannot be
-//! changed. `values` turns replies into Lua values and back.
+//! changed. `values` turns replies into Lua values, and `reply` writes a script's result.
+//!
+//! Lua itself is the stock 5.1.5. `watchdog` sees to it that every script can be killed, and `stdlib` replaces the
+//! library functions that are unsafe or would not stop. docs/scripts.md lists the known faults and what closes each.
 //!
 //! What every script does works on Lua's stack directly, because each step through mlua costs as much as a short script: `running` calls
-//! it, `calls` and `words` are `redis.call`. Everything else uses mlua.
+//! it, `calls` and `words` are `redis.call`. So does `stdlib`. Everything else uses mlua.
 
 mod api;
 mod bits;
 mod calls;
+mod compiler;
 mod digest;
 mod engine;
+mod entry;
 mod json;
 mod library;
 mod machine;
@@ -24,9 +29,14 @@ mod memory;
 mod msgpack;
 mod native;
 mod packing;
+mod reply;
 mod running;
+mod stdlib;
 mod strings;
+#[cfg(test)]
+mod tests;
 mod values;
+mod watchdog;
 mod words;
 
 pub use digest::Digest;
@@ -35,4 +45,5 @@ pub use engine::{Command, Demand, Engine, Supply};
 pub use library::{FunctionFacts, FunctionFlags, Shebang};
 pub use machine::{Job, Outcome};
 pub use memory::Counter;
+pub use reply::ReplyFormat;
 pub use running::Inputs;

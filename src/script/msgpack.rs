@@ -5,7 +5,7 @@
 
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
-use super::native::{Arguments, Failure, RESULT_BYTES_MAX, STACK_SLOTS, Visits, add, to_i64};
+use super::native::{Arguments, Failure, Progress, RESULT_BYTES_MAX, STACK_SLOTS, Visits, add, to_i64};
 
 /// How deep tables are written; what is deeper becomes nil, which ends cycles too.
 const NESTING_MAX: usize = 16;
@@ -43,7 +43,7 @@ fn pack(arguments: &Arguments<'_>) -> Result<LuaString, Failure> {
     if arguments.count() > STACK_SLOTS / 2 {
         return Err(Failure::argument(0, "Too many arguments for MessagePack pack."));
     }
-    let mut packer = Packer { packed: Vec::new(), visits: Visits::default() };
+    let mut packer = Packer { packed: Vec::new(), visits: Visits::new(arguments.lua) };
     for position in 1..=arguments.count() {
         packer.value(arguments.value(position).unwrap_or(&Value::Nil), NESTING_MAX)?;
     }
@@ -72,10 +72,11 @@ impl Packer {
 
     fn table(&mut self, table: &Table, levels: usize) -> Result<(), Failure> {
         self.visits.table()?;
-        if let Some(len) = array_len(table)? {
+        if let Some(len) = array_len(table, &self.visits.progress)? {
             self.visits.elements(len)?;
             self.packed.extend_from_slice(Header::of(len, 0x90, 0xdc)?.as_bytes());
             for index in 1..=len {
+                self.visits.progress.step()?;
                 self.value(&table.raw_get(index)?, levels)?;
             }
             return Ok(());
@@ -96,9 +97,10 @@ impl Packer {
 }
 
 /// The length of a table whose keys are 1 to n without a gap, an empty one included; nothing for any other.
-fn array_len(table: &Table) -> Result<Option<usize>, Failure> {
+fn array_len(table: &Table, progress: &Progress) -> Result<Option<usize>, Failure> {
     let (mut count, mut largest) = (0_usize, 0_i32);
     for pair in table.pairs::<Value, bool>() {
+        progress.step()?;
         let Value::Integer(index) = pair?.0 else {
             return Ok(None);
         };
@@ -203,7 +205,7 @@ fn unpack(arguments: &Arguments<'_>, window: Option<Window>) -> Result<MultiValu
         None => (i64::from(i32::MAX), 0),
         Some(Window { limit, offset }) => (*limit, check_offset(*limit, *offset, data.len())?),
     };
-    let mut reader = Unpacker { lua: arguments.lua, rest: &data[offset..] };
+    let mut reader = Unpacker { lua: arguments.lua, progress: Progress::new(arguments.lua), rest: &data[offset..] };
     let mut results = Vec::new();
     if window.is_some() {
         results.push(Value::Nil);
@@ -237,6 +239,7 @@ fn check_offset(limit: i64, offset: i64, len: usize) -> Result<usize, Failure> {
 /// Cuts values off the front of the data.
 struct Unpacker<'a> {
     lua: &'a Lua,
+    progress: Progress,
     rest: &'a [u8],
 }
 
@@ -268,6 +271,7 @@ impl Unpacker<'_> {
     fn value(&mut self, mut used: usize) -> Result<Value, Failure> {
         let mut open: Vec<Open> = Vec::new();
         loop {
+            self.progress.step()?;
             if self.rest.is_empty() {
                 return Err(missing());
             }

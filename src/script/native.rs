@@ -8,7 +8,12 @@
 //! A failed function raises an error of mlua's around a `Raised`, since nothing else can be raised from Rust without
 //! `unsafe`; whoever catches errors for a script (`pcall` and its kin) gives it the bytes of `text_of` instead.
 
+use std::rc::Rc;
+
 use mlua::{Function, IntoLuaMulti, Lua, LuaString, MultiValue, Table, Value};
+
+use super::entry::Checked;
+use super::watchdog::Watchdog;
 
 /// How many values the stack of one native function holds (`LUAI_MAXCSTACK`); what would take more fails in Redis too.
 pub const STACK_SLOTS: usize = 8000;
@@ -17,10 +22,30 @@ pub const STACK_SLOTS: usize = 8000;
 /// on until the machine has no memory left. Little in unit tests, which come to the limit.
 pub const RESULT_BYTES_MAX: usize = if cfg!(test) { 4 << 20 } else { 512 << 20 };
 
+/// Reports the steps of a long loop to the machine's watchdog, so that the script can be killed meanwhile.
+pub struct Progress(Option<Rc<Watchdog>>);
+
+impl Progress {
+    /// In unit tests, `lua` may have no watchdog.
+    pub fn new(lua: &Lua) -> Progress {
+        Progress(lua.app_data_ref::<Rc<Watchdog>>().map(|watchdog| watchdog.clone()))
+    }
+
+    /// Counts one value that was read or written.
+    ///
+    /// # Errors
+    /// The script was killed. It does not see this failure, because it runs no further instruction.
+    pub fn step(&self) -> Result<(), Failure> {
+        let answer = self.0.as_ref().map_or(Ok(()), |watchdog| watchdog.spend_instruction());
+        answer.map_err(|_| Failure::message("killed"))
+    }
+}
+
 /// How much a library still visits in one call. It ends calls on tables that name each other, which would take hours;
 /// what is spent before that takes seconds, and without sharing it could not stand in a gigabyte.
 pub struct Visits {
     left: usize,
+    pub progress: Progress,
 }
 
 impl Visits {
@@ -29,19 +54,17 @@ impl Visits {
     /// What a table costs besides the one for each element.
     const TABLE: usize = 8;
 
+    pub fn new(lua: &Lua) -> Visits {
+        Visits { left: Visits::MAX, progress: Progress::new(lua) }
+    }
+
     pub fn table(&mut self) -> Result<(), Failure> {
         self.elements(Visits::TABLE)
     }
 
     pub fn elements(&mut self, count: usize) -> Result<(), Failure> {
         self.left = self.left.checked_sub(count).ok_or_else(Failure::memory)?;
-        Ok(())
-    }
-}
-
-impl Default for Visits {
-    fn default() -> Visits {
-        Visits { left: Visits::MAX }
+        self.progress.step()
     }
 }
 
@@ -266,7 +289,7 @@ where
     R: IntoLuaMulti,
     F: Fn(&Arguments<'_>) -> Result<R, Failure> + 'static,
 {
-    lua.create_function(move |lua, values: MultiValue| {
+    lua.create_function(move |lua, Checked(values)| {
         body(&Arguments { lua, values }).map_err(|failure| failure.raise(lua))
     })
 }

@@ -1,20 +1,21 @@
 -- What Redis adds to Lua, as far as it is best said in Lua. Run once by the machine, with a table of functions of ours; it
 -- returns what the machine needs. Everything here is local: scripts see what is put into `real` and nothing else.
-local raw = ...
-local error, getmetatable, ipairs, next, pairs, pcall, rawset, select, setmetatable, tostring, type, xpcall =
-    error, getmetatable, ipairs, next, pairs, pcall, rawset, select, setmetatable, tostring, type, xpcall
-local getfenv, newproxy, rawget, setfenv, tonumber = getfenv, newproxy, rawget, setfenv, tonumber
+local raw, behind = ...
+local error, getmetatable, ipairs, next, pairs, pcall, rawset, setmetatable, tostring, type, xpcall =
+    error, getmetatable, ipairs, next, pairs, pcall, rawset, setmetatable, tostring, type, xpcall
+local getfenv, loadstring, newproxy, rawget, setfenv, tonumber =
+    getfenv, loadstring, newproxy, rawget, setfenv, tonumber
 local concat, find, gsub = table.concat, string.find, string.gsub
-local describe, where = raw.describe, raw.where
+local allow_hooks, describe, where = allow_hooks, raw.describe, raw.where
 
--- getfenv shows scripts the globals of every function below. Lua's own globals could open files and load binary code.
+-- getfenv shows scripts the globals of every function below. Lua's own globals could open files and load bytecode.
 local no_globals = {}
 setfenv(1, no_globals)
 raw.globals.dofile, raw.globals.loadfile, raw.globals.load, raw.globals.loadstring = nil, nil, nil, nil
 
 -- Tables that cannot be changed. Scripts are given an empty table whose values are found in the one behind it. They must never
 -- get hold of that one: the scripts of all users share it.
-local behind = setmetatable({}, { __mode = "k" })
+setmetatable(behind, { __mode = "k" })
 local READONLY = "Attempt to modify a readonly table"
 local function refuse_change()
     error(READONLY, 2)
@@ -73,6 +74,7 @@ local function add_builtins(real, shown)
     end
     function real.xpcall(f, handler)
         return xpcall(f, function(problem)
+            allow_hooks()
             return handler(known(problem))
         end)
     end
@@ -124,9 +126,8 @@ local function add_builtins(real, shown)
     function real.rawget(t, key)
         return rawget(behind[t] or t, key)
     end
-    -- Text only: what is compiled could be anything.
     function real.loadstring(text, name)
-        local f, problem = raw.compile(text, name)
+        local f, problem = loadstring(text, name)
         if f then
             return setfenv(f, shown)
         end
@@ -148,33 +149,6 @@ local function add_builtins(real, shown)
             copy[key] = value
         end
         real[name] = copy
-    end
-    -- Lua's matching recurses for each item of the pattern: a long one would go through the end of the stack.
-    local function check(pattern)
-        if type(pattern) == "string" and #pattern > raw.pattern_bytes_max then
-            error("pattern too complex", 3)
-        end
-    end
-    local match, gmatch = real.string.match, real.string.gmatch
-    function real.string.find(...)
-        local _, pattern, _, plain = ...
-        if not plain then
-            check(pattern)
-        end
-        return find(...)
-    end
-    function real.string.match(...)
-        check((select(2, ...)))
-        return match(...)
-    end
-    function real.string.gmatch(...)
-        check((select(2, ...)))
-        return gmatch(...)
-    end
-    real.string.gfind = real.string.gmatch
-    function real.string.gsub(...)
-        check((select(2, ...)))
-        return gsub(...)
     end
     local resume = real.coroutine.resume
     function real.coroutine.resume(...)

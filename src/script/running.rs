@@ -1,15 +1,18 @@
 //! Calls a script, a function or the code of a library: its keys and arguments go in, and its result comes out.
 //!
-//! Only the call itself is protected. The steps around it raise no error: they run no code of a script, and a lack of
-//! memory ends the process.
+//! Only the call itself is protected. The steps around it raise no error: they run no code of a script, they
+//! ask for no block that is refused, and a lack of memory ends the process.
 
 use std::ffi::c_int;
 use std::ops::Range;
 
 use mlua::{Function, Lua, RegistryKey, Table, Value, ffi};
 
+use super::memory::{PUSHED_BYTES_MAX, PUSHED_ELEMENTS_MAX};
+use super::reply::{self, ReplyFormat, Stopped};
 use super::values;
-use crate::resp::{Args, ArgsBuf, Reply, RespVersion};
+use super::watchdog::Watchdog;
+use crate::resp::{Args, ArgsBuf, ReplyBuffer, RespVersion};
 
 /// The keys and the other arguments of a script or function.
 #[derive(Default)]
@@ -24,6 +27,12 @@ impl Inputs {
         let words = ArgsBuf::from(&request.skip(first));
         assert!(keys_count <= words.as_args().len(), "the number of keys was checked");
         Inputs { words, keys_count }
+    }
+
+    /// Whether Lua can take them.
+    fn fit(&self) -> bool {
+        let words = self.words.as_args();
+        words.len() <= PUSHED_ELEMENTS_MAX && words.iter().all(|word| word.len() <= PUSHED_BYTES_MAX)
     }
 
     /// Pushes a table of the keys, and then one of the other arguments.
@@ -77,6 +86,11 @@ impl Runner {
 
     /// Calls a function of `lua`, in which nothing else runs now.
     pub fn run<'a>(&self, lua: &'a Lua, callee: Callee<'_>) -> mlua::Result<Ended<'a>> {
+        if let Callee::Script(_, inputs) | Callee::Function(_, inputs) = callee
+            && !inputs.fit()
+        {
+            return Err(mlua::Error::MemoryError("not enough memory".to_owned()));
+        }
         // SAFETY: the stack of a machine at rest has room for 20 values. Six are used at most, and two stay for `Ended`.
         // The globals have no `__newindex`.
         lua.exec_raw_lua(|raw| unsafe {
@@ -112,9 +126,14 @@ impl Runner {
 
 impl Ended<'_> {
     /// Writes the value as a reply. `version` is the one that the script speaks.
-    pub fn write(&self, version: RespVersion, reply: &mut Reply<'_>) {
+    pub fn reply(
+        &self,
+        watchdog: &Watchdog,
+        version: RespVersion,
+        format: ReplyFormat,
+    ) -> Result<ReplyBuffer, Stopped> {
         // SAFETY: the value is on top of the stack.
-        unsafe { values::write_reply(self.machine, version, reply) }
+        unsafe { reply::write(self.machine, watchdog, version, format) }
     }
 
     pub fn value(&self) -> mlua::Result<Value> {

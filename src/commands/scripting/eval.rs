@@ -6,7 +6,7 @@ use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::scripting::cache::{NO_SCRIPT, add, compiled};
-use crate::engine::scripting::run::{Order, keys_count, run, version};
+use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 use crate::script::{Digest, Inputs, Job};
@@ -64,7 +64,7 @@ fn run_known(
     reads_only: bool,
 ) -> CommandResult {
     let flags = compiled(cx.core, digest)?;
-    let job = Job::Run { digest, inputs: Inputs::new(args, 3, keys_count), version: version(cx) };
+    let job = Job::Run { digest, inputs: Inputs::new(args, 3, keys_count), format: reply_format(cx) };
     run(cx, args, Order { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }
 

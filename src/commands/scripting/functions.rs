@@ -6,7 +6,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries::{add, compile, publish};
-use crate::engine::scripting::run::{Order, keys_count, run, version};
+use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
 use crate::engine::scripting::{Libraries, Running};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::persistence::rdb::{Encoder, payload};
@@ -34,7 +34,7 @@ fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResul
         compile(cx.core, generation, &code).map_err(failed)?;
     }
     let inputs = Inputs::new(args, 3, keys_count);
-    let job = Job::Call { generation, function: name.clone(), inputs, version: version(cx) };
+    let job = Job::Call { generation, function: name.clone(), inputs, format: reply_format(cx) };
     run(cx, args, Order { job, name: &name, is_function: true, flags: Some(flags), reads_only })
 }
 

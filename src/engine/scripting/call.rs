@@ -21,6 +21,9 @@ use crate::engine::table::{CommandId, table};
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Command, FunctionFlags, Replication, Supply};
 
+/// After a command that has taken so long, the script ticks at once.
+const SLOW_COMMAND_NS: u64 = 100_000;
+
 const FOREIGN_KEY: &str = "Script attempted to access a non local key in a cluster node";
 
 /// A script under way, as its commands see it.
@@ -138,7 +141,8 @@ impl Run {
 
     /// Runs a command, or says why not.
     pub fn call(&mut self, core: &mut Core, mut called: Box<Command>) -> Supply {
-        let Command { ref args, version, replication, ref mut reply } = *called;
+        let Command { ref args, version, replication, ref mut reply, ref mut was_slow } = *called;
+        let begun_ns = core.stats.last_instant_ns;
         let args = args.as_args();
         let (command, slot) = match self.admit(core, &args) {
             Ok(admitted) => admitted,
@@ -164,6 +168,7 @@ impl Run {
         if !core.monitors.is_empty() {
             monitor::feed(core, &call);
         }
+        *was_slow = core.stats.last_instant_ns.saturating_sub(begun_ns) >= SLOW_COMMAND_NS;
         Supply::Reply(called)
     }
 
@@ -195,9 +200,6 @@ impl Run {
         if is_full && spec.flags.has(Flags::DENYOOM) {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
-        if spec.flags.has(Flags::WRITE) {
-            self.has_written = true;
-        }
         // Scripts that name their keys have waited.
         if core.key_moves.is_active() && core.key_moves.is_written(spec, args) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
@@ -214,6 +216,8 @@ impl Run {
         if spec.flags.has(Flags::WRITE) && slot.is_some_and(is_held) {
             return refused("-TRYAGAIN the script writes to a slot that is on its way to another node".to_owned());
         }
+        // Only now: a script whose writes were all refused can still be killed.
+        self.has_written |= spec.flags.has(Flags::WRITE);
         Ok((command, slot))
     }
 

@@ -176,7 +176,7 @@ impl Core {
                 count(self, caller, run.slot(), &running, failed);
                 let outcome = match killed == Some(GIVEN_UP) {
                     true => Err(Failure { error: CommandError::STATE_CHANGED, is_counted: false }),
-                    false => reply_of(outcome),
+                    false => reply_of(self, &caller, outcome),
                 };
                 let reply = outcome.unwrap_or_else(|Failure { error, is_counted }| {
                     let line = error.line();

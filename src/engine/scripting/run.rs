@@ -3,14 +3,20 @@
 use super::Running;
 use super::call::Run;
 use super::machine::Interpreter;
+use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::resp::{Args, ArgsBuf, ReplyBuffer, RespVersion};
-use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, Supply};
+use crate::engine::execute;
+use crate::resp::{Args, ArgsBuf, ReplyBuffer};
+use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
-/// What the machine may be doing for so long before a library's code is given up (FUNCTION LOAD).
-const LOAD_LIMIT_MS: u64 = 500;
+/// How long the code of a library may run (FUNCTION LOAD).
+const LOAD_LIMIT_US: u64 = 500_000;
+/// How long a script may take to compile. Some code takes Lua's parser quadratic time, and nothing else could stop it.
+const COMPILE_LIMIT_US: u64 = 5_000_000;
+/// Both limits grow by one microsecond for so many bytes of code. The parser is about ten times as fast.
+const CODE_BYTES_PER_US: u64 = 4;
 
 /// How a script is to be run.
 pub struct Order<'a> {
@@ -30,16 +36,22 @@ pub(super) fn prepare(core: &mut Core, job: Job) -> Outcome {
         Ok(machine) => machine,
         Err(error) => return Outcome::Failed(error.line().into_owned()),
     };
-    let begun_us = now_us();
+    let (limit_us, code, timeout): (_, &[u8], &[u8]) = match &job {
+        Job::Load { code, .. } => (LOAD_LIMIT_US, code, b"FUNCTION LOAD timeout"),
+        Job::Compile { code, .. } => (COMPILE_LIMIT_US, code, b"timeout"),
+        _ => unreachable!("other jobs are not prepared"),
+    };
+    let limit_us = limit_us + code.len() as u64 / CODE_BYTES_PER_US;
+    // From the first tick on: a new machine is built before it begins its first job.
+    let mut begun_us = None;
+    let mut is_late = || now_us().saturating_sub(*begun_us.get_or_insert_with(now_us)) > limit_us;
     let obeys = core.obeys();
     let mut supply = Supply::Start(Box::new(job));
     let outcome = loop {
         supply = match machine.engine.resume(supply) {
             Demand::Done { outcome, .. } => break outcome,
             Demand::Log { level, line } => log(level, &line),
-            Demand::Tick if !obeys && now_us().saturating_sub(begun_us) > LOAD_LIMIT_MS * 1000 => {
-                Supply::Kill(b"FUNCTION LOAD timeout".to_vec())
-            }
+            Demand::Tick if !obeys && is_late() => Supply::Kill(timeout.to_vec()),
             Demand::Tick => Supply::GoOn,
             Demand::Call(_) | Demand::Check(_) => Supply::Refused(b"there are no commands here".to_vec()),
         };
@@ -85,8 +97,6 @@ impl Script {
     /// Goes on, with `supply`, until the script is done or [`now_us`] has come to `until_us`. A script that has written goes
     /// on to its end.
     pub fn go_on(&mut self, core: &mut Core, mut supply: Supply, until_us: Option<u64>) -> Came {
-        // A script is told again and again that it is killed: the first time may end only one of its coroutines.
-        let killed = if let Supply::Kill(text) = &supply { Some(text.clone()) } else { None };
         self.run.enter(core);
         let was_held = core.journal.hold();
         let came = loop {
@@ -99,7 +109,7 @@ impl Script {
                     }
                     _ => {
                         core.show_life(core.clock);
-                        killed.clone().map_or(Supply::GoOn, Supply::Kill)
+                        Supply::GoOn
                     }
                 },
                 Demand::Check(args) => self.run.check(core, &args),
@@ -133,7 +143,7 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
         Came::ToAnEnd(outcome) => {
             core.scripting.put_back(script.machine);
             script.run.end(core);
-            let mut reply = reply_of(outcome).map_err(|failure| {
+            let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
                 cx.is_error_counted = failure.is_counted;
                 failure.error
             })?;
@@ -154,11 +164,11 @@ pub(super) struct Failure {
     pub is_counted: bool,
 }
 
-/// What a script's client is answered.
+/// What a script's client is answered. If the reply exceeds the client's output limit, the client is disconnected.
 ///
 /// # Errors
 /// The error reply, whether the script has failed with it or returned it.
-pub(super) fn reply_of(outcome: Outcome) -> Result<ReplyBuffer, Failure> {
+pub(super) fn reply_of(core: &mut Core, caller: &Caller, outcome: Outcome) -> Result<ReplyBuffer, Failure> {
     match outcome {
         Outcome::Reply { reply, failed: true, is_counted } => {
             let bytes = reply.into_vec();
@@ -169,6 +179,12 @@ pub(super) fn reply_of(outcome: Outcome) -> Result<ReplyBuffer, Failure> {
         Outcome::Reply { reply, .. } => Ok(reply),
         Outcome::Failed(text) => {
             Err(Failure { error: CommandError::Text([b"ERR ", &*text].concat().into()), is_counted: false })
+        }
+        Outcome::ReplyTooLong => {
+            let error = CommandError::text_static("ERR the reply of the script is too long");
+            let has_limit = execute::reply_bytes_max(core, caller).is_some();
+            let noted = if has_limit { execute::note_cut_reply(core, caller) } else { Ok(()) };
+            Err(Failure { error: noted.err().unwrap_or(error), is_counted: false })
         }
         Outcome::Done | Outcome::Loaded(_) => unreachable!("a script that was run has a reply"),
     }
@@ -190,7 +206,7 @@ pub fn keys_count(args: &Args<'_>, count_at: usize, not_a_number: CommandError) 
     }
 }
 
-/// The version that the reply is written in.
-pub fn version(cx: &Context<'_>) -> RespVersion {
-    cx.reply.version()
+/// The version of the protocol and the output limit of the script's client.
+pub fn reply_format(cx: &Context<'_>) -> ReplyFormat {
+    ReplyFormat { version: cx.reply.version(), bytes_max: execute::reply_bytes_max(cx.core, &cx.caller) }
 }

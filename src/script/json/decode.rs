@@ -7,7 +7,7 @@ use mlua::{Lua, LuaString, Table, Value};
 
 use super::Settings;
 use super::number;
-use crate::script::native::{Failure, STACK_SLOTS};
+use crate::script::native::{Failure, Progress, STACK_SLOTS};
 
 /// The value of a whole document.
 pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Value, Failure> {
@@ -231,8 +231,10 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn document(mut self) -> Result<Value, Failure> {
+        let progress = Progress::new(self.lua);
         let mut token = self.reader.next();
         loop {
+            progress.step()?;
             let Some(mut value) = self.begin(&mut token)? else {
                 continue;
             };

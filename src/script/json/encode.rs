@@ -19,7 +19,7 @@ pub(super) fn encode(lua: &Lua, value: &Value, settings: &Settings) -> Result<Ve
         nested_len: 0,
         waiting: 0,
         used: 1,
-        visits: Visits::default(),
+        visits: Visits::new(lua),
     };
     encoder.value(value).and_then(|()| encoder.rest()).map_err(|failure| match failure {
         // mlua can refer to about as many tables as the original's stack takes.
@@ -95,6 +95,7 @@ impl Encoder<'_> {
         match open {
             Open::Array { table, len, next } => {
                 while *next <= *len {
+                    self.visits.progress.step()?;
                     if *next > 1 {
                         self.out.push(b',');
                     }
@@ -181,6 +182,7 @@ impl Encoder<'_> {
     fn array_len(&self, table: &Table) -> Result<Option<usize>, Failure> {
         let (mut last, mut items) = (0_i32, 0_i32);
         for pair in table.pairs::<Value, bool>() {
+            self.visits.progress.step()?;
             let index = match pair?.0 {
                 Value::Integer(index) => index as f64,
                 Value::Number(index) => index,

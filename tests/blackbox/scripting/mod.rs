@@ -6,4 +6,5 @@ mod effects;
 mod eval;
 mod functions;
 mod isolation;
+mod limits;
 mod places;

@@ -3,6 +3,7 @@
 //! Core 0 decides which libraries there are: it compiles a new one, and publishes all of them to every core.
 
 use bytes::Bytes;
+use hashbrown::HashSet;
 
 use super::run::prepare;
 use super::{Libraries, Library};
@@ -36,9 +37,8 @@ pub fn add(core: &mut Core, libraries: &mut Libraries, code: &[u8], replaces: bo
     let generation = core.scripting.next_generation;
     let functions = compile(core, generation, code)?;
     let others = libraries.iter().filter(|(other, _)| **other != name).flat_map(|(_, library)| &library.functions);
-    let taken = others
-        .map(|facts| &facts.name)
-        .find(|taken| functions.iter().any(|facts| facts.name.eq_ignore_ascii_case(taken)));
+    let names: HashSet<Vec<u8>> = functions.iter().map(|facts| facts.name.to_ascii_lowercase()).collect();
+    let taken = others.map(|facts| &facts.name).find(|taken| names.contains(&taken.to_ascii_lowercase()));
     if let Some(taken) = taken {
         let text = [b"Function ", taken.as_slice(), b" already exists"].concat();
         core.scripting.unload(generation);

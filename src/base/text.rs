@@ -42,9 +42,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
 /// A reason that names the encoding: damaged UTF-16, or UTF-32.
 pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
     let (pairs, rest) = bytes.as_chunks::<2>();
-    // In UTF-16 of most alphabets, the high byte of each unit is below the first white space of ASCII.
-    let is_high =
-        |byte_of: fn(&[u8; 2]) -> u8| pairs.iter().filter(|pair| byte_of(pair) < b'\t').count() > pairs.len() / 2;
+    // In UTF-16 of most alphabets, the high byte of a unit is below the first white space of ASCII. The first unit must
+    // be like that too, or the text may begin in UTF-8.
+    let is_high = |byte_of: fn(&[u8; 2]) -> u8| {
+        let is_small = |pair: &&[u8; 2]| byte_of(pair) < b'\t';
+        pairs.first().filter(is_small).is_some() && pairs.iter().filter(is_small).count() > pairs.len() / 2
+    };
     let unit_of = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(UTF32),
         [0xff, 0xfe, ..] => u16::from_le_bytes,
@@ -140,12 +143,13 @@ pub(crate) mod tests {
 
     #[test]
     fn text_that_cannot_be_decoded_is_refused_with_its_encoding() {
-        let table: [(&[u8], &str); 6] = [
+        let table: [(&[u8], &str); 7] = [
             (b"\xff\xfea\0b", DAMAGED_UTF16),
             (b"\xff\xfe\x00\xd8a\0", DAMAGED_UTF16),
             (b"\xff\xfe\0\0a\0\0\0", UTF32),
             (b"a\0\0\0b\0\0\0", HAS_NUL),
             (b"maxmemory 1gb\nh\0z\0", HAS_NUL),
+            (b"key\nm\0o\0r\0e\0", HAS_NUL),
             (b"\0\0\0\0", HAS_NUL),
         ];
         for (bytes, reason) in table {

@@ -38,8 +38,8 @@ pub struct Variable {
     pub lines: Vec<u8>,
 }
 
-/// The variables of this process, names and values. An env file with a byte order mark, or with blanks around `=`, gives
-/// names with these. They are removed.
+/// The variables of this process, names and values. An env file with a byte order mark, or with blanks around `=`,
+/// gives names with these. They are removed.
 pub fn process_variables() -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
     std::env::vars_os().map(|(name, value)| {
         let (name, value) = (name.into_vec(), value.into_vec());
@@ -90,7 +90,7 @@ impl Environment {
         let Some(password) = password_in(&folder.join(path_of(path)))? else { return Ok(()) };
         if str::from_utf8(&password).is_err() {
             self.warnings.push(format!(
-                "the encoding of the password in {PASSWORD_FILE_VARIABLE} is not UTF-8: clients must send the same bytes"
+                "the encoding of {PASSWORD_FILE_VARIABLE} is not UTF-8: clients must send the same bytes"
             ));
         }
         self.set(PASSWORD_FILE_VARIABLE, "requirepass", &quoted(&password));

@@ -57,7 +57,8 @@ pub(super) fn asks_for_password(name: &[u8], value: &[u8]) -> bool {
 }
 
 /// Decides about a node that asks for no password, although the variables `names` do
-/// ([`super::Environment::ignored_passwords`]). With `is_protected`, only its own machine can use it. Returns a warning.
+/// ([`super::Environment::ignored_passwords`]). With `is_protected`, only its own machine can use it. Returns a
+/// warning.
 ///
 /// # Errors
 /// One line: the node would be open to the network.

@@ -96,6 +96,7 @@ fn a_line_that_only_looks_right_is_refused_with_the_cause_and_without_its_passwo
         ("bind = 127.0.0.1", "equals sign"),
         ("requirepass:top.secret word", "Bad directive"),
         ("requirepass\u{a0}top.secret word", "U+00A0"),
+        ("user default on\u{a0}>secret", "U+00A0"),
         ("user default on >secret\u{a0}~* +@all", "U+00A0"),
     ];
     for (line, cause) in table {

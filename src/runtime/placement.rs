@@ -55,8 +55,8 @@ pub fn pin_to(cpu: usize) -> nix::Result<()> {
     sched_setaffinity(CALLING, &set)
 }
 
-/// Lets the calling thread use all CPUs that the process was started with. Makes no system call unless cores are pinned,
-/// because a filter may forbid that call.
+/// Lets the calling thread use all CPUs that the process was started with. Makes no system call unless cores are
+/// pinned, because a filter may forbid that call.
 pub fn unpin() {
     if let Some(cpus) = PROCESS_CPUS.get()
         && let Err(error) = sched_setaffinity(CALLING, cpus)

@@ -1,7 +1,7 @@
 //! Starts the threads that work beside the cores: for snapshots, files, links and the like.
 //!
-//! A new thread inherits the CPUs of the thread that starts it. With `server-cpulist` that is the one CPU of a core, and
-//! the new thread would compete with the core. The threads started here use all CPUs of the process instead.
+//! A new thread inherits the CPUs of the thread that starts it. With `server-cpulist` that is the one CPU of a core,
+//! and the new thread would compete with the core. The threads started here use all CPUs of the process instead.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};

@@ -1,5 +1,5 @@
-//! The node within the limits of the kernel and with the habits of OpenSSL and of other images. These test slotcore's own
-//! choices, so they do not run against redis-server.
+//! The node within the limits of the kernel and with the habits of OpenSSL and of other images. These test
+//! slotcore's own choices, so they do not run against redis-server.
 
 use std::fs;
 use std::net::TcpStream;

@@ -197,19 +197,31 @@ impl Config {
 }
 
 /// The name and the user that a line defines.
+///
+/// A no-break space or the like looks like the end of a rule and is not. It is refused in a password, and is named as
+/// the cause if the line is wrong.
 fn read_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigError> {
+    let user = parse_user(row, dialect);
+    let mut suspects =
+        row.words.iter().enumerate().filter(|(at, word)| user.is_err() || *at > 1 && word.starts_with(b">"));
+    let is_odd = |character: &char| !character.is_ascii() && is_invisible(*character);
+    match suspects.find_map(|(_, word)| String::from_utf8_lossy(word).chars().find(is_odd)) {
+        Some(odd) => Err(row.error(&format!(
+            "The line has the invisible character U+{:04X}. Replace it with a blank. If it is part of a password, give \
+             the password's SHA-256",
+            u32::from(odd)
+        ))),
+        None => user,
+    }
+}
+
+fn parse_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigError> {
     let (name, rules) = match row.words.as_slice() {
         [keyword, name, rules @ ..] if keyword.eq_ignore_ascii_case(b"user") => (name, rules),
         _ => return Err(row.error("The line should start with user keyword followed by the username")),
     };
     if !acl::is_valid_name(name) {
         return Err(row.error("Spaces not allowed in ACL usernames"));
-    }
-    if let Some(odd) = rules.iter().find_map(|rule| odd_blank_in_password(rule)) {
-        return Err(row.error(&format!(
-            "A password has the invisible character U+{:04X}. Replace it with a blank, or give the password's SHA-256",
-            u32::from(odd)
-        )));
     }
     let user = User::new(dialect).with_rules(rules, dialect).map_err(|error| {
         let place = match error.harmless_rule() {
@@ -219,12 +231,6 @@ fn read_user(row: &FileRow, dialect: Dialect) -> Result<(&[u8], User), ConfigErr
         row.error(&format!("{place}: {}", error.fault.text()))
     })?;
     Ok((name, user))
-}
-
-/// A character in a rule `>password` that looks like the end of the rule and is not, such as a no-break space.
-fn odd_blank_in_password(rule: &[u8]) -> Option<char> {
-    let password = String::from_utf8_lossy(rule.strip_prefix(b">")?);
-    password.chars().find(|character| !character.is_ascii() && is_invisible(*character))
 }
 
 /// Whether a user is on and has all commands and keys. Redis 6.0 writes no rule for channels.

@@ -9,7 +9,7 @@
 
 use hashbrown::HashSet;
 
-use super::scan::{Position, scan_table};
+use super::scan::scan_table;
 use super::table::KeyHash;
 use super::{Key, Keyspace, SnapshotEntry};
 use crate::base::clock::UnixMillis;
@@ -17,10 +17,10 @@ use crate::base::slot::{Slot, SlotSet};
 
 /// Where a walk over a slot goes on.
 #[derive(Clone, Copy, Debug)]
-pub struct SlotPlace(Position);
+pub struct SlotPlace(u64);
 
 impl SlotPlace {
-    pub const BEGIN: SlotPlace = SlotPlace(Position::START);
+    pub const BEGIN: SlotPlace = SlotPlace(0);
 }
 
 /// Keys of one slot that have changed.

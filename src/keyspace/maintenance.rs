@@ -42,7 +42,7 @@ pub(super) fn slot_of(index: usize) -> Slot {
 impl Keyspace {
     /// Visits keys from `cursor` on until `count` were visited (a bucket more at most) or the database ends, and
     /// returns where to go on, [`ScanCursor::START`] at the end. A key that is there from the first call to the last is
-    /// visited at least once, as a rule once, whatever else comes and goes. Expired keys are removed instead of
+    /// visited exactly once, whatever else comes and goes. Expired keys are removed instead of
     /// visited, and count.
     pub fn scan(
         &mut self,
@@ -77,19 +77,18 @@ impl Keyspace {
         let mut next = database.next_occupied(cursor.slot_index());
         while let Some(slot) = next {
             if left == 0 {
-                return ScanCursor::at_slot(slot);
+                return ScanCursor::at(slot, 0);
             }
             let Some(table) = database.table(slot) else {
                 break;
             };
-            let at = ScanCursor::at_slot(slot).max(cursor);
             let mut visited = 0;
-            let stopped = scan_table(table, at.position(), left, &self.hasher, &mut |entry| {
+            let stopped = scan_table(table, cursor.hash_in(slot), left, &self.hasher, &mut |entry| {
                 visited += 1;
                 visit(slot_of(slot), entry);
             });
-            if let Some(position) = stopped {
-                return ScanCursor::at(slot, position);
+            if let Some(hash) = stopped {
+                return ScanCursor::at(slot, hash);
             }
             left = left.saturating_sub(visited);
             next = database.next_occupied(slot + 1);

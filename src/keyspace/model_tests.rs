@@ -476,15 +476,21 @@ fn scan_takes_any_cursor() {
 }
 
 #[test]
-fn cursors_fit_in_a_double() {
-    let mut keyspace = keyspace(1);
-    (0..MANY / 20).for_each(|number| keyspace.write(0, Key::new(format!("k{number}").as_bytes())).set_integer(0));
-    let mut cursor = ScanCursor::START;
-    loop {
-        cursor = keyspace.scan(0, cursor, 1, &mut |_, _, _| {});
-        assert!(cursor.get() < 1 << 53);
-        if cursor == ScanCursor::START {
-            break;
+fn cursors_are_no_larger_than_the_fullest_slot_needs() {
+    let plain = |number| format!("k{number}").into_bytes();
+    for (name, keys_count) in [(plain as fn(usize) -> Vec<u8>, MANY / 20), (tagged, 100), (tagged, MANY / 6)] {
+        let mut keyspace = keyspace(1);
+        (0..keys_count).for_each(|number| keyspace.write(0, Key::new(&name(number))).set_integer(0));
+        let fullest = Slot::all().map(|slot| keyspace.slot_len(0, slot)).max().unwrap();
+        for count in [1, 10, 1000] {
+            let (mut cursor, mut seen, mut calls) = (0, 0, 0);
+            while cursor != 0 || calls == 0 {
+                cursor = keyspace.scan(0, ScanCursor::new(cursor), count, &mut |_, _, _| seen += 1).get();
+                calls += 1;
+                assert!(cursor < (4 * fullest) << 14, "{cursor} with {fullest} keys in a slot");
+            }
+            assert_eq!(seen, keys_count);
+            assert!(calls >= keys_count / (count + 4), "{calls} calls for {keys_count} keys with COUNT {count}");
         }
     }
 }

@@ -147,19 +147,6 @@ impl SlotTable {
         self.bucket(self.bucket_index(hash))
     }
 
-    /// The buckets whose keys' hashes begin with the `depth` bits `prefix`. The bucket of this prefix must be at least as
-    /// deep.
-    pub(super) fn buckets_with_prefix(&self, prefix: u64, depth: u8) -> &[Bucket] {
-        match &self.root {
-            Root::One(bucket) => std::slice::from_ref(bucket),
-            Root::Many(directory) => {
-                let span = directory.span(depth);
-                let first = prefix as usize * span;
-                &directory.buckets[first..first + span]
-            }
-        }
-    }
-
     #[inline]
     fn bucket(&self, index: usize) -> &Bucket {
         match &self.root {

@@ -33,8 +33,6 @@ const BUCKET_MAX_ENTRIES: usize = if cfg!(test) { 64 } else { bucket::MAX_ENTRIE
 const RANDOM_DRAWS_MAX: usize = 256;
 /// Buckets that stand together.
 const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
-/// Bits of the hash in a scan cursor: more than a map has bits of buckets, and few enough for a double.
-const CURSOR_BITS: u32 = 48;
 
 /// Keys and values, both any bytes; a set has empty values.
 #[derive(Clone, Debug)]
@@ -203,12 +201,13 @@ impl PackedMap {
     ///
     /// The walk is in order of the hashes read backwards, bit by bit. There a bucket is one stretch, a split one two
     /// stretches side by side: the cursor, a place in that order, means the same however many buckets there are, and all
-    /// that is in front of it has been visited.
+    /// that is in front of it has been visited. The number that is returned has the bits in the hash's own order, so it is
+    /// the index of a bucket.
     pub fn scan(&self, cursor: u64, count: usize, visit: &mut dyn FnMut(&[u8], &[u8])) -> u64 {
         if self.len == 0 {
             return 0;
         }
-        let mut place = cursor << (u64::BITS - CURSOR_BITS);
+        let mut place = cursor.reverse_bits();
         let mut visited = 0;
         loop {
             let index = self.bucket_of(place.reverse_bits());
@@ -222,7 +221,7 @@ impl PackedMap {
                 Some(next) => place = next,
             }
             if visited >= count {
-                return place >> (u64::BITS - CURSOR_BITS);
+                return place.reverse_bits();
             }
         }
     }

@@ -132,7 +132,7 @@ proptest! {
                 assert_eq!(model.get(key).map(Vec::as_slice), Some(value));
                 seen.insert(key.to_vec());
             });
-            prop_assert!(cursor < 1 << 53);
+            prop_assert!(cursor == 0 || cursor < map.buckets_count as u64);
             if cursor == 0 {
                 break;
             }

@@ -17,6 +17,7 @@ use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::config::Config;
 use crate::keyspace::{Happening, Key, Keyspace};
+use crate::persistence::aof::values::UNLINK_MOVED;
 use crate::resp::{Args, Reply};
 
 /// One call of a command that may use the whole core.
@@ -139,6 +140,12 @@ impl DataContext<'_> {
     #[inline]
     pub fn obeys(&self) -> bool {
         self.keyspace.expires_nothing
+    }
+
+    /// Whether this DEL or UNLINK has the spelling by which nodes tell each other that the keys have only moved.
+    #[inline]
+    pub fn is_spelled_as_move(&self, args: &Args<'_>) -> bool {
+        &args[0] == UNLINK_MOVED
     }
 
     /// Whether a key is removed at once if its new expiry has already passed. Not if another node decides what has

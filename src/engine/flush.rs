@@ -4,8 +4,8 @@ use super::core::{Core, Effect};
 use super::spec::CommandSpec;
 use super::tracking;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
-use crate::config::NotifyFlags;
 use crate::keyspace::Disposal;
+use crate::persistence::aof::values::UNLINK_MOVED;
 
 /// Whether this is FLUSHALL or FLUSHDB.
 pub fn drops_all_keys(spec: &CommandSpec) -> bool {
@@ -23,16 +23,15 @@ pub fn have_several_cores_keys(core: &Core) -> bool {
 }
 
 /// Drops this core's keys of slots that are another node's now, in one go as in Redis, so that nothing written since can be meant.
-/// What follows from each removal, for the log, for trackers and for listeners, follows in parts ([`tell_dropped`]), and the memory is freed
-/// behind it. The keys of all slots go as with FLUSHALL.
+/// The journal and tracking clients learn of each removal in parts ([`tell_dropped`]), and the memory is freed after that.
+/// There are no `del` events, because the keys live on at the other node. The keys of all slots go as with FLUSHALL.
 pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
     if slots.count() == SLOTS_COUNT {
         return drop_all(core);
     }
     end_dropping(core, |slot| slots.contains(slot));
-    let notes_events = core.config.notify_keyspace_events.has(NotifyFlags::GENERIC);
     // Whoever these slots are on their way to has them by now, or drops them itself.
-    let is_told = core.journal.is_kept() || notes_events || core.keyspace.notes_wanted().changed;
+    let is_told = core.journal.is_kept() || core.keyspace.notes_wanted().changed;
     let is_walked = core.keyspace.is_in_snapshot();
     for slot in slots.iter().filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect::<Vec<_>>() {
         match is_told {
@@ -66,15 +65,14 @@ pub fn end_dropping(core: &mut Core, ends: impl Fn(Slot) -> bool) {
 }
 
 fn tell_of_dropped(core: &mut Core, keys: &[Box<[u8]>]) {
-    tell_removals(core, keys, core.journal.is_kept(), Disposal::Now);
-    keys.iter().for_each(|key| core.notify(NotifyFlags::GENERIC, "del", 0, key));
+    tell_removals(core, keys, core.journal.is_kept().then_some(UNLINK_MOVED));
 }
 
-/// Tells whoever reads the journal, if they are to hear of it, and whoever has copies of them, that these keys are no more.
-pub fn tell_removals(core: &mut Core, keys: &[Box<[u8]>], is_recorded: bool, disposal: Disposal) {
+/// Tells tracking clients that these keys are gone, and records each removal as the command `recorded_as`, if there is one.
+pub fn tell_removals(core: &mut Core, keys: &[Box<[u8]>], recorded_as: Option<&[u8]>) {
     for key in keys {
-        if is_recorded {
-            core.journal.record_removal(0, key, disposal == Disposal::Background);
+        if let Some(command) = recorded_as {
+            core.journal.record(0, [command, key].into_iter());
             core.journal.close_unit();
         }
         if core.keyspace.notes_wanted().changed {

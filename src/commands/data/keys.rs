@@ -21,13 +21,21 @@ fn unlink(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> CommandResult {
+    let is_spelled_as_move = cx.is_spelled_as_move(args);
+    let has_moved = is_spelled_as_move && cx.obeys();
     let mut removed = 0;
     for name in args.iter().skip(1) {
         let key = cx.key(name);
         if cx.keyspace.remove(cx.db(), key, disposal) {
             removed += 1;
-            cx.notify(NotifyFlags::GENERIC, "del", name);
+            if !has_moved {
+                cx.notify(NotifyFlags::GENERIC, "del", name);
+            }
         }
+    }
+    if is_spelled_as_move && !has_moved && removed > 0 {
+        // A client has deleted the keys, which replicas must announce.
+        cx.journal_with(args, &[(0, b"UNLINK")]);
     }
     cx.reply.integer(removed);
     Ok(())

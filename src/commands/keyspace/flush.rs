@@ -65,6 +65,7 @@ fn flush_own_slots(core: &mut Core, disposal: Disposal) {
     let hidden = core.migration.hidden.clone();
     let is_shown = |slot: &Slot| hidden.as_ref().is_none_or(|hidden| !hidden.contains(*slot));
     let is_recorded = core.journal.is_on();
+    let command: &[u8] = if disposal == Disposal::Background { b"UNLINK" } else { b"DEL" };
     let is_told = is_recorded || core.keyspace.notes_wanted().changed;
     for slot in Slot::all().filter(is_shown) {
         if core.keyspace.slot_len(0, slot) == 0 {
@@ -73,7 +74,7 @@ fn flush_own_slots(core: &mut Core, disposal: Disposal) {
         let keys = if is_told { core.keyspace.slot_keys(0, slot) } else { Vec::new() };
         core.keyspace.flush_slot(0, slot, disposal);
         core.settle();
-        tell_removals(core, &keys, is_recorded, disposal);
+        tell_removals(core, &keys, is_recorded.then_some(command));
     }
     if disposal == Disposal::Now {
         core.effects.push(Effect::PurgeMemory);

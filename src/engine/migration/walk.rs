@@ -275,7 +275,7 @@ mod tests {
         for words in commands(bytes) {
             assert_eq!(words[1], KEY);
             match words[0] {
-                "UNLINK" => hash.clear(),
+                "UNLINK" | "UnLinK" => hash.clear(),
                 "PERSIST" => {}
                 "HSET" => words[2..].chunks(2).for_each(|pair| _ = hash.insert(pair[0].to_owned(), pair[1].to_owned())),
                 "HDEL" => words[2..].iter().for_each(|field| _ = hash.remove(*field)),
@@ -346,7 +346,7 @@ mod tests {
         for words in commands(bytes) {
             let count = || words[2].parse::<usize>().expect("a number");
             match words[0] {
-                "UNLINK" => list.clear(),
+                "UNLINK" | "UnLinK" => list.clear(),
                 "PERSIST" => {}
                 "RPUSH" => list.extend(words[2..].iter().map(|word| word.to_string())),
                 "LPUSH" => words[2..].iter().for_each(|word| list.push_front(word.to_string())),

@@ -14,6 +14,10 @@ use crate::persistence::rdb::Encoder;
 use crate::persistence::rdb::payload::{self, Partial};
 use crate::resp::{write_head, write_request, write_word};
 
+/// The spelling of UNLINK for a key that is removed because it moves between nodes. Every server runs it as UNLINK. A
+/// slotcore node that gets it from another node sends no `del` event, because the key lives on.
+pub const UNLINK_MOVED: &[u8] = b"UnLinK";
+
 /// Elements of one command.
 const ELEMENTS_MAX: usize = 64;
 /// Elements of one command for a list.
@@ -107,7 +111,7 @@ impl ValueWriter {
 
     /// Begins with a large value. [`ValueWriter::go_on`] follows until there is no more.
     pub fn begin(key: &[u8], out: &mut Vec<u8>) -> Piece {
-        ValueWriter::removal(key, out);
+        write_request(out, [UNLINK_MOVED, key].into_iter());
         Piece { place: 0, last: None, payload: None }
     }
 

@@ -12,7 +12,7 @@ const MANY: i64 = 250_000;
 /// Two nodes, the first with files, a replica and many keys in the slot of `{06S}`, which is 0.
 fn nodes_with_a_full_slot(keys: i64) -> [Server; 3] {
     let source = patient_node(&["--appendonly", "yes", "--notify-keyspace-events", "Eg"]);
-    let (target, replica) = (patient_node(&[]), patient_node(&[]));
+    let (target, replica) = (patient_node(&[]), patient_node(&["--notify-keyspace-events", "Eg"]));
     join(&[&source, &target]);
     meet(&source, &[&replica]);
     replicate(&[&source, &target, &replica], &replica, &source);
@@ -37,14 +37,17 @@ fn subscriber(server: &Server) -> Client {
 #[test]
 fn keys_of_a_slot_that_was_given_away_are_gone_everywhere() {
     let [mut source, target, replica] = nodes_with_a_full_slot(KEYS);
-    let mut subscriber = subscriber(&source);
+    let subscribers = [&source, &replica].map(subscriber);
     assert_eq!(moves(&source, &target, 0, 0), "success");
     // All at once here; the replica hears of each.
     assert!(holds_within(LIMIT, || source.connect().must("DBSIZE").integer() <= 1));
     assert_eq!(source.connect().must("DBSIZE").integer(), 1);
     assert!(holds_within(LIMIT, || replica.connect().must("DBSIZE").integer() == 1));
-    let names: std::collections::HashSet<String> = (0..KEYS).map(|_| subscriber.read().items()[2].text()).collect();
-    assert_eq!(names.len() as i64, KEYS, "each is told once");
+    // The first event is that of a real deletion, however the client spells it.
+    source.connect().pipeline(&["SET {bar}deleted v", "UnLinK {bar}deleted"]);
+    for mut subscriber in subscribers {
+        assert_eq!(subscriber.read().items()[2].text(), "{bar}deleted");
+    }
     assert_eq!(target.connect().must("DBSIZE").integer(), KEYS);
     source.restart();
     wait_until_loaded(&source);

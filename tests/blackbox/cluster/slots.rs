@@ -14,7 +14,7 @@ fn take_slot(taker: &Server, slot: u16) {
 }
 
 #[test]
-fn keys_of_a_slot_that_is_lost_are_deleted_and_everybody_hears_of_it() {
+fn keys_of_a_slot_that_is_lost_are_removed_without_del_events() {
     let ours = node(Kind::Slotcore, &["--appendonly", "yes", "--notify-keyspace-events", "EA"]);
     let peer = node(Kind::Redis, &[]);
     join(&[&ours, &peer]);
@@ -28,10 +28,9 @@ fn keys_of_a_slot_that_is_lost_are_deleted_and_everybody_hears_of_it() {
     listener.must("SUBSCRIBE __keyevent@0__:del");
     let slot = client.must("CLUSTER KEYSLOT {bar}").integer();
     take_slot(&peer, slot as u16);
-    let mut deleted: Vec<String> = (0..3).map(|_| listener.read().items()[2].text()).collect();
-    deleted.sort();
-    assert_eq!(deleted, ["{bar}0", "{bar}1", "{bar}2"]);
-    assert_eq!(client.must("DBSIZE").integer(), 1);
+    assert!(holds_within(LIMIT, || client.must("DBSIZE").integer() == 1));
+    client.pipeline(&["SET {b}deleted v", "DEL {b}deleted"]);
+    assert_eq!(listener.read().items()[2].text(), "{b}deleted");
     assert!(client.line("GET {bar}0").to_string().starts_with("-MOVED"));
     watcher.must("MULTI");
     watcher.must("PING");

@@ -361,11 +361,27 @@ pub fn serve(core: &mut Core) {
         for index in waiting {
             let Some(waiter) = core.blocked.waiters.get(index) else { continue };
             let kind = core.keyspace.glance(place.0, Key::new(&place.1)).map(|value| value.kind());
-            if kind == Some(waiter.wait.kind) || waiter.wait.or_removed && kind != Some(waiter.wait.kind) {
+            if let Some(redirection) = redirection(core, waiter, kind.is_none()) {
+                refuse(core, index, &redirection);
+            } else if kind == Some(waiter.wait.kind) || waiter.wait.or_removed {
                 serve_one(core, index, &place);
             }
         }
     }
+}
+
+/// Returns the error that sends a waiter after its keys, if they have moved to another node since it began to wait.
+/// `is_key_gone` tells of the key that has just changed.
+fn redirection(core: &Core, waiter: &Waiter, is_key_gone: bool) -> Option<CommandError> {
+    // XREADGROUP needs all its keys. The other commands can wait while any of their keys is here.
+    let needs_all_keys = waiter.wait.or_removed;
+    let slot = waiter.slot.filter(|_| core.cluster.enabled && (is_key_gone || needs_all_keys))?;
+    if core.cluster.is_settled_here(slot) {
+        return None;
+    }
+    let args = waiter.args.as_args();
+    let error = routing::judge_call(core, &waiter.caller, Some(slot), waiter.command.spec(), &args).err()?;
+    (needs_all_keys || matches!(error, CommandError::Ask { .. } | CommandError::Moved { .. })).then_some(error)
 }
 
 /// Runs the waiter's request again, because the key at `place` is ready.

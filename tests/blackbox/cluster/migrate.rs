@@ -9,7 +9,7 @@ use super::moving::tags;
 use super::nodes::{LIMIT, id_of, is_primary, join, meet, node, patient_node, replicate};
 use crate::migrate::target::Target;
 use crate::support::client::{encode, split_line};
-use crate::support::{Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, holds_within};
 
 /// Two nodes of which the first serves the slot of `{06S}`, which is slot 0.
 fn pair(source: Kind, target: Kind) -> (Server, Server) {
@@ -197,4 +197,65 @@ fn writes_of_a_failed_import_do_not_run_when_the_key_has_arrived() {
     link.send("+OK\r\n+OK\r\n");
     assert!(mover.read().to_string().starts_with("-IOERR"), "the slot's new owner has the key, too");
     assert_eq!(client.must("CLUSTER COUNTKEYSINSLOT 0").integer(), 0);
+}
+
+/// Sends a blocking command, and returns its connection once the node has it waiting.
+fn blocked(server: &Server, line: &str) -> Client {
+    let (mut client, mut observer) = (server.connect(), server.connect());
+    let before = observer.info_number("blocked_clients");
+    client.send(&encode(&split_line(line)));
+    assert!(holds_within(LIMIT, || observer.info_number("blocked_clients") == before + 1), "{line}");
+    client
+}
+
+#[test]
+fn clients_that_wait_for_a_stream_are_sent_after_it() {
+    let (here, there) = pair(Kind::Slotcore, Kind::Slotcore);
+    let mut client = here.connect();
+    ["a", "b", "deleted"].iter().for_each(|name| _ = client.must(&format!("XGROUP CREATE {{06S}}{name} g $ MKSTREAM")));
+    let [mut consumer, mut reader, mut consumer_of_two, mut reader_of_two, mut of_deleted, mut popper] = [
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS {06S}a >",
+        "XREAD BLOCK 0 STREAMS {06S}a $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS {06S}a {06S}b > >",
+        "XREAD BLOCK 0 STREAMS {06S}a {06S}b $ $",
+        "XREADGROUP GROUP g c BLOCK 0 STREAMS {06S}deleted >",
+        "BLPOP {06S}list 0",
+    ]
+    .map(|line| blocked(&here, line));
+    client.must("DEL {06S}deleted");
+    assert!(of_deleted.read().to_string().starts_with("-NOGROUP"));
+    open(&here, &there);
+    let ask = format!("-ASK 0 127.0.0.1:{}", there.port);
+    client.must(&format!("MIGRATE 127.0.0.1 {} {{06S}}a 0 5000", there.port));
+    assert_eq!([consumer.read().to_string(), reader.read().to_string()], [ask.as_str(); 2]);
+    assert!(consumer_of_two.read().to_string().starts_with("-TRYAGAIN"));
+    client.must(&format!("MIGRATE 127.0.0.1 {} {{06S}}b 0 5000", there.port));
+    assert_eq!(reader_of_two.read().to_string(), ask);
+    [&there, &here]
+        .iter()
+        .for_each(|node| _ = node.connect().must(&format!("CLUSTER SETSLOT 0 NODE {}", id_of(&there))));
+    assert_eq!(popper.read().to_string(), format!("-MOVED 0 127.0.0.1:{}", there.port));
+}
+
+#[test]
+fn clients_that_wait_in_a_slot_are_sent_after_it_when_it_migrates_or_is_taken() {
+    for is_taken in [false, true] {
+        let (here, there) = pair(Kind::Slotcore, Kind::Slotcore);
+        here.connect().must("XGROUP CREATE {06S}s g $ MKSTREAM");
+        let waiters = [
+            "XREADGROUP GROUP g c BLOCK 0 STREAMS {06S}s >",
+            "XREAD BLOCK 0 STREAMS {06S}s $",
+            "BLMOVE {06S}from {06S}to LEFT LEFT 0",
+            "BZPOPMIN {06S}z 0",
+        ]
+        .map(|line| blocked(&here, line));
+        if is_taken {
+            there.connect().pipeline(&[&format!("CLUSTER SETSLOT 0 NODE {}", id_of(&there)), "CLUSTER BUMPEPOCH"]);
+        } else {
+            assert_eq!(moves(&here, &there, 0, 0), "success");
+        }
+        for mut waiter in waiters {
+            assert_eq!(waiter.read().to_string(), format!("-MOVED 0 127.0.0.1:{}", there.port));
+        }
+    }
 }

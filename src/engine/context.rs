@@ -142,6 +142,15 @@ impl DataContext<'_> {
         self.keyspace.expires_nothing
     }
 
+    /// The most bytes that a command may make a string grow to. A replayed command has passed the `proto-max-bulk-len` of
+    /// its own time and node, so only a limit against damaged input applies to it.
+    #[inline]
+    pub fn string_bytes_max(&self) -> u64 {
+        const REPLAYED_BYTES_MAX: u64 = 4 << 30;
+        let limit = self.config.proto_max_bulk_len;
+        if self.obeys() { limit.max(REPLAYED_BYTES_MAX) } else { limit }
+    }
+
     /// Whether this DEL or UNLINK has the spelling by which nodes tell each other that the keys have only moved.
     #[inline]
     pub fn is_spelled_as_move(&self, args: &Args<'_>) -> bool {

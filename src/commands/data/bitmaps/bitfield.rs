@@ -18,7 +18,7 @@ use crate::resp::{Args, Reply};
 /// BITFIELD key [GET encoding offset | [OVERFLOW <WRAP | SAT | FAIL>] <SET encoding offset value | INCRBY encoding offset
 /// increment> ...]: one number for each operation, null for one that failed on overflow.
 fn bitfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let steps = parse(args, cx.config.proto_max_bulk_len)?;
+    let steps = parse(args, cx.string_bytes_max())?;
     match steps.iter().filter_map(Step::last_written_bit).max() {
         None => read(cx, args, &steps),
         Some(last) => write(cx, args, &steps, last),
@@ -27,7 +27,7 @@ fn bitfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// BITFIELD_RO key [GET encoding offset ...].
 fn bitfield_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let steps = parse(args, cx.config.proto_max_bulk_len)?;
+    let steps = parse(args, cx.string_bytes_max())?;
     if steps.iter().any(|step| step.last_written_bit().is_some()) {
         return Err(CommandError::text_static("ERR BITFIELD_RO only supports the GET subcommand"));
     }

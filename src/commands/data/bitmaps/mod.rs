@@ -34,7 +34,7 @@ pub(super) const BAD_OFFSET: CommandError =
 
 /// SETBIT key offset value: the bit that was there. The string grows as needed.
 fn setbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let offset = bit_offset(&args[2], cx.config.proto_max_bulk_len)?;
+    let offset = bit_offset(&args[2], cx.string_bytes_max())?;
     let bit = match parse_i64(&args[3]) {
         Some(bit @ (0 | 1)) => bit as u64,
         _ => return Err(CommandError::text_static("ERR bit is not an integer or out of range")),
@@ -70,7 +70,7 @@ pub(super) fn grow(bytes: &mut Vec<u8>, last: u64) -> bool {
 
 /// GETBIT key offset: 0 past the end.
 fn getbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let offset = bit_offset(&args[2], cx.config.proto_max_bulk_len)?;
+    let offset = bit_offset(&args[2], cx.string_bytes_max())?;
     let key = cx.key(&args[1]);
     let bit = match cx.keyspace.read(cx.db(), key) {
         Some(value) => bits::field(string(value)?.as_bytes(&mut Digits::new()), offset, 1),

@@ -74,6 +74,14 @@ impl Texts {
         let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
         &self.bytes[start..self.ends[index]]
     }
+
+    fn sorted(&self) -> Texts {
+        let mut all: Vec<&[u8]> = (0..self.len()).map(|index| self.get(index)).collect();
+        all.sort_unstable();
+        let mut sorted = Texts::default();
+        all.into_iter().for_each(|text| sorted.push(text));
+        sorted
+    }
 }
 
 /// Copies the elements out: all of them, or those that are wanted where the order of the key stays. Also says at which
@@ -120,6 +128,10 @@ fn gather(
                 (options.unsorted, options.alpha, options.by) = (false, true, None);
             }
             set.iter().for_each(|member| texts.push(member.as_bytes(&mut digits)));
+            // Members with equal texts as weights stay in the order in which they come.
+            if options.store_at.is_some() && options.alpha && options.by.is_some() {
+                texts = texts.sorted();
+            }
             let wanted = options.range(texts.len());
             return Ok((texts, wanted));
         }

@@ -12,6 +12,7 @@ use crate::resp::Args;
 /// APPEND key value: the new length.
 fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
+    let bytes_max = cx.string_bytes_max();
     let mut entry = cx.keyspace.write(cx.db(), key);
     let length = match entry.value() {
         None => {
@@ -20,7 +21,7 @@ fn append(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         Some(value) => {
             let before = string(value)?.len();
-            check_length(before, args[2].len(), cx.config.proto_max_bulk_len)?;
+            check_length(before, args[2].len(), bytes_max)?;
             entry.append(&args[2])
         }
     };
@@ -75,12 +76,13 @@ fn setrange(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let offset =
         usize::try_from(integer(&args[2])?).map_err(|_| CommandError::text_static("ERR offset is out of range"))?;
     let key = cx.key(&args[1]);
+    let bytes_max = cx.string_bytes_max();
     let mut entry = cx.keyspace.write(cx.db(), key);
     let before = entry.value().map_or(Ok(0), |value| string(value).map(|value| value.len()))?;
     let length = if args[3].is_empty() {
         before
     } else {
-        check_length(offset, args[3].len(), cx.config.proto_max_bulk_len)?;
+        check_length(offset, args[3].len(), bytes_max)?;
         entry.overwrite(offset, &args[3])
     };
     cx.reply.integer(length as i64);

@@ -180,16 +180,20 @@ impl Group {
         Some(consumer.pending.len())
     }
 
-    /// Notes that the group has read on to `id`, if that is news, and keeps count of what it has read.
+    /// Moves the group to `id`, the next entry that it reads, and counts the entries up to there. Does nothing if the group
+    /// is past `id`.
     pub fn advance(&mut self, log: &Log, id: StreamId) {
         if id <= self.last_id {
             return;
         }
-        match self.entries_read {
-            Some(read) if !log.has_gaps_from(id) => self.entries_read = Some(read.wrapping_add(1)),
-            _ if log.entries_added() > 0 => self.entries_read = log.entries_added_up_to(id),
-            _ => {}
-        }
+        let has_missed_none = self.last_id >= log.first_id() && !log.has_gaps_from(self.last_id);
+        let read = match self.entries_read {
+            Some(read) if has_missed_none => read.checked_add(1),
+            _ if log.entries_added() > 0 => log.entries_added_up_to(id),
+            unchanged => unchanged,
+        };
+        // Clients can set counters that overflow. XGROUP SETID could not tell a replica of a negative count.
+        self.entries_read = read.filter(|read| *read >= 0);
         self.last_id = id;
     }
 

@@ -131,7 +131,7 @@ impl Log {
     /// # Errors
     /// `Damaged`: the listpack is no node, or there is one of this id.
     pub fn take_node(&mut self, id: StreamId, listpack: Listpack) -> Result<(), Damaged> {
-        let node = Node::from_listpack(listpack)?;
+        let (id, node) = Node::from_listpack(listpack)?.with_id_before_entries(id);
         self.length = self.length.checked_add(node.live()).ok_or(Damaged)?;
         if self.nodes.insert(id, node) { Ok(()) } else { Err(Damaged) }
     }
@@ -211,7 +211,9 @@ impl Log {
     /// Cuts off the front; how many entries went.
     pub fn trim(&mut self, trim: &Trim) -> u64 {
         let mut removed = 0u64;
-        while let Some((base, first)) = self.nodes.first_mut() {
+        loop {
+            let second_id = self.nodes.iter().nth(1).map(|(id, _)| id);
+            let Some((base, first)) = self.nodes.first_mut() else { break };
             let live = first.live();
             if matches!(trim.to, Threshold::Length(keep) if self.length <= keep) {
                 break;
@@ -221,7 +223,10 @@ impl Log {
             }
             let goes_whole = match trim.to {
                 Threshold::Length(keep) => self.length.saturating_sub(live) >= keep,
-                Threshold::Id(keep) => first.last_id(base).unwrap_or_default() < keep,
+                // After XSETID, a node may end with a deleted entry whose id is greater than those of the next node.
+                Threshold::Id(keep) => {
+                    second_id.is_some_and(|id| id <= keep) || first.last_id(base).unwrap_or_default() < keep
+                }
             };
             if goes_whole {
                 self.nodes.remove_first();
@@ -274,22 +279,31 @@ impl Log {
         self.range_back(StreamId::MIN, StreamId::MAX).next().map(|entry| entry.id())
     }
 
-    /// Sets what XSETID does; `None` leaves as it is.
+    /// Whether a node with entries, or one of the entries, has a greater id than `id`.
+    pub fn has_entries_after(&self, id: StreamId) -> bool {
+        self.last_live_id().is_some_and(|last| last > id)
+            || self.nodes.iter().any(|(base, node)| base > id && node.live() > 0)
+    }
+
+    /// Sets what XSETID does; `None` leaves as it is. No entry may have a greater id than `last_id`.
     pub fn set_ids(&mut self, last_id: StreamId, entries_added: Option<u64>, max_deleted_id: Option<StreamId>) {
+        // Trimming can leave a node that has only deleted entries. New entries must not get into a node with a greater id.
+        while self.nodes.last_mut().is_some_and(|(base, node)| base > last_id && node.live() == 0) {
+            self.nodes.pop_last();
+        }
         self.last_id = last_id;
         self.entries_added = entries_added.unwrap_or(self.entries_added);
         self.max_deleted_id = max_deleted_id.unwrap_or(self.max_deleted_id);
     }
 
-    /// Was an entry from `start` on deleted by name, as far as is known? Then entries behind `start` cannot be counted by
-    /// subtraction.
+    /// Whether XDEL has deleted an entry with the id `start` or a greater one. The entries after `start` cannot be counted
+    /// by subtraction then.
     pub fn has_gaps_from(&self, start: StreamId) -> bool {
-        let any = self.length > 0 && !self.max_deleted_id.is_zero();
-        any && self.first_id <= self.max_deleted_id && start <= self.max_deleted_id
+        self.length > 0 && !self.max_deleted_id.is_zero() && start <= self.max_deleted_id
     }
 
-    /// How many entries were added up to `id`, where that follows from the counters: at either end of the stream, and
-    /// nowhere when entries were deleted from its middle.
+    /// How many entries were added up to `id`. The counters tell that only at both ends of the stream, and at its front only
+    /// if XDEL has deleted nothing after `id`. The rules are those of Valkey 9.1.
     pub fn entries_added_up_to(&self, id: StreamId) -> Option<i64> {
         let added = self.entries_added.cast_signed();
         if added == 0 {
@@ -298,7 +312,7 @@ impl Log {
         if (self.length == 0 && id <= self.last_id) || id == self.last_id {
             return Some(added);
         }
-        if id > self.last_id {
+        if id > self.last_id || (!id.is_zero() && id < self.max_deleted_id) {
             return None;
         }
         if self.max_deleted_id.is_zero() || self.max_deleted_id < self.first_id {

@@ -81,6 +81,27 @@ impl Node {
         if node.is_sound() { Ok(node) } else { Err(Damaged) }
     }
 
+    /// Returns the node, whose id is `base`, with an id that is not greater than that of its first entry. Searches rely on
+    /// that. Redis and earlier releases break this rule if XSETID sets the last id back and XADD follows.
+    pub fn with_id_before_entries(self, base: StreamId) -> (StreamId, Node) {
+        let first = self.forward(base).find(Head::is_live).map(|head| head.id);
+        let (Some(first), Some(header)) = (first.filter(|first| *first < base), self.header()) else {
+            return (base, self);
+        };
+        let elements = |from: At, count: u64| self.listpack.iter_from(from).take(count as usize).map(Needle::from);
+        let mut listpack = Listpack::new();
+        // The two counts, the number of names, the names, and a zero.
+        listpack.push_back_all(self.listpack.iter().take(header.names_count as usize + 4).map(Needle::from));
+        for head in self.forward(base) {
+            let (ms, seq) = head.id.relative_to(first);
+            listpack.push_back_all(elements(head.flags, 1).chain([ms, seq].map(Needle::from_integer)));
+            let own_count = head.has_own_names.then_some(Needle::from_integer(head.fields_count as i64));
+            // The count at the entry's end follows its body.
+            listpack.push_back_all(own_count.into_iter().chain(elements(head.body, head.body_elements() + 1)));
+        }
+        (first, Node { listpack })
+    }
+
     pub fn listpack(&self) -> &Listpack {
         &self.listpack
     }
@@ -151,7 +172,7 @@ impl Node {
         let Some(header) = self.header() else { return 0 };
         let mut at = self.listpack.next(header.end);
         while let Some(head) = at.and_then(|at| self.head(at, base, &header)) {
-            if !goes(head.id, removed) {
+            if head.is_live() && !goes(head.id, removed) {
                 break;
             }
             at = self.behind(&head);

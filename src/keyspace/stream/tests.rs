@@ -146,6 +146,52 @@ fn reads_are_counted_until_a_deletion_ahead_makes_that_impossible() {
 }
 
 #[test]
+fn entries_that_were_trimmed_or_deleted_before_a_group_read_them_count_as_read() {
+    let (mut trimmed, mut deleted) = (counting(5), counting(5));
+    trimmed.trim(&Trim { to: Threshold::Length(1), whole_nodes: false, limit: 0 });
+    deleted.delete([2, 3, 4].map(|ms| id(ms, 0)).into_iter());
+    for log in [trimmed, deleted] {
+        let mut group = Group::new(id(1, 0), Some(1));
+        group.advance(&log, id(5, 0));
+        assert_eq!((group.entries_read, group.lag(&log)), (Some(5), Some(0)));
+    }
+}
+
+/// A log whose only node, `5-0`, has two deleted entries.
+fn emptied() -> Log {
+    let mut log = Log::default();
+    [5, 9].into_iter().for_each(|ms| append(&mut log, id(ms, 0), &["f", "v"], UNLIMITED));
+    log.delete([id(9, 0)].into_iter());
+    log.trim(&Trim { to: Threshold::Id(id(7, 0)), whole_nodes: false, limit: 0 });
+    assert_eq!((log.len(), log.nodes_count()), (0, 1));
+    log
+}
+
+#[test]
+fn entries_are_found_and_trimmed_after_the_last_id_was_set_back() {
+    for (last, limits) in [(2, UNLIMITED), (4, NodeLimits { bytes: 0, entries: 2 }), (5, UNLIMITED)] {
+        let mut log = emptied();
+        log.set_ids(id(last, 0), None, None);
+        (last + 1..=last + 3).for_each(|ms| append(&mut log, id(ms, 0), &["f", "v"], limits));
+        assert!((last + 1..=last + 3).all(|ms| log.get(id(ms, 0)).is_some()), "{last}");
+        log.trim(&Trim { to: Threshold::Id(id(last + 3, 0)), whole_nodes: false, limit: 0 });
+        assert_eq!(all_ids(&log), [last + 3]);
+    }
+}
+
+#[test]
+fn a_stored_node_with_entries_before_its_id_is_loaded_whole() {
+    let mut node = Node::from_listpack(emptied().nodes().next().unwrap().1.clone()).unwrap();
+    node.append(id(5, 0), id(3, 1), [&b"f"[..], b"same"].into_iter());
+    node.append(id(5, 0), id(4, 0), [&b"g"[..], b"own", b"h", b"7"].into_iter());
+    let log = Log::from_nodes([(id(5, 0), node.listpack().clone())]).unwrap();
+    assert!(!log.has_entries_after(id(4, 0)));
+    assert!(Node::from_listpack(log.nodes().next().unwrap().1.clone()).is_ok());
+    let words = |id| shown(log.get(id).unwrap()).1.join(&b' ');
+    assert_eq!((words(id(3, 1)), words(id(4, 0))), (b"f same".to_vec(), b"g own h 7".to_vec()));
+}
+
+#[test]
 fn a_pending_entry_has_one_consumer_and_goes_with_it() {
     let mut group = Group::new(StreamId::MIN, None);
     let (ann, created) = group.consumer_or_new(b"ann", 10);

@@ -17,14 +17,25 @@ pub struct Mixed {
 
 impl Mixed {
     pub fn new(connections: usize) -> Self {
+        Self::for_mode(connections, false)
+    }
+
+    /// With `cluster`, the keys of a request mostly share a slot.
+    pub fn for_mode(connections: usize, cluster: bool) -> Self {
         let seed = seed();
-        let generator = Generator::new(seed, false);
+        let generator = Generator::new(seed, cluster);
         Self { seed, generator, connections, ahead: VecDeque::new(), in_phase: 0 }
     }
 
     /// What repeats the run.
     pub fn seed(&self) -> u64 {
         self.seed
+    }
+
+    /// A request from one of these templates (see `generate`).
+    pub fn one_of(&mut self, templates: &[&str]) -> Vec<Vec<u8>> {
+        let template = self.generator.random().pick(templates);
+        self.generator.line(template).args
     }
 
     /// The next batch, and the connection that it goes over.

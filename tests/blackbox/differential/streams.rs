@@ -42,7 +42,7 @@ pub const ROWS: &[Row] = &[
     (5, "XAUTOCLAIM <stream> <group> <consumer> <idle> <end> [COUNT <few>|JUSTID]", Exact),
     (3, "XINFO STREAM <stream>", StreamTimes),
     (3, "XINFO STREAM <stream> {FULL|FULL COUNT <few>|FULL COUNT|<word>}", StreamTimes),
-    (2, "XINFO GROUPS <stream>", Exact),
+    (2, "XINFO GROUPS <stream>", StreamTimes),
     (2, "XINFO CONSUMERS <stream> <group>", StreamTimes),
     (1, "XINFO {<word>|STREAM|GROUPS}", Exact),
     (1, "{XGROUP|XINFO} HELP", SameType),
@@ -147,8 +147,10 @@ pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
     keys.iter().map(create).collect()
 }
 
-/// Fields of XINFO that are left out: times, what 7.0 does not tell, and how a radix tree has split.
-const OWN_FIELDS: &[&[u8]] = &[b"idle", b"inactive", b"seen-time", b"active-time", b"radix-tree-nodes"];
+/// Fields of XINFO that are left out: times, what 7.0 does not tell, and how a radix tree has split. Also what
+/// 7.0 counts wrongly after XDEL and XTRIM, which `journal::groups` compares with Valkey.
+const OWN_FIELDS: &[&[u8]] =
+    &[b"idle", b"inactive", b"seen-time", b"active-time", b"radix-tree-nodes", b"entries-read", b"lag"];
 
 /// The reply without times: those under a name, and those in the rows of pending entries.
 pub fn without_times(value: &Value) -> Value {

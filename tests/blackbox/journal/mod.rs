@@ -5,7 +5,9 @@
 //! data again.
 
 mod cases;
+mod groups;
 mod replay;
+mod restarts;
 
 use std::time::Duration;
 
@@ -79,6 +81,7 @@ fn compare(cases: &[Case]) {
             Some((journal, reason)) => (lines(journal), reason),
             None => (their, "redis-server"),
         };
+        let our = if case.unlike.is_some() { our } else { without_entries_read(our) };
         if !same(&our, &expected, case.draws) {
             let (our, expected) = (all_shown(&our), all_shown(&expected));
             differences.push(format!("--- {}\nslotcore:\n{our}\nexpected ({reason}):\n{expected}", case.name));
@@ -138,6 +141,22 @@ fn run(server: &Server, case: &Case) {
         let is_blocked = || server.connect().info_number("blocked_clients") == waiting;
         assert!(holds_within(WAIT_LIMIT, is_blocked), "{}: {step} does not wait", case.name);
     }
+}
+
+/// Removes the XGROUP SETID that follows the claims of a group that has moved, which redis-server 7.0 does not record.
+fn without_entries_read(commands: Vec<Words>) -> Vec<Words> {
+    let is = |words: &Words, name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+    let mut kept: Vec<Words> = Vec::new();
+    for words in commands {
+        match kept.as_slice() {
+            [.., claim] if is(claim, "XCLAIM") && is(&words, "XGROUP") && words.get(4) == claim.last() => {}
+            [.., multi, claim] if is(multi, "MULTI") && is(claim, "XCLAIM") && is(&words, "EXEC") => {
+                kept.remove(kept.len() - 2);
+            }
+            _ => kept.push(words),
+        }
+    }
+    kept
 }
 
 fn lines(text: &str) -> Vec<Words> {

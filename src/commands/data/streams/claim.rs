@@ -9,7 +9,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group as Family, Keys, Run};
-use crate::keyspace::stream::{Entry, Group, Pending, Stream, StreamId};
+use crate::keyspace::stream::{Entry, Group, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, Reply};
 
 /// XCLAIM key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-ms] [RETRYCOUNT count] [FORCE] [JUSTID]
@@ -19,7 +19,7 @@ fn xclaim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> CommandResult {
-    let journals = cx.journals();
+    let (journals, is_replayed) = (cx.journals(), cx.obeys());
     let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
@@ -29,10 +29,15 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
     let Stream { log, groups } = stream.ok_or_else(missing)?;
     let group = groups.get_mut(&args[2]).ok_or_else(missing)?;
     let min_idle_ms = min_idle_ms(&args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
-    let options = ClaimOptions::parse(args, now_ms)?;
+    let options = ClaimOptions::parse(args, now_ms, is_replayed)?;
 
     // A last id counts as a change of its own only where no change of an entry tells of it.
-    let mut lone_last_id = options.last_id > group.last_id;
+    let has_moved = options.last_id > group.last_id;
+    let mut lone_last_id = has_moved;
+    if is_replayed && options.force && is_next_entry(log, group, options.last_id) {
+        // This is how Redis 7 and earlier releases record XREADGROUP. They do not record the number of entries read.
+        group.advance(log, options.last_id);
+    }
     group.last_id = group.last_id.max(options.last_id);
     let (consumer, is_created) = group.consumer_or_new(&args[3], now_ms);
     group.consumer_mut(consumer).seen_ms = now_ms;
@@ -69,7 +74,7 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
     }
     cx.reply.finish(array, replied);
     changes += u64::from(lone_last_id);
-    if lone_last_id {
+    if has_moved {
         recorded.place_of(group);
     }
     if changes > 0 {
@@ -80,6 +85,12 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
     }
     recorded.record(cx, &args[1], &args[2]);
     Ok(())
+}
+
+/// Whether `id` is the entry that XREADGROUP would deliver next to the group.
+fn is_next_entry(log: &Log, group: &Group, id: StreamId) -> bool {
+    let next = group.last_id.next().and_then(|start| log.range(start, id).next());
+    next.is_some_and(|entry| entry.id() == id)
 }
 
 /// What stands behind the ids of XCLAIM.
@@ -93,7 +104,8 @@ struct ClaimOptions {
 }
 
 impl ClaimOptions {
-    fn parse(args: &Args<'_>, now_ms: i64) -> Result<ClaimOptions, CommandError> {
+    /// A negative RETRYCOUNT is ignored unless the command `is_replayed`: then it is a count that has overflowed.
+    fn parse(args: &Args<'_>, now_ms: i64, is_replayed: bool) -> Result<ClaimOptions, CommandError> {
         let ids_count = args.iter().skip(5).take_while(|id| ids::strict(id, 0).is_ok()).count();
         let mut options = ClaimOptions {
             ids_count,
@@ -126,7 +138,7 @@ impl ClaimOptions {
                 }
                 Some(count) if is_word(option, "RETRYCOUNT") => {
                     let count = number(count, "ERR Invalid RETRYCOUNT option argument for XCLAIM")?;
-                    options.retry_count = Some(count).filter(|count| *count >= 0);
+                    options.retry_count = Some(count).filter(|count| *count >= 0 || is_replayed);
                     2
                 }
                 Some(id) if is_word(option, "LASTID") => {

@@ -312,7 +312,7 @@ fn reply_new(
         replied += 1;
     }
     reply.finish(array, replied);
-    if request.no_ack && replied > 0 {
+    if replied > 0 {
         recorded.place_of(group);
     }
 }

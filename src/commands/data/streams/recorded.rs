@@ -1,5 +1,5 @@
 //! How the journal tells of what groups were given: an XCLAIM for each entry, which makes its pending entry what it came to
-//! whatever was there before, and XGROUP SETID where a group went on without one.
+//! whatever was there before, and XGROUP SETID if the group has moved: XCLAIM cannot say how many entries it has read.
 //!
 //! Handlers collect while they have the stream in hand, and record when they have let go of it.
 
@@ -10,7 +10,7 @@ use crate::keyspace::stream::{Group, IdText, Pending, StreamId};
 /// Changes of a group that are to be recorded; none while the journal is off.
 pub(super) struct Recorded {
     claims: Option<Vec<Claim>>,
-    /// The group's place, where no claim tells of it.
+    /// The group's place, if it has moved.
     place: Option<GroupProgress>,
 }
 
@@ -69,7 +69,7 @@ impl Recorded {
         if let Some(GroupProgress { last_id, entries_read }) = self.place {
             let mut text = IdText::new();
             let words: [&[u8]; 6] = [b"XGROUP", b"SETID", key, group, last_id.format(&mut text), b"ENTRIESREAD"];
-            // A count that a client set to the highest number wraps, as in Redis, and no command accepts what it becomes.
+            // A value from Redis may have a count that has overflowed, which no command accepts.
             cx.journal_as_number(&words, entries_read.filter(|&count| count >= 0).unwrap_or(-1));
         }
     }

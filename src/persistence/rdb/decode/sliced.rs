@@ -12,7 +12,7 @@ use crate::keyspace::list::{Incoming, List};
 use crate::keyspace::listpack::Element;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
-use crate::keyspace::stream::{Stream, StreamId};
+use crate::keyspace::stream::Stream;
 use crate::keyspace::{Collection, LoadedValue};
 use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
@@ -40,8 +40,8 @@ enum Made {
     Set(Set),
     SortedSet(SortedSet),
     List(List),
-    /// With the type that it was written as, and the greatest id of a node.
-    Stream(u8, Stream, StreamId),
+    /// With the type that it was written as.
+    Stream(u8, Stream),
 }
 
 impl Sliced {
@@ -67,7 +67,7 @@ impl Sliced {
                 Made::SortedSet(set)
             }
             LIST_QUICKLIST_2 => Made::List(List::large(limits.list_setting)),
-            STREAM | STREAM_2 | STREAM_3 => Made::Stream(kind, Stream::default(), StreamId::MIN),
+            STREAM | STREAM_2 | STREAM_3 => Made::Stream(kind, Stream::default()),
             _ => return None,
         };
         Some(Sliced { bytes, at, left, limits: *limits, made })
@@ -96,9 +96,9 @@ impl Sliced {
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         let mut cursor = Cursor::new(self.bytes.get(self.at..).unwrap_or_default());
         let mut made = self.made;
-        if let Made::Stream(kind, stream, last_node) = &mut made {
+        if let Made::Stream(kind, stream) = &mut made {
             stream.log.nodes_taken();
-            stream::tail(*kind, &mut cursor, stream, *last_node)?;
+            stream::tail(*kind, &mut cursor, stream)?;
         }
         cursor.finish()?;
         let object = match made {
@@ -109,7 +109,7 @@ impl Sliced {
                 list.built(self.limits.list_setting);
                 list.into_object()
             }
-            Made::Stream(_, stream, _) => stream.into_object(),
+            Made::Stream(_, stream) => stream.into_object(),
         };
         Ok(LoadedValue::Object(Box::new(object)))
     }
@@ -148,9 +148,8 @@ impl Made {
                 }
                 true
             }
-            Made::Stream(_, stream, last_node) => {
+            Made::Stream(_, stream) => {
                 let (id, listpack) = stream::node(cursor)?;
-                *last_node = id.max(*last_node);
                 stream.log.take_node(id, listpack).map_err(|_| start.error(stream::NODE_DAMAGED))?;
                 true
             }
@@ -163,7 +162,7 @@ impl Made {
 mod tests {
     use super::*;
     use crate::keyspace::list::End;
-    use crate::keyspace::stream::{Group, NodeLimits, Pending};
+    use crate::keyspace::stream::{Group, NodeLimits, Pending, StreamId};
     use crate::keyspace::{Object, Value};
     use crate::persistence::rdb::{Encoder, decode_value};
 

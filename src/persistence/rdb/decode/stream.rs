@@ -19,23 +19,17 @@ pub(super) fn stream(kind: u8, cursor: &mut Cursor<'_>) -> Result<Stream, RdbErr
     let start = cursor.clone();
     let count = cursor.count(2)?;
     let nodes = (0..count).map(|_| node(cursor)).collect::<Result<Vec<_>, _>>()?;
-    let last_node = nodes.iter().map(|(id, _)| *id).max().unwrap_or_default();
     let log = Log::from_nodes(nodes).map_err(|_| start.error(NODE_DAMAGED))?;
     let mut stream = Stream { log: Box::new(log), groups: Groups::default() };
-    tail(kind, cursor, &mut stream, last_node)?;
+    tail(kind, cursor, &mut stream)?;
     Ok(stream)
 }
 
 pub(super) const NODE_DAMAGED: &str = "a node of a stream is damaged or there twice";
 
-/// What stands behind the nodes: counters and groups. `last_node`: the greatest id of a node.
-pub(super) fn tail(
-    kind: u8,
-    cursor: &mut Cursor<'_>,
-    stream: &mut Stream,
-    last_node: StreamId,
-) -> Result<(), RdbError> {
-    counters(kind, cursor, &mut stream.log, last_node)?;
+/// What stands behind the nodes: counters and groups.
+pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
+    counters(kind, cursor, &mut stream.log)?;
     for _ in 0..cursor.count(4)? {
         let start = cursor.clone();
         let (name, group) = (cursor.string()?, group(kind, cursor, &stream.log)?);
@@ -66,14 +60,14 @@ fn id(cursor: &mut Cursor<'_>) -> Result<StreamId, RdbError> {
 }
 
 /// Length, last id and what else is known of the entries.
-fn counters(kind: u8, cursor: &mut Cursor<'_>, log: &mut Log, last_node: StreamId) -> Result<(), RdbError> {
+fn counters(kind: u8, cursor: &mut Cursor<'_>, log: &mut Log) -> Result<(), RdbError> {
     let start = cursor.clone();
     let length = cursor.length()?;
     if length != log.len() {
         return Err(start.error("the length of a stream is not that of its nodes"));
     }
     let last_id = id(cursor)?;
-    if last_node > last_id || log.last_live_id().is_some_and(|last| last > last_id) {
+    if log.has_entries_after(last_id) {
         return Err(start.error("a stream has entries behind its last one"));
     }
     if kind == STREAM {

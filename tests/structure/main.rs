@@ -139,6 +139,15 @@ fn machines_use_no_file_thread_or_clock() {
     assert_none("what a state machine must not use", &wrong);
 }
 
+/// A thread that is started in another way inherits the one CPU of a pinned core.
+#[test]
+fn threads_are_started_in_one_place() {
+    let may_start = |source: &Source| matches!(source.path.as_str(), "runtime/threads.rs" | "runtime/crew.rs");
+    let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
+    let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
+    assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());
+}
+
 #[test]
 fn features_add_no_methods_to_requests() {
     let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/requests/features/"));

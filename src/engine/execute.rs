@@ -147,9 +147,11 @@ pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut 
 }
 
 /// Runs a command from an append-only file, or this core's share of it. There is no client, and no statistics are
-/// updated. As in Redis, an error is logged and loading continues, because the node that wrote the file had accepted
-/// the command.
-pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) {
+/// updated.
+///
+/// # Errors
+/// The command has failed although the node that wrote the file had run it. The load must stop.
+pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) -> CommandResult {
     let mark = scratch.mark();
     core.running_client = call.caller.client.id;
     let reply = Reply::new(scratch, call.caller.resp);
@@ -159,17 +161,10 @@ pub fn replay(core: &mut Core, call: &Call<'_>, scratch: &mut ReplyBuffer) {
         _ => handle(&mut cx, call),
     };
     scratch.truncate_to(mark);
-    if let Err(error) = outcome {
-        tracing::warn!(
-            "== CRITICAL == This server is sending an error to its AOF-loading-client: '{}' after processing the \
-             command '{}'",
-            String::from_utf8_lossy(&error.line()),
-            call.command.spec().name
-        );
-    }
     if core.keyspace.has_notes() {
         attention::settle(core);
     }
+    outcome
 }
 
 /// Replies with an error to a request that has not run, and counts it as `rejected` for its command.

@@ -145,6 +145,17 @@ impl Stream {
         })
     }
 
+    /// Like [`Stream::items`], up to the first one that cannot be run. The commands before that one in its transaction
+    /// are left out, so that the transaction is not applied in part.
+    pub fn runnable_items<'a>(&'a self, data: &'a [u8]) -> impl Iterator<Item = (&'a Item, Args<'a>)> {
+        let whole = self.items.get(..self.whole_items).unwrap_or_default();
+        let wrong = whole.iter().position(|item| matches!(item.action, Action::Wrong(_))).unwrap_or(whole.len());
+        let is_open = |item: &&Item| item.in_transaction && !item.ends_transaction;
+        let unit_begin = wrong - whole.iter().take(wrong).rev().take_while(is_open).count();
+        let items = self.items(data).enumerate();
+        items.filter(move |(at, _)| *at < unit_begin || *at == wrong).map(|(_, item)| item)
+    }
+
     /// Whether the group that was just read has FLUSHALL or FLUSHDB.
     pub fn has_flush(&self) -> bool {
         let is_flush = |item: &Item| match item.action {
@@ -246,6 +257,8 @@ fn action(args: &Args<'_>, routes: &Routes) -> Option<Action> {
     match routes.destination(args) {
         Ok(Destination::Nowhere) => action_without_data(args),
         Ok(destination) => Some(Action::Data(destination)),
+        // The reason for a file says that the process ends.
+        Err(_) if is_word(name, "SELECT") => Some(Action::Wrong("DB index is out of range".to_owned())),
         Err(reason) => Some(Action::Wrong(reason)),
     }
 }
@@ -384,6 +397,15 @@ mod tests {
         let (mut stream, routes) = (Stream::new(0), routes());
         let group = stream.read(&bytes, &routes).unwrap();
         assert_eq!((group.begin, group.end, stream.items(&bytes).count()), (0, bytes.len(), 100));
+    }
+
+    #[test]
+    fn nothing_runs_of_a_transaction_with_a_command_that_cannot_be_run() {
+        let lines = ["MULTI", "SET a 1", "EXEC", "MULTI", "SET b 1", "NOSUCH c", "SET d 1", "EXEC", "SET e 1"];
+        let (bytes, mut stream) = (bytes_of(&lines), Stream::new(0));
+        stream.read(&bytes, &routes()).unwrap();
+        let keys: Vec<Vec<u8>> = stream.runnable_items(&bytes).map(|(_, args)| args[1].to_vec()).collect();
+        assert_eq!(keys, [b"a", b"c"]);
     }
 
     #[test]

@@ -20,9 +20,11 @@ impl Replication {
         // If only some cores have flushed, this node does not have what its log says.
         let is_diverged = old.is_some_and(|old| old.is_diverged) || self.intake.has_flushes();
         let resumes = old.is_none_or(|old| old.resumes) && !is_diverged;
+        let halt = old.and_then(|old| old.halt.clone());
         self.intake.forget_flushes();
         self.term += 1;
-        self.upstream = Some(Upstream { resumes, is_diverged, applied: self.log.end(), ..Upstream::new(primary, now) });
+        self.upstream =
+            Some(Upstream { resumes, is_diverged, halt, applied: self.log.end(), ..Upstream::new(primary, now) });
     }
 
     /// Makes this node a primary, with the data that it has. What follows is a history of its own. The old one is

@@ -13,6 +13,8 @@ pub struct Upstream {
     pub resumes: bool,
     /// The data are not what the history says: nobody may go on with it.
     pub is_diverged: bool,
+    /// The command at which this node has stopped applying a stream. Kept until the data are replaced.
+    pub halt: Option<Halt>,
     /// This node has had this primary's data.
     pub has_synced: bool,
     /// It is to take over from this node (FAILOVER).
@@ -25,6 +27,27 @@ pub struct Upstream {
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
     pub applied: u64,
+}
+
+/// A command of the primary that this node could not apply. Both texts are one line of printable ASCII.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Halt {
+    pub command: String,
+    pub error: String,
+}
+
+impl Halt {
+    /// Takes the bytes as they came, and cuts and escapes them for INFO and the log.
+    pub fn new(command: &[u8], error: &[u8]) -> Halt {
+        let line = |bytes: &[u8], bytes_max: usize| {
+            let shown = |byte: &u8| match byte {
+                b' '..=b'~' => char::from(*byte).to_string(),
+                _ => byte.escape_ascii().to_string(),
+            };
+            bytes.iter().take(bytes_max).map(shown).collect()
+        };
+        Halt { command: line(command, 64), error: line(error, 256) }
+    }
 }
 
 /// How far the link to the primary is.
@@ -68,6 +91,7 @@ pub struct UpstreamFigures {
     pub down_since: Option<UnixMillis>,
     pub last_io: UnixMillis,
     pub transfer: Transfer,
+    pub halt: Option<Halt>,
     /// Up to where the stream was received and applied; nothing is known while all data are to come.
     pub received: u64,
     pub applied: u64,
@@ -122,6 +146,7 @@ impl Upstream {
             link: LinkState::Down,
             resumes: true,
             is_diverged: false,
+            halt: None,
             has_synced: false,
             takes_over: false,
             down_since: None,
@@ -134,6 +159,11 @@ impl Upstream {
     /// Whether the primary's stream is being applied.
     pub fn is_linked(&self) -> bool {
         self.link == LinkState::Up
+    }
+
+    /// Whether this node has halted, and no attempt to synchronise it again is under way.
+    pub fn needs_order(&self) -> bool {
+        self.halt.is_some() && self.link == LinkState::Down
     }
 
     /// Whether it is this one.
@@ -150,6 +180,7 @@ impl Upstream {
             down_since: self.down_since,
             last_io: self.last_io,
             transfer: self.transfer,
+            halt: self.halt.clone(),
             received: known(place),
             applied: known(self.applied),
             now,

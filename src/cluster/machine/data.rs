@@ -74,6 +74,11 @@ impl Machine {
         self.data.is_new_here = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys));
     }
 
+    /// This replica could not apply a command of its primary. It is not elected before it has synchronised again.
+    pub fn note_diverged_data(&mut self) {
+        (self.data.is_new_here, self.data.facts.place) = (true, None);
+    }
+
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
     /// then, whoever orders it.
     pub fn note_lack_of_data(&mut self, is_lacking: bool) {

@@ -8,10 +8,13 @@ use crate::cluster::describe;
 use crate::cluster::machine::{FailoverKind, FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::settings::BUS_PORT_OFFSET;
+use crate::commands::replication::upstream;
+use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
+use crate::replication::upstream::Halt;
 use crate::resp::Args;
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -158,6 +161,11 @@ fn replicate(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Command
         ReplicateRefusal::Replica => refused("ERR I can only replicate a master, not a replica."),
         ReplicateRefusal::NotEmpty => refused("ERR To set a master the node must be empty and without assigned slots."),
     })?;
+    // The cluster gives no order if the primary is the same, and a halted replica needs one.
+    let halted = cx.core.node().replication.upstream.as_ref().filter(|upstream| upstream.needs_order());
+    if let Some(primary) = halted.map(|upstream| Primary { host: upstream.host.clone(), port: upstream.port }) {
+        upstream::follow(cx.core, &primary);
+    }
     cx.reply.ok();
     Ok(())
 }
@@ -188,6 +196,12 @@ fn fail_over(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         Some(word) if is_word(word, "TAKEOVER") => FailoverKind::Takeover,
         Some(_) => return Err(CommandError::Syntax),
     };
+    let halt = cx.core.node().replication.upstream.as_ref().and_then(|upstream| upstream.halt.as_ref());
+    if let Some(Halt { command, .. }) = halt.filter(|_| kind == FailoverKind::Ordered) {
+        return Err(CommandError::formatted(format!(
+            "ERR This replica could not apply the command '{command}' of its master, so a failover would lose writes"
+        )));
+    }
     order(cx, |machine, now| machine.fail_over(now, kind))?.map_err(|refusal| {
         refused(match refusal {
             FailoverRefusal::Primary => "ERR You should send CLUSTER FAILOVER to a replica",

@@ -53,7 +53,9 @@ fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let invalid = CommandError::text_static("ERR Invalid master port");
     let port = parse_i64(&args[2]).and_then(|port| u16::try_from(port).ok()).ok_or(invalid)?;
     let host = String::from_utf8_lossy(&args[1]).into_owned();
-    if cx.core.node().replication.upstream.as_ref().is_some_and(|upstream| upstream.is(&host, port)) {
+    let upstream = cx.core.node().replication.upstream.as_ref();
+    // A halted replica takes the order to synchronise again.
+    if upstream.is_some_and(|upstream| upstream.is(&host, port) && !upstream.needs_order()) {
         tracing::info!(
             "REPLICAOF would result into synchronization with the master we are already connected with. No operation performed."
         );

@@ -70,6 +70,17 @@ pub fn load_from_file(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(),
     Ok(())
 }
 
+/// Compiles the libraries of a file, and keeps none of them.
+///
+/// # Errors
+/// What [`load_from_file`] would say.
+pub fn check(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(), Vec<u8>> {
+    let mut libraries = Libraries::new();
+    let outcome = codes.iter().try_for_each(|code| add(core, &mut libraries, code.as_ref(), true).map(drop));
+    core.scripting.unload_gone();
+    outcome
+}
+
 /// Data are about to be replaced, and the libraries with them.
 pub fn forget_all(core: &mut Core) {
     core.scripting.set_libraries(Libraries::new());

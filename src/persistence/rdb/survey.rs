@@ -1,9 +1,9 @@
 //! Finds out whether a file can be loaded, while its bytes come. A replica keeps its data until it knows.
 //!
-//! The survey knows the version, the records, the databases and the checksum. It does not look into values, except those
-//! that may be whole and still not supported.
+//! The survey checks the version, the records, the databases and the checksum, and decodes every value. To find a key
+//! that occurs twice, it keeps 8 bytes for each key. Libraries need Lua, so it collects them for the caller.
 
-use super::decode::check_support;
+use super::decode::{LoadLimits, decode_value};
 use super::error::RdbError;
 use super::reader::{ChecksumVerdict, ReaderOptions, Record, RecordReader};
 
@@ -11,15 +11,29 @@ use super::reader::{ChecksumVerdict, ReaderOptions, Record, RecordReader};
 pub struct Survey {
     reader: RecordReader,
     databases: u64,
+    limits: LoadLimits,
     /// The bytes that are no whole record yet, and how many the next one has at least.
     window: Vec<u8>,
     wanted: u64,
+    /// Each survey has its own seed, so two keys with the same hash do not fail the next attempt too.
+    hasher: ahash::RandomState,
+    key_hashes: Vec<u64>,
+    libraries: Vec<Vec<u8>>,
 }
 
 impl Survey {
     /// Begins a file for a node with so many databases.
-    pub fn new(options: ReaderOptions, databases: u64) -> Survey {
-        Survey { reader: RecordReader::new(options), databases, window: Vec::new(), wanted: 0 }
+    pub fn new(options: ReaderOptions, databases: u64, limits: LoadLimits) -> Survey {
+        Survey {
+            reader: RecordReader::new(options),
+            databases,
+            limits,
+            window: Vec::new(),
+            wanted: 0,
+            hasher: ahash::RandomState::new(),
+            key_hashes: Vec::new(),
+            libraries: Vec::new(),
+        }
     }
 
     /// Takes the next bytes of the file.
@@ -43,8 +57,10 @@ impl Survey {
                     return Err(RdbError { offset: key.value_offset, reason: reason.into() });
                 }
                 Record::Key(key) => {
-                    check_support(key.kind, key.value).map_err(|error| error.shifted(key.value_offset))?;
+                    decode_value(key.kind, key.value, &self.limits).map_err(|error| error.shifted(key.value_offset))?;
+                    self.key_hashes.push(self.hasher.hash_one((key.db, &*key.key)));
                 }
+                Record::Function(code) => self.libraries.push(code.into_owned()),
                 Record::End(ChecksumVerdict::Differs { .. }) => {
                     return Err(RdbError { offset, reason: "RDB CRC error: the checksum is wrong".into() });
                 }
@@ -57,12 +73,19 @@ impl Survey {
         Ok(())
     }
 
-    /// All bytes have come.
+    /// All bytes have come. Returns the code of the file's libraries.
     ///
     /// # Errors
-    /// The file ends too early.
-    pub fn finish(&self) -> Result<(), RdbError> {
-        if self.reader.is_finished() { Ok(()) } else { Err(self.reader.cut_off()) }
+    /// The file ends too early, or has a key twice.
+    pub fn finish(mut self) -> Result<Vec<Vec<u8>>, RdbError> {
+        if !self.reader.is_finished() {
+            return Err(self.reader.cut_off());
+        }
+        self.key_hashes.sort_unstable();
+        match self.key_hashes.array_windows().any(|[one, next]| one == next) {
+            true => Err(RdbError { offset: self.reader.offset(), reason: "RDB has a duplicated key".into() }),
+            false => Ok(self.libraries),
+        }
     }
 }
 
@@ -71,9 +94,13 @@ mod tests {
     use super::*;
 
     fn verdict(file: &[u8], step: usize) -> Result<(), String> {
-        let mut survey = Survey::new(ReaderOptions { checksum: true, total_bytes: None }, 2);
+        let mut survey = Survey::new(
+            ReaderOptions { checksum: true, total_bytes: None },
+            2,
+            LoadLimits::of(&crate::config::Config::default()),
+        );
         let taken = file.chunks(step).try_for_each(|chunk| survey.take(chunk));
-        taken.and_then(|()| survey.finish()).map_err(|error| error.reason.into_owned())
+        taken.and_then(|()| survey.finish()).map(drop).map_err(|error| error.reason.into_owned())
     }
 
     #[test]
@@ -83,6 +110,9 @@ mod tests {
         for (file, obstacle) in [
             ([b"REDIS0010\xfe\x01\x00\x01k\x03abc", END].concat(), None),
             (hash(-1), None),
+            ([b"REDIS0010\x00\x01k\x01a\xfe\x01\x00\x01k\x01b", END].concat(), None),
+            ([b"REDIS0010\x00\x01k\x01a\x00\x01k\x01b", END].concat(), Some("duplicated key")),
+            ([b"REDIS0010\x02\x01k\x02\x01a\x01a", END].concat(), Some("twice")),
             (hash(5), Some("an expiry of its own")),
             ([b"REDIS0010\xfe\x02\x00\x01k\x03abc", END].concat(), Some("database 2")),
             ([b"VALKEY080\xf3\x01x\x01\x01\x02", END].concat(), Some("being imported")),

@@ -5,6 +5,7 @@
 //! Connecting  the `handshake`
 //! Syncing     the primary's data are received and surveyed. Then all cores load them, in place of what they had
 //! Up          the stream is applied, and acknowledged
+//! Halted      a command of the stream could not be applied. There is no link and no attempt until the next order
 //! ```
 //!
 //! When the link is lost, the history and the place in it stay, and the primary is asked for what follows. Once it has
@@ -16,7 +17,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::replication::history::{History, HistoryFacts};
-use crate::replication::upstream::{FollowOrder, LinkState, Transfer};
+use crate::replication::upstream::{FollowOrder, Halt, LinkState, Transfer};
 use crate::resp::write_request;
 
 /// After an attempt that has failed, the next one waits so long.
@@ -45,6 +46,8 @@ enum Stage {
     HasData,
     /// The stream comes over this connection.
     Linked(ClientRef),
+    /// A command has failed. Full synchronisations would burden the primary, and end at the next such command.
+    Halted,
 }
 
 /// What the primary is told.
@@ -94,7 +97,7 @@ impl Following {
                 cx.actions.push(Action::DiscardData);
             }
             Stage::Linked(client) => cx.actions.push(Action::Close(client, Closing::Obsolete)),
-            Stage::Idle | Stage::Due(_) | Stage::HasData => {}
+            Stage::Idle | Stage::Due(_) | Stage::HasData | Stage::Halted => {}
         }
         cx.actions.push(Action::CutStreamOff);
     }
@@ -221,12 +224,19 @@ impl Following {
         // The stream goes on from here, perhaps that of another primary. Without one, this node's own history does.
         match &mut books.upstream {
             Some(upstream) => {
-                (upstream.resumes, upstream.is_diverged) = (true, false);
+                (upstream.resumes, upstream.is_diverged, upstream.halt) = (true, false, None);
                 (upstream.has_synced, upstream.applied) = (is_wanted, place);
             }
             None => books.history.shift(place, cx.random),
         }
         is_wanted
+    }
+
+    /// The data that have come cannot be loaded, and this node's own are untouched. `line` is for the log.
+    pub fn refuse_data(&mut self, cx: &mut Context<'_>, line: &str) {
+        (self.is_loading, self.data) = (false, None);
+        cx.actions.push(Action::DiscardData);
+        self.not_received(cx, line);
     }
 
     /// The data were damaged, and the cores have deleted all keys.
@@ -285,6 +295,30 @@ impl Following {
         }
     }
 
+    /// A command that came in the term `term` could not be applied. The data stay, but they are at no offset of the
+    /// primary's history any more. So nothing is acknowledged, and neither a snapshot nor a replica may name that history.
+    pub fn halt(&mut self, cx: &mut Context<'_>, term: u64, halt: Halt) {
+        let is_current = term == cx.books.term;
+        let Some(upstream) = &mut cx.books.upstream else { return self.begin_anew(cx) };
+        (upstream.has_synced, upstream.is_diverged) = (false, true);
+        let Halt { command, .. } = upstream.halt.insert(halt).clone();
+        // Otherwise all data have been asked for already.
+        let was_in_step = std::mem::take(&mut upstream.resumes);
+        cx.books.history.replace(cx.random);
+        cx.close_replicas();
+        if was_in_step && is_current {
+            tracing::error!(
+                "Replication has stopped at the command '{command}'. This replica keeps its data and acknowledges \
+                 nothing more. Send it REPLICAOF or CLUSTER REPLICATE to synchronise it again."
+            );
+            self.drop_link(cx);
+            self.link_is_down(cx, 0);
+            self.stage = Stage::Halted;
+        } else if was_in_step {
+            self.follow(cx, FollowOrder::Begin);
+        }
+    }
+
     /// Does the periodic work. `heard` is when the last byte of the stream has come.
     pub fn tick(&mut self, cx: &mut Context<'_>, heard: UnixMillis) {
         let Some(upstream) = &mut cx.books.upstream else { return };
@@ -300,7 +334,7 @@ impl Following {
                     self.acknowledge(cx, u64::MAX);
                 }
             }
-            Stage::Due(_) | Stage::Attempting | Stage::HasData => {}
+            Stage::Due(_) | Stage::Attempting | Stage::HasData | Stage::Halted => {}
         }
     }
 
@@ -396,6 +430,36 @@ mod tests {
                 if let Stage::Due(due_ms) = following.stage { due_ms / 1000 } else { 0 }
             });
             assert_eq!(pauses_s, [1, 2, 4, 8, 16, 30, 30, 30, 1]);
+        });
+    }
+
+    #[test]
+    fn a_halted_replica_acknowledges_nothing_and_waits_for_an_order() {
+        as_replica(|following, cx| {
+            let (id, client) = (cx.books.history.id, ClientRef::default());
+            following.linked(cx, client, false);
+            following.ack_is_wanted(0);
+            cx.actions.clear();
+            following.halt(cx, cx.books.term, Halt::new(b"SET\r\n", b"ERR syntax error"));
+            following.acknowledge_if_applied(cx);
+            following.tick(cx, cx.clock.unix());
+            following.begin_if_due(cx);
+            assert!(cx.actions.contains(&Action::Close(client, Closing::Obsolete)));
+            assert!(!cx.actions.iter().any(|action| matches!(action, Action::Send(..) | Action::Connect { .. })));
+            assert!(!cx.books.history.knows(&id, 0));
+            assert_eq!(cx.books.upstream.as_ref().unwrap().halt.as_ref().unwrap().command, "SET\\r\\n");
+            following.follow(cx, FollowOrder::Begin);
+            following.begin_if_due(cx);
+            assert_eq!(cx.actions.last(), Some(&Action::Connect { known: None }));
+        });
+    }
+
+    #[test]
+    fn a_command_of_an_earlier_primary_that_fails_leads_to_a_full_synchronisation() {
+        as_replica(|following, cx| {
+            following.halt(cx, cx.books.term - 1, Halt::new(b"SET", b"ERR syntax error"));
+            following.begin_if_due(cx);
+            assert_eq!(cx.actions.last(), Some(&Action::Connect { known: None }));
         });
     }
 

@@ -20,7 +20,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::base::hex::HexId;
 use crate::engine::core::MemoryFigures;
-use crate::persistence::rdb::{RdbError, ReaderOptions, Survey};
+use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::runtime::bells::BellPull;
@@ -59,6 +59,7 @@ pub struct LinkSettings {
     pub in_memory: bool,
     /// `rdbchecksum`.
     pub checksum: bool,
+    pub limits: LoadLimits,
     /// How many databases this node has.
     pub databases: u64,
 }
@@ -94,6 +95,8 @@ pub struct Received {
     pub bytes: u64,
     /// Their end was known by a mark: the primary waits to hear that they have come.
     pub by_mark: bool,
+    /// The code of the libraries in the file, until core 0 has found that it can compile them.
+    pub libraries: Vec<Vec<u8>>,
     /// The history and the place in it at which the data are.
     pub id: HexId,
     pub place: u64,
@@ -227,7 +230,7 @@ impl Attempt {
                 Next::Full { id, place } => {
                     self.say(Report::Full);
                     let target = self.target()?;
-                    let (target, by_mark) = match self.receive(&mut peer, target) {
+                    let (target, by_mark, libraries) = match self.receive(&mut peer, target) {
                         Ok(received) => received,
                         Err(line) => {
                             let _ = fs::remove_file(&self.temporary);
@@ -239,7 +242,16 @@ impl Attempt {
                         true => (format!("/proc/self/fd/{}", target.file.as_raw_fd()).into(), Some(target.file)),
                         false => (self.temporary.clone(), None),
                     };
-                    return Ok(Report::Received(Box::new(Received { path, memory, bytes, by_mark, id, place, link })));
+                    return Ok(Report::Received(Box::new(Received {
+                        path,
+                        memory,
+                        bytes,
+                        by_mark,
+                        libraries,
+                        id,
+                        place,
+                        link,
+                    })));
                 }
             }
         }
@@ -291,9 +303,13 @@ impl Attempt {
         Ok(Target { file, folder, in_memory, bytes: 0, synced_bytes: 0 })
     }
 
-    /// Receives the data into the file; returns it, and whether a mark stood behind them. It stops at the first thing that
-    /// could not be loaded.
-    fn receive<'a>(&self, peer: &mut Peer<'_>, mut target: Target<'a>) -> Result<(Target<'a>, bool), String> {
+    /// Receives the data into the file; returns it, whether a mark stood behind them, and their libraries. It stops at
+    /// the first thing that could not be loaded.
+    fn receive<'a>(
+        &self,
+        peer: &mut Peer<'_>,
+        mut target: Target<'a>,
+    ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), String> {
         let form = loop {
             if let Some(form) = Form::parse(&peer.line()?)? {
                 break form;
@@ -312,7 +328,7 @@ impl Attempt {
         let mut payload = Payload::new(form);
         let total_bytes = if let Form::Length(bytes) = form { Some(bytes) } else { None };
         let options = ReaderOptions { checksum: self.settings.checksum, total_bytes };
-        let mut survey = Survey::new(options, self.settings.databases);
+        let mut survey = Survey::new(options, self.settings.databases, self.settings.limits);
         while !payload.is_empty() {
             let chunk = peer.chunk(payload.wanted_max())?;
             let taken = payload.take(chunk, |bytes| {
@@ -325,11 +341,11 @@ impl Attempt {
                 break;
             }
         }
-        survey.finish().map_err(unreadable)?;
+        let libraries = survey.finish().map_err(unreadable)?;
         if !target.in_memory {
             target.file.sync_all().map_err(|error| target.failed(&error))?;
         }
-        Ok((target, matches!(form, Form::Mark(_))))
+        Ok((target, matches!(form, Form::Mark(_)), libraries))
     }
 }
 

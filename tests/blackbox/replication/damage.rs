@@ -87,8 +87,9 @@ fn a_command_that_fails_is_named_or_ends_the_replica() {
                 assert!(!replica.wait_for_exit().success(), "{kind:?} {behavior}");
                 assert!(replica.log().contains("This replica panicked sending an error to its master"));
             } else {
-                wait_for_key(&replica, "after", "1");
-                assert!(replica.log().contains("== CRITICAL == This replica is sending an error to its master"));
+                let said = "== CRITICAL == This replica is sending an error to its master";
+                assert!(holds_within(SYNC_LIMIT, || replica.log().contains(said)), "{kind:?}");
+                assert_eq!(replica.connect().line("GET k").to_string(), "'v'");
             }
         }
     }
@@ -168,6 +169,9 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
     long_key[12] = 0x7f;
     let importing = b"VALKEY080\xf3\x01x\x01\x01\x02\xff\0\0\0\0\0\0\0\0";
     let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\0\xff\0\0\0\0\0\0\0\0";
+    let file = |records: &[u8]| [b"REDIS0010", records, b"\xff\0\0\0\0\0\0\0\0"].concat();
+    let (listpack, twice) = (file(b"\x10\x01k\x03abc"), file(b"\x00\x01k\x01a\x00\x01k\x01b"));
+    let library = file(b"\xf5\x16#!lua name=l\nnosuch(1)");
     let damages: Vec<(&str, Vec<u8>)> = vec![
         ("a length that is none", b"$x\r\n".to_vec()),
         ("a negative length", b"$-1\r\n".to_vec()),
@@ -181,6 +185,9 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
         ("a newer version", with_length(newer.len(), &newer)),
         ("slots that Valkey imports", with_length(importing.len(), importing)),
         ("a field that expires", with_length(expiring.len(), expiring)),
+        ("a damaged value", with_length(listpack.len(), &listpack)),
+        ("a key that is there twice", with_length(twice.len(), &twice)),
+        ("a library that fails", with_length(library.len(), &library)),
         ("an unknown type", with_length(odd_type.len(), &odd_type)),
         ("a wrong checksum", with_length(wrong_sum.len(), &wrong_sum)),
         ("a key longer than the file", with_length(long_key.len(), &long_key)),
@@ -203,7 +210,7 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
     let _link = primary.synchronised("whole", "again", 10);
     wait_for_key(&replica, "whole", "again");
     assert!(replica.connect().line("GET k").is_nil());
-    for obstacle in ["version 9999", "were being imported", "an expiry of its own"] {
+    for obstacle in ["version 9999", "were being imported", "an expiry of its own", "duplicated key", "nosuch"] {
         assert!(replica.log().contains(obstacle), "{}", replica.log());
     }
 }
@@ -266,23 +273,6 @@ fn bytes_turned_over_in_a_stream_fell_no_node() {
         settle(&stray, &replica);
         follow(&replica, primary.port);
         assert_same(&primary, &[&replica], Sameness::All);
-    }
-}
-
-/// A command that no node knows, or that fails, is logged; what follows it is applied, and every byte counts.
-#[test]
-fn commands_that_fail_do_not_end_a_stream() {
-    for kind in kinds() {
-        let replica = node(kind, SHORT);
-        let primary = FakePrimary::start();
-        follow(&replica, primary.port);
-        let mut link = primary.synchronised("k", "v", 100);
-        let stream: &[u8] = b"*2\r\n$7\r\nNOTHING\r\n$1\r\nx\r\n*3\r\n$5\r\nLPUSH\r\n$1\r\nk\r\n$1\r\nx\r\n\
-            *3\r\n$3\r\nSET\r\n$5\r\nafter\r\n$2\r\nit\r\n";
-        link.send(stream);
-        wait_for_key(&replica, "after", "it");
-        link.acknowledges(100 + stream.len() as u64);
-        assert_eq!(replica.connect().line("GET k").to_string(), "'v'");
     }
 }
 

@@ -15,6 +15,7 @@ mod dialogue;
 mod failover;
 pub mod fake;
 mod full_sync;
+mod halts;
 mod leave;
 mod load;
 pub mod nodes;

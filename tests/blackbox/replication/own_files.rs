@@ -5,9 +5,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::fake::{FakePrimary, HISTORY, rdb};
-use super::nodes::{Info, SYNC_LIMIT, fill, follow, is_up, node};
+use super::nodes::{Info, SYNC_LIMIT, fill, follow, is_up, node, wait_until_up};
 use crate::support::client::encode;
-use crate::support::{Client, Kind, Server, holds_within};
+use crate::support::{Client, Kind, Server, check, holds_within};
 
 const SAVES: [&str; 2] = ["--save", "3600 1"];
 
@@ -37,24 +37,46 @@ fn a_replica_that_ends_while_it_loads_leaves_its_file_alone() {
 }
 
 #[test]
-fn a_replica_whose_primary_sent_damaged_data_leaves_its_file_alone() {
+fn a_replica_whose_primary_sent_damaged_data_keeps_its_data_and_its_file() {
     let mut replica = node(Kind::Slotcore, &SAVES);
     let file = saved(&replica);
     let primary = FakePrimary::start();
     follow(&replica, primary.port);
     let (mut link, _) = primary.asked();
     let mut damaged = rdb("key", "value");
-    // The string becomes a hash whose listpack is damaged. Only loading finds that.
+    // The string becomes a hash whose listpack is damaged.
     damaged[11] = 16;
     link.send(format!("+FULLRESYNC {HISTORY} 1\r\n${}\r\n", damaged.len()).as_bytes());
     link.send(&damaged);
-    // It has given its data up, and asks for them again.
     drop(primary.asked());
-    let refused = replica.connect().line("SAVE").to_string();
-    assert!(refused.starts_with("-ERR The data could not be loaded completely"), "{refused}");
-    replica.connect().send(b"SHUTDOWN\r\n");
+    assert_eq!(replica.connect().line("GET own").to_string(), "'data'");
+    replica.connect().send(b"SHUTDOWN NOSAVE\r\n");
     assert!(replica.wait_for_exit().success());
     assert!(file_of(&replica) == file, "it is another file");
+}
+
+#[test]
+fn a_replica_stops_receiving_while_its_disk_is_far_behind() {
+    const BUFFER_MIB_MAX: i64 = 256;
+    let primary = node(Kind::Slotcore, &["--client-output-buffer-limit", "replica 0 0 0"]);
+    let replica = node(Kind::Slotcore, &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"]);
+    follow(&replica, primary.port);
+    wait_until_up(&replica);
+    let (mut writer, mut watcher) = (primary.connect(), replica.connect());
+    let is_rewritten =
+        || watcher.info_number("aof_rewrites") > 0 && watcher.info_number("aof_rewrite_in_progress") == 0;
+    assert!(holds_within(SYNC_LIMIT, is_rewritten));
+    watcher.must("DEBUG DISK-FAULT FSYNC HOLD");
+    let value = "x".repeat(1 << 20);
+    (0..BUFFER_MIB_MAX + 100).for_each(|_| _ = writer.cmd(&["SET", "key", &value]));
+    assert!(holds_within(SYNC_LIMIT, || watcher.info_number("used_memory") >> 20 >= BUFFER_MIB_MAX));
+    writer.must("SET last 1");
+    check(&mut writer, &[("WAIT 1 1000", ":0")]);
+    let kept_mib = watcher.info_number("used_memory") >> 20;
+    assert!(kept_mib < BUFFER_MIB_MAX + 50, "{kept_mib} MiB");
+    watcher.must("DEBUG DISK-FAULT FSYNC NONE");
+    check(&mut writer, &[("WAIT 1 0", ":1")]);
+    check(&mut watcher, &[("GET last", "'1'")]);
 }
 
 /// A fact that a snapshot has of itself.

@@ -401,7 +401,12 @@ pub const FIELDS: &[Field] = &[
     of_primary("master_link_down_since_seconds", |_, primary| {
         (primary.link != LinkState::Up).then(|| primary.down_s().to_string())
     }),
-    of_primary("slave_priority", |f, _| Some(f.config().replica_priority.to_string())),
+    of_primary("replica_halted_command", |_, primary| primary.halt.as_ref().map(|halt| halt.command.clone())),
+    of_primary("replica_halted_error", |_, primary| primary.halt.as_ref().map(|halt| halt.error.clone())),
+    // Sentinel never promotes a replica with priority 0.
+    of_primary("slave_priority", |f, primary| {
+        Some(if primary.halt.is_some() { 0 } else { f.config().replica_priority }.to_string())
+    }),
     of_primary("slave_read_only", |f, _| Some(u8::from(f.config().replica_read_only).to_string())),
     of_primary("replica_announced", |f, _| Some(u8::from(f.config().replica_announced).to_string())),
     is(Replicas, "connected_slaves", |f| f.replication.replicas.len().to_string()),

@@ -170,16 +170,6 @@ fn hash(
     Ok((count > 0).then_some(hash))
 }
 
-/// Refuses a value that may be whole, but has what this node cannot keep.
-#[inline]
-pub(super) fn check_support(kind: u8, bytes: &[u8]) -> Result<(), RdbError> {
-    if kind != HASH_WITH_EXPIRIES {
-        return Ok(());
-    }
-    let cursor = &mut Cursor::new(bytes);
-    (0..cursor.count(2)?).try_for_each(|_| cursor.string().and(cursor.string()).and_then(|_| no_expiry(cursor)))
-}
-
 /// Valkey's expiry of a field: there must be none, because it could not be kept.
 fn no_expiry(cursor: &mut Cursor<'_>) -> Result<(), RdbError> {
     let field = cursor.error("a field of a hash has an expiry of its own, which is not supported");

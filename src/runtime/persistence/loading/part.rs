@@ -222,7 +222,16 @@ impl Part {
         for (item, args) in items.iter().zip(all) {
             bytes += item.place.length as u64;
             let call = Call { command: item.command, caller: nobody(item.db), slot: item.slot, args };
-            execute::replay(core, &call, &mut self.scratch);
+            if let Err(error) = execute::replay(core, &call, &mut self.scratch) {
+                let (chunk, name) = (&parcel.chunk, call.command.spec().name);
+                self.failed(format!(
+                    "Error reading the append only file {}, offset {}: the command '{name}' has failed: {}",
+                    chunk.file,
+                    chunk.offset + item.place.start as u64,
+                    error.line().escape_ascii()
+                ));
+                break;
+            }
         }
         bytes
     }

@@ -1,4 +1,7 @@
 //! How a core runs the commands of the primary.
+//!
+//! A command that fails ends the stream: the core runs nothing more of it, and core 0 halts the link
+//! (`Following::halt`). Other cores may have applied later commands by then, but these are never acknowledged.
 
 use super::{ReplicationDriver, ReplicationMessage, state};
 use crate::base::core_id::CoreId;
@@ -8,6 +11,7 @@ use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
+use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::allocator::{counted, counted_list};
 use crate::runtime::batch::RequestBatch;
@@ -15,8 +19,6 @@ use crate::runtime::process;
 use crate::runtime::requests::Requests;
 use crate::runtime::requests::features::Tell;
 
-/// So many errors are logged within one second.
-const COMPLAINTS_MAX: u32 = 10;
 /// The log says so often that the disk does not take what is applied.
 const WITHOUT_DISK_EVERY_S: i64 = 10;
 
@@ -25,10 +27,20 @@ const WITHOUT_DISK_EVERY_S: i64 = 10;
 pub struct ApplyBatch {
     calls: RequestBatch,
     marks: Vec<Mark>,
+    origin: Origin,
     /// Up to here the core has everything afterwards.
     place: u64,
     /// About how many bytes of the stream it stands for.
     bytes: u64,
+}
+
+/// The stream that a command belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// The term of replication in which the stream began.
+    pub term: u64,
+    /// How many streams had failed before it.
+    pub failures_count: u64,
 }
 
 /// Where a call stands in its unit.
@@ -56,8 +68,8 @@ impl ApplyBatch {
     }
 
     /// Returns what has been gathered, which is everything for its core up to `place`.
-    pub(super) fn take(&mut self, place: u64) -> Option<Box<ApplyBatch>> {
-        (!self.marks.is_empty()).then(|| Box::new(ApplyBatch { place, ..std::mem::take(self) }))
+    pub(super) fn take(&mut self, origin: Origin, place: u64) -> Option<Box<ApplyBatch>> {
+        (!self.marks.is_empty()).then(|| Box::new(ApplyBatch { origin, place, ..std::mem::take(self) }))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -75,8 +87,8 @@ impl ApplyBatch {
 pub(super) struct Applier {
     /// Batches that wait for the end of a slow script, which would see its keys change.
     put_off: Vec<ApplyBatch>,
-    /// A second, and the number of errors in it.
-    complaints: (i64, u32),
+    /// The last stream of which a command has failed on this core.
+    failed: Option<Origin>,
     /// When the log last said that the disk does not take what is applied.
     without_disk_s: i64,
 }
@@ -100,17 +112,24 @@ fn apply_batch(requests: &mut Requests, batch: &ApplyBatch) {
     let mut scratch = ReplyBuffer::new();
     let mut is_open = false;
     for ((next, _), mark) in batch.calls.calls_from(0).zip(&batch.marks) {
+        if state(requests).applier.failed.is_some_and(|failed| failed.failures_count == batch.origin.failures_count) {
+            break;
+        }
         if *mark == Mark::Within && !is_open {
             is_open = true;
             requests.core.journal.begin_transaction();
         }
-        call(requests, &next, &mut scratch);
-        if *mark == Mark::Last {
+        let outcome = call(requests, &next, &mut scratch);
+        if *mark == Mark::Last || is_open && outcome.is_err() {
             is_open = false;
             requests.core.journal.end_transaction();
         }
         if !is_open && requests.core.blocked.has_ready() {
             requests.serve_waiters();
+        }
+        if let Err(halt) = outcome {
+            state(requests).applier.failed = Some(batch.origin);
+            ReplicationDriver::tell(requests, CoreId::FIRST, ReplicationMessage::Failed { origin: batch.origin, halt });
         }
     }
     let applied = ReplicationMessage::Applied { place: batch.place, bytes: batch.bytes };
@@ -118,7 +137,10 @@ fn apply_batch(requests: &mut Requests, batch: &ApplyBatch) {
 }
 
 /// Runs a command of the primary, or this core's share of one. It sees expired keys, because the primary removes them.
-pub(super) fn call(requests: &mut Requests, call: &Call<'_>, scratch: &mut ReplyBuffer) {
+///
+/// # Errors
+/// The command has failed. Nothing more of its stream must run.
+pub(super) fn call(requests: &mut Requests, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Result<(), Box<Halt>> {
     requests.core.keyspace.expires_nothing = true;
     let failed = match call.command.spec().run {
         Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
@@ -138,35 +160,31 @@ pub(super) fn call(requests: &mut Requests, call: &Call<'_>, scratch: &mut Reply
         }
     };
     requests.core.keyspace.expires_nothing = requests.core.disk.loading;
-    if let Some(line) = failed {
-        complain(requests, line.trim_ascii_end(), call.command.spec().name.as_bytes());
-    }
     if !requests.core.monitors.is_empty() && requests.core.id == CoreId::FIRST {
         monitor::feed(&mut requests.core, call);
     }
+    failed
+        .map_or(Ok(()), |line| Err(note_failure(requests, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
 }
 
-/// The primary has run a command that this node cannot run. From here on they may differ.
+/// Logs and counts a command of the primary that this node cannot run. Ends the process if
+/// `propagation-error-behavior` says so.
 #[cold]
-pub(super) fn complain(requests: &mut Requests, error: &[u8], command: &[u8]) {
+pub(super) fn note_failure(requests: &mut Requests, command: &[u8], error: &[u8]) -> Box<Halt> {
     requests.core.stats.unexpected_error_replies += 1;
-    let now_s = requests.core.clock.unix().seconds();
-    let complaints = &mut state(requests).applier.complaints;
-    *complaints = if complaints.0 == now_s { (now_s, complaints.1 + 1) } else { (now_s, 1) };
-    if complaints.1 <= COMPLAINTS_MAX {
-        tracing::warn!(
-            "== CRITICAL == This replica is sending an error to its master: '{}' after processing the command '{}'",
-            String::from_utf8_lossy(error),
-            String::from_utf8_lossy(command.get(..128).unwrap_or(command))
-        );
-    }
+    let halt = Halt::new(command, error);
+    let Halt { command, error } = &halt;
+    tracing::warn!(
+        "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command \
+         '{command}'"
+    );
     let config = &requests.core.config;
     if config.replica_read_only && config.propagation_error_behavior != PropagationErrorBehavior::Ignore {
-        let command = String::from_utf8_lossy(command);
         give_up(&format!(
             "This replica panicked sending an error to its master after processing the command '{command}'"
         ));
     }
+    Box::new(halt)
 }
 
 /// The primary sends this while the node's disk takes no writes: `replica-ignore-disk-write-errors`.

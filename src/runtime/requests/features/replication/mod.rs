@@ -27,6 +27,7 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
     Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
 };
+use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::allocator::Uncounted;
 use crate::runtime::batch::ReplyTarget;
@@ -53,6 +54,11 @@ pub enum ReplicationMessage {
     Applied {
         place: u64,
         bytes: u64,
+    },
+    /// A command of this stream has failed on the sender, which runs no more of it. `Applied` still follows.
+    Failed {
+        origin: apply::Origin,
+        halt: Box<Halt>,
     },
     Hold(HoldMessage),
 }
@@ -99,6 +105,7 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(requests, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(requests, *batch),
             ReplicationMessage::Applied { place, bytes } => stream::core_applied(requests, from, place, bytes),
+            ReplicationMessage::Failed { origin, halt } => stream::fail(requests, origin, *halt),
             ReplicationMessage::Hold(message) => holds::receive(requests, message),
         }
     }

@@ -8,6 +8,8 @@ use super::{state, step, stream};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::config::DisklessLoad;
+use crate::engine::scripting::libraries;
+use crate::persistence::rdb::LoadLimits;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::persistence::state::DiskView;
@@ -58,8 +60,12 @@ pub fn abandon(requests: &mut Requests) {
 /// A connection to a primary is gone.
 pub(super) fn left(requests: &mut Requests, client_id: u64) {
     // The node may have another primary by now.
-    if following(requests).client().is_some_and(|client| client.id == client_id) {
+    let is_the_link = |requests: &Requests| following(requests).client().is_some_and(|client| client.id == client_id);
+    if is_the_link(requests) {
         stream::apply_now(requests);
+    }
+    // A command that has failed just now has ended the link already.
+    if is_the_link(requests) {
         step(requests, |machines, cx| machines.following.left(cx));
     }
 }
@@ -142,6 +148,7 @@ pub(super) fn connect(requests: &mut Requests, known: Option<(HexId, u64)>) {
         file_name: config.dbfilename.clone(),
         in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
         checksum: config.rdbchecksum,
+        limits: LoadLimits::of(config),
         databases: if config.cluster_enabled { 1 } else { u64::from(config.databases) },
     };
     match PrimaryAttempt::begin(settings, requests.mesh.bell_pull()) {
@@ -231,6 +238,9 @@ fn load_received(requests: &mut Requests) {
     if loading::is_preparing(requests) || loading::is_under_way(requests) || shutdown::is_under_way(requests) {
         return;
     }
+    if let Err(line) = check_libraries(requests) {
+        return step(requests, |machines, cx| machines.following.refuse_data(cx, &line));
+    }
     files::give_up_rewrite(requests);
     snapshots::give_up(requests, Outcome::GivenUp);
     snapshots::take_back(requests, |purpose| matches!(purpose, SaveFor::Background | SaveFor::Foreground));
@@ -246,14 +256,25 @@ fn load_received(requests: &mut Requests) {
         let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..requests.core.disk.clone() };
         return requests.publish_disk(view);
     }
-    let (Some(received), false) = (&requests.features.replication.link.received, requests.is_publishing()) else {
-        return;
-    };
+    let is_ready = !requests.is_publishing();
+    let Some(received) = requests.features.replication.link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.path.clone(), received.bytes, received.memory.is_none(), &requests.core.config);
     step(requests, |machines, cx| machines.following.begin_loading(cx));
     tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
     loading::load_primarys(requests, plan);
     tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory");
+}
+
+/// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.
+fn check_libraries(requests: &mut Requests) -> Result<(), String> {
+    let received = state(requests).link.received.as_mut();
+    let codes = received.map(|received| std::mem::take(&mut received.libraries)).unwrap_or_default();
+    if codes.is_empty() {
+        return Ok(());
+    }
+    requests.give_script_up();
+    libraries::check(&mut requests.core, &codes)
+        .map_err(|text| format!("Failed creating the library: {}", String::from_utf8_lossy(&text)))
 }
 
 /// All cores have loaded the primary's data, or this line for the log says that they are damaged.
@@ -291,6 +312,12 @@ pub fn is_paused(requests: &Requests, index: u32) -> bool {
     following.applying.is_paused() && following.client().is_some_and(|client| client.index == index)
 }
 
+/// Whether a core keeps so much for its append-only file that nothing more must be received.
+#[inline]
+pub(super) fn has_full_buffer(requests: &Requests) -> bool {
+    requests.core.node.as_ref().is_some_and(|node| node.persistence.append_only.has_full_buffer())
+}
+
 /// Receives nothing from the primary for now.
 pub fn pause(requests: &mut Requests) {
     let following = &mut requests.features.replication.machines.following;
@@ -309,11 +336,11 @@ pub fn resume(requests: &mut Requests) {
     }
 }
 
-/// Like [`resume`], unless the cores are far behind, or a snapshot waits for them.
+/// Like [`resume`], unless the cores or their append-only files are far behind, or a snapshot waits for the cores.
 #[inline]
 pub fn resume_if_caught_up(requests: &mut Requests) {
     let (applying, aside_bytes) = (&following(requests).applying, requests.features.replication.dealer.aside_bytes());
-    let is_held = || requests.core.disk.loading || snapshots::holds_stream(requests);
+    let is_held = || requests.core.disk.loading || snapshots::holds_stream(requests) || has_full_buffer(requests);
     if applying.is_paused() && applying.has_room(aside_bytes) && !is_held() {
         resume(requests);
     }

@@ -5,8 +5,8 @@
 //!
 //! Only a primary without slots can send a transaction over keys of several cores. Each core applies its part as one.
 
-use super::apply::{self, ApplyBatch, Mark};
-use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state};
+use super::apply::{self, ApplyBatch, Mark, Origin};
+use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Caller, CloseReason};
@@ -15,9 +15,10 @@ use crate::engine::primary_stream::{Action, Data, Group, Item, Stream};
 use crate::engine::replay::{Destination, Routes};
 use crate::engine::table::table;
 use crate::engine::{flush, monitor};
+use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::features::{Tell, shutdown};
+use crate::runtime::requests::features::{Tell, bus, shutdown};
 
 /// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
 const UNIT_BYTES_MAX: u64 = 2 << 30;
@@ -27,6 +28,7 @@ const UNIT_BYTES_MAX: u64 = 2 << 30;
 pub(super) struct Dealer {
     stream: Stream,
     routes: Option<Routes>,
+    origin: Origin,
     /// What is being gathered for each core.
     batches: Vec<ApplyBatch>,
     /// What has come while this node's own files are loaded, or a script of core 0 takes long. It is applied afterwards.
@@ -58,6 +60,7 @@ pub(super) fn begin(requests: &mut Requests) {
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
+    dealer.origin.term = core.node().replication.term;
     dealer.batches.resize_with(core.facts.cores_count, ApplyBatch::default);
 }
 
@@ -80,6 +83,20 @@ pub(super) fn core_applied(requests: &mut Requests, core: CoreId, place: u64, by
     state(requests).machines.following.applying.applied(core, place, bytes);
     primary::resume_if_caught_up(requests);
     note_applied(requests);
+}
+
+/// A command of this stream has failed on some core. Only the first failure of a stream counts.
+#[cold]
+pub(super) fn fail(requests: &mut Requests, origin: Origin, halt: Halt) {
+    let current = &mut dealer(requests).origin;
+    if origin.failures_count != current.failures_count {
+        return;
+    }
+    current.failures_count += 1;
+    step(requests, |machines, cx| machines.following.halt(cx, origin.term, halt));
+    if requests.core.node().replication.upstream.is_some() {
+        bus::step(requests, |machine, _| machine.note_diverged_data());
+    }
 }
 
 // ---- what was put aside ----------------------------------------------------------------------------------------------
@@ -141,6 +158,7 @@ fn deal(requests: &mut Requests, client: ClientRef, chunk: &[u8], may_wait: bool
     let mut stream = std::mem::take(&mut dealer(requests).stream);
     let joined = stream.joined(chunk);
     let data = joined.as_deref().unwrap_or(chunk);
+    let mut halt = None;
     let outcome = loop {
         match stream.read(data, &routes) {
             Ok(group) if flush_waits && stream.has_flush() => {
@@ -149,9 +167,9 @@ fn deal(requests: &mut Requests, client: ClientRef, chunk: &[u8], may_wait: bool
                 break Ok(());
             }
             Ok(group) => {
-                deal_group(requests, client, &stream, data, group);
+                halt = deal_group(requests, client, &stream, data, group).err();
                 stream.pass();
-                if group.is_last {
+                if group.is_last || halt.is_some() {
                     break Ok(());
                 }
             }
@@ -172,7 +190,11 @@ fn deal(requests: &mut Requests, client: ClientRef, chunk: &[u8], may_wait: bool
     }
     let dealer = dealer(requests);
     (dealer.stream, dealer.routes) = (stream, Some(routes));
-    if primary::following(requests).applying.is_full(0) {
+    let origin = dealer.origin;
+    if let Some(halt) = halt {
+        fail(requests, origin, *halt);
+    }
+    if primary::following(requests).applying.is_full(0) || primary::has_full_buffer(requests) {
         primary::pause(requests);
     }
     note_applied(requests);
@@ -185,8 +207,15 @@ fn give_link_up(requests: &mut Requests, client: ClientRef, reason: CloseReason)
     requests.close(client.index, reason);
 }
 
-fn deal_group(requests: &mut Requests, client: ClientRef, stream: &Stream, data: &[u8], group: Group) {
-    let Some(raw) = data.get(group.begin..group.end).filter(|raw| !raw.is_empty()) else { return };
+/// Runs the commands of a group, or gathers them for their cores. Stops at the first one that fails here.
+fn deal_group(
+    requests: &mut Requests,
+    client: ClientRef,
+    stream: &Stream,
+    data: &[u8],
+    group: Group,
+) -> Result<(), Box<Halt>> {
+    let Some(raw) = data.get(group.begin..group.end).filter(|raw| !raw.is_empty()) else { return Ok(()) };
     let books = &mut requests.core.node().replication;
     let begin = books.place_of_all();
     books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), raw);
@@ -198,7 +227,7 @@ fn deal_group(requests: &mut Requests, client: ClientRef, stream: &Stream, data:
     }
     let mut scratch = ReplyBuffer::new();
     let mut is_open = false;
-    for (item, args) in stream.items(data) {
+    for (item, args) in stream.runnable_items(data) {
         if item.in_transaction && !is_open {
             is_open = true;
             requests.core.journal.begin_transaction();
@@ -207,8 +236,8 @@ fn deal_group(requests: &mut Requests, client: ClientRef, stream: &Stream, data:
             // As in Redis, what is acknowledged ends where the question begins.
             state(requests).machines.following.ack_is_wanted(begin + (item.start - group.begin) as u64);
         }
-        deal_item(requests, client, item, &args, raw.len() as u64, &mut scratch);
-        if item.ends_transaction {
+        let outcome = deal_item(requests, client, item, &args, raw.len() as u64, &mut scratch);
+        if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
             requests.core.journal.end_transaction();
             dealer(requests).batches.iter_mut().for_each(ApplyBatch::end_transaction);
@@ -216,7 +245,9 @@ fn deal_group(requests: &mut Requests, client: ClientRef, stream: &Stream, data:
         if !is_open && requests.core.blocked.has_ready() {
             requests.serve_waiters();
         }
+        outcome?;
     }
+    Ok(())
 }
 
 fn deal_item(
@@ -226,7 +257,7 @@ fn deal_item(
     args: &Args<'_>,
     raw: u64,
     scratch: &mut ReplyBuffer,
-) {
+) -> Result<(), Box<Halt>> {
     if requests.core.disk.refusal.is_some() {
         apply::without_disk(requests, &item.action);
     }
@@ -241,13 +272,13 @@ fn deal_item(
             gather_for(requests, *core, &call(*command), mark, raw);
         }
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
-            apply::call(requests, &call(*command), scratch);
+            apply::call(requests, &call(*command), scratch)?;
         }
         Action::Data(Destination::EveryCore(command)) => {
+            apply::call(requests, &call(*command), scratch)?;
             for core in (1..requests.core.facts.cores_count).map(CoreId::new) {
                 gather_for(requests, core, &call(*command), mark, raw);
             }
-            apply::call(requests, &call(*command), scratch);
         }
         Action::Data(Destination::Select(_)) => {
             // Monitors see it.
@@ -260,9 +291,11 @@ fn deal_item(
         Action::SlotChanges(changes) => cluster::apply_slot_changes(requests, changes),
         Action::Data(Destination::Nowhere) | Action::Acknowledge => {}
         Action::Wrong(reason) => {
-            apply::complain(requests, format!("ERR {reason}").as_bytes(), args.get(0).unwrap_or_default());
+            let error = format!("ERR {reason}");
+            return Err(apply::note_failure(requests, args.get(0).unwrap_or_default(), error.as_bytes()));
         }
     }
+    Ok(())
 }
 
 fn gather_for(requests: &mut Requests, core: CoreId, call: &Call<'_>, mark: Mark, raw: u64) {
@@ -274,9 +307,9 @@ fn gather_for(requests: &mut Requests, core: CoreId, call: &Call<'_>, mark: Mark
 
 /// Sends the cores what was gathered for them.
 fn send_batches(requests: &mut Requests) {
-    let place = requests.core.node().replication.place_of_all();
+    let (origin, place) = (dealer(requests).origin, requests.core.node().replication.place_of_all());
     for core in (1..requests.core.facts.cores_count).map(CoreId::new) {
-        if let Some(batch) = dealer(requests).batches[core.index()].take(place) {
+        if let Some(batch) = dealer(requests).batches[core.index()].take(origin, place) {
             state(requests).machines.following.applying.sent(core, batch.bytes());
             ReplicationDriver::tell(requests, core, ReplicationMessage::Apply(batch));
         }

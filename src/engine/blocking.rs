@@ -418,10 +418,10 @@ fn serve_one(core: &mut Core, index: usize, place: &KeyInDb) {
     core.effects[effects_before..].rotate_right(1);
 }
 
-/// Ends a wait with a reply.
-fn answer(core: &mut Core, index: usize, reply: Box<ReplyBuffer>, recorded: bool) {
+/// Ends a wait with a reply. `has_run` is false for a timeout or a refusal.
+fn answer(core: &mut Core, index: usize, reply: Box<ReplyBuffer>, has_run: bool) {
     let waiter = core.blocked.remove(&mut core.keyspace, index);
-    core.effects.push(Effect::Answer { to: waiter.caller.client, sequence: waiter.sequence, reply, recorded });
+    core.effects.push(Effect::Answer { to: waiter.caller.client, sequence: waiter.sequence, reply, has_run });
 }
 
 /// Ends the waits whose time is over.

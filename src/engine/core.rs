@@ -196,12 +196,12 @@ pub enum Effect {
     },
     /// A client has gone while its request waited here. Its core may not know that yet.
     Gone(ClientRef),
-    /// Send the reply to a request that had to wait. `recorded` says whether the request has written to the journal.
+    /// Send the reply to a request that had to wait. With `has_run`, the reply may show keys or their changes.
     Answer {
         to: ClientRef,
         sequence: u32,
         reply: Box<ReplyBuffer>,
-        recorded: bool,
+        has_run: bool,
     },
     /// A client of this core no longer watches any keys. These cores must forget its watches.
     Unwatch {

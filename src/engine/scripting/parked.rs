@@ -162,7 +162,6 @@ impl Core {
         let Some(mut parked) = self.scripting.parked.take() else { return };
         let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
         let until_us = parked.killed.is_none().then(|| now_us() + SLICE_US);
-        let position = self.journal.position();
         self.set_time_of_keys(parked.time_of_keys);
         let came = parked.script.go_on(self, supply, until_us);
         match came {
@@ -187,8 +186,12 @@ impl Core {
                     Reply::new(&mut reply, RespVersion::V2).error(&line);
                     reply
                 });
-                let recorded = self.journal.position() != position;
-                self.effects.push(Effect::Answer { to: caller.client, sequence, reply: Box::new(reply), recorded });
+                self.effects.push(Effect::Answer {
+                    to: caller.client,
+                    sequence,
+                    reply: Box::new(reply),
+                    has_run: true,
+                });
             }
         }
     }

@@ -314,7 +314,8 @@ impl<F> Backlog<F> {
     }
 
     /// Bytes that an fsync has not covered.
-    pub fn kept_bytes(&self) -> u64 {
+    #[cfg(test)]
+    fn kept_bytes(&self) -> u64 {
         self.parts.iter().flat_map(|part| &part.chunks).map(|chunk| chunk.bytes.len() as u64).sum()
     }
 

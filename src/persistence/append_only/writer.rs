@@ -367,8 +367,9 @@ impl<F> Writer<F> {
     /// Draws the conclusions from an event.
     fn advance(&mut self, mut news: News) -> News {
         self.settle(&mut news);
-        let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max;
-        self.is_full = is_behind && self.backlog.kept_bytes() > self.buffer_bytes_max;
+        // Memory can be up to twice the bytes in it.
+        let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max / 2;
+        self.is_full = is_behind && self.backlog.memory_bytes() > self.buffer_bytes_max;
         if !self.rests() {
             self.look_whether_late();
         }

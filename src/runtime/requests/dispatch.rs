@@ -35,8 +35,7 @@ impl Requests {
             let first = place;
             // A pass cannot make a reply wait for the disk.
             let holds_replies = recording::holds_replies(self);
-            if !connection.is_held()
-                && !(holds_replies && recording::holds_reads(self))
+            if !(connection.is_held() || holds_replies && recording::holds_reads(self))
                 && let Some(pass) = &mut Pass::of(&self.core, index, !holds_replies)
             {
                 while let Some(key) = keys.get(place)

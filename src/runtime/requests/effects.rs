@@ -57,8 +57,8 @@ impl Requests {
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
             Effect::Deliver { to, delivery } => self.deliver_to_all(&to, &delivery),
             Effect::Gone(client) => self.end_wait(client),
-            Effect::Answer { to, sequence, reply, recorded } => {
-                let scope = match recorded {
+            Effect::Answer { to, sequence, reply, has_run } => {
+                let scope = match has_run {
                     true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
                     false => self.scope(KeyScope::None),
                 };

@@ -17,6 +17,7 @@ mod data;
 mod granted;
 mod loss;
 mod replication;
+mod stale_claims;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};

@@ -100,8 +100,6 @@ pub struct Link {
     pub is_inbound: bool,
     /// Whether it is possible to write to the connection.
     pub is_up: bool,
-    /// Pings that were sent on it and have no answer yet.
-    unanswered_count: u32,
     pub created_ms: u64,
     pub created: UnixMillis,
     /// The addresses of both ends. For an outgoing connection, they are known when it is up.

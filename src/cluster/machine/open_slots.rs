@@ -108,7 +108,7 @@ impl Machine {
         self.close_slot(slot);
         let (SetSlot::Migrating(id) | SetSlot::Importing(id) | SetSlot::Node(id)) = form else { return };
         match (form, self.state.find(&id).map(|named| self.successor_of(named))) {
-            (SetSlot::Node(_), Some(owner)) if owner != NodeIndex::MYSELF => self.give_to(slot, owner),
+            (SetSlot::Node(_), Some(owner)) if self.state.node(owner).is_primary() => self.give_to(slot, owner),
             (SetSlot::Node(_), _) => {}
             (SetSlot::Migrating(_), Some(target)) if self.state.owner(slot) == Some(target) => {}
             (_, Some(partner)) => self.open_slot(slot, form, partner),

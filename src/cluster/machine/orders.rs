@@ -272,6 +272,9 @@ impl Machine {
         if target == NodeIndex::MYSELF
             && let Some(source) = self.state.importing_from.remove(&slot)
         {
+            if before.is_some_and(|before| before != source) {
+                self.note_unheard(now, slot);
+            }
             // The slot has come by hand: a new epoch makes this node's claim the right one. Whoever has its vote may claim with that epoch.
             let has_voted = self.state.last_vote_epoch >= self.state.myself().config_epoch;
             let collides = self.state.node(source).config_epoch == self.state.myself().config_epoch;

@@ -6,7 +6,7 @@
 use super::super::message::{Body, Gossip, Header, Message};
 use super::super::node::{ClusterNode, NodeFlags, NodeIndex};
 use super::super::standing::Standing;
-use super::{Action, Link, LinkId, Machine, Now};
+use super::{Action, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 
 /// Introductions that wait to be looked at. Each is gone after the node timeout.
@@ -112,10 +112,8 @@ impl Machine {
             }
         }
         // What was just told of a node may have closed the connection to it.
-        let Some(Link { is_inbound, unanswered_count, .. }) = self.links.get_mut(&link) else { return };
-        let answers_last_ping = kind == Contact::Pong && *unanswered_count == 1;
-        *unanswered_count = unanswered_count.saturating_sub((kind == Contact::Pong).into());
-        if !*is_inbound {
+        let Some(is_inbound) = self.links.get(&link).map(|link| link.is_inbound) else { return };
+        if !is_inbound {
             match self.identify(now, link, header) {
                 Some(known) => sender = Some(known),
                 None => return,
@@ -138,8 +136,8 @@ impl Machine {
         if !is_late {
             self.note_role(now, sender, header);
             self.note_ordered(sender, &gossip.extensions);
-            if answers_last_ping {
-                self.note_answer(sender, header.config_epoch, &header.slots);
+            if kind == Contact::Pong && !is_inbound {
+                self.note_answer(sender, link, header.config_epoch, &header.slots);
             }
             self.note_claims(now, link, sender, header);
         }

@@ -23,10 +23,6 @@ pub const fn standstill_ms(node_timeout_ms: u64) -> u64 {
     if part_ms > STANDSTILL_MIN_MS { part_ms } else { STANDSTILL_MIN_MS }
 }
 
-/// A node has answered one of several pings, and no ping or pong has followed for so long: the other answers are lost. A node
-/// that cannot write its nodes.conf drops packets.
-const LOST_AFTER_MS: u64 = 500;
-
 impl Machine {
     /// What is due ten times a second.
     pub fn tick(&mut self, now: Now) {
@@ -35,6 +31,7 @@ impl Machine {
         self.ticked_ms = now.ms;
         self.ticks += 1;
         self.banned.retain(|_, ban| ban.until_ms > now.ms);
+        self.resolve_doubts(now);
         self.forget_taken(now);
         self.end_handshakes(now);
         self.find_partners();
@@ -87,7 +84,7 @@ impl Machine {
     }
 
     /// Pings a node over a new connection: in the old one may be answers from before.
-    fn ping_anew(&mut self, now: Now, index: NodeIndex) {
+    pub(super) fn ping_anew(&mut self, now: Now, index: NodeIndex) {
         let node = self.state.node(index);
         if let Some(link) = node.contact.link.filter(|_| node.is_connected && !node.is_in_handshake()) {
             self.close(link);
@@ -136,16 +133,8 @@ impl Machine {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         let is_inbound = node.is_none();
-        let link = Link {
-            node,
-            stranger: None,
-            is_inbound,
-            is_up: is_inbound,
-            unanswered_count: 0,
-            created_ms: now.ms,
-            created: now.unix,
-            ends,
-        };
+        let link =
+            Link { node, stranger: None, is_inbound, is_up: is_inbound, created_ms: now.ms, created: now.unix, ends };
         self.links.insert(id, link);
         id
     }
@@ -273,13 +262,6 @@ impl Machine {
         if !self.state.node(index).is_connected {
             return;
         }
-        let contact = &self.state.node(index).contact;
-        if contact.ping_sent_ms.is_none()
-            && now.ms.saturating_sub(contact.pinged_ms.max(contact.pong_ms)) >= LOST_AFTER_MS
-            && let Some(link) = contact.link.and_then(|link| self.links.get_mut(&link))
-        {
-            link.unanswered_count = 0;
-        }
         self.state.node_mut(index).note_ping(now);
         self.ask_for_granted(index);
         let gossip = self.gossip_for(index);
@@ -366,9 +348,7 @@ impl Machine {
     }
 
     pub(super) fn send_message(&mut self, link: LinkId, message: &Message) {
-        let Some(Link { is_up: true, unanswered_count, .. }) = self.links.get_mut(&link) else { return };
-        *unanswered_count =
-            unanswered_count.saturating_add(matches!(message.body, Body::Ping(_) | Body::Meet(_)).into());
+        let Some(Link { is_up: true, .. }) = self.links.get(&link) else { return };
         if let Some(kind) = message.body.kind() {
             self.stats.sent[kind as usize] += 1;
         }

@@ -15,7 +15,7 @@ impl Machine {
     pub(super) fn note_claims(&mut self, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
         let Some(leader) = self.state.leader_of(sender) else { return };
         if leader == sender {
-            self.note_claimed(sender, header.config_epoch, &header.slots);
+            self.note_claimed(now, sender, header.config_epoch, &header.slots);
         }
         let is_known = match self.state.node(leader).slots() {
             // Those that it had left out are its own again.
@@ -72,7 +72,7 @@ impl Machine {
         leader: Option<NodeIndex>,
     ) -> usize {
         let mut taken = 0;
-        let (mut has_changed, mut is_refused, mut must_ask, mut replaced) = (false, false, false, None);
+        let (mut has_changed, mut is_refused, mut doubted, mut replaced) = (false, false, Vec::new(), None);
         let own = self.state.node(owner).slots.clone().unwrap_or_default();
         // What it said before it took its epoch may come late, by its other connection.
         // It may be late, or repeated (`ask_for_granted`).
@@ -102,7 +102,7 @@ impl Machine {
                         continue;
                     }
                     Claim::Doubtful => {
-                        must_ask |= self.note_doubt(slot, owner);
+                        doubted.push(slot);
                         continue;
                     }
                 }
@@ -137,9 +137,7 @@ impl Machine {
             );
             self.claim_beyond(epoch);
         }
-        if must_ask {
-            self.ping(now, owner);
-        }
+        self.ask_claimant(now, owner, &doubted);
         taken
     }
 
@@ -208,16 +206,6 @@ impl Machine {
     pub(super) fn hear_update(&mut self, now: Now, id: HexId, epoch: Epoch, slots: &SlotSet) {
         let Some(index) = self.state.find(&id).filter(|index| *index != NodeIndex::MYSELF) else { return };
         let node = self.state.node(index);
-        if node.config_epoch == epoch && node.is_primary() {
-            // Its claims are known. Only those that were doubtful are judged again.
-            let doubted = self.doubted_slots(id);
-            if doubted.overlaps(slots) {
-                let is_claimed = |slot: &Slot| doubted.contains(*slot) || self.state.owner(*slot) == Some(index);
-                let claimed: SlotSet = slots.iter().filter(is_claimed).collect();
-                self.take_claims(now, index, epoch, &claimed);
-            }
-            return;
-        }
         if node.config_epoch >= epoch {
             return;
         }

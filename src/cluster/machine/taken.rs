@@ -10,8 +10,12 @@
 //! A later order has to win. So nodes tell each other which slots have come to them by order, and in which epoch: of two such nodes the one with
 //! the later epoch has the slot. Redis does not say that. If it has once left the slot out of its claims, it knows, and claims it by order.
 //!
-//! A slot may be leaving again when such a claim arrives. The claim may then be an old one that was delayed, or the end
-//! of the new move. This node asks the claimant, unless it is Redis, and believes its answer.
+//! So a slot that has come by order is given up only to a node that is known to have heard of that order, or has a
+//! later one. There is one doubtful case: the slot is leaving again, and the claim comes from the shard that it goes
+//! to. That may be an old claim that was delayed, or the end of the new move. This node then asks the claimant, unless
+//! it is Redis, and believes only its answer. If the move ends without an answer, the claim was an old one.
+
+use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
 
@@ -19,13 +23,15 @@ use super::super::message::{Extensions, OrderedSlots};
 use super::super::node::{Epoch, NodeIndex};
 use super::super::state::SlotOrder;
 use super::claims::RECLAIM_BEYOND;
-use super::{Machine, Now};
+use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::sparse::Sparse;
 
-/// Claims that are out of date come for so many node timeouts at most: by then whoever makes them has heard.
+/// A delayed packet arrives within this many node timeouts.
 const TIMEOUTS_MAX: u64 = 2;
+/// A claimant that has not answered is pinged again after this time.
+const ASK_AGAIN_MS: u64 = 500;
 /// Others are told of so many runs of slots at most: it keeps pings small.
 const TOLD_MAX: usize = 256;
 
@@ -41,8 +47,8 @@ pub(super) struct TakenSlots {
     /// Slots that SETSLOT has given to other nodes, whose claims have not arrived yet. Each has the latest epoch that
     /// was known then, and the time in milliseconds.
     unheard: HashMap<Slot, (Epoch, u64)>,
-    /// Slots with a doubtful claim, each with its claimant. It was sent a ping, and has not answered yet.
-    asked: HashMap<Slot, HexId>,
+    /// Slots with a doubtful claim, whose claimant has not answered yet.
+    doubts: BTreeMap<Slot, Doubt>,
     /// The primary in whose place this node was elected, until it says that it is a replica.
     replaced: Option<(HexId, u64)>,
     /// What other nodes say of theirs.
@@ -53,10 +59,18 @@ pub(super) struct TakenSlots {
 struct Taken {
     /// None if it was assigned, whoever had it.
     from_shard: Option<HexId>,
+    /// When the slot came, or when another node last claimed it.
     at_ms: u64,
     epoch: Epoch,
     /// The last primary of that shard that has shown that it knows. Its claims count from this epoch on.
     informed: Option<(HexId, Epoch)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Doubt {
+    claimant: HexId,
+    /// This link and all later ones were opened after the claim had arrived. A pong on one of them is not delayed.
+    first_link: LinkId,
 }
 
 impl Taken {
@@ -92,7 +106,7 @@ impl TakenSlots {
         self.assigned = SlotSet::new();
         self.assigned_before.clear();
         self.unheard.clear();
-        self.asked.clear();
+        self.doubts.clear();
         self.replaced = None;
     }
 }
@@ -104,7 +118,7 @@ impl Machine {
         self.taken.by_order.insert(slot, Taken::new(from_shard, now, epoch));
     }
 
-    /// SETSLOT has given a slot to another node before that node's claim has arrived.
+    /// SETSLOT has named another node as the slot's owner or source, and that node's claim has not arrived.
     pub(super) fn note_unheard(&mut self, now: Now, slot: Slot) {
         self.taken.unheard.insert(slot, (self.state.current_epoch, now.ms));
     }
@@ -143,7 +157,7 @@ impl Machine {
 
     pub(super) fn forget_ordered(&mut self, slot: Slot) {
         self.taken.by_order.remove(&slot);
-        self.taken.asked.remove(&slot);
+        self.taken.doubts.remove(&slot);
         _ = self.taken.assigned.remove(slot);
         self.taken.assigned_before.iter_mut().for_each(|(_, slots)| _ = slots.remove(slot));
     }
@@ -186,35 +200,58 @@ impl Machine {
     }
 
     /// A primary claims these slots, and no others.
-    pub(super) fn note_claimed(&mut self, claimant: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
+    pub(super) fn note_claimed(&mut self, now: Now, claimant: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
         let node = self.state.node(claimant);
         if let Some(own) = node.slots() {
             self.taken.unheard.retain(|slot, _| !own.contains(*slot) || !claimed.contains(*slot));
         }
-        let left_out = self.taken.by_order.iter_mut().filter(|(slot, _)| !claimed.contains(**slot));
-        // An earlier claim with the same epoch may still arrive on its other connection.
-        left_out
-            .filter(|(_, taken)| taken.from_shard == Some(node.shard))
-            .for_each(|(_, taken)| taken.note_informed(node.id, epoch.next()));
+        for (slot, taken) in &mut self.taken.by_order {
+            if claimed.contains(*slot) {
+                taken.at_ms = now.ms;
+            } else if taken.from_shard == Some(node.shard) {
+                // An earlier claim with the same epoch may still arrive on its other connection.
+                taken.note_informed(node.id, epoch.next());
+            }
+        }
     }
 
-    /// A claim is doubtful. Returns whether the claimant has yet to be asked.
-    pub(super) fn note_doubt(&mut self, slot: Slot, claimant: NodeIndex) -> bool {
-        let id = self.state.node(claimant).id;
-        self.taken.asked.insert(slot, id) != Some(id)
+    /// The claims of these slots are doubtful. Asks the claimant over a new link, unless it has been asked already.
+    pub(super) fn ask_claimant(&mut self, now: Now, index: NodeIndex, slots: &[Slot]) {
+        let claimant = self.state.node(index).id;
+        let is_asked = |slot: &Slot| self.taken.doubts.get(slot).is_some_and(|doubt| doubt.claimant == claimant);
+        if slots.iter().all(is_asked) {
+            return;
+        }
+        self.ping_anew(now, index);
+        let first_link = self.state.node(index).contact.link.unwrap_or(LinkId(self.last_link + 1));
+        self.taken.doubts.extend(slots.iter().map(|slot| (*slot, Doubt { claimant, first_link })));
     }
 
-    /// The slots whose claim by this node is doubtful.
-    pub(super) fn doubted_slots(&self, claimant: HexId) -> SlotSet {
-        self.taken.asked.iter().filter(|(_, asked)| **asked == claimant).map(|(slot, _)| *slot).collect()
-    }
-
-    /// A node has answered the last ping that it was sent. So it has made these claims after any doubt arose.
-    pub(super) fn note_answer(&mut self, sender: NodeIndex, epoch: Epoch, claimed: &SlotSet) {
+    /// A pong with these claims has arrived on a link that this node has opened. It may end doubts.
+    pub(super) fn note_answer(&mut self, sender: NodeIndex, link: LinkId, epoch: Epoch, claimed: &SlotSet) {
         let id = self.state.node(sender).id;
-        for (slot, _) in self.taken.asked.extract_if(|_, asked| *asked == id) {
+        for (slot, _) in self.taken.doubts.extract_if(.., |_, doubt| doubt.claimant == id && doubt.first_link <= link) {
             if let Some(taken) = self.taken.by_order.get_mut(&slot).filter(|_| claimed.contains(slot)) {
                 taken.note_informed(id, epoch);
+            }
+        }
+    }
+
+    /// Periodic work: repeats the questions to claimants, and outbids the claims of slots that are no longer leaving.
+    pub(super) fn resolve_doubts(&mut self, now: Now) {
+        for (slot, doubt) in self.taken.doubts.clone() {
+            let Some(claimant) = self.state.find(&doubt.claimant) else {
+                self.taken.doubts.remove(&slot);
+                continue;
+            };
+            if self.is_leaving_for_shard_of(slot, claimant) {
+                self.ask_since(now, claimant, now.ms.saturating_sub(ASK_AGAIN_MS));
+            } else if !self.state.may_be_replaced(now.ms) {
+                self.taken.doubts.remove(&slot);
+                let epoch = self.state.node(claimant).config_epoch;
+                if epoch >= self.state.myself().config_epoch {
+                    self.claim_beyond(epoch);
+                }
             }
         }
     }
@@ -233,7 +270,11 @@ impl Machine {
     /// Periodic work.
     pub(super) fn forget_taken(&mut self, now: Now) {
         let since_ms = now.ms.saturating_sub(self.timeout_ms() * TIMEOUTS_MAX);
-        self.taken.by_order.retain(|_, taken| taken.at_ms >= since_ms);
+        // A primary that is down or cut off has not heard of an order, however long ago that was.
+        let others = self.state.nodes().iter().skip(1).filter(|node| node.slots_count() > 0);
+        let unknown_since_ms = others.map(|node| node.contact.answered_ms).fold(since_ms, u64::min);
+        let TakenSlots { by_order, doubts, .. } = &mut self.taken;
+        by_order.retain(|slot, taken| taken.at_ms >= unknown_since_ms || doubts.contains_key(slot));
         self.taken.unheard.retain(|_, (_, at_ms)| *at_ms >= since_ms);
         self.taken.unheard.shrink_if_sparse();
         let assigned_since_ms = now.ms.saturating_sub(self.timeout_ms() / 2);
@@ -251,22 +292,36 @@ impl Machine {
             let is_target = self.is_granted_to(slot, claimant) || self.state.migrating_to.get(&slot) == Some(&claimant);
             return if is_target { Claim::Informed } else { Claim::Outdated };
         }
-        let may_not_know = |taken: &Taken| {
-            let is_former = match taken.from_shard {
-                Some(shard) => shard == node.shard,
-                // Redis would not say that a later order has given it the slot.
-                None => node.contact.is_kin && node.shard != self.state.myself().shard,
-            };
-            is_former && !taken.is_informed(node.id, epoch) && !self.was_ordered_later(slot, node.id, taken.epoch)
-        };
-        if !self.taken.by_order.get(&slot).is_some_and(may_not_know) {
-            Claim::Informed
-        } else if self.is_granted(slot) || self.state.migrating_to.contains_key(&slot) {
-            // Redis does not defend a slot that it has just got. A new epoch of this node would take it back meanwhile.
-            if node.contact.is_kin { Claim::Doubtful } else { Claim::Informed }
-        } else {
-            Claim::Outdated
+        let Some(taken) = self.taken.by_order.get(&slot) else { return Claim::Informed };
+        if taken.is_informed(node.id, epoch) || self.was_ordered_later(slot, node.id, taken.epoch) {
+            return Claim::Informed;
         }
+        let is_target = self.is_leaving_for_shard_of(slot, claimant);
+        let may_have_owned = match taken.from_shard {
+            Some(shard) if shard == node.shard => true,
+            Some(_) if is_target => false,
+            // The slot may have had other owners before. But Redis would not say that it has a later order, and the
+            // target of a grant may have passed the slot on without an order.
+            _ => {
+                node.contact.is_kin
+                    && !self.is_one_shard(NodeIndex::MYSELF, claimant)
+                    && (is_target || !self.is_granted(slot))
+            }
+        };
+        match is_target {
+            _ if !may_have_owned => Claim::Informed,
+            false => Claim::Outdated,
+            true if node.contact.is_kin => Claim::Doubtful,
+            // Redis does not defend a slot that it has just got. A new epoch of this node would take it back meanwhile.
+            true => Claim::Informed,
+        }
+    }
+
+    /// Whether a slot of this node is moving to the shard of `node`, key by key or as a whole.
+    fn is_leaving_for_shard_of(&self, slot: Slot, node: NodeIndex) -> bool {
+        let grants = self.grants.iter().filter(|grant| grant.slots.contains(slot));
+        let granted_to = grants.filter_map(|grant| self.state.find(&grant.target));
+        granted_to.chain(self.state.migrating_to.get(&slot).copied()).any(|target| self.is_one_shard(target, node))
     }
 
     /// Has everybody know that this node's claims are newer than those of `epoch`.

@@ -216,52 +216,76 @@ fn a_slot_that_has_come_goes_on_to_whoever_is_to_have_it() {
     machine.take_claims(NOW, other, Epoch(5), &slots(&[7]));
     assert!(is_lost(&machine));
     let (mut machine, [source, heir]) = machine_with_a_taken_slot();
-    machine.note_claimed(source, Epoch(1), &slots(&[9]));
+    machine.note_claimed(NOW, source, Epoch(1), &slots(&[9]));
     machine.take_claims(NOW, heir, Epoch(5), &slots(&[7]));
     assert!(!is_lost(&machine), "its replica may not know");
     machine.take_claims(NOW, source, Epoch(50), &slots(&[7, 9]));
     assert!(is_lost(&machine));
-    let (mut machine, _) = machine_with_a_taken_slot();
-    machine.tick(Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW });
-    machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
-    assert!(is_lost(&machine));
+    for has_answered in [false, true] {
+        let (mut machine, _) = machine_with_a_taken_slot();
+        machine.state.node_mut(source).contact.answered_ms = if has_answered { NOW.ms + 1 } else { 0 };
+        machine.tick(Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW });
+        machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
+        assert_eq!(is_lost(&machine), has_answered);
+    }
+}
+
+/// As `machine_with_a_taken_slot`, but the slot is leaving for this node, and its source has claimed it with epoch 5.
+fn machine_with_a_claim_of_a_leaving_slot(target: u8, is_by_hand: bool) -> (Machine, NodeIndex) {
+    let (mut machine, [source, _]) = machine_with_a_taken_slot();
+    machine.state.node_mut(source).contact.is_kin = true;
+    match is_by_hand {
+        true => machine.set_slot(NOW, Slot::new(7), SetSlot::Migrating(id(target)), true).expect("it is its own"),
+        false => machine.note_grants(vec![Grant { target: id(target), slots: Box::new(slots(&[7])) }]),
+    }
+    machine.hear_update(NOW, id(2), Epoch(5), &slots(&[7, 9]));
+    assert_eq!((machine.state.owner(Slot::new(7)), &machine.lost_slots), (Some(NodeIndex::MYSELF), &None));
+    (machine, source)
 }
 
 #[test]
-fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it() {
-    let slot = Slot::new(7);
-    for (target, is_by_hand) in [(2, true), (2, false), (4, true), (4, false)] {
-        for (answer, is_confirmed) in [(slots(&[7, 9]), true), (slots(&[9]), false)] {
-            let (mut machine, [source, _]) = machine_with_a_taken_slot();
-            machine.state.node_mut(source).contact.is_kin = true;
-            match is_by_hand {
-                true => machine.set_slot(NOW, slot, SetSlot::Migrating(id(target)), true).expect("it is its own"),
-                false => machine.note_grants(vec![Grant { target: id(target), slots: Box::new(slots(&[7])) }]),
-            }
-            machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
-            assert_eq!((machine.state.owner(slot), &machine.lost_slots), (Some(NodeIndex::MYSELF), &None));
+fn a_slot_that_leaves_again_goes_back_only_when_the_claimant_confirms_it_on_a_new_link() {
+    for is_by_hand in [false, true] {
+        for (link, answer, is_confirmed) in
+            [(1, slots(&[7, 9]), true), (0, slots(&[7, 9]), false), (1, slots(&[9]), false)]
+        {
+            let (mut machine, source) = machine_with_a_claim_of_a_leaving_slot(2, is_by_hand);
             assert_eq!(machine.state.myself().config_epoch, Epoch(1), "the claim may be right");
-            machine.note_answer(source, Epoch(5), &answer);
+            machine.note_answer(source, LinkId(link), Epoch(5), &answer);
             machine.take_claims(NOW, source, Epoch(5), &slots(&[7, 9]));
-            assert_eq!(machine.state.owner(slot) == Some(source), is_confirmed);
+            assert_eq!(machine.state.owner(Slot::new(7)) == Some(source), is_confirmed);
         }
     }
 }
 
 #[test]
-fn a_claim_that_cannot_be_confirmed_counts_in_the_end() {
-    let slot = Slot::new(7);
-    for is_kin in [false, true] {
-        let (mut machine, [source, _]) = machine_with_a_taken_slot();
-        machine.state.node_mut(source).contact.is_kin = is_kin;
-        machine.set_slot(NOW, slot, SetSlot::Migrating(id(2)), true).expect("it is its own");
-        machine.hear_update(NOW, id(2), Epoch(5), &slots(&[7, 9]));
-        assert_eq!(machine.state.owner(slot) == Some(source), !is_kin, "Redis is believed at once");
-        let later = Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW };
-        machine.tick(later);
-        machine.hear_update(later, id(2), Epoch(5), &slots(&[7, 9]));
-        assert_eq!(machine.state.owner(slot), Some(source));
+fn a_slot_that_leaves_for_a_third_node_does_not_go_back() {
+    for is_by_hand in [false, true] {
+        let (machine, _) = machine_with_a_claim_of_a_leaving_slot(4, is_by_hand);
+        assert!(machine.state.myself().config_epoch > Epoch(5));
     }
+}
+
+#[test]
+fn a_claim_that_is_never_confirmed_takes_no_slot_and_is_outbid_when_the_move_is_cancelled() {
+    let (mut machine, source) = machine_with_a_claim_of_a_leaving_slot(2, true);
+    let later = Now { ms: NOW.ms + 3 * machine.timeout_ms(), ..NOW };
+    machine.state.node_mut(source).contact.answered_ms = later.ms;
+    machine.forget_taken(later);
+    machine.hear_update(later, id(2), Epoch(5), &slots(&[7, 9]));
+    machine.take_claims(later, source, Epoch(5), &slots(&[7, 9]));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(NodeIndex::MYSELF));
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Stable, true).expect("it is a primary");
+    machine.resolve_doubts(NOW);
+    assert!(machine.state.myself().config_epoch > Epoch(5));
+}
+
+#[test]
+fn redis_is_believed_at_once_when_a_slot_goes_back_to_it() {
+    let (mut machine, [source, _]) = machine_with_a_taken_slot();
+    machine.set_slot(NOW, Slot::new(7), SetSlot::Migrating(id(2)), true).expect("it is its own");
+    machine.hear_update(NOW, id(2), Epoch(5), &slots(&[7, 9]));
+    assert_eq!(machine.state.owner(Slot::new(7)), Some(source));
 }
 
 /// The third node was told by SETSLOT alone that the slot has another owner.
@@ -354,7 +378,7 @@ fn a_slot_that_comes_back_before_its_claim_has_arrived_comes_with_an_epoch_beyon
         let slot = Slot::new(7);
         machine.set_slot(NOW, slot, SetSlot::Node(id(2)), false).expect("it has no keys");
         if is_heard {
-            machine.note_claimed(other, Epoch(2), &slots(&[7, 9]));
+            machine.note_claimed(NOW, other, Epoch(2), &slots(&[7, 9]));
         }
         machine.set_slot(NOW, slot, SetSlot::Importing(id(2)), false).expect("it is the other's");
         machine.set_slot(NOW, slot, SetSlot::Node(id(1)), false).expect("it may be taken");

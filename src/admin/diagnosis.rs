@@ -1,6 +1,7 @@
 //! What is to be done about a slot that is not in order: open on some node, served by nobody, or with keys in several places. Pure.
 //!
-//! The cases are redis-cli's, so that either can go on where the other was interrupted.
+//! The cases are redis-cli's, so that either can go on where the other was interrupted. One rule differs: a slot that
+//! has one owner and is not migrating stays with that owner, whoever has more of its keys.
 
 use crate::base::hex::HexId;
 
@@ -61,8 +62,13 @@ pub enum Step {
 pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
     let mut steps = Vec::new();
     let owners: Vec<&Part> = parts.iter().filter(|part| part.serves || part.keys > 0).collect();
-    let single = if let [owner] = owners.as_slice() { Some(*owner) } else { None };
     let mut migrating: Vec<&Part> = parts.iter().filter(|part| part.migrating_to.is_some()).collect();
+    let servers: Vec<&Part> = parts.iter().filter(|part| part.serves).collect();
+    let single = match (owners.as_slice(), servers.as_slice()) {
+        ([owner], _) => Some(*owner),
+        (_, [server]) if migrating.is_empty() => Some(*server),
+        _ => None,
+    };
     let is_single = |part: &Part| single.is_some_and(|owner| owner.id == part.id);
     let imports =
         |part: &&Part| part.migrating_to.is_none() && (part.is_importing || part.keys > 0 && !is_single(part));
@@ -102,6 +108,9 @@ pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
         ([], []) => {}
         ([], importing) => {
             for part in importing.iter().filter(|part| part.id != owner.id) {
+                if single.is_some() && !part.is_importing {
+                    steps.push(Step::Import { node: part.id, from: owner.id });
+                }
                 steps.push(Step::MoveKeys { from: part.id, to: owner.id });
                 steps.push(Step::Close { node: part.id });
             }
@@ -167,7 +176,7 @@ pub fn unserved_slot(parts: &[Part], any: HexId) -> Vec<Step> {
 /// What brings the keys of a slot together of which several nodes have some, or think that they serve it.
 pub fn several_owners(parts: &[Part]) -> Vec<Step> {
     let owners: Vec<&Part> = parts.iter().filter(|part| part.serves || part.keys > 0).collect();
-    let Some(owner) = owners.iter().copied().max_by_key(|part| (part.keys, part.serves)) else { return Vec::new() };
+    let Some(owner) = owners.iter().copied().max_by_key(|part| (part.serves, part.keys)) else { return Vec::new() };
     let mut steps = vec![Step::Claim { node: owner.id, closes: false }];
     for part in parts.iter().filter(|part| part.id != owner.id) {
         steps.push(Step::Cede { node: part.id, owner: owner.id });
@@ -218,20 +227,20 @@ mod tests {
     #[test]
     fn one_side_alone_is_closed_or_gives_its_keys_to_the_owner() {
         assert_eq!(open_slot(&[migrating(1, 2, 3), part(2, false, 0)]).unwrap(), [Step::Close { node: id(1) }]);
-        let steps = open_slot(&[part(1, true, 0), importing(2, 5)]).unwrap();
-        // Nobody can tell but by the keys: the one that has them serves it.
-        assert_eq!(steps[..2], [Step::Close { node: id(2) }, Step::Claim { node: id(2), closes: false }]);
-        let steps = open_slot(&[part(1, true, 9), importing(2, 5)]).unwrap();
-        assert_eq!(steps[..2], [Step::Close { node: id(1) }, Step::Claim { node: id(1), closes: false }]);
-        assert!(steps.contains(&Step::MoveKeys { from: id(2), to: id(1) }), "{steps:?}");
-        assert!(steps.contains(&Step::Tell { node: id(2), owner: id(1) }), "{steps:?}");
-        let steps = open_slot(&[part(1, true, 9), importing(2, 0)]).unwrap();
         let closed = [
             Step::MoveKeys { from: id(2), to: id(1) },
             Step::Close { node: id(2) },
             Step::Tell { node: id(2), owner: id(1) },
         ];
-        assert_eq!(steps, closed);
+        for (at_owner, elsewhere) in [(0, 5), (9, 5), (9, 0)] {
+            assert_eq!(open_slot(&[part(1, true, at_owner), importing(2, elsewhere)]).unwrap(), closed);
+        }
+        let steps = open_slot(&[part(1, true, 0), importing(2, 0), part(3, false, 4)]).unwrap();
+        let third = [Step::Import { node: id(3), from: id(1) }, Step::MoveKeys { from: id(3), to: id(1) }];
+        assert_eq!(steps[2..4], third);
+        // Of two that serve it, the one with more keys keeps it.
+        let steps = open_slot(&[part(1, true, 1), part(2, true, 5), importing(3, 0)]).unwrap();
+        assert_eq!(steps[..2], [Step::Close { node: id(2) }, Step::Claim { node: id(2), closes: false }]);
     }
 
     #[test]
@@ -261,13 +270,12 @@ mod tests {
 
     #[test]
     fn keys_in_several_places_come_together() {
-        let parts = [part(1, true, 2), part(2, false, 5), part(3, false, 0)];
+        let parts = [part(1, false, 5), part(2, true, 2), part(3, false, 0)];
         let steps = several_owners(&parts);
         assert_eq!(steps[0], Step::Claim { node: id(2), closes: false });
         assert!(steps.contains(&Step::MoveKeys { from: id(1), to: id(2) }));
         assert!(steps.contains(&Step::Cede { node: id(3), owner: id(2) }));
         assert!(several_owners(&[]).is_empty());
-        // Where there are as many, or none, whoever serves it.
         let steps = several_owners(&[part(1, false, 0), part(2, true, 0)]);
         assert_eq!(steps[0], Step::Claim { node: id(2), closes: false });
     }

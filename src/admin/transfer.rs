@@ -15,6 +15,7 @@
 //!
 //! Called by `reshard` and `fix`, which say what is to move.
 
+mod strays;
 mod whole;
 
 use std::collections::{HashMap, VecDeque};
@@ -59,6 +60,8 @@ pub struct Ground<'c> {
     spare: Vec<(HexId, Client)>,
     /// When the nodes from which other administrators are kept last heard of this one.
     heard: Instant,
+    /// The user has agreed that stray keys are deleted if the slot's owner has them too.
+    deletes_copies: bool,
 }
 
 /// A primary: its id, where it is, whether it goes on serving while it sends keys, and whether it moves slots as a whole.
@@ -101,7 +104,14 @@ impl<'c> Ground<'c> {
     /// # Errors
     /// One does not answer.
     pub fn new(cluster: &Cluster, settings: &'c Settings, moving: &'c Moving) -> Result<Ground<'c>, Failure> {
-        let mut ground = Ground { settings, moving, primaries: Vec::new(), spare: Vec::new(), heard: Instant::now() };
+        let mut ground = Ground {
+            settings,
+            moving,
+            primaries: Vec::new(),
+            spare: Vec::new(),
+            heard: Instant::now(),
+            deletes_copies: settings.yes,
+        };
         ground.connect(cluster)?;
         Ok(ground)
     }
@@ -453,29 +463,6 @@ impl<'c> Ground<'c> {
     }
 
     // ---- for `fix` ---------------------------------------------------------------------------------------------------
-
-    /// Moves the keys of a slot without changing who serves it.
-    ///
-    /// # Errors
-    /// As `move_slots`.
-    pub fn move_keys(&mut self, step: Move, output: &mut Output) -> Result<u64, Failure> {
-        let mut lane = self.lane(step)?;
-        let (slot, pipeline) = (step.slot.to_string(), self.moving.pipeline.to_string());
-        let mut keys = 0;
-        loop {
-            lane.sent = key_names(lane.source.ask(&["CLUSTER", "GETKEYSINSLOT", &slot, &pipeline])?);
-            if lane.sent.is_empty() {
-                return Ok(keys);
-            }
-            self.keep_turns()?;
-            self.send_keys(&mut lane, false)?;
-            match self.migrated(&mut lane.source) {
-                Err(trouble) if is_busy(&trouble) => self.replace(&mut lane, output)?,
-                other => drop(other?),
-            }
-            keys += lane.sent.len() as u64;
-        }
-    }
 
     /// Sends an order about a slot to a primary.
     ///

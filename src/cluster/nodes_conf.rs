@@ -29,8 +29,6 @@ pub struct Damage {
 /// Words of a node's line before its slots.
 const FIELDS_COUNT: usize = 8;
 
-/// The variable with the slots that this node has given away, separated by commas. Redis passes over variables that it does not know.
-const GIVEN_AWAY: &str = "given-away";
 /// The variable with the slots that their owner does not claim, each with the epoch in which it was granted.
 const UNCLAIMED: &str = "unclaimed";
 
@@ -38,10 +36,6 @@ const UNCLAIMED: &str = "unclaimed";
 pub fn format(state: &ClusterState) -> String {
     let mut text = describe::nodes_text(state, Form::File);
     text.push_str(&format!("vars currentEpoch {} lastVoteEpoch {}", state.current_epoch, state.last_vote_epoch));
-    if !state.given_away.is_empty() {
-        let numbers: Vec<String> = state.given_away.iter().map(|slot| slot.get().to_string()).collect();
-        text.push_str(&format!(" {GIVEN_AWAY} {}", numbers.join(",")));
-    }
     if !state.unclaimed.is_empty() {
         text.push_str(&format!(" {UNCLAIMED} {}", state.unclaimed.text()));
     }
@@ -113,7 +107,6 @@ struct NodesConfReader {
     migrating_to: Vec<(Slot, usize)>,
     importing_from: Vec<(Slot, usize)>,
     epochs: Option<(Epoch, Epoch)>,
-    given_away: SlotSet,
     unclaimed: Unclaimed,
 }
 
@@ -129,7 +122,6 @@ impl NodesConfReader {
             migrating_to: Vec::new(),
             importing_from: Vec::new(),
             epochs: None,
-            given_away: SlotSet::new(),
             unclaimed: Unclaimed::default(),
         }
     }
@@ -152,7 +144,7 @@ impl NodesConfReader {
         }
     }
 
-    /// Names and values in pairs; names of later versions are passed over.
+    /// Names and values in pairs; names of other versions are passed over.
     fn vars(&mut self, words: &[&[u8]]) -> Result<(), String> {
         let mut epochs = (Epoch(0), Epoch(0));
         let (pairs, rest) = words.as_chunks::<2>();
@@ -164,9 +156,6 @@ impl NodesConfReader {
                 epochs.0 = Epoch(number(value, "currentEpoch")?);
             } else if name.eq_ignore_ascii_case(b"lastVoteEpoch") {
                 epochs.1 = Epoch(number(value, "lastVoteEpoch")?);
-            } else if name.eq_ignore_ascii_case(GIVEN_AWAY.as_bytes()) {
-                let slots: Option<SlotSet> = value.split(|byte| *byte == b',').map(slot).collect();
-                self.given_away = slots.ok_or_else(|| format!("'{}' are no slots", shown(value)))?;
             } else if name.eq_ignore_ascii_case(UNCLAIMED.as_bytes()) {
                 let unclaimed = std::str::from_utf8(value).ok().and_then(Unclaimed::parse);
                 self.unclaimed = unclaimed.ok_or_else(|| format!("'{}' are no slots with epochs", shown(value)))?;
@@ -310,9 +299,7 @@ impl NodesConfReader {
         }
         state.migrating_to = self.migrating_to.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         state.importing_from = self.importing_from.into_iter().map(|(slot, node)| (slot, place(node))).collect();
-        // Whatever the file says of them, its own slots are not another's.
         let own = state.myself().slots().cloned().unwrap_or_default();
-        state.given_away = self.given_away.without(&own);
         state.unclaimed = self.unclaimed.clone();
         let unowned: SlotSet = self.unclaimed.slots().iter().filter(|slot| state.owner(*slot).is_none()).collect();
         unowned.iter().for_each(|slot| state.unclaimed.remove(slot));
@@ -456,16 +443,13 @@ mod tests {
         assert_eq!((peer.port, peer.tls_port), (7000, 7100));
     }
 
-    /// Slots that this node has given away. Its own are none of them, whatever the file says.
+    /// Earlier releases wrote this variable.
     #[test]
-    fn slots_that_were_given_away_are_kept() {
+    fn a_file_with_slots_that_were_given_away_still_opens() {
         let line = format!("{A} :1@2 myself,master - 0 0 9 connected 0-5");
-        let read_with =
-            |given: &str| read(&format!("{line}\nvars currentEpoch 9 lastVoteEpoch 2 given-away {given}\n"));
-        let state = read_with("5,7,16383").unwrap();
-        assert_eq!([5, 7, 8, 16383].map(|slot| state.was_given_away(Slot::new(slot))), [false, true, false, true]);
-        assert!(format(&state).ends_with("\nvars currentEpoch 9 lastVoteEpoch 2 given-away 7,16383\n"));
-        assert!(read_with("7-9").is_err() && read_with("16384").is_err());
+        let state = read(&format!("{line}\nvars currentEpoch 9 lastVoteEpoch 2 given-away 7,16383\n")).unwrap();
+        assert_eq!(state.myself().slots_count(), 6);
+        assert!(format(&state).ends_with("\nvars currentEpoch 9 lastVoteEpoch 2\n"));
     }
 
     /// Of this node's own it is not sure then whether others have them.

@@ -67,9 +67,6 @@ pub struct ClusterState {
     pub(super) migrating_to: BTreeMap<Slot, NodeIndex>,
     /// Slots that come from another node key by key.
     pub(super) importing_from: BTreeMap<Slot, NodeIndex>,
-    /// Slots that other nodes have taken from this primary, and whose keys it has removed. If its data files still
-    /// contain such keys, these are old copies. A slot stays here until the files have been rewritten.
-    pub(super) given_away: SlotSet,
     /// Slots that their owner does not claim for the time being. Those of this node it has granted to others.
     pub(super) unclaimed: Unclaimed,
     /// Slots of this node that another may have taken without this one having heard of it. It does not serve them.
@@ -102,7 +99,6 @@ impl ClusterState {
             owners: Box::new([UNASSIGNED; SLOTS_COUNT]),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
-            given_away: SlotSet::new(),
             unclaimed: Unclaimed::default(),
             uncertain: SlotSet::new(),
             current_epoch: Epoch(0),
@@ -235,11 +231,6 @@ impl ClusterState {
         !self.migrating_to.is_empty()
     }
 
-    /// Whether this node has given the slot away, so that keys of it in the data files are old copies.
-    pub fn was_given_away(&self, slot: Slot) -> bool {
-        self.given_away.contains(slot)
-    }
-
     /// Whether the slot comes to this node key by key.
     pub fn is_importing(&self, slot: Slot) -> bool {
         self.importing_from.contains_key(&slot)
@@ -272,9 +263,6 @@ impl ClusterState {
                 Some(slots) if node.slots_count > 0 => _ = slots.remove(slot),
                 slots => *slots = None,
             }
-        }
-        if owner == Some(NodeIndex::MYSELF) {
-            _ = self.given_away.remove(slot);
         }
         if let Some(owner) = owner {
             let node = self.node_mut(owner);
@@ -387,7 +375,7 @@ impl ClusterState {
         self.owners.fill(UNASSIGNED);
         self.migrating_to.clear();
         self.importing_from.clear();
-        (self.given_away, self.uncertain) = (SlotSet::new(), SlotSet::new());
+        self.uncertain = SlotSet::new();
         self.unclaimed.clear();
         self.outlook.end_doubt();
         self.nodes.truncate(1);

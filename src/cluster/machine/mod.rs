@@ -200,8 +200,6 @@ pub struct Machine {
     taken: TakenSlots,
     /// Slots that this node has lost in this step, and may still have keys of.
     lost_slots: Option<Box<SlotSet>>,
-    /// What `given_away` contained when this node began to rewrite its data files.
-    given_away_before: Option<Box<SlotSet>>,
     /// Slots of this replica's primary that move key by key to or from nodes which this node does not know yet.
     unknown_partners: BTreeMap<Slot, SetSlot>,
     /// The open slots as this primary's replicas know them.
@@ -262,7 +260,6 @@ impl Machine {
             uncertain_since_ms: None,
             taken: TakenSlots::default(),
             lost_slots: None,
-            given_away_before: None,
             unknown_partners: BTreeMap::new(),
             reported: Reported::default(),
             has_news: false,
@@ -318,14 +315,10 @@ impl Machine {
         self.copy = None;
     }
 
-    /// Whether an order must be on the disk at once: it has changed an epoch, or keys come again to a slot that was given
-    /// away. With the old file, a start would delete them.
+    /// Whether an order must be on the disk at once, because it has changed an epoch.
     pub fn must_sync(&self) -> bool {
         let epochs = |state: &ClusterState| (state.current_epoch(), state.myself().config_epoch);
-        self.copy.as_deref().is_none_or(|copy| {
-            epochs(&copy.state) != epochs(&self.state)
-                || !copy.state.given_away.without(&self.state.given_away).is_empty()
-        })
+        self.copy.as_deref().is_none_or(|copy| epochs(&copy.state) != epochs(&self.state))
     }
 
     /// Notes that nodes.conf will contain the state before other nodes hear of it. It may not be on the disk by then.

@@ -40,11 +40,7 @@ impl Machine {
     /// Opens a slot. `form` is `Migrating` or `Importing`.
     pub(super) fn open_slot(&mut self, slot: Slot, form: SetSlot, partner: NodeIndex) {
         let list = match form {
-            SetSlot::Importing(_) => {
-                // Its keys are new ones from now on.
-                _ = self.state.given_away.remove(slot);
-                &mut self.state.importing_from
-            }
+            SetSlot::Importing(_) => &mut self.state.importing_from,
             _ => &mut self.state.migrating_to,
         };
         list.insert(slot, partner);

@@ -254,10 +254,6 @@ impl Machine {
             self.state.migrating_to.remove(&slot);
         }
         self.give_to(slot, target);
-        if was_mine && target != NodeIndex::MYSELF {
-            // Old files may still have its keys.
-            self.state.given_away.insert(slot);
-        }
         let has_none_left = self.state.myself().slots_count() == 0;
         let follows = self.state.settings.allow_replica_migration && !self.has_imported();
         if was_mine && target != NodeIndex::MYSELF && has_none_left && follows {

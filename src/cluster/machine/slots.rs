@@ -272,7 +272,7 @@ impl Machine {
             myself.flags = myself.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
         }
         (myself.primary, myself.shard) = (Some(primary), shard);
-        (self.lost_slots, self.state.given_away) = (None, SlotSet::new());
+        self.lost_slots = None;
         self.taken.clear();
         self.note_replica_of(primary);
         self.end_manual_failover();

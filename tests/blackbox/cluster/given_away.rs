@@ -56,25 +56,6 @@ fn keys_of_a_slot_that_was_given_away_are_gone_everywhere() {
     assert!(!client.must("CLUSTER NODES").text().contains("[0-"), "it thinks that the slot is on its way");
 }
 
-/// Files from before the slot went: read at a start, and while the node serves.
-#[test]
-fn keys_that_files_bring_back_of_a_slot_that_was_given_away_go_again() {
-    let (mut source, target) = (patient_node(&["--save", ""]), patient_node(&[]));
-    join(&[&source, &target]);
-    let client = &mut source.connect();
-    client.must("SET {06S} v");
-    client.must("SET bar v");
-    client.must("SAVE");
-    assert_eq!(moves(&source, &target, 0, 0), "success");
-    client.must("DEBUG RELOAD NOSAVE");
-    assert!(holds_within(LIMIT, || client.must("DBSIZE").integer() == 1), "{}", client.line("KEYS *"));
-    source.restart();
-    wait_until_loaded(&source);
-    let client = &mut source.connect();
-    assert!(holds_within(LIMIT, || client.must("DBSIZE").integer() == 1), "{}", client.line("KEYS *"));
-    assert!(!client.must("CLUSTER NODES").text().contains("[0-"), "it thinks that the slot is on its way");
-}
-
 /// A slot that comes back at once gets keys of the same names: they are not taken for those that left.
 #[test]
 fn keys_of_a_slot_that_comes_back_at_once_stay() {

@@ -31,6 +31,7 @@ mod publishing;
 mod replacement;
 mod resharding;
 mod resharding_faults;
+mod restore;
 mod routing;
 mod script_keys;
 mod slot_stats;

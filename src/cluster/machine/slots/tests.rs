@@ -119,29 +119,6 @@ fn what_a_primary_said_before_its_epoch_claims_nothing_again() {
     assert_eq!([7, 9].map(|slot| machine.state.owner(Slot::new(slot))), [Some(target), Some(source)]);
 }
 
-/// Old files may still have its keys. They are of no use until the slot comes back, or new files are there.
-#[test]
-fn a_slot_that_was_given_away_is_remembered_until_its_keys_are_nowhere() {
-    let taken = || {
-        let mut machine = machine(&[2]);
-        let other = machine.state.find(&id(2)).expect("known");
-        machine.order_slots(SlotOrder::Assign, &slots(&[7, 8]));
-        machine.take_claims(NOW, other, Epoch(5), &slots(&[7]));
-        machine.settle(NOW);
-        assert!(machine.state.was_given_away(Slot::new(7)) && !machine.state.was_given_away(Slot::new(8)));
-        machine
-    };
-    let mut machine = taken();
-    machine.set_slot(NOW, Slot::new(7), SetSlot::Importing(id(2)), false).expect("it is another's");
-    assert!(!machine.state.was_given_away(Slot::new(7)));
-    let mut machine = taken();
-    machine.end_files();
-    assert!(machine.state.was_given_away(Slot::new(7)), "they were begun before");
-    machine.begin_files();
-    machine.end_files();
-    assert!(!machine.state.was_given_away(Slot::new(7)));
-}
-
 #[test]
 fn a_primary_whose_last_slot_goes_stays_one_while_it_imports_others() {
     for imports in [false, true] {

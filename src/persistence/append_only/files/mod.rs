@@ -96,8 +96,6 @@ pub enum Action<F = File> {
     TakeSnapshotBack,
     /// The manifest leads to all data now.
     BaseIsNamed,
-    /// A rewrite has replaced the files that a start reads.
-    Rewritten,
     /// Tell all cores whether writes are refused.
     PublishRefusal,
 }

@@ -129,7 +129,7 @@ impl Files {
             self.close_folder(cx);
         }
         if outcome == Some(true) {
-            return cx.actions.extend(cx.config.appendonly.then_some(Action::Rewritten));
+            return;
         }
         cx.actions.push(Action::Delete(rewrite.path()));
         if rewrite.begins_files {

@@ -489,14 +489,9 @@ pub fn drop_slots(requests: &mut Requests, slots: &SlotSet) {
     requests.carry_out_effects();
 }
 
-/// Drops keys of slots that have gone to another node since the files were written.
-pub fn drop_strays(requests: &mut Requests, with_keys: &SlotSet) {
-    let coming = requests.core.node().migrations.hidden_slots();
-    step(requests, |machine, _| machine.note_loaded(with_keys, &coming));
-}
-
-/// Keys of slots that nobody owns make this node responsible for them, and those of another node's slots are being imported, as
-/// in Redis. What a replica has is its primary's affair, and slots that this node has given away are another matter.
+/// Handles loaded keys of slots that this primary does not serve, as Redis does: it takes slots without an owner, and
+/// marks the others as IMPORTING. No key is deleted, because only the owner could tell whether it is an old copy or
+/// the only one. `slotcore cluster check` reports such slots, and `fix` compares the keys with the owner's.
 pub fn claim_slots(requests: &mut Requests, with_keys: &SlotSet) -> Option<Publication> {
     let clock = requests.core.clock;
     // Those that were on their way as a whole go.
@@ -513,7 +508,7 @@ pub fn claim_slots(requests: &mut Requests, with_keys: &SlotSet) -> Option<Publi
                 tracing::info!("I have keys for unassigned slot {slot}. Taking responsibility for it.");
                 claimed.insert(slot);
             }
-            Some(owner) if owner != NodeIndex::MYSELF && !state.is_importing(slot) && !state.was_given_away(slot) => {
+            Some(owner) if owner != NodeIndex::MYSELF && !state.is_importing(slot) => {
                 tracing::info!(
                     "I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
                 );

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
 
-use super::{Feature, Tell, bus, loading, recording, replication, shutdown, snapshot_header, snapshots};
+use super::{Feature, Tell, loading, recording, replication, shutdown, snapshot_header, snapshots};
 use crate::base::core_id::CoreId;
 use crate::persistence::append_only::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
@@ -230,7 +230,6 @@ fn carry_out(requests: &mut Requests, action: Action) {
         Action::GiveUpSnapshot => snapshots::give_up(requests, Outcome::GivenUp),
         Action::TakeSnapshotBack => snapshots::take_back(requests, |purpose| purpose == SaveFor::Rewrite),
         Action::BaseIsNamed => recording::end_waits_for_base(requests),
-        Action::Rewritten => _ = bus::step(requests, |machine, _| machine.end_files()),
         Action::PublishRefusal => requests.publish_refusal(),
     }
 }

@@ -374,7 +374,6 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
         }
         LoadFor::Command(client) => {
             let reply = reload_reply(&mut requests.core, reading.source, failure);
-            bus::drop_strays(requests, slots);
             requests.publish_and_answer(vec![Publication::Disk(view)], client, reply);
         }
     }
@@ -388,7 +387,6 @@ fn finish_start(requests: &mut Requests, reading: &Reading, slots: &SlotSet, vie
     }
     let publications = [Publication::Disk(view)].into_iter().chain(bus::claim_slots(requests, slots));
     requests.publish(publications.collect(), None);
-    bus::drop_strays(requests, slots);
     bus::step(requests, |machine, _| machine.note_start(slots));
     migration::import::end_those_of_before(requests);
     process::log_readiness(&requests.core.config);

@@ -1,7 +1,7 @@
 //! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target.
 
 use super::snapshot_header::Front;
-use super::{Feature, Tell, bus, files, loading, recording, replication, shutdown};
+use super::{Feature, Tell, files, loading, recording, replication, shutdown};
 use crate::base::core_id::CoreId;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -341,15 +341,6 @@ fn carry_out(requests: &mut Requests, action: Action<Waiting, Uncounted>) {
 
 /// Opens the target, and begins the cut.
 fn open(requests: &mut Requests, purpose: SaveFor, waiting: Option<Waiting>) {
-    // Only the files that a start reads: a BGSAVE may begin while a rewrite is still being named.
-    let is_read_at_start = match purpose {
-        SaveFor::Rewrite => requests.core.config.appendonly,
-        SaveFor::Background | SaveFor::Foreground => !requests.core.config.appendonly,
-        _ => false,
-    };
-    if is_read_at_start {
-        bus::step(requests, |machine, _| machine.begin_files());
-    }
     let cut = Cut { number: requests.mesh.cut().number + 1, plan: plan(requests, purpose) };
     let target = match purpose {
         // A file with less than all data would replace one that has them. DEBUG RELOAD has all before it loads.
@@ -437,10 +428,6 @@ fn abandon(requests: &mut Requests, number: u64) {
 fn ended(requests: &mut Requests, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
     let is_saved = outcome == Outcome::Saved;
     match purpose {
-        // With append-only files, a start reads those.
-        SaveFor::Background | SaveFor::Foreground if is_saved && !requests.core.config.appendonly => {
-            bus::step(requests, |machine, _| machine.end_files());
-        }
         SaveFor::Background | SaveFor::Foreground => {}
         SaveFor::Reload => {
             loading::saved_to_reload(requests, is_saved);

@@ -4,8 +4,10 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
+
 use super::fake::{FakePrimary, HISTORY, rdb};
-use super::nodes::{Info, SYNC_LIMIT, fill, follow, is_up, node, wait_until_up};
+use super::nodes::{Info, SYNC_LIMIT, fill, follow, follow_nobody, is_up, node, wait_until_up};
 use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, check, holds_within};
 
@@ -56,6 +58,27 @@ fn a_replica_whose_primary_sent_damaged_data_keeps_its_data_and_its_file() {
 }
 
 #[test]
+fn a_replica_that_is_promoted_right_after_its_synchronisation_has_all_data_in_its_files() {
+    let primary = node(Kind::Slotcore, &[]);
+    fill(&primary, 300, 10);
+    for load in ["disabled", "swapdb"] {
+        // No rewrite ends during the test.
+        let args = ["--appendonly", "yes", "--repl-diskless-load", load, "--rdb-key-save-delay", "1000000"];
+        let mut replica = node(Kind::Slotcore, &args);
+        replica.connect().must("SET stale 1");
+        follow(&replica, primary.port);
+        wait_until_up(&replica);
+        follow_nobody(&replica);
+        replica.connect().must("SET new 1");
+        replica.signal(Signal::SIGKILL);
+        replica.wait_for_exit();
+        replica.restart();
+        assert!(holds_within(SYNC_LIMIT, || Info::of(&replica).is("loading", "0")), "{}", replica.log());
+        check(&mut replica.connect(), &[("DBSIZE", ":301"), ("MGET new stale", "['1', nil]")]);
+    }
+}
+
+#[test]
 fn a_replica_stops_receiving_while_its_disk_is_far_behind() {
     const BUFFER_MIB_MAX: i64 = 256;
     let primary = node(Kind::Slotcore, &["--client-output-buffer-limit", "replica 0 0 0"]);
@@ -73,7 +96,8 @@ fn a_replica_stops_receiving_while_its_disk_is_far_behind() {
     writer.must("SET last 1");
     check(&mut writer, &[("WAIT 1 1000", ":0")]);
     let kept_mib = watcher.info_number("used_memory") >> 20;
-    assert!(kept_mib < BUFFER_MIB_MAX + 50, "{kept_mib} MiB");
+    // The backlog and the receive buffers come on top. Without a limit, it would be about 700 MiB.
+    assert!(kept_mib < BUFFER_MIB_MAX * 3 / 2, "{kept_mib} MiB");
     watcher.must("DEBUG DISK-FAULT FSYNC NONE");
     check(&mut writer, &[("WAIT 1 0", ":1")]);
     check(&mut watcher, &[("GET last", "'1'")]);

@@ -141,7 +141,7 @@ struct Switch {
 #[derive(Default)]
 pub struct Files {
     stage: Stage,
-    /// The cut at which the cores began to record. 0 for the start of the node.
+    /// The cut at which the cores began to record. 0 if they began with loaded data.
     begun_at: u64,
     /// `None` while the folder is closed, or a job is under way.
     folder: Option<FolderFacts>,
@@ -163,9 +163,9 @@ pub struct Files {
 impl Files {
     // ---- beginning and end -------------------------------------------------------------------------------------------
 
-    /// The node starts with an open folder, and the cores have their files.
+    /// Data have been loaded, at the start or from a primary. The folder leads to them, and the cores have their files.
     pub fn start<F>(&mut self, cx: &mut Context<'_, F>, folder: FolderFacts) {
-        self.folder = Some(folder);
+        (self.folder, self.begun_at) = (Some(folder), 0);
         self.turn_on(cx);
     }
 
@@ -192,8 +192,7 @@ impl Files {
             self.stage = Stage::Off;
             self.close_folder(cx);
         }
-        let is_off = self.stage == Stage::Off && self.rewrite.is_none();
-        if !is_off || !cx.wants_records() || cx.facts.is_loading || cx.facts.now_ms < self.retry_ms {
+        if !self.are_closed() || !cx.wants_records() || cx.facts.is_loading || cx.facts.now_ms < self.retry_ms {
             return false;
         }
         cx.books.schedule();
@@ -278,6 +277,11 @@ impl Files {
     #[inline]
     pub fn is_recording(&self) -> bool {
         matches!(self.stage, Stage::Begins | Stage::On)
+    }
+
+    /// Whether no core has a file, and the folder is closed.
+    pub fn are_closed(&self) -> bool {
+        self.stage == Stage::Off && self.rewrite.is_none()
     }
 
     /// Whether the cores are done, and nothing is done with the folder.

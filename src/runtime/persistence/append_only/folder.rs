@@ -224,6 +224,30 @@ impl Folder {
         Ok(files)
     }
 
+    /// Makes a snapshot that a primary has sent the base, in place of all files. Returns new files for `writers` cores,
+    /// in their order. `snapshot` stays where it is.
+    ///
+    /// # Errors
+    /// A line for the log. The manifest is as it was, or names the new base.
+    pub fn begin_with_snapshot(&mut self, snapshot: &Path, writers: usize) -> Result<Vec<AppendFile>, String> {
+        let cores: Vec<CoreId> = (0..writers).map(CoreId::new).collect();
+        let written = self.path.join(self.temporary_name("sync", 0));
+        let done = self.attempt(|folder| {
+            // A snapshot in memory, or on another file system, must be copied.
+            fs::hard_link(snapshot, &written)
+                .or_else(|_| io::copy(&mut File::open(snapshot)?, &mut File::create(&written)?).map(drop))?;
+            File::open(&written)?.sync_all()?;
+            let base = folder.place_base(&written)?;
+            folder.add(&cores, Some(base), folder.last_increment + 1)
+        });
+        remove(self.take_remains().into_iter().chain([written]).collect());
+        let mut files = done.map_err(|error| format!("append-only dir {}: {}", self.path.display(), reason(&error)))?;
+        if let Some(first) = files.first_mut() {
+            first.before_bytes = self.base_bytes();
+        }
+        Ok(files)
+    }
+
     /// The files that are there already. A manifest that another server has written becomes our own.
     fn go_on_in(&mut self, entries: &[FileEntry]) -> io::Result<Vec<AppendFile>> {
         if self.manifest.writers != Some(entries.len()) {

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::parcel::{ChunkSpan, CommandItem, Dealer, Ended, KeyItem};
-use super::plan::{Plan, PlannedFile, Source};
+use super::plan::{Afterwards, Plan, PlannedFile, Source};
 use super::window::Window;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -87,23 +87,20 @@ impl FileReader {
             Source::AppendOnly => "append only file",
         };
         tracing::info!("DB loaded from {from}: {:.3} seconds", begun.elapsed().as_secs_f64());
-        self.put_in_place()?;
-        self.take_up_folder()
+        self.take_up_folder(&files)?;
+        self.put_in_place();
+        Ok(())
     }
 
-    /// What was received from a primary becomes this node's snapshot, or goes.
-    fn put_in_place(&mut self) -> Result<(), Failure> {
-        let Some(afterwards) = self.plan.afterwards.take() else { return Ok(()) };
-        let done = match &afterwards.becomes {
-            Some(name) => fs::rename(&afterwards.path, name),
-            None => fs::remove_file(&afterwards.path),
-        };
-        done.map_err(|error| {
-            let path = afterwards.path.display();
-            Failure::Fatal(format!(
-                "Failed trying to rename the temp DB {path} in MASTER <-> REPLICA synchronization: {error}"
-            ))
-        })
+    /// What was received from a primary becomes this node's snapshot, or goes. The data are loaded, so they stay even if
+    /// that fails.
+    fn put_in_place(&mut self) {
+        let Some(Afterwards { path, becomes }) = self.plan.afterwards.take() else { return };
+        if let Some(Err(error)) = becomes.map(|name| fs::rename(&path, name)) {
+            let path = path.display();
+            tracing::warn!("Failed trying to rename the temp DB {path} in MASTER <-> REPLICA synchronization: {error}");
+        }
+        let _ = fs::remove_file(path);
     }
 
     /// Whether it reads a snapshot, not append-only files.
@@ -112,9 +109,18 @@ impl FileReader {
     }
 
     /// The files that the cores go on with are opened here, where waiting for the disk holds nobody up.
-    fn take_up_folder(&mut self) -> Result<(), Failure> {
+    fn take_up_folder(&mut self, loaded: &[PlannedFile]) -> Result<(), Failure> {
         let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
-        let files = folder.begin(writers, &self.found).map_err(Failure::Fatal)?;
+        let files = match loaded {
+            [snapshot] if self.is_of_snapshot() => match folder.begin_with_snapshot(&snapshot.path, writers) {
+                Ok(files) => files,
+                Err(line) => {
+                    tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
+                    return Ok(());
+                }
+            },
+            _ => folder.begin(writers, &self.found).map_err(Failure::Fatal)?,
+        };
         self.dealer.shared.leave_folder(folder, files);
         Ok(())
     }

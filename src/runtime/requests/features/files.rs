@@ -95,7 +95,7 @@ fn files(requests: &Requests) -> &Files {
 
 // ---- events ----------------------------------------------------------------------------------------------------------
 
-/// The node starts with this folder. Gives each core its file, in their order.
+/// The files of this folder lead to the data that were just loaded. Gives each core its file, in their order.
 pub fn start(requests: &mut Requests, folder: Folder, files: Vec<AppendFile>) {
     let facts = facts_of(&folder);
     state(requests).folder = Some(folder);
@@ -175,6 +175,11 @@ pub fn are_pending(requests: &Requests) -> bool {
     files(requests).are_pending(requests.is_relocating())
 }
 
+/// Whether no core has a file, and the folder is closed.
+pub fn are_closed(requests: &Requests) -> bool {
+    files(requests).are_closed()
+}
+
 pub fn is_naming_base(requests: &Requests) -> bool {
     files(requests).is_naming()
 }
@@ -195,7 +200,7 @@ fn step<T>(requests: &mut Requests, event: impl FnOnce(&mut Files, &mut Context<
     let facts = Facts {
         now_ms: requests.now_ms(),
         now_s: core.clock.unix().seconds(),
-        writers_count: if core.config.cluster_enabled { core.facts.cores_count } else { 1 },
+        writers_count: core.writers_count(),
         is_loading: core.disk.loading,
         are_files_replaced: core.disk.replaces_files,
         is_relocating: requests.is_relocating(),

@@ -50,6 +50,9 @@ pub enum LoadingMessage {
     Empty,
 }
 
+/// The thread that reads, and what each core needs to load its part.
+type Started = (Reading, Vec<(Inbox, KeyRules)>);
+
 /// One core's state.
 #[derive(Default)]
 pub struct LoadingDriver {
@@ -227,11 +230,19 @@ pub fn call_reload_off(requests: &mut Requests) {
     step(requests, Loader::call_off);
 }
 
-/// Has all cores load a primary's data in place of their own.
-pub fn load_primarys(requests: &mut Requests, plan: Plan) {
+/// Has all cores load a primary's data in place of their own. With `appendonly yes`, the snapshot becomes the base
+/// before the load ends. So this node has it after a crash, even if it is promoted at once.
+///
+/// # Errors
+/// A line for the log. The data are untouched.
+pub fn load_primarys(requests: &mut Requests, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
     let replaces = !requests.core.config.replica_read_only;
-    begin(requests, plan, LoadFor::Primary, true, replaces);
+    let opened = requests.core.config.appendonly.then(|| Folder::open(&requests.core.config));
+    let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
+    let prepared = prepare(requests, plan, folder, replaces)?;
+    begin(requests, prepared, LoadFor::Primary, true);
+    Ok(())
 }
 
 /// Has all cores delete their keys.
@@ -290,14 +301,15 @@ fn step(requests: &mut Requests, event: impl FnOnce(&mut Loader<ReplyTarget>) ->
 }
 
 fn reload(requests: &mut Requests, client: ReplyTarget, order: Reload) {
-    let Ok(plan) = plan_of(requests, order).inspect_err(|line| tracing::error!("{line}")) else {
+    let prepared = plan_of(requests, order).and_then(|plan| prepare(requests, plan, None, order.replaces));
+    let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
         return step(requests, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
     };
     let are_the_same = order.saves || order.append_only && requests.core.journal.has_file();
     if !are_the_same {
         replication::replicas::begin_history_anew(requests);
     }
-    begin(requests, plan, LoadFor::Command(client), order.empties, order.replaces);
+    begin(requests, prepared, LoadFor::Command(client), order.empties);
 }
 
 fn plan_of(requests: &Requests, order: Reload) -> Result<Plan, String> {
@@ -311,24 +323,28 @@ fn plan_of(requests: &Requests, order: Reload) -> Result<Plan, String> {
     plan.ok_or_else(|| "There is no file to load".to_owned())
 }
 
-/// Has all cores load. With `empties` their keys go first. With `replaces`, a key that is there already is replaced.
-fn begin(requests: &mut Requests, plan: Plan, purpose: LoadFor<ReplyTarget>, empties: bool, replaces: bool) {
-    let (core, is_primarys) = (&requests.core, matches!(purpose, LoadFor::Primary));
-    let cores_count = core.facts.cores_count;
-    let mut prepared = Prepared::new(plan, None, &core.config, core.owners.clone(), requests.mesh.bells(), cores_count);
+/// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
+/// replaced. The error is a line for the log.
+fn prepare(requests: &Requests, plan: Plan, folder: Option<Folder>, replaces: bool) -> Result<Started, String> {
+    let (core, bells) = (&requests.core, requests.mesh.bells());
+    let folder = folder.map(|folder| (folder, core.writers_count()));
+    let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), bells, core.facts.cores_count);
     prepared.rules.replaces = replaces;
-    state(requests).loader.begin(purpose, cores_count);
-    state(requests).reading = Some(prepared.reading());
-    for (index, (inbox, rules)) in prepared.parts().into_iter().enumerate() {
+    let started = (prepared.reading(), prepared.parts());
+    prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
+    Ok(started)
+}
+
+/// Has all cores load. With `empties` their keys go first.
+fn begin(requests: &mut Requests, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, empties: bool) {
+    let is_primarys = matches!(purpose, LoadFor::Primary);
+    state(requests).loader.begin(purpose, parts.len());
+    state(requests).reading = Some(reading);
+    for (index, (inbox, rules)) in parts.into_iter().enumerate() {
         let order = LoadOrder { inbox, rules, empties, is_primarys };
         LoadingDriver::tell(requests, CoreId::new(index), LoadingMessage::Load(order));
     }
     note_progress(requests);
-    if let Err(error) = prepared.begin(false) {
-        // The cores have begun, and nobody reads for them.
-        log::complain(&format!("Can't start a thread: {error}"));
-        process::exit(1);
-    }
 }
 
 /// Brings INFO and the supervisor up to date, and tells the reader what CONFIG SET has changed.
@@ -365,6 +381,11 @@ fn finish(requests: &mut Requests, purpose: LoadFor<ReplyTarget>, slots: &SlotSe
     match purpose {
         LoadFor::Start => finish_start(requests, &reading, slots, view),
         LoadFor::Primary => {
+            if let Some((folder, files)) = shared.take_folder() {
+                files::start(requests, folder, files);
+                // The base is in the primary's format, and may be the same file as `dbfilename`.
+                requests.core.node().persistence.append_only.schedule();
+            }
             if failure.is_none() {
                 let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
                 replication::cluster::apply_slot_changes(requests, &open);

@@ -256,13 +256,15 @@ fn load_received(requests: &mut Requests) {
         let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..requests.core.disk.clone() };
         return requests.publish_disk(view);
     }
-    let is_ready = !requests.is_publishing();
+    let is_ready = !requests.is_publishing() && files::are_closed(requests);
     let Some(received) = requests.features.replication.link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.path.clone(), received.bytes, received.memory.is_none(), &requests.core.config);
     step(requests, |machines, cx| machines.following.begin_loading(cx));
     tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
-    loading::load_primarys(requests, plan);
-    tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory");
+    match loading::load_primarys(requests, plan) {
+        Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
+        Err(line) => step(requests, |machines, cx| machines.following.refuse_data(cx, &line)),
+    }
 }
 
 /// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.

@@ -1,10 +1,7 @@
-"""What keeping data costs: `tools/bench --only fsync,everysec,save,load`.
+"""What keeping data costs: `tools/bench --only fsync,save,load`.
 
 fsync   GETs on one connection while eight write under `appendfsync always`, beside the same with `no`; and the SETs that fifty
         connections get through under each policy.
-everysec
-        CPU time per SET with `appendfsync everysec`; and the longest GET while eight connections write and another process
-        keeps the same disk busy.
 save    BGSAVE and BGREWRITEAOF of many keys while clients write: how long it takes, how much resident memory grows (children
         included), and what GETs wait beside what they wait when nothing is saved. Who sends the GETs does nothing else; who
         looks at memory and progress does so in both halves; short saves are repeated until there are as many GETs.
@@ -22,10 +19,7 @@ import signal
 import socket
 import statistics
 import subprocess
-import sys
 import time
-from collections.abc import Callable
-from typing import Any
 
 from scaling import Connection, request
 
@@ -39,20 +33,6 @@ AOF = "--appendonly yes --appendfsync"
 SAVE_LIMIT_S = 300
 LOOK_S = 0.02
 MEMORY_LOOK_S = 0.25
-# SETs by depth of the pipeline: enough for several fsyncs.
-EVERYSEC_SETS = {1: 400_000, 16: 3_000_000}
-BUSY_READS_S = 10
-# Writes and syncs 256 MiB again and again, in the folder that it is given.
-BUSY_DISK = """
-import os, sys, time
-end, block = time.time() + 60, os.urandom(1 << 20)
-while time.time() < end:
-    with open(sys.argv[1] + "/busy", "wb") as file:
-        for _ in range(256):
-            file.write(block)
-        file.flush()
-        os.fsync(file.fileno())
-"""
 
 
 def benchmark(port, *words):
@@ -161,33 +141,6 @@ def fsync(start, servers, rounds):
             promised += f"always {beside:.2f}x of {names[0]} (>= 1.00x) {'ok' if beside >= 1 else 'OVER'}"
         table.append((name, f"{off:,.0f}", f"{every:,.0f}", f"{always:,.0f}", promised))
         rows.append({"test": "fsync writes", "server": name, "off": off, "everysec": every, "always": always})
-    return table, rows
-
-
-def everysec(
-    start: Callable[..., Any], servers: list[tuple[str, str, bool]], rounds: int
-) -> tuple[list[tuple[str, ...]], list[dict[str, object]]]:
-    """The table of what `appendfsync everysec` costs: CPU time per SET, and the wait of GETs beside a busy disk."""
-    measured: dict[tuple[str, str], list[float]] = {}
-    for number in range(rounds):
-        for name, template, cluster in servers if number % 2 == 0 else servers[::-1]:
-            with start(name, f"{template} {AOF} everysec --auto-aof-rewrite-percentage 0", cluster) as server:
-                for depth, count in EVERYSEC_SETS.items():
-                    before_ns = server.cpu_ns()
-                    benchmark(server.port, "-t", "set", "-c", SET_CLIENTS, "-r", 100_000, "-n", count, "-P", depth)
-                    cpu_us = (server.cpu_ns() - before_ns) / count / 1000
-                    measured.setdefault((f"CPU per SET, P={depth}, us", name), []).append(cpu_us)
-                load = ("redis-benchmark", "-p", str(server.port), "-t", "set", "-c", str(WRITERS), "-r", "100000", "-l", "-q")
-                with Load(sys.executable, "-c", BUSY_DISK, server.dir), Load(*load):
-                    latencies = gets(server.port, BUSY_READS_S)
-                measured.setdefault(("longest GET beside a busy disk, ms", name), []).append(latencies[-1])
-            print(f"everysec: round {number + 1}, {name} measured", flush=True)
-    table: list[tuple[str, ...]] = [("appendfsync everysec", "server", "median", "highest", f"to {servers[0][0]}")]
-    rows: list[dict[str, object]] = []
-    for (what, name), values in sorted(measured.items()):
-        ratio = statistics.median(own / other for own, other in zip(values, measured[what, servers[0][0]]))
-        table.append((what, name, f"{statistics.median(values):.2f}", f"{max(values):.2f}", f"{ratio:.2f}x"))
-        rows.append({"test": f"everysec {what}", "server": name, "values": values, "ratio": ratio})
     return table, rows
 
 

@@ -56,6 +56,7 @@ mod snapshot;
 mod sort;
 mod sorted_sets;
 mod start;
+mod stored_formats;
 mod stream_waits;
 mod streams;
 mod strings;

@@ -56,6 +56,12 @@ pub fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
         _ if is_high(|pair| pair[0]) => u16::from_be_bytes,
         _ => return Ok(Cow::Borrowed(bytes)),
     };
+    // Lines that a shell has appended in UTF-8 would decode as other characters. In UTF-16, a line end has a NUL byte.
+    let ascii_tail =
+        bytes.rsplit(|byte| !byte.is_ascii_graphic() && !byte.is_ascii_whitespace()).next().unwrap_or(bytes);
+    if ascii_tail.len() > 1 && memchr::memchr2(b'\n', b'\r', ascii_tail).is_some() {
+        return Err(DAMAGED_UTF16);
+    }
     match char::decode_utf16(pairs.iter().copied().map(unit_of)).collect::<Result<String, _>>() {
         Ok(text) if rest.is_empty() => Ok(Cow::Owned(text.into_bytes())),
         _ => Err(DAMAGED_UTF16),
@@ -143,7 +149,10 @@ pub(crate) mod tests {
 
     #[test]
     fn text_that_cannot_be_decoded_is_refused_with_its_encoding() {
-        let table: [(&[u8], &str); 7] = [
+        let table: [(&[u8], &str); 10] = [
+            (b"\xff\xfe#\0\nrequirepass secret\n", DAMAGED_UTF16),
+            (b"\xfe\xff\0#\nrequirepass secret1", DAMAGED_UTF16),
+            (b"\xff\xfep\0w\0\r\n", DAMAGED_UTF16),
             (b"\xff\xfea\0b", DAMAGED_UTF16),
             (b"\xff\xfe\x00\xd8a\0", DAMAGED_UTF16),
             (b"\xff\xfe\0\0a\0\0\0", UTF32),

@@ -114,6 +114,7 @@ impl Environment {
                 [] => {}
                 value => self.set(&shown, directive, &quoted(value)),
             },
+            None if hides_our_variables(value) => return Err(has_line_end(&format!("the variable {shown}"))),
             None => {
                 if asks_for_password(name, value) {
                     self.ignored_passwords.push(shown.to_string());
@@ -130,9 +131,8 @@ impl Environment {
     fn clean<'v>(&mut self, name: &str, directive: &str, value: &'v [u8]) -> Result<&'v [u8], String> {
         let source = format!("the variable {name}");
         let value = clean_value(&source, directive.as_bytes(), value, &mut self.warnings)?;
-        // An env file with CR line ends becomes one variable, which has all further lines in its value.
         if value.contains(&b'\r') {
-            return Err(format!("{source} has a line end (CR) inside its value. Save its file with LF line ends"));
+            return Err(has_line_end(&source));
         }
         Ok(value)
     }
@@ -141,6 +141,21 @@ impl Environment {
         let lines = [directive.as_bytes(), b" ", words, b"\n"].concat();
         self.variables.push(Variable { name: name.to_owned(), lines });
     }
+}
+
+/// An env file with CR line ends becomes one variable, which has all further lines in its value. Returns true if one of
+/// these lines is meant for this node.
+fn hides_our_variables(value: &[u8]) -> bool {
+    let is_ours = |line: &[u8]| {
+        let Some(sign) = memchr::memchr(b'=', line) else { return false };
+        let (name, value) = (trim(&line[..sign]), &line[sign + 1..]);
+        name.starts_with(PREFIX) || asks_for_password(name, value)
+    };
+    value.split(|byte| *byte == b'\r').skip(1).any(is_ours)
+}
+
+fn has_line_end(source: &str) -> String {
+    format!("{source} has a line end (CR) inside its value. Save its file with LF line ends")
 }
 
 /// Kubernetes tells every container of a namespace where its services are, in variables named after them. For a service named
@@ -278,5 +293,23 @@ mod tests {
         let missing = password_in(&path).unwrap_err();
         assert!(missing.contains("slotcore-password") && missing.ends_with("No such file or directory"), "{missing}");
         assert_eq!(read(&[(&name, "")]), Environment::default());
+    }
+
+    #[test]
+    fn an_env_file_with_cr_line_ends_is_refused_whichever_variable_comes_first() {
+        let read = |value: &str| Environment::read([(b"TZ".to_vec(), value.into())].into_iter()).map(drop);
+        for value in ["UTC\rSLOTCORE_REQUIREPASS=secret\r", "UTC\rLANG=C\rREDIS_PASSWORD=secret"] {
+            assert_eq!(read(value), Err(has_line_end("the variable TZ")));
+        }
+        assert_eq!(read("UTC\rLANG=C\r"), Ok(()));
+    }
+
+    #[test]
+    fn a_password_is_not_cut_off_at_a_cr_inside_its_line() {
+        let path = std::env::temp_dir().join(format!("slotcore-password-cr-{}", std::process::id()));
+        std::fs::write(&path, "a\rlongsecret\n").unwrap();
+        let read = password_in(&path);
+        std::fs::remove_file(&path).unwrap();
+        assert!(read.unwrap_err().contains("(CR)"));
     }
 }

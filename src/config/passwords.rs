@@ -30,6 +30,11 @@ pub fn password_in(path: &Path) -> Result<Option<Vec<u8>>, String> {
         |why: &str| format!("Can't read the password in '{}' ({PASSWORD_FILE_VARIABLE}): {why}", path.display());
     let contents = read_bytes(path, FILE_BYTES_MAX).map_err(|error| cannot(&system_reason(&error)))?;
     let text = decode(&contents).map_err(cannot)?;
+    // In a file with LF line ends, a CR is a part of its line.
+    let before_lf = memchr::memchr(b'\n', &text).map_or(&[][..], |end| trim_value(&text[..end]));
+    if before_lf.contains(&b'\r') {
+        return Err(cannot("it has a line end (CR) inside its first line"));
+    }
     match trim_value(lines(&text).next().unwrap_or_default()) {
         [] if path.metadata().is_ok_and(|found| found.file_type().is_char_device()) => Ok(None),
         [] => Err(cannot("its first line is empty")),
@@ -41,9 +46,11 @@ pub fn password_in(path: &Path) -> Result<Option<Vec<u8>>, String> {
 /// Whether a line comes from an env file or a configuration file, such as `REDIS_PASSWORD=secret`.
 fn is_assignment(line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line).to_ascii_uppercase();
-    let Some((name, _)) = line.split_once('=') else { return line.starts_with("REQUIREPASS ") };
-    let name = String::from_utf8_lossy(trim(name.as_bytes()));
-    matches!(name.rsplit('_').next(), Some("PASSWORD" | "REQUIREPASS"))
+    let line = line.strip_prefix("EXPORT ").unwrap_or(&line).trim_start();
+    let Some((name, rest)) = line.find(['=', ' ', '\t']).map(|end| line.split_at(end)) else { return false };
+    let is_variable = matches!(name.rsplit('_').next(), Some("PASSWORD" | "REQUIREPASS"))
+        || asks_for_password(name.as_bytes(), b"any");
+    name == "REQUIREPASS" || is_variable && rest.trim_start().starts_with('=')
 }
 
 /// Whether a variable that sets no directive asks for a password.
@@ -101,7 +108,14 @@ mod tests {
 
     #[test]
     fn a_password_may_contain_an_equals_sign() {
-        for line in ["REDIS_PASSWORD=x", "export SLOTCORE_REQUIREPASS=x", "password = x", "requirepass x"] {
+        for line in [
+            "REDIS_PASSWORD=x",
+            "export SLOTCORE_REQUIREPASS=x",
+            "password = x",
+            "requirepass x",
+            "requirepass\tc2VjcmV0MQ==",
+            "REDIS_PASS=x",
+        ] {
             assert!(is_assignment(line.as_bytes()), "{line}");
         }
         for line in ["c2VjcmV0==", "a=b", "password", "my password"] {

@@ -110,3 +110,16 @@ fn a_replica_counts_the_reads_of_a_primary_that_does_not_record_the_count() {
         "[['name', 'g', 'consumers', :1, 'pending', :3, 'last-delivered-id', '3-0', 'entries-read', :3, 'lag', :1]]";
     check(&mut replica.connect(), &[("XINFO GROUPS s", group)]);
 }
+
+/// Redis 7.0 accepts an XSETID that later versions refuse.
+#[test]
+fn a_replica_follows_a_last_id_that_goes_back_behind_a_deleted_entry() {
+    let (primary, replica) = (node(Kind::Redis, &[]), node(Kind::Slotcore, &[]));
+    follow(&replica, primary.port);
+    wait_until_up(&replica);
+    let client = &mut primary.connect();
+    client.pipeline(&["XADD s 1 f v", "XADD s 3 f v", "XDEL s 3", "XSETID s 1-0", "XADD s 2 f new"]);
+    settle(&primary, &replica);
+    let entries = client.must("XRANGE s - +").to_string();
+    check(&mut replica.connect(), &[("XRANGE s - +", &entries), ("DEBUG RELOAD", "+OK"), ("XRANGE s - +", &entries)]);
+}

@@ -131,10 +131,17 @@ fn xdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// XSETID key last-id [ENTRIESADDED count] [MAXDELETEDID id].
 fn xsetid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let last_id = ids::strict(&args[2], 0)?;
-    let (entries_added, max_deleted_id) = setid_options(args, last_id)?;
+    // Redis 7.0 lets the last id go below a deleted one, so its stream and its files can have that.
+    let may_go_back = cx.obeys();
+    let (entries_added, max_deleted_id) = setid_options(args, if may_go_back { StreamId::MAX } else { last_id })?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
     let log = &mut entry.collection_mut::<Stream>()?.ok_or(CommandError::NoSuchKey)?.log;
+    if last_id < log.max_deleted_id() && !may_go_back {
+        return Err(CommandError::text_static(
+            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+        ));
+    }
     check_setid(log, last_id, entries_added)?;
     log.set_ids(last_id, entries_added, max_deleted_id);
     entry.commit_aside(1);
@@ -143,8 +150,8 @@ fn xsetid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// A deleted id of 0-0 is none.
-fn setid_options(args: &Args<'_>, last_id: StreamId) -> Result<(Option<u64>, Option<StreamId>), CommandError> {
+/// A deleted id of 0-0 is none. It must not be above `deleted_id_max`.
+fn setid_options(args: &Args<'_>, deleted_id_max: StreamId) -> Result<(Option<u64>, Option<StreamId>), CommandError> {
     let (mut entries_added, mut max_deleted_id) = (None, None);
     let mut at = 3;
     while let Some(option) = args.get(at) {
@@ -157,7 +164,7 @@ fn setid_options(args: &Args<'_>, last_id: StreamId) -> Result<(Option<u64>, Opt
             }
             _ if is_word(option, "MAXDELETEDID") => {
                 let id = ids::strict(value, 0)?;
-                if last_id < id {
+                if deleted_id_max < id {
                     return Err(CommandError::text_static(
                         "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
                     ));
@@ -174,9 +181,6 @@ fn setid_options(args: &Args<'_>, last_id: StreamId) -> Result<(Option<u64>, Opt
 /// Ids must go on growing, and more entries than were added cannot be there.
 fn check_setid(log: &Log, last_id: StreamId, entries_added: Option<u64>) -> CommandResult {
     let refuse = |text| Err(CommandError::text_static(text));
-    if last_id < log.max_deleted_id() {
-        return refuse("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
-    }
     if log.last_live_id().is_some_and(|live| last_id < live) {
         return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
     }

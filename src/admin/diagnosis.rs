@@ -1,7 +1,7 @@
 //! What is to be done about a slot that is not in order: open on some node, served by nobody, or with keys in several places. Pure.
 //!
 //! The cases are redis-cli's, so that either can go on where the other was interrupted. One rule differs: a slot that
-//! has one owner and is not migrating stays with that owner, whoever has more of its keys.
+//! has one owner stays with that owner, or goes where that owner sends it, whoever has more of its keys.
 
 use crate::base::hex::HexId;
 
@@ -73,22 +73,28 @@ pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
     let imports =
         |part: &&Part| part.migrating_to.is_none() && (part.is_importing || part.keys > 0 && !is_single(part));
     let mut importing: Vec<&Part> = parts.iter().filter(imports).collect();
-    // Two that have keys, of which one serves the slot and sends them to the other: half moved, as it should be. Others may have been
-    // told to import it, by a second administrator.
+    // The owner sends its keys to a target: half moved, as it should be. Others may have been told to import the slot by a
+    // second administrator, or have older keys from their files. Those keys follow when the target has the live ones.
     if let [source] = migrating.as_slice()
         && let Some(target) = target_of(source, &importing)
         && source.serves
-        && owners.iter().all(|part| part.id == source.id || part.id == target.id)
+        && servers.iter().all(|part| part.id == source.id || part.id == target.id)
     {
-        let others = importing.iter().filter(|part| part.id != target.id);
         steps = moved(source, target);
-        steps.extend(others.map(|part| Step::Close { node: part.id }));
+        for part in importing.iter().filter(|part| part.id != target.id) {
+            if part.keys > 0 {
+                steps.push(Step::Import { node: part.id, from: target.id });
+                steps.push(Step::MoveKeys { from: part.id, to: target.id });
+            }
+            steps.push(Step::Close { node: part.id });
+        }
         return Ok(steps);
     }
     let owner = match single {
         Some(owner) => owner,
         None => {
-            let most = most_keys(parts).ok_or("no primary is left that could serve it")?;
+            let only_server = if let [server] = servers.as_slice() { Some(*server) } else { None };
+            let most = only_server.or_else(|| most_keys(parts)).ok_or("no primary is left that could serve it")?;
             steps.push(Step::Close { node: most.id });
             steps.push(Step::Claim { node: most.id, closes: false });
             migrating.retain(|part| part.id != most.id);
@@ -222,6 +228,20 @@ mod tests {
             let parts = [migrating(1, 2, left), importing(2, arrived), part(3, false, 0)];
             assert_eq!(open_slot(&parts).unwrap(), forward, "{left} {arrived}");
         }
+    }
+
+    #[test]
+    fn old_keys_of_a_third_node_do_not_win_a_slot_that_is_half_moved() {
+        let steps = open_slot(&[importing(1, 100), migrating(2, 3, 51), importing(3, 50)]).unwrap();
+        let old_keys = [
+            Step::Import { node: id(1), from: id(3) },
+            Step::MoveKeys { from: id(1), to: id(3) },
+            Step::Close { node: id(1) },
+        ];
+        assert_eq!((steps[0], &steps[1..]), (Step::Move { from: id(2), to: id(3) }, &old_keys[..]));
+        // The target is not known any more.
+        let steps = open_slot(&[importing(1, 100), migrating(2, 4, 51), importing(3, 50)]).unwrap();
+        assert!(steps.contains(&Step::Claim { node: id(2), closes: false }), "{steps:?}");
     }
 
     #[test]

@@ -36,8 +36,11 @@ pub(super) struct OwnData {
     is_lacking: bool,
     /// The history of this node's primary, as the link or the bus has told it last.
     primary_history: Option<HistoryMark>,
-    /// This node comes from another shard, or has started without a key of this one, and has not synchronised yet.
+    /// This node comes from another shard, and has not synchronised yet. It may still know the primary's history.
     is_new_here: bool,
+    /// This node has started without a key of its shard, or has failed to apply a command, and has not synchronised since.
+    /// Its history says nothing about its data then.
+    is_unfit: bool,
 }
 
 impl Machine {
@@ -51,16 +54,20 @@ impl Machine {
         {
             *new = old;
         }
+        let offset_of = |facts: &DataFacts| facts.place.map_or(0, |place| place.offset);
+        let has_grown = offset_of(&facts) > offset_of(&self.data.facts);
         self.data.facts = facts;
         if let DataFacts { place: Some(place), upstream: Some(upstream) } = facts {
-            self.data.is_new_here &= !upstream.has_synced;
+            if upstream.has_synced {
+                (self.data.is_new_here, self.data.is_unfit) = (false, false);
+            }
             if upstream.is_linked {
                 self.data.primary_history = Some(place.history);
             }
         }
         // A primary's offset grows only after a replica has asked for its data. They are the shard's data then.
-        if facts.upstream.is_none() && self.state.myself().is_primary() {
-            self.data.is_new_here &= facts.place.is_none_or(|place| place.offset == 0);
+        if has_grown && facts.upstream.is_none() && self.state.myself().is_primary() {
+            (self.data.is_new_here, self.data.is_unfit) = (false, false);
         }
         // Others show a replica to clients, and reckon with it, from now on.
         self.has_news |= before == 0 && self.state.myself().is_replica() && self.standing().offset != 0;
@@ -71,12 +78,12 @@ impl Machine {
     /// it is not elected before it has synchronised. This holds for a primary too: it may have been replaced.
     pub fn note_start(&mut self, with_keys: &SlotSet) {
         let shard_slots = self.state.leader_of(NodeIndex::MYSELF).and_then(|leader| self.state.node(leader).slots());
-        self.data.is_new_here = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys));
+        self.data.is_unfit = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys));
     }
 
     /// This replica could not apply a command of its primary. It is not elected before it has synchronised again.
     pub fn note_diverged_data(&mut self) {
-        (self.data.is_new_here, self.data.facts.place) = (true, None);
+        (self.data.is_unfit, self.data.facts.place) = (true, None);
     }
 
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
@@ -136,7 +143,7 @@ impl Machine {
     /// Of a replica: whether all that it has is another shard's, or nothing.
     fn has_nothing_of_shard(&self) -> bool {
         let (data, own) = (&self.data, self.data.facts.place.map(|place| place.history));
-        data.is_new_here && (own.is_none() || own != data.primary_history)
+        data.is_unfit || data.is_new_here && (own.is_none() || own != data.primary_history)
     }
 
     /// Of a replica: its place, if that is one in the history of its present primary.

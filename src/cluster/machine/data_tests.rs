@@ -114,11 +114,13 @@ fn who_was_never_in_step_leaves_it_to_a_sibling_that_was_for_one_election() {
 /// It was stopped before its first copy, perhaps: whatever it has been told to overlook, it does not empty its shard.
 #[test]
 fn a_replica_that_has_started_without_keys_takes_over_once_it_has_synchronised() {
-    for has_synced in [false, true] {
+    // An empty snapshot of an earlier synchronisation names the primary's history.
+    for (history, has_synced) in [(BEFORE, false), (PRESENT, false), (BEFORE, true)] {
         let mut case = Case::new(true);
         case.machine.state.settings.validity_factor = 0;
+        case.machine.note_data(facts(at(history, 1), true));
         case.machine.note_start(&SlotSet::new());
-        case.machine.note_data(facts(at(BEFORE, 0), false));
+        case.machine.note_data(facts(at(history, 1), false));
         if has_synced {
             case.machine.note_data(facts(at(PRESENT, 5), true));
         }

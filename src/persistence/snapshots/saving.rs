@@ -2,6 +2,7 @@
 //!
 //! SAVE and BGSAVE do the same work, and the node serves its clients meanwhile. Only the client of SAVE waits for the file.
 
+use crate::base::slot::SlotSet;
 use crate::config::{Config, SavePoint};
 
 /// The options of SHUTDOWN.
@@ -15,6 +16,8 @@ pub struct ShutdownOptions {
 
 /// How long after a failure no save point makes the next attempt due.
 const RETRY_DELAY_S: i64 = 5;
+/// A snapshot is due this long after the last slot has left, so that a reshard leads to one and not to many.
+const AFTER_SLOTS_LEFT_S: i64 = 3;
 
 /// Who wants a snapshot in `dbfilename`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,9 @@ pub struct Saving {
     scheduled: bool,
     /// All keys were removed: the file is to follow at once.
     flushed: bool,
+    /// The slots that this node had at the last tick, and when the last one has left that the file may still have.
+    own_slots: Option<Box<SlotSet>>,
+    slots_left_s: Option<i64>,
     last_save_s: i64,
     last_try_s: i64,
     /// The last one in the background.
@@ -140,6 +146,19 @@ impl Saving {
         self.flushed = !config.save.is_empty();
     }
 
+    /// Notes which slots this node serves as a primary (`None` on a replica). If slots have left and a start would read the
+    /// snapshot, a new one becomes due. The old one would bring their keys back as stray copies after a crash.
+    pub fn note_own_slots(&mut self, config: &Config, slots: Option<&SlotSet>, now_s: i64) {
+        if self.own_slots.as_deref() == slots {
+            return;
+        }
+        let have_left = self.own_slots.as_deref().zip(slots).is_some_and(|(old, new)| !old.without(new).is_empty());
+        if have_left && !config.appendonly && !config.save.is_empty() {
+            self.slots_left_s = Some(now_s);
+        }
+        self.own_slots = slots.cloned().map(Box::new);
+    }
+
     /// BGSAVE SCHEDULE: a snapshot begins as soon as it can.
     pub fn schedule(&mut self) {
         self.scheduled = true;
@@ -214,6 +233,10 @@ impl Saving {
         if std::mem::take(&mut self.scheduled) {
             return true;
         }
+        if self.slots_left_s.take_if(|left_s| now_s - *left_s >= AFTER_SLOTS_LEFT_S).is_some() {
+            tracing::info!("Slots have left this node. Saving...");
+            return true;
+        }
         let (unsaved, age_s) = (self.unsaved(changes), now_s - self.last_save_s);
         let is_reached = |point: &&SavePoint| {
             unsaved >= u64::from(point.changes) && age_s > i64::try_from(point.seconds).unwrap_or(i64::MAX)
@@ -259,6 +282,21 @@ mod tests {
         {
             assert_eq!(saving.is_due(&config, now_s, changes, false), due, "{now_s} {changes}");
             assert!(!saving.is_due(&config, now_s, changes, true));
+        }
+    }
+
+    #[test]
+    fn one_snapshot_follows_the_last_slot_that_leaves() {
+        let slots = |count: u16| (0..count).map(crate::base::slot::Slot::new).collect::<SlotSet>();
+        let with_files = Config { appendonly: true, ..config(&[(3600, 1)]) };
+        for (config, expected_s) in [(config(&[(3600, 1)]), vec![6]), (config(&[]), vec![]), (with_files, vec![])] {
+            let mut saving = Saving::new(0);
+            let is_due = |now_s: &i64| {
+                let count = [5, 6, 5, 4].get(*now_s as usize).copied().unwrap_or(4);
+                saving.note_own_slots(&config, Some(&slots(count)), *now_s);
+                saving.is_due(&config, *now_s, 0, false)
+            };
+            assert_eq!((0..20).filter(is_due).collect::<Vec<_>>(), expected_s);
         }
     }
 

@@ -3,6 +3,7 @@
 use super::snapshot_header::Front;
 use super::{Feature, Tell, files, loading, recording, replication, shutdown};
 use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
@@ -53,7 +54,7 @@ impl Feature for SnapshotsDriver {
         }
     }
 
-    /// Asks for a snapshot if a save point is reached.
+    /// Asks for a snapshot if a save point is reached, or slots have left.
     fn tick(requests: &mut Requests) {
         let core = &mut requests.core;
         if core.id != CoreId::FIRST || core.disk.loading {
@@ -61,6 +62,11 @@ impl Feature for SnapshotsDriver {
         }
         let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
         let node = core.node();
+        if let Some(myself) = node.cluster.as_deref().map(|cluster| cluster.state().myself()) {
+            let none = SlotSet::new();
+            let slots = myself.is_primary().then(|| myself.slots().unwrap_or(&none));
+            node.persistence.saving.note_own_slots(&node.config, slots, now_s);
+        }
         let is_busy = node.persistence.is_rewriting() || !is_whole;
         if node.persistence.saving.is_due(&node.config, now_s, changes, is_busy) {
             register_and_ask(requests, SaveFor::Background);

@@ -64,7 +64,9 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
             false => words::read(machine, ffi::lua_gettop(machine), &mut command.args),
         };
         ffi::lua_settop(machine, 0);
+        // The words of a command that does not run may have been long.
         let fail = |text: &str| {
+            memory::watchdog_of(machine).tick_soon();
             values::push_error(machine, &[b"ERR ", text.as_bytes()].concat());
             false
         };
@@ -76,6 +78,7 @@ unsafe fn run(state: &State, machine: *mut ffi::lua_State) -> bool {
             Supply::Reply(command) => command,
             Supply::Refused(text) => {
                 let line = text.strip_prefix(b"-").map_or_else(|| [b"ERR ", &*text].concat(), <[u8]>::to_vec);
+                memory::watchdog_of(machine).tick_soon();
                 values::push_counted_error(machine, &line);
                 return false;
             }

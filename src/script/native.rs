@@ -245,6 +245,8 @@ pub fn as_number(lua: &Lua, value: &Value) -> mlua::Result<Option<f64>> {
     match value {
         Value::Integer(integer) => Ok(Some(*integer as f64)),
         Value::Number(number) => Ok(Some(*number)),
+        // Thousands of arguments can be one long string. After a kill, the script sees no result any more.
+        Value::String(_) if Progress::new(lua).step().is_err() => Ok(None),
         Value::String(_) => lua.coerce_number(value.clone()),
         _ => Ok(None),
     }

@@ -97,6 +97,8 @@ fn every_endless_script_ticks_and_ends_at_the_kill() {
         "return ('('):rep(1e6):find('%b()')",
         "return ('a'):rep(1e5):gsub('', ('%1'):rep(1e5))",
         "return ('a'):rep(1e6):gsub('.', string.len)",
+        "local s, t = (' '):rep(2^24) .. '1', {} for i = 1, 7000 do t[i] = s end return math.max(unpack(t))",
+        "local s, t = (' '):rep(2^24) .. '1', {} for i = 1, 7000 do t[i] = s end return bit.bor(unpack(t))",
         "table.insert({}, -2^31, 1)",
         "table.remove(sparse, 1)",
         "table.sort(sparse, rawequal)",
@@ -149,6 +151,7 @@ fn instructions_that_can_take_long_tick_more_often() {
     assert!(ticks_of(&format!("collectgarbage() {count}")) < 110, "the long string is gone");
     assert!(ticks_of("local s = ('x'):rep(2^18) for i = 1, 50 do local _ = s .. i end") >= 50);
     assert!(ticks_of("for i = 1, 50 do collectgarbage() end") >= 50);
+    assert!(ticks_of("for i = 1, 50 do redis.pcall({}) end") >= 50);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `unpack`, `pcall`, `xpcall`, `loadstring` and `collectgarbage`.
+//! `unpack`, `pcall`, `xpcall`, `loadstring`, `collectgarbage`, and functions with any number of numeric arguments.
 
 use std::ffi::c_int;
 
@@ -103,5 +103,21 @@ pub unsafe extern "C-unwind" fn collectgarbage(state: *mut lua_State) -> c_int {
         ffi::lua_pushinteger(state, value.into());
         ffi::lua_replace(state, setting);
         1
+    }
+}
+
+/// For `math.max`, `math.min` and `string.char`: turns the arguments into numbers, then calls Lua's own function, which
+/// is its upvalue. Thousands of arguments can be one long string, and each takes long to read.
+pub unsafe extern "C-unwind" fn with_numbers(state: *mut lua_State) -> c_int {
+    // SAFETY: Lua calls this with the upvalue that `install` has given it. Lua's own function uses no upvalues.
+    unsafe {
+        for position in 1..ffi::lua_gettop(state) + 1 {
+            if ffi::lua_type(state, position) == ffi::LUA_TSTRING {
+                Call::new(state).step();
+                ffi::lua_pushnumber(state, ffi::luaL_checknumber(state, position));
+                ffi::lua_replace(state, position);
+            }
+        }
+        ffi::lua_tocfunction(state, ffi::lua_upvalueindex(1)).expect("a C function")(state)
     }
 }

@@ -29,7 +29,7 @@ pub fn install(machine: &Apart, read_only: &Table) -> mlua::Result<()> {
     let globals = lua.globals();
     let (string, table, coroutine): (Table, Table, Table) =
         (globals.get("string")?, globals.get("table")?, globals.get("coroutine")?);
-    let plain: [(&Table, &str, lua_CFunction); 18] = [
+    let plain: [(&Table, &str, lua_CFunction); 17] = [
         (&globals, "unpack", base::unpack),
         (&globals, "pcall", base::pcall),
         (&globals, "xpcall", base::xpcall),
@@ -41,7 +41,6 @@ pub fn install(machine: &Apart, read_only: &Table) -> mlua::Result<()> {
         (&string, "find", text::find),
         (&string, "match", text::first_match),
         (&string, "gmatch", text::gmatch),
-        (&string, "gfind", text::gmatch),
         (&string, "gsub", text::gsub),
         (&string, "rep", text::rep),
         (&table, "concat", tables::concat),
@@ -52,6 +51,11 @@ pub fn install(machine: &Apart, read_only: &Table) -> mlua::Result<()> {
     ];
     for (library, name, body) in plain {
         library.set(name, closure(lua, body, ())?)?;
+    }
+    string.set("gfind", string.get::<Function>("gmatch")?)?;
+    let math: Table = globals.get("math")?;
+    for (library, name) in [(&math, "max"), (&math, "min"), (&string, "char")] {
+        library.set(name, closure(lua, base::with_numbers, library.get::<Function>(name)?)?)?;
     }
     table.set("insert", closure(lua, tables::insert, read_only)?)?;
     string.set("format", closure(lua, text::format, string.get::<Function>("format")?)?)?;

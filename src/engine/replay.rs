@@ -113,7 +113,10 @@ impl Routes {
 fn find(args: &Args<'_>) -> Result<CommandId, String> {
     let name = args.get(0).unwrap_or_default();
     let shown = || String::from_utf8_lossy(name.get(..128).unwrap_or(name)).into_owned();
-    let unknown = || format!("Unknown command '{}'", shown());
+    let unknown = || match args.get(1).filter(|_| table().find_recorded(name, None).is_some()) {
+        Some(sub) => format!("Unknown command '{} {}'", shown(), sub.get(..128).unwrap_or(sub).escape_ascii()),
+        None => format!("Unknown command '{}'", shown()),
+    };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;
     if !command.spec().arity.accepts(args.len()) {
         return Err(format!("wrong number of arguments for '{}'", shown()));
@@ -163,6 +166,7 @@ mod tests {
         assert_eq!(destination(&routes, "select 15"), Ok(Destination::Select(15)));
         for (line, error) in [
             ("nosuch a", "Unknown command 'nosuch'"),
+            ("cluster nosuch", "Unknown command 'cluster nosuch'"),
             ("set a", "wrong number of arguments for 'set'"),
             ("select x", "SELECT without the number of a database"),
             (

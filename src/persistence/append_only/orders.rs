@@ -69,6 +69,8 @@ pub enum RecorderMessage {
 /// What a core tells core 0 of its files.
 #[derive(Debug)]
 pub enum FileReport {
+    /// It records in the file that it was given with the loaded data.
+    Opened,
     /// It has gone on to another file, which is to be made. It counts these switches.
     Switched { kind: SwitchKind, number: u64 },
     /// All that it had recorded before the switch of this number is on the disk.

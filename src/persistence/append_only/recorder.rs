@@ -121,10 +121,11 @@ impl<F, R> Default for Recorder<F, R> {
 impl<F, R> Recorder<F, R> {
     // ---- files -------------------------------------------------------------------------------------------------------
 
-    /// The node starts. What the core records from this position on belongs in this file.
+    /// Data have been loaded. What the core records from this position on belongs in this file.
     pub fn open(&mut self, file: Box<AppendFile<F>>, position: u64) {
         self.begun_at = Some(0);
         self.orders.push(Order::Open { file, position });
+        self.report(FileReport::Opened);
     }
 
     /// The core records from this position on, which is the cut of this number. Its file comes later.

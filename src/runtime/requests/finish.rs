@@ -179,6 +179,8 @@ fn keys_of(call: &Call<'_>) -> KeyScope {
         () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
             KeyScope::Read(only_slot(call))
         }
+        // CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
+        () if matches!(spec.keys, Keys::SlotNumber(_)) => KeyScope::Read(call.slot),
         () => KeyScope::None,
     }
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use super::fake::{FakePrimary, HISTORY, rdb};
-use super::nodes::{Info, SYNC_LIMIT, fill, follow, follow_nobody, is_up, node, wait_until_up};
+use super::nodes::{Info, SYNC_LIMIT, fill, follow, follow_nobody, is_up, node, pair, settle, wait_until_up};
+use crate::append_only::{expect, send, waits};
+use crate::cluster::nodes as cluster;
 use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, check, holds_within};
 
@@ -76,6 +78,40 @@ fn a_replica_that_is_promoted_right_after_its_synchronisation_has_all_data_in_it
         assert!(holds_within(SYNC_LIMIT, || Info::of(&replica).is("loading", "0")), "{}", replica.log());
         check(&mut replica.connect(), &[("DBSIZE", ":301"), ("MGET new stale", "['1', nil]")]);
     }
+}
+
+#[test]
+fn with_always_a_replica_shows_no_change_before_its_fsync() {
+    let (primary, replica) = pair(Kind::Slotcore, Kind::Slotcore, &["--appendonly", "yes", "--appendfsync", "always"]);
+    let (mut writer, mut reader, mut operator) = (primary.connect(), replica.connect(), replica.connect());
+    for (lines, reply) in [(&["SET k 1"][..], "'1'"), (&["MULTI", "SET other 1", "SET k 2", "EXEC"], "'2'")] {
+        operator.must("DEBUG DISK-FAULT FSYNC HOLD");
+        writer.pipeline(lines);
+        writer.must("WAIT 1 0");
+        send(&mut reader, "GET k");
+        assert!(waits(&mut reader), "{lines:?}");
+        operator.must("DEBUG DISK-FAULT FSYNC NONE");
+        expect(&mut reader, reply);
+    }
+}
+
+/// With many ticks, the rewrite that follows a synchronisation is due in the turn in which the cores get their files.
+#[test]
+fn a_replica_with_several_cores_outlives_full_synchronisations() {
+    let args = ["--appendonly", "yes", "--hz", "500", "--cores", "2"];
+    let (primary, replica) = (cluster::patient_node(&[]), cluster::patient_node(&args));
+    cluster::join(&[&primary]);
+    cluster::meet(&primary, &[&replica]);
+    cluster::replicate(&[&primary, &replica], &replica, &primary);
+    let mut client = primary.connect();
+    for round in 0..10 {
+        settle(&primary, &replica);
+        for line in ["DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica", &format!("SET key:{round} v")] {
+            client.must(line);
+        }
+    }
+    settle(&primary, &replica);
+    check(&mut replica.connect(), &[("DBSIZE", ":10")]);
 }
 
 #[test]

@@ -212,7 +212,7 @@ impl World {
                 Action::Report(FileReport::IsSafe { number }) => {
                     self.switches.iter_mut().for_each(|switch| switch.is_safe |= switch.number == number);
                 }
-                Action::Report(FileReport::Failure(_) | FileReport::IsFull(_))
+                Action::Report(FileReport::Opened | FileReport::Failure(_) | FileReport::IsFull(_))
                 | Action::Reached(_)
                 | Action::Took { .. } => {}
                 Action::Report(FileReport::HasDoubts | FileReport::Closed | FileReport::Size { .. })

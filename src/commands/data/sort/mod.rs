@@ -14,6 +14,7 @@ use options::Options;
 use pattern::{Found, Pattern};
 
 use crate::base::number::parse_f64;
+use crate::base::slot::key_slot;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
 use crate::engine::context::DataContext;
@@ -35,8 +36,17 @@ fn sort_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     run(cx, args, false)
 }
 
+/// Whether BY and GET name only keys in the slot of the sorted key. Valkey allows that in a cluster, so its stream and its
+/// files can have it.
+fn has_patterns_of_own_slot(args: &Args<'_>) -> bool {
+    let slot = key_slot(&args[1]);
+    let all_stay = |options: Options<'_>| options.by.iter().chain(&options.get).all(|pattern| pattern.stays_in(slot));
+    Options::parse(args, true, None).is_ok_and(all_stay)
+}
+
 fn run(cx: &mut DataContext<'_>, args: &Args<'_>, may_store: bool) -> CommandResult {
     let ban = match cx.config.cluster_enabled {
+        true if cx.obeys() && has_patterns_of_own_slot(args) => None,
         true => Some("in Cluster mode"),
         false => (!cx.may_read_any_key(args)).then_some("due to insufficient ACL permissions"),
     };
@@ -430,5 +440,21 @@ mod tests {
         assert_eq!(found("sort k store a desc STORE b"), [1, 6]);
         assert_eq!(found("sort k by store get store limit store store"), [1]);
         assert_eq!(found("sort k alpha store"), [1]);
+    }
+
+    #[test]
+    fn patterns_stay_in_the_slot_only_with_its_hash_tag_before_the_star() {
+        for (options, stays) in [
+            ("get # by nosort", true),
+            ("by {a}w_* get x{a}*->f", true),
+            ("by {b}w_*", false),
+            ("get {a}* get a*", false),
+            ("get *{a}", false),
+            ("get {}{a}*", false),
+            ("get {a*}", false),
+        ] {
+            let args: crate::resp::ArgsBuf = format!("sort {{a}}list {options}").split(' ').collect();
+            assert_eq!(has_patterns_of_own_slot(&args.as_args()), stays, "{options}");
+        }
     }
 }

@@ -143,6 +143,9 @@ pub struct Files {
     stage: Stage,
     /// The cut at which the cores began to record. 0 if they began with loaded data.
     begun_at: u64,
+    /// How many cores have not reported that they have their first file. No rewrite begins before: its cut would reach
+    /// a core before the file that was sent in the same turn.
+    unopened_count: usize,
     /// `None` while the folder is closed, or a job is under way.
     folder: Option<FolderFacts>,
     job: Option<FolderJob>,
@@ -166,6 +169,7 @@ impl Files {
     /// Data have been loaded, at the start or from a primary. The folder leads to them, and the cores have their files.
     pub fn start<F>(&mut self, cx: &mut Context<'_, F>, folder: FolderFacts) {
         (self.folder, self.begun_at) = (Some(folder), 0);
+        self.unopened_count = cx.facts.writers_count;
         self.turn_on(cx);
     }
 
@@ -238,13 +242,16 @@ impl Files {
 
     /// A core reports on its file.
     pub fn reported<F>(&mut self, cx: &mut Context<'_, F>, core: CoreId, report: FileReport) {
-        if let (FileReport::Closed, Stage::Ends { missing }) = (&report, &mut self.stage) {
-            *missing -= 1;
+        match (&report, &mut self.stage) {
+            (FileReport::Closed, Stage::Ends { missing }) => *missing -= 1,
+            (FileReport::Opened, _) => self.unopened_count -= 1,
+            _ => {}
         }
         if !self.is_recording() {
             return; // the core had not heard of the end
         }
         match report {
+            FileReport::Opened => {}
             FileReport::Switched { kind, number } => self.core_switched(cx, core, kind, number),
             FileReport::IsSafe { number } => {
                 // The switch is gone if a new base has brought its file.

@@ -143,7 +143,7 @@ impl Files {
     /// Whether nothing is in the way of a rewrite.
     fn may_rewrite<F>(&self, cx: &Context<'_, F>) -> bool {
         let is_free = match self.stage {
-            Stage::On => self.folder.is_some(),
+            Stage::On => self.folder.is_some() && self.unopened_count == 0,
             // While a primary's data are missing, the old files stay as they are.
             Stage::Off => cx.facts.now_ms >= self.retry_ms && (cx.wants_records() || !cx.config.appendonly),
             Stage::Begins | Stage::Ends { .. } => false,

@@ -15,6 +15,13 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
+        let mut bench = Bench::after_loading();
+        cores().into_iter().for_each(|core| _ = bench.report(core, FileReport::Opened));
+        bench
+    }
+
+    /// The cores have been sent their files.
+    fn after_loading() -> Bench {
         let config = Config { appendonly: true, ..Config::default() };
         let facts = Facts { writers_count: 2, may_save: true, ..Facts::default() };
         let mut bench = Bench { files: Files::default(), books: AppendOnly::default(), config, facts };
@@ -47,6 +54,17 @@ impl Bench {
 
 fn job_of(actions: Vec<Action<()>>) -> Option<FolderJob> {
     actions.into_iter().find_map(|action| if let Action::Work(job) = action { Some(job) } else { None })
+}
+
+#[test]
+fn no_rewrite_begins_before_every_core_has_its_file() {
+    let mut bench = Bench::after_loading();
+    bench.books.schedule();
+    for core in cores() {
+        bench.step(|files, cx| assert!(!files.begin_due_rewrite(cx)));
+        bench.report(core, FileReport::Opened);
+    }
+    bench.step(|files, cx| assert!(files.begin_due_rewrite(cx)));
 }
 
 #[test]

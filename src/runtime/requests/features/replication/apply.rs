@@ -5,19 +5,20 @@
 
 use super::{ReplicationDriver, ReplicationMessage, state};
 use crate::base::core_id::CoreId;
-use crate::config::PropagationErrorBehavior;
+use crate::config::{AppendFsync, PropagationErrorBehavior};
 use crate::engine::execute::{self, Call};
 use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
+use crate::persistence::append_only::recorder::KeyScope;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::allocator::{counted, counted_list};
 use crate::runtime::batch::RequestBatch;
 use crate::runtime::process;
 use crate::runtime::requests::Requests;
-use crate::runtime::requests::features::Tell;
+use crate::runtime::requests::features::{Tell, recording};
 
 /// The log says so often that the disk does not take what is applied.
 const WITHOUT_DISK_EVERY_S: i64 = 10;
@@ -122,7 +123,7 @@ fn apply_batch(requests: &mut Requests, batch: &ApplyBatch) {
         let outcome = call(requests, &next, &mut scratch);
         if *mark == Mark::Last || is_open && outcome.is_err() {
             is_open = false;
-            requests.core.journal.end_transaction();
+            end_transaction(requests);
         }
         if !is_open && requests.core.blocked.has_ready() {
             requests.serve_waiters();
@@ -141,6 +142,7 @@ fn apply_batch(requests: &mut Requests, batch: &ApplyBatch) {
 /// # Errors
 /// The command has failed. Nothing more of its stream must run.
 pub(super) fn call(requests: &mut Requests, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Result<(), Box<Halt>> {
+    let scope = holds_reads_for_disk(requests).then(|| requests.scope_of_call(call));
     requests.core.keyspace.expires_nothing = true;
     let failed = match call.command.spec().run {
         Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
@@ -160,11 +162,31 @@ pub(super) fn call(requests: &mut Requests, call: &Call<'_>, scratch: &mut Reply
         }
     };
     requests.core.keyspace.expires_nothing = requests.core.disk.loading;
+    if let Some(scope) = scope {
+        recording::end_request(requests, scope);
+    }
     if !requests.core.monitors.is_empty() && requests.core.id == CoreId::FIRST {
         monitor::feed(&mut requests.core, call);
     }
     failed
         .map_or(Ok(()), |line| Err(note_failure(requests, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
+}
+
+/// Ends a transaction of the primary on this core.
+pub(super) fn end_transaction(requests: &mut Requests) {
+    let scope = holds_reads_for_disk(requests).then(|| requests.scope(KeyScope::Write(None)));
+    requests.core.journal.end_transaction();
+    if let Some(scope) = scope {
+        recording::end_request(requests, scope);
+    }
+}
+
+/// Whether reads must wait until the primary's changes are on this node's disk. Not if the replica is to go on while
+/// its disk fails: they would wait for ever.
+#[inline]
+fn holds_reads_for_disk(requests: &Requests) -> bool {
+    let config = &requests.core.config;
+    config.appendfsync == AppendFsync::Always && !config.replica_ignore_disk_write_errors
 }
 
 /// Logs and counts a command of the primary that this node cannot run. Ends the process if

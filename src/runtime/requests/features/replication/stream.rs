@@ -239,7 +239,7 @@ fn deal_group(
         let outcome = deal_item(requests, client, item, &args, raw.len() as u64, &mut scratch);
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
-            requests.core.journal.end_transaction();
+            apply::end_transaction(requests);
             dealer(requests).batches.iter_mut().for_each(ApplyBatch::end_transaction);
         }
         if !is_open && requests.core.blocked.has_ready() {

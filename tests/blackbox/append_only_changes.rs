@@ -126,7 +126,7 @@ fn appendonly_yes_is_refused_where_there_can_be_no_files() {
 }
 
 #[test]
-fn a_replica_does_not_end_before_the_new_data_are_in_its_files() {
+fn a_replica_needs_no_rewrite_to_have_the_new_data_in_its_files() {
     let primary = Server::slotcore(&[]);
     primary.connect().must("SET a 1");
     let args = ["--replicaof", "127.0.0.1", &primary.port.to_string()].map(str::to_owned);
@@ -134,13 +134,7 @@ fn a_replica_does_not_end_before_the_new_data_are_in_its_files() {
     let mut replica = server("everysec", &args);
     let mut client = replica.connect();
     assert!(holds_within(LONG, || client.line("GET a").to_string() == "'1'"), "{}", replica.log());
-    let no_end = "-ERR Errors trying to SHUTDOWN. Check logs.";
-    check(&mut client, &[("SHUTDOWN NOSAVE", no_end), ("REPLICAOF NO ONE", "+OK"), ("SHUTDOWN NOSAVE", no_end)]);
-    check(
-        &mut client,
-        &[("SET b 2", "+OK"), ("WAITAOF 1 0 20", "[:0, :0]"), ("CONFIG SET rdb-key-save-delay 0", "+OK")],
-    );
-    check(&mut client, &[("WAITAOF 1 0 0", "[:1, :0]")]);
+    check(&mut client, &[("REPLICAOF NO ONE", "+OK"), ("SET b 2", "+OK"), ("WAITAOF 1 0 0", "[:1, :0]")]);
     check(&mut dies_and_starts(&mut replica), &[("MGET a b", "['1', '2']")]);
 }
 

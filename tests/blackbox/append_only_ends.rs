@@ -67,7 +67,8 @@ fn what_waits_for_a_file_that_cannot_be_made_goes_on_in_the_old_one() {
         client.must("SET foo 1");
         let obstacle = server.dir.join("appendonlydir/temp-appendonly.aof.manifest");
         fs::create_dir(&obstacle).expect("a folder in the place of the file");
-        send_all(&mut client, &["BGREWRITEAOF", "SET bar 1", "SET new 1"]);
+        // The replies to these writes wait for the file.
+        client.send(b"BGREWRITEAOF\r\nSET bar 1\r\nSET new 1\r\n");
         assert!(holds_within(LONG, || server.log().contains("Is a directory")), "{}", server.log());
         server.stop();
         fs::remove_dir(&obstacle).expect("the folder can be removed");

@@ -301,7 +301,7 @@ fn nobody_is_sent_after_a_key_whose_removal_is_not_on_the_disk() {
     client.send(&encode(&["MIGRATE", "127.0.0.1", &there.port.to_string(), "{06S}key", "0", "5000"]));
     let mut target = there.connect();
     assert!(holds_within(LIMIT, || target.must("CLUSTER COUNTKEYSINSLOT 0").integer() == 1));
-    assert!(holds_within(LIMIT, || other.must("CLUSTER COUNTKEYSINSLOT 0").integer() == 1));
+    assert!(holds_within(LIMIT, || other.info("db0").is_some_and(|db| db.starts_with("keys=1,"))));
     // Of the key, and of a transaction that names it.
     let mut queues = here.connect();
     queues.must("MULTI");

@@ -171,6 +171,13 @@ fn a_large_value_is_restored_while_others_are_served() {
     client.send(&request("t", &[]));
     assert_eq!(client.read().to_string(), "+QUEUED");
     assert_eq!(client.must("EXEC").to_string(), "[+OK]");
+    let mut server = server;
+    server.restart();
+    assert!(holds_within(LIMIT, || server.connect().info_number("loading") == 0));
+    let mut client = server.connect();
+    for key in ["k", "t"] {
+        assert_eq!(client.must(&format!("DEBUG DIGEST-VALUE {key}")).to_string(), digest);
+    }
     // Damage in the middle is found, and leaves nothing.
     let mut damaged = payload.clone();
     let middle = damaged.len() / 2;
@@ -180,11 +187,4 @@ fn a_large_value_is_restored_while_others_are_served() {
     assert!(reply == "-ERR Bad data format" || reply == "+OK", "{reply}");
     client.must("DEBUG SET-SKIP-CHECKSUM-VALIDATION 0");
     client.must("DEL damaged");
-    let mut server = server;
-    server.restart();
-    assert!(holds_within(LIMIT, || server.connect().info_number("loading") == 0));
-    let mut client = server.connect();
-    for key in ["k", "t"] {
-        assert_eq!(client.must(&format!("DEBUG DIGEST-VALUE {key}")).to_string(), digest);
-    }
 }

@@ -163,10 +163,11 @@ fn a_reload_and_a_full_synchronisation_compile_each_library_once() {
     let replica = Server::slotcore(&["--replicaof", &format!("127.0.0.1 {}", primary.port)]);
     let copy = &mut replica.connect();
     assert!(holds_within(Duration::from_secs(60), || copy.info("master_link_status").as_deref() == Some("up")));
-    for (mut server, expected) in [(replica, COUNT), (primary, 2 * COUNT)] {
+    // The replica compiles each library once more, to check the snapshot while it still has its own data.
+    for mut server in [replica, primary] {
         // The log is complete when the process has ended.
         server.stop();
-        assert_eq!(server.log().lines().filter(|line| line.ends_with(" compiled")).count(), expected);
+        assert_eq!(server.log().lines().filter(|line| line.ends_with(" compiled")).count(), 2 * COUNT);
     }
 }
 

@@ -89,7 +89,7 @@ fn a_node_that_waits_for_a_file_answers_and_ends_although_files_are_turned_off_m
     let (mut writer, mut other) = (server.connect(), server.connect());
     send(&mut writer, "SET {06S}a 2");
     assert!(holds_within(LONG, || other.line("GET {06S}a").to_string() == "'2'"));
-    send(&mut client, "SHUTDOWN NOSAVE");
+    send(&mut client, "SHUTDOWN NOSAVE NOW");
     assert!(holds_within(LONG, || server.log().contains("User requested shutdown")), "{}", server.log());
     check(&mut other, &[("SAVE", "-ERR"), ("CONFIG SET appendonly no", "+OK"), ("DEBUG DISK-FAULT FSYNC NONE", "+OK")]);
     assert!(server.wait_for_exit().success());

@@ -38,6 +38,8 @@ pub(super) struct Run {
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
     reads_only: bool,
+    /// The node became a replica while the script was suspended.
+    is_demoted: bool,
     allows_oom: bool,
     allows_cross_slot: bool,
     has_written: bool,
@@ -67,6 +69,7 @@ impl Run {
             slot: cx.slot,
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
+            is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             has_written: false,
@@ -91,9 +94,9 @@ impl Run {
         core.scripting.spare_client = self.other_guest;
     }
 
-    /// From now on it may not write.
+    /// The node has become a replica: the script's writes get `READONLY` from now on, which clients know how to handle.
     pub fn forbid_writes(&mut self) {
-        self.reads_only = true;
+        self.is_demoted = true;
     }
 
     pub fn slot(&self) -> Option<Slot> {
@@ -102,7 +105,7 @@ impl Run {
 
     /// Whether it may not write, like EVAL_RO.
     pub fn only_reads(&self) -> bool {
-        self.reads_only
+        self.reads_only || self.is_demoted
     }
 
     pub fn has_written(&self) -> bool {
@@ -225,6 +228,9 @@ impl Run {
         let may_write = spec.flags.has(Flags::WRITE) || spec.flags.has(Flags::MAY_REPLICATE);
         if self.reads_only && may_write {
             return Err("Write commands are not allowed from read-only scripts.".to_owned());
+        }
+        if self.is_demoted && may_write {
+            return Err(format!("-{}", CommandError::ReadOnly.text()));
         }
         if !spec.flags.has(Flags::WRITE) || self.has_written || core.obeys() {
             return Ok(());

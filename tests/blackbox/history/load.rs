@@ -89,7 +89,8 @@ impl Plan {
 
 /// Whether another node serves the slot now.
 fn is_sent_away(reply: &Value) -> bool {
-    reply.is_error() && ["-MOVED", "-UNBLOCKED", GONE].iter().any(|word| reply.to_string().starts_with(word))
+    reply.is_error()
+        && ["-MOVED", "-UNBLOCKED", "-READONLY", GONE].iter().any(|word| reply.to_string().starts_with(word))
 }
 
 fn appended(list: usize, element: u64, reply: &Value) -> Step {

@@ -25,6 +25,8 @@ const EQUALS_SIGN: &str = "a blank separates a directive from its value, not an 
 const INCLUDE_DEPTH_MAX: usize = 16;
 /// How many files may be read in all.
 const FILES_MAX: usize = 1000;
+/// A database number has 16 bits. Further databases could not be selected, and each would take memory on every core.
+const DATABASES_MAX: u32 = 1 << 16;
 
 /// What the configuration is made of, each part after the one before.
 #[derive(Clone, Copy, Default)]
@@ -211,6 +213,11 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
             warnings.push(format!("a cluster node has one database: 'databases {}' is taken as 1", config.databases));
         }
         config.databases = 1;
+    }
+    if config.databases > DATABASES_MAX {
+        warnings
+            .push(format!("'databases {}' is taken as {DATABASES_MAX}, the most that a node has", config.databases));
+        config.databases = DATABASES_MAX;
     }
     config.keep_hz_in_range();
     Ok(warnings)
@@ -516,6 +523,14 @@ mod tests {
         for (more, warnings_count) in [("", 0), ("databases 16\n", 0), ("databases 4\n", 1)] {
             let loaded = read(&format!("cluster-enabled yes\nhz 10000\n{more}")).unwrap();
             assert_eq!((loaded.config.databases, loaded.config.hz, loaded.warnings.len()), (1, 500, warnings_count));
+        }
+    }
+
+    #[test]
+    fn more_databases_than_clients_can_select_are_not_allocated() {
+        for (count, warnings_count) in [(65_536, 0), (65_537, 1), (i32::MAX, 1)] {
+            let loaded = read(&format!("databases {count}\n")).unwrap();
+            assert_eq!((loaded.config.databases, loaded.warnings.len()), (65_536, warnings_count));
         }
     }
 

@@ -431,8 +431,8 @@ impl Generator {
             }
             1 => args.push(self.random.pick(WORDS).as_bytes().to_vec()),
             2 => args.insert(at, args[at].clone()),
-            // Not where an edge could become an expire time of a few milliseconds.
-            3 if at > 0 && !args.iter().any(|arg| RELATIVE_WORDS.contains(&arg.as_slice())) => {
+            // Not where an edge could become an expire time of a few milliseconds, or a timeout that never ends.
+            3 if at > 0 && !args.iter().any(|arg| RELATIVE_WORDS.contains(&arg.as_slice()) || arg == b"BLOCK") => {
                 args[at] = self.random.pick(EDGE_INTEGERS).as_bytes().to_vec()
             }
             4 if at > 0 => {

@@ -263,7 +263,14 @@ fn bytes_turned_over_in_a_stream_fell_no_node() {
         for round in 0..ROUNDS {
             let before = proxy.damages();
             proxy.damage_after(Way::ToReplica, random.below(20_000));
-            assert!(holds_within(SYNC_LIMIT, || proxy.damages() > before), "round {round}: nothing was damaged");
+            let is_damaged = || {
+                // A replica halts at a damaged command that fails, and receives nothing until it is told to go on.
+                if Info::of(&replica).field("replica_halted_command").is_some() {
+                    follow(&replica, proxy.port);
+                }
+                proxy.damages() > before
+            };
+            assert!(holds_within(SYNC_LIMIT, is_damaged), "round {round}: nothing was damaged");
             // It may be loading all data anew.
             let said = replica.connect().line("PING").to_string();
             assert!(said == "+PONG" || said.starts_with("-LOADING"), "round {round}: {said}");

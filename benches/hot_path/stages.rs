@@ -18,8 +18,8 @@ use slotcore::engine::gate::{self, late, plain::Pass};
 use slotcore::engine::table::{self, table};
 use slotcore::keyspace::Key;
 use slotcore::resp::{ArgsBuf, Lookahead, Reply, ReplyBuffer, RequestParser, RespVersion, write_request};
-use slotcore::runtime::allocator::CountingAllocator;
 use slotcore::runtime::detached_core;
+use slotcore::runtime::process::allocator::CountingAllocator;
 
 use super::LIMITS;
 

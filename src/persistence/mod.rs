@@ -8,7 +8,6 @@
 //! `commands::persistence` has the commands. `runtime::persistence` reads and writes the files.
 
 pub mod aof;
-pub mod append_only;
 pub mod loading;
 pub mod rdb;
 pub mod snapshots;

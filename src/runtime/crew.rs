@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::ring::ClientRing;
-use super::{placement, preflight};
+use super::io::preflight;
+use super::io::ring::ClientRing;
+use super::process::placement;
 
 /// Stack of a core's thread, the kernel's usual size.
 const STACK_BYTES: usize = 8 << 20;

@@ -17,45 +17,13 @@
 //! Sleeping in the ring also saves a system call, needs only a quarter of the locked memory, and needs no second thread
 //! per core.
 
-mod admission;
-pub mod allocator;
-mod arrivals;
-mod barrier;
-mod batch;
-mod bells;
-mod bus;
-mod census;
-mod connection;
+mod cores;
 mod crew;
-mod entrance;
-mod forbidden;
-mod heartbeat;
-mod host;
-mod key_moves;
-mod ledger;
-mod listen;
-pub mod log;
-mod mesh;
-mod migration_link;
-mod open_files;
-mod peer_socket;
-mod persistence;
-mod placement;
-mod preflight;
+mod features;
+mod io;
+mod net;
 pub mod process;
-mod replication;
-mod requests;
-mod ring;
-mod send_queue;
-mod share;
-mod starved;
-pub mod supervisor;
-mod tcp;
-mod threads;
-mod tick;
-mod transport;
-mod upkeep;
-mod worker;
+mod server;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -66,18 +34,22 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use slab::Slab;
 
-use bus::Bus;
-use census::Census;
+use cores::census::Census;
+use cores::ledger::CoreLedger;
+use cores::mesh::Mesh;
 use crew::{Crew, Work};
-use entrance::Entrance;
-use ledger::CoreLedger;
-use mesh::Mesh;
-use persistence::append_only::{Folder, Loaded};
-use persistence::loading::{Inbox, KeyRules, Plan, Prepared, Reading};
-use requests::features::{self, files, loading};
-use requests::message::Message;
-use ring::ClientRing;
-use worker::Worker;
+use features::aof::{Folder, Loaded, files};
+use features::bus::links::Bus;
+use features::loading;
+use features::loading::load::{Inbox, KeyRules, Plan, Prepared, Reading};
+use io::preflight;
+use io::ring::ClientRing;
+use net::entrance::Entrance;
+use net::{connection, listen};
+use process::{allocator, open_files, placement, priority, supervisor, threads};
+use server::host;
+use server::message::Message;
+use server::worker::Worker;
 
 use crate::acl::Users;
 use crate::base::clock::{Clock, NanoClock};
@@ -96,14 +68,14 @@ use crate::engine::slot_usage::SlotUsage;
 use crate::engine::slowlog::SlowLog;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
-use crate::persistence::append_only::orders::AppendFile;
+use crate::persistence::aof::orders::AppendFile;
 use crate::persistence::snapshots::saving::Saving;
 use crate::persistence::state::{DiskView, Persistence};
 use crate::replication::state::{Replication, ReplicationView, Role};
 use crate::replication::upstream::Upstream;
 use crate::tls::Credentials;
 
-pub use persistence::check_aof;
+pub use features::aof::check_aof;
 
 /// Code that runs on a thread beside the cores and uses the node as a client does.
 pub type Companion = Box<dyn FnOnce() + Send>;
@@ -151,7 +123,7 @@ pub fn start(
 ) -> Result<(), String> {
     end_with_the_first_panic();
     // This may fork a child process that tries out a system call, so it must come before the first thread.
-    persistence::priority::find_out();
+    priority::find_out();
     let cpus = placement::cpus(&config.server_cpulist)?;
     let cores_count = match config.cores {
         Cores::Count(count) => usize::from(count),

@@ -45,15 +45,15 @@ const RUNTIME_ONLY: &[&str] = &[
 const UNSAFE_FILES: &[&str] = &[
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
-    "runtime/allocator.rs",
-    "runtime/connection/mod.rs",
-    "runtime/forbidden.rs",
-    "runtime/listen.rs",
-    "runtime/log.rs",
-    "runtime/persistence/disk.rs",
-    "runtime/persistence/priority.rs",
-    "runtime/ring.rs",
-    "runtime/worker.rs",
+    "runtime/process/allocator.rs",
+    "runtime/net/connection/mod.rs",
+    "runtime/process/forbidden.rs",
+    "runtime/net/listen.rs",
+    "runtime/process/log.rs",
+    "runtime/io/disk.rs",
+    "runtime/process/priority.rs",
+    "runtime/io/ring.rs",
+    "runtime/server/worker.rs",
     "script/calls.rs",
     "script/compiler.rs",
     "script/engine.rs",
@@ -117,7 +117,7 @@ const MACHINES: &[&str] = &[
     "engine/key_moves/",
     "engine/migration/",
     "engine/relocation/",
-    "persistence/append_only/",
+    "persistence/aof/",
     "persistence/loading/",
     "persistence/snapshots/",
     "replication/",
@@ -142,18 +142,18 @@ fn machines_use_no_file_thread_or_clock() {
 /// A thread that is started in another way inherits the one CPU of a pinned core.
 #[test]
 fn threads_are_started_in_one_place() {
-    let may_start = |source: &Source| matches!(source.path.as_str(), "runtime/threads.rs" | "runtime/crew.rs");
+    let may_start = |source: &Source| matches!(source.path.as_str(), "runtime/process/threads.rs" | "runtime/crew.rs");
     let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
     let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
     assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());
 }
 
 #[test]
-fn features_add_no_methods_to_requests() {
-    let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/requests/features/"));
+fn features_add_no_methods_to_the_server() {
+    let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/features/"));
     let wrong: Vec<String> =
-        sources.filter(|source| source.code.contains("impl Requests")).map(|source| source.path).collect();
-    assert_none("drivers with methods of Requests", &wrong);
+        sources.filter(|source| source.code.contains("impl CoreServer")).map(|source| source.path).collect();
+    assert_none("drivers with methods of CoreServer", &wrong);
 }
 
 #[test]

@@ -235,7 +235,7 @@ fn bulks(reply: &mut Reply<'_>, parts: &[&[u8]]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::allocator;
+    use crate::runtime::process::allocator;
 
     fn client(id: u64) -> ClientRef {
         ClientRef { id, ..ClientRef::default() }

@@ -1,0 +1,463 @@
+//! The mesh: the queues between the cores of one node.
+//!
+//! Each pair of cores has a queue in each direction, with one writer and one reader. During a turn, a core
+//! collects everything for another core in an [`Envelope`]. At the end of the turn it sends at most one envelope to
+//! each core, because messages between cores are cheap only in batches.
+//!
+//! A core opens envelopes in the order in which they were sent, whoever sent them. It does so before it runs what its
+//! clients have sent meanwhile. And a core sends its envelopes before its replies. So if a client has seen a reply, every
+//! core has heard of that request before it hears of a later one. This keeps the messages of Pub/Sub in order.
+//!
+//! What core 0 publishes to all cores is a *decree*: settings, the role, the view of the cluster. All cores apply the
+//! same decrees in the same order. An envelope says how many its sender had applied, and stays closed until the
+//! receiver has applied as many. So no core acts by an older state than the core that has asked it to.
+//!
+//! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
+
+mod queue;
+
+use std::collections::VecDeque;
+use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Instant;
+
+use queue::{Receiver, Sender};
+
+use super::barrier::Barrier;
+use super::batch::{ReplyBatch, RequestBatch};
+use super::heartbeat::Heartbeat;
+use crate::base::core_id::CoreId;
+use crate::persistence::snapshots::cut::Cut;
+use crate::runtime::io::bells::{BellPull, Bells};
+use crate::runtime::process::allocator::{counted_list, measure};
+
+/// Most envelopes in one queue. A turn sends one, so this is how many turns the sender may be ahead. If the queue is
+/// full, the envelope stays with the sender and keeps growing. Its size is limited by what clients have sent. Only
+/// for messages to subscribers does the queue grow instead.
+const ENVELOPES_MAX: usize = 256;
+
+/// What the mesh must know about the messages that it carries.
+pub trait Mail {
+    fn of_requests(batch: Box<RequestBatch>) -> Self;
+
+    fn as_requests(&mut self) -> Option<&mut RequestBatch>;
+
+    /// Whether subscribers would notice if the message left later than the replies to the sender's clients.
+    fn is_for_subscribers(&self) -> bool;
+
+    /// The memory that goes to the receiver with the message, as the allocator counts it. Rare and small parts may be missing.
+    fn counted_bytes(&self) -> i64;
+}
+
+/// Everything that one core sends to another at the end of a turn.
+pub struct Envelope<M> {
+    /// The last cut that the sender had begun when it sent the envelope.
+    pub cut: Cut,
+    /// The last decree that the sender had applied by then.
+    decree: u64,
+    /// When it was sent (see `Mesh::now`).
+    sent: Option<Instant>,
+    /// One of the messages is (`Mail::is_for_subscribers`).
+    is_for_subscribers: bool,
+    /// The memory that the sender has allocated for it, and the receiver will free.
+    counted_bytes: i64,
+    pub replies: ReplyBatch,
+    pub messages: Vec<M>,
+}
+
+impl<M> Default for Envelope<M> {
+    fn default() -> Self {
+        let (cut, replies) = Default::default();
+        Envelope {
+            cut,
+            decree: 0,
+            sent: None,
+            is_for_subscribers: false,
+            counted_bytes: 0,
+            replies,
+            messages: Vec::new(),
+        }
+    }
+}
+
+impl<M> Envelope<M> {
+    fn is_empty(&self) -> bool {
+        self.replies.is_empty() && self.messages.is_empty()
+    }
+}
+
+/// One core's end of the mesh.
+pub struct Mesh<M> {
+    me: CoreId,
+    /// The last cut that this core has begun.
+    cut: Cut,
+    /// The number of the last decree that this core has applied. The first one has 1.
+    decree: u64,
+    to: Vec<Option<Sender<Envelope<M>>>>,
+    from: Vec<Option<Receiver<Envelope<M>>>>,
+    /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
+    inbox: VecDeque<(CoreId, Envelope<M>)>,
+    outgoing: Vec<Envelope<M>>,
+    bells: Bells,
+    barrier: Barrier,
+    heartbeat: Heartbeat,
+    /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
+    beats: Option<(u64, bool)>,
+    gained_bytes: i64,
+    /// By core: its memory that others have freed in `drop_from`.
+    freed_bytes: Arc<[AtomicI64]>,
+}
+
+impl<M: Mail> Mesh<M> {
+    /// Connects `count` cores with one another. Returns their ends of the mesh, by core.
+    ///
+    /// # Errors
+    /// The process has no descriptors left.
+    pub fn build(count: usize) -> std::io::Result<Vec<Self>> {
+        let bells = Bells::new(count)?;
+        let heartbeat = Heartbeat::new(count);
+        let barrier = Barrier::new(count);
+        let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
+        let mut ends: Vec<Self> = (0..count)
+            .map(|index| Mesh {
+                inbox: VecDeque::new(),
+                me: CoreId::new(index),
+                cut: Cut::default(),
+                decree: 0,
+                to: (0..count).map(|_| None).collect(),
+                from: (0..count).map(|_| None).collect(),
+                outgoing: (0..count).map(|_| Envelope::default()).collect(),
+                bells: bells.clone(),
+                barrier: barrier.clone(),
+                heartbeat: heartbeat.clone(),
+                beats: None,
+                gained_bytes: 0,
+                freed_bytes: freed_bytes.clone(),
+            })
+            .collect();
+        for source in 0..count {
+            for target in (0..count).filter(|target| *target != source) {
+                let (producer, consumer) = queue::new(ENVELOPES_MAX);
+                ends[source].to[target] = Some(producer);
+                ends[target].from[source] = Some(consumer);
+            }
+        }
+        Ok(ends)
+    }
+
+    pub fn bells(&self) -> Bells {
+        self.bells.clone()
+    }
+
+    /// The last cut that this core has begun.
+    #[inline]
+    pub fn cut(&self) -> Cut {
+        self.cut
+    }
+
+    /// Notes that this core has begun a cut. All later envelopes say so.
+    pub fn begin_cut(&mut self, cut: Cut) {
+        assert!(cut.number > self.cut.number, "cuts come in order");
+        self.cut = cut;
+    }
+
+    /// The number of the last decree that this core has applied.
+    #[inline]
+    pub fn decree(&self) -> u64 {
+        self.decree
+    }
+
+    /// Notes that this core has applied the next decree.
+    pub fn count_decree(&mut self) {
+        self.decree += 1;
+    }
+
+    /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.
+    pub fn gained_bytes(&self) -> i64 {
+        self.gained_bytes - self.freed_bytes[self.me.index()].load(Ordering::Relaxed)
+    }
+
+    /// Drops what a message of `from` has shared with other cores. Only now is it known which core frees it.
+    pub fn drop_from<T>(&mut self, from: CoreId, shared: T) {
+        let freed_bytes = -measure(|| drop(shared)).1;
+        self.gained_bytes += freed_bytes;
+        self.freed_bytes[from.index()].fetch_add(freed_bytes, Ordering::Relaxed);
+    }
+
+    /// The barrier of this node.
+    pub fn barrier(&self) -> Barrier {
+        self.barrier.clone()
+    }
+
+    /// Core 0 is there, now. The others see that when they can have all that it has sent up to the end of this turn, which may take long.
+    pub fn beat(&mut self, now_ms: u64, has_replicas: bool) {
+        self.beats = Some((now_ms, has_replicas));
+    }
+
+    /// Whether this core, which is not core 0, has been without that for too long.
+    #[inline]
+    pub fn misses_first(&self, now_ms: u64) -> bool {
+        self.heartbeat.is_silent(self.me, now_ms)
+    }
+
+    /// Whether core 0 was there a moment ago. All that it has sent until then can be received.
+    pub fn hears_first(&self, now_ms: u64) -> bool {
+        self.heartbeat.is_heard(self.me, now_ms)
+    }
+
+    /// Returns a way to wake this core, for a thread that works for it.
+    pub fn bell_pull(&self) -> BellPull {
+        self.bells.pull(self.me)
+    }
+
+    /// The descriptor of this core's bell. The core's ring must watch it.
+    pub fn bell_descriptor(&self) -> RawFd {
+        self.bells.descriptor(self.me)
+    }
+
+    pub fn others(&self) -> impl Iterator<Item = CoreId> + use<M> {
+        let me = self.me;
+        (0..self.to.len()).map(CoreId::new).filter(move |core| *core != me)
+    }
+
+    /// The batch of requests for `core`, to which the caller appends.
+    #[inline]
+    pub fn requests_to(&mut self, core: CoreId) -> &mut RequestBatch {
+        let messages = &mut self.outgoing[core.index()].messages;
+        if !messages.last_mut().and_then(M::as_requests).is_some_and(|batch| batch.has_room()) {
+            messages.push(M::of_requests(Box::new(RequestBatch::after_decree(self.decree))));
+        }
+        messages.last_mut().and_then(M::as_requests).expect("the last message is a batch")
+    }
+
+    /// The batch of replies for the clients of `core`, to which the caller appends.
+    pub fn replies_to(&mut self, core: CoreId) -> &mut ReplyBatch {
+        &mut self.outgoing[core.index()].replies
+    }
+
+    pub fn send(&mut self, core: CoreId, message: M) {
+        assert!(core != self.me, "a core does not write to itself");
+        let envelope = &mut self.outgoing[core.index()];
+        envelope.is_for_subscribers |= message.is_for_subscribers();
+        envelope.messages.push(message);
+    }
+
+    /// Whether anything has been collected for other cores.
+    pub fn has_outgoing(&self) -> bool {
+        self.outgoing.iter().any(|envelope| !envelope.is_empty())
+    }
+
+    /// Sends the collected envelopes, one to each core. Returns true if one had to stay, because its queue is full.
+    pub fn flush(&mut self) -> bool {
+        let held_back = self.has_outgoing() && self.send_envelopes();
+        if let Some((now_ms, has_replicas)) = self.beats.take() {
+            self.send_heartbeat(now_ms, has_replicas);
+        }
+        held_back
+    }
+
+    fn send_envelopes(&mut self) -> bool {
+        const _: () = assert!(CoreId::COUNT_MAX <= u128::BITS as usize);
+        let (now, mut receivers, mut held_back) = (self.now(), 0u128, false);
+        for (index, envelope) in self.outgoing.iter_mut().enumerate().filter(|(_, envelope)| !envelope.is_empty()) {
+            let Some(queue) = self.to[index].as_mut() else { continue };
+            if queue.is_full() && !envelope.is_for_subscribers {
+                held_back = true;
+                continue;
+            }
+            (envelope.cut, envelope.decree, envelope.sent) = (self.cut, self.decree, now);
+            let messages_bytes: i64 = envelope.messages.iter().map(M::counted_bytes).sum();
+            envelope.counted_bytes =
+                messages_bytes + counted_list(&envelope.messages) + envelope.replies.counted_bytes();
+            self.gained_bytes -= envelope.counted_bytes;
+            queue.push(std::mem::take(envelope));
+            receivers |= 1 << index;
+        }
+        // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
+        self.others().filter(|core| receivers >> core.index() & 1 == 1).for_each(|core| self.bells.ring(core));
+        held_back
+    }
+
+    /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
+    fn now(&self) -> Option<Instant> {
+        (self.to.len() > 2).then(Instant::now)
+    }
+
+    /// Not to a core whose queue is full: it does not know everything.
+    fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
+        for core in self.others().filter(|core| self.outgoing[core.index()].is_empty()) {
+            if self.heartbeat.beat(core, now_ms, has_replicas) {
+                self.bells.ring(core);
+            }
+        }
+    }
+
+    /// Collects the envelopes that other cores have sent until now. What they send later stays in the queues: an
+    /// envelope that was sent before it may be in a queue that has been looked at already.
+    #[inline]
+    pub fn collect(&mut self) {
+        if !self.has_mail() {
+            return;
+        }
+        let now = self.now();
+        for (index, queue) in self.from.iter_mut().enumerate() {
+            while let Some(envelope) = queue.as_mut().and_then(|queue| queue.pop_if(|envelope| envelope.sent <= now)) {
+                self.inbox.push_back((CoreId::new(index), envelope));
+            }
+        }
+        if now.is_some() {
+            self.inbox.make_contiguous().sort_by_key(|(_, envelope)| envelope.sent);
+        }
+    }
+
+    /// Returns the next of the collected envelopes that may be opened.
+    #[inline]
+    pub fn receive(&mut self) -> Option<(CoreId, Envelope<M>)> {
+        self.inbox.remove(self.next_to_open()?).inspect(|(_, envelope)| self.gained_bytes += envelope.counted_bytes)
+    }
+
+    /// Whether an envelope waits, collected or not.
+    #[inline]
+    pub fn has_envelopes(&self) -> bool {
+        !self.inbox.is_empty() || self.has_mail()
+    }
+
+    #[inline]
+    fn has_mail(&self) -> bool {
+        self.from.iter().flatten().any(|queue| !queue.is_empty())
+    }
+
+    /// The envelopes of core 0 may always be opened, because they bring the decrees.
+    #[inline]
+    fn next_to_open(&self) -> Option<usize> {
+        self.inbox.iter().position(|(from, envelope)| *from == CoreId::FIRST || envelope.decree <= self.decree)
+    }
+
+    /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile. The core must
+    /// not sleep then.
+    pub fn begin_wait(&mut self) -> bool {
+        self.bells.begin_wait(self.me);
+        let quiet = !self.has_mail() && self.next_to_open().is_none();
+        if !quiet {
+            self.end_wait();
+        }
+        quiet
+    }
+
+    /// Notes that this core is awake and looks into its queues by itself.
+    pub fn end_wait(&mut self) {
+        self.bells.end_wait(self.me);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::base::client_ref::ClientRef;
+    use crate::runtime::server::message::Message;
+
+    type Mesh = crate::runtime::Mesh<Message>;
+    type Envelope = crate::runtime::Envelope<Message>;
+
+    impl Mesh {
+        fn take(&mut self) -> Option<(CoreId, Envelope)> {
+            self.collect();
+            self.receive()
+        }
+    }
+
+    fn pushed(envelope: Envelope) -> Vec<Bytes> {
+        envelope
+            .messages
+            .into_iter()
+            .filter_map(|m| if let Message::Push { bytes, .. } = m { Some(bytes) } else { None })
+            .collect()
+    }
+
+    #[test]
+    fn an_envelope_carries_a_turns_messages_in_order() {
+        let mut ends = Mesh::build(2).unwrap();
+        let mut second = ends.pop().unwrap();
+        let mut first = ends.pop().unwrap();
+        for text in ["a", "b"] {
+            first.send(CoreId::new(1), Message::Push { to: ClientRef::default(), bytes: Bytes::from(text) });
+        }
+        assert!(!first.flush());
+        let (from, envelope) = second.take().unwrap();
+        assert_eq!(from, CoreId::FIRST);
+        assert_eq!(pushed(envelope), ["a", "b"]);
+        assert!(second.take().is_none());
+    }
+
+    #[test]
+    fn a_full_queue_holds_the_envelope_back_and_loses_nothing() {
+        let mut ends = Mesh::build(2).unwrap();
+        let mut second = ends.pop().unwrap();
+        let mut first = ends.pop().unwrap();
+        let sent = ENVELOPES_MAX + 10;
+        let mut held = false;
+        for number in 0..sent {
+            first.send(
+                CoreId::new(1),
+                Message::Push { to: ClientRef::default(), bytes: Bytes::from(number.to_string()) },
+            );
+            held = first.flush();
+        }
+        assert!(held);
+        let mut received = Vec::new();
+        while let Some((_, envelope)) = second.take() {
+            received.extend(pushed(envelope));
+            first.flush();
+        }
+        assert_eq!(received, (0..sent).map(|n| Bytes::from(n.to_string())).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn an_envelope_waits_for_the_decrees_that_its_sender_has_applied() {
+        let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
+        [&mut first, &mut second].into_iter().for_each(Mesh::count_decree);
+        second.send(third.me, Message::FreeMemory);
+        second.flush();
+        assert!(third.take().is_none());
+        assert!(third.begin_wait(), "core 0 wakes it");
+        first.send(third.me, Message::FreeMemory);
+        first.flush();
+        assert_eq!(third.bells.take_rings(third.me), 1);
+        assert_eq!(third.take().map(|(from, _)| from), Some(first.me));
+        assert!(third.take().is_none());
+        third.count_decree();
+        assert_eq!(third.take().map(|(from, _)| from), Some(second.me));
+    }
+
+    #[test]
+    fn envelopes_of_several_cores_are_opened_in_the_order_in_which_they_were_sent() {
+        let mut ends = Mesh::build(4).unwrap();
+        let mut last = ends.pop().unwrap();
+        // More than the queues hold, because subscribers would notice an envelope that stays behind.
+        let senders: Vec<usize> = [2, 0, 1, 1, 2].into_iter().cycle().take(6 * ENVELOPES_MAX).collect();
+        for sender in &senders {
+            let (channel, message) = (Bytes::new(), Bytes::new());
+            ends[*sender].send(last.me, Message::Broadcast { channel, message, is_sharded: false });
+            assert!(!ends[*sender].flush());
+            let sent = Instant::now();
+            while Instant::now() == sent {}
+        }
+        let opened: Vec<usize> = std::iter::from_fn(|| last.take()).map(|(from, _)| from.index()).collect();
+        assert_eq!(opened, senders);
+    }
+
+    #[test]
+    fn who_waits_is_told_of_what_came_before() {
+        let mut ends = Mesh::build(2).unwrap();
+        let mut second = ends.pop().unwrap();
+        let mut first = ends.pop().unwrap();
+        assert!(second.begin_wait());
+        first.send(CoreId::new(1), Message::Stop);
+        first.flush();
+        assert_eq!(second.bells.take_rings(second.me), 1);
+        assert!(!second.begin_wait());
+    }
+}

@@ -1,0 +1,298 @@
+//! This node's replicas: their PSYNC, the threads that send them snapshots, and clients that wait for them.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::{ReplicationDriver, ReplicationMessage, lead, log, state, step};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::blocking;
+use crate::engine::client::CloseReason;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::machine::{Delivery, LogMark, hand_over};
+use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
+use crate::runtime::features::snapshots::sink::Sink;
+use crate::runtime::features::snapshots::snapshot_stream::{SnapshotStream, StreamSettings};
+use crate::runtime::features::tls::encryption;
+use crate::runtime::features::{Tell, shutdown, snapshots};
+use crate::runtime::net::connection::Connection;
+use crate::runtime::server::CoreServer;
+use crate::runtime::server::finish::error_reply;
+
+/// So many replicas have what a client had written when its wait of this number began.
+pub struct Count {
+    client_id: u64,
+    wait: u64,
+    count: usize,
+}
+
+impl Count {
+    pub(super) fn tell(self, core: &mut Core) {
+        blocking::replicas_have(core, self.client_id, self.wait, self.count);
+    }
+}
+
+/// What is under way for replicas on core 0.
+#[derive(Default)]
+pub(super) struct Transfers {
+    /// The file that is sent when nothing else is on its way to those who wait for it.
+    ready: Option<File>,
+    files: Vec<FileStream>,
+    /// What threads have sent to replicas, and the statistics do not have yet.
+    sent_bytes: Arc<AtomicU64>,
+    /// Counts for clients of core 0. Their connections may have been in use.
+    own_counts: Vec<Count>,
+}
+
+impl Transfers {
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.own_counts.is_empty()
+    }
+}
+
+// ---- replicas come ---------------------------------------------------------------------------------------------------
+
+/// A client of core 0 asks to be a replica.
+pub(super) fn asks(requests: &mut CoreServer, target: ReplyTarget, request: &SyncRequest) {
+    let now = requests.core.clock.unix();
+    let Some(client) = requests.core.own_client(target.client) else { return };
+    let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
+    let replica = Replica::waiting(facts, client.host(), target.client, now);
+    if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
+        tracing::info!("Failover request received for replid {}.", String::from_utf8_lossy(id_text));
+        if let Err(text) = hand_over::may_take_over(&requests.core.node().replication, *id) {
+            return requests.answer(target, error_reply(&CommandError::text_static(text)));
+        }
+        lead(requests);
+        tracing::warn!("MASTER MODE enabled (failover request)");
+    }
+    step(requests, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request));
+    begin_snapshot_if_due(requests);
+}
+
+pub(super) fn adopt(requests: &mut CoreServer, replica: ClientRef) {
+    if let Some(client) = requests.core.own_client(replica) {
+        client.is_replica = true;
+    }
+    let delays = requests.core.config.repl_disable_tcp_nodelay;
+    if let Some(connection) = requests.connection(replica.index) {
+        connection.set_nodelay(!delays);
+    }
+}
+
+/// A replica has acknowledged a place. With `has_snapshot`, it has waited for the log since its snapshot.
+pub fn acked(requests: &mut CoreServer, client: ClientRef, has_snapshot: bool) {
+    let is_stream_at_end = snapshots::is_stream_at_end(requests);
+    step(requests, |machines, cx| machines.serving.acked(cx, client.id, has_snapshot, is_stream_at_end));
+    shutdown::leave_if_replicas_follow(requests);
+    step(requests, |_, cx| hand_over::go_on(cx));
+}
+
+/// This node is about to have other data than its replicas.
+pub fn begin_history_anew(requests: &mut CoreServer) {
+    step(requests, |machines, cx| machines.serving.begin_history_anew(cx));
+}
+
+pub(super) fn tick(requests: &mut CoreServer) {
+    let bytes = state(requests).transfers.sent_bytes.swap(0, Ordering::Relaxed);
+    requests.core.stats.sent_bytes += bytes;
+    requests.core.stats.replication_sent_bytes += bytes;
+    if requests.core.disk.loading {
+        return;
+    }
+    log::feed(requests);
+    step(requests, |_, cx| hand_over::go_on(cx));
+    begin_snapshot_if_due(requests);
+    let Core { node: Some(node), clients, clock, config, .. } = &requests.core else { return };
+    let heard = |replica: &Replica| {
+        let index = replica.client.index as usize;
+        // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
+        let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
+        let is_late = waits && clock.unix().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
+        requests.connections.get(index)?.as_ref().filter(|connection| !(is_late && connection.is_stalled))?;
+        Some((replica.client, clients.get(index)?.last_interaction))
+    };
+    let heard: Vec<_> = node.replication.replicas.list.iter().filter_map(heard).collect();
+    let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
+    step(requests, |machines, cx| machines.serving.tick(cx, heard));
+}
+
+// ---- snapshots -------------------------------------------------------------------------------------------------------
+
+fn begin_snapshot_if_due(requests: &mut CoreServer) {
+    let Some(delivery) = step(requests, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
+    let persistence = &requests.core.node().persistence;
+    let is_busy = persistence.saving.is_under_way()
+        || persistence.is_rewriting()
+        || snapshots::current(requests).is_some()
+        || shutdown::is_under_way(requests)
+        || !requests.core.has_whole_data();
+    if is_busy || requests.is_publishing() || !are_quiet(requests, ReplicaState::WaitsForSnapshot) {
+        return;
+    }
+    step(requests, |machines, cx| machines.serving.begin_snapshot(cx, delivery));
+    let purpose = if delivery == Delivery::Stream { SaveFor::Replicas } else { SaveFor::ReplicasFile };
+    snapshots::register_and_ask(requests, purpose);
+}
+
+/// Returns the stream that a snapshot for the waiting replicas goes to.
+///
+/// # Errors
+/// A line for the log.
+pub fn open_stream(requests: &mut CoreServer) -> Result<SnapshotStream, String> {
+    let (clients, mark) = step(requests, |machines, cx| machines.serving.begin_stream(cx));
+    if clients.is_empty() {
+        return Err("no replica waits for a snapshot any more".to_owned());
+    }
+    let (checksum, patience) = (requests.core.config.rdbchecksum, patience(requests));
+    let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec() };
+    SnapshotStream::begin(settings, sinks(requests, &clients), requests.mesh.bell_pull())
+}
+
+/// The cut of the snapshot is at `place`. Returns what a stream must begin with.
+pub fn cut(requests: &mut CoreServer, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
+    step(requests, |machines, cx| machines.serving.cut(cx, delivery, place))
+}
+
+/// The snapshot has been streamed, or is in its file, or never will be.
+pub fn saved(requests: &mut CoreServer, delivery: Delivery, mut is_saved: bool) {
+    if is_saved && delivery == Delivery::File {
+        let path = Path::new(&requests.core.config.dir).join(&requests.core.config.dbfilename);
+        let warn = |error: &_| tracing::warn!("Can't open {} for the replicas: {error}", path.display());
+        let file = File::open(&path).inspect_err(warn).ok();
+        is_saved = file.is_some();
+        state(requests).transfers.ready = file;
+    }
+    step(requests, |machines, cx| machines.serving.saved(cx, delivery, is_saved));
+}
+
+/// A replica does not take its snapshot.
+pub fn lost_during_snapshot(requests: &mut CoreServer, client_id: u64) {
+    step(requests, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
+}
+
+/// Sends off the file that is ready, and takes in what is reported of files on their way. Returns true if there was anything.
+#[inline]
+pub(super) fn attend(requests: &mut CoreServer) -> bool {
+    let own = &state(requests).transfers;
+    if own.ready.is_none() && own.files.is_empty() {
+        return false;
+    }
+    let mut worked = send_ready_file(requests);
+    for stream in std::mem::take(&mut state(requests).transfers.files) {
+        let mut has_ended = false;
+        while let Some(report) = stream.report() {
+            worked = true;
+            match report {
+                Sent::Whole(client_id) => step(requests, |machines, cx| machines.serving.file_is_sent(cx, client_id)),
+                Sent::Gone(client_id) => lost_during_snapshot(requests, client_id),
+                Sent::End => has_ended = true,
+            }
+        }
+        match has_ended {
+            true => requests.retired_threads.push(stream.retire()),
+            false => state(requests).transfers.files.push(stream),
+        }
+    }
+    worked
+}
+
+fn send_ready_file(requests: &mut CoreServer) -> bool {
+    let are_quiet = are_quiet(requests, ReplicaState::WaitsForFile);
+    let Some(file) = state(requests).transfers.ready.take_if(|_| are_quiet) else { return false };
+    let clients = step(requests, |machines, cx| machines.serving.begin_file(cx));
+    match FileStream::begin(file, patience(requests), sinks(requests, &clients), requests.mesh.bell_pull()) {
+        Ok(stream) => state(requests).transfers.files.push(stream),
+        Err(line) => {
+            tracing::warn!("{line}");
+            clients.into_iter().for_each(|client| lost_during_snapshot(requests, client.id));
+        }
+    }
+    true
+}
+
+/// Whether nothing is on its way to the replicas in this state. Only then may a thread write to their sockets.
+fn are_quiet(requests: &CoreServer, state: ReplicaState) -> bool {
+    requests.core.node.iter().flat_map(|node| node.replication.replicas.in_state(state)).all(|replica| {
+        let connection = requests.connections.get(replica.client.index as usize).and_then(Option::as_ref);
+        connection.is_some_and(|connection| is_quiet(connection))
+    })
+}
+
+/// The thread of an earlier snapshot may still have the TLS session.
+fn is_quiet(connection: &Connection) -> bool {
+    connection.is_drained() && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())
+}
+
+/// Returns the sockets of these replicas for a thread.
+fn sinks(requests: &mut CoreServer, replicas: &[ClientRef]) -> Vec<Sink> {
+    let mut sinks = Vec::new();
+    for replica in replicas {
+        // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
+        let connection = requests.connection(replica.index).filter(|connection| is_quiet(connection));
+        let socket = connection.ok_or("it has not read its earlier replies").and_then(|connection| {
+            connection.clone_socket().map_err(|_| "there is no descriptor left to send it a snapshot")
+        });
+        match socket {
+            Ok(socket) => {
+                let sent_bytes = state(requests).transfers.sent_bytes.clone();
+                sinks.push(Sink {
+                    client_id: replica.id,
+                    socket,
+                    sent_bytes,
+                    loan: encryption::lend(requests, *replica),
+                });
+            }
+            Err(why) => {
+                let name = requests.core.node().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
+                let name = name.unwrap_or_default();
+                tracing::warn!("Disconnecting replica {name}: {why}");
+                requests.close(replica.index, CloseReason::Killed);
+            }
+        }
+    }
+    sinks
+}
+
+fn patience(requests: &CoreServer) -> Duration {
+    Duration::from_secs(u64::from(requests.core.config.repl_timeout))
+}
+
+// ---- WAIT and WAITAOF ------------------------------------------------------------------------------------------------
+
+/// A client of this core waits for replicas.
+pub fn ask(requests: &mut CoreServer, question: ReplicaQuestion) {
+    let Some((wait, deadline_ms)) = requests.core.blocked.wait_of(question.client.id) else { return };
+    let mark = LogMark { question, wait, deadline_ms };
+    match question.of_nothing {
+        true => ReplicationDriver::tell(requests, CoreId::FIRST, ReplicationMessage::LogMarked(mark)),
+        false => ReplicationDriver::tell_all(requests, || ReplicationMessage::MarkLog(mark)),
+    }
+}
+
+pub(super) fn tell_count(requests: &mut CoreServer, client: ClientRef, wait: u64, count: usize) {
+    let count = Count { client_id: client.id, wait, count };
+    match client.core {
+        CoreId::FIRST => state(requests).transfers.own_counts.push(count),
+        core => ReplicationDriver::tell(requests, core, ReplicationMessage::Count(count)),
+    }
+}
+
+/// Tells the clients of core 0 what has come for them.
+#[inline]
+pub(super) fn settle(requests: &mut CoreServer) {
+    if state(requests).transfers.has_work() {
+        for count in std::mem::take(&mut state(requests).transfers.own_counts) {
+            count.tell(&mut requests.core);
+        }
+        requests.carry_out_effects();
+    }
+}

@@ -1,0 +1,6 @@
+//! What a core asks of the kernel: sockets, files, timers and wake-ups.
+
+pub mod bells;
+pub mod disk;
+pub mod preflight;
+pub mod ring;

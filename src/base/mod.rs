@@ -17,6 +17,7 @@ pub mod hyperloglog;
 pub mod long_double;
 pub mod number;
 pub mod random;
+pub mod simulated;
 pub mod slot;
 pub mod sparse;
 pub mod tally;

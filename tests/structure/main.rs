@@ -86,6 +86,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "UnixStream",
         "the container engine is asked through a socket of that kind, by a process of its own",
     ),
+    ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];

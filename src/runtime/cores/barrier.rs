@@ -1,290 +1,374 @@
-//! The barrier: a place where all cores of a node wait for each other.
+//! The barrier: lets all cores of a node stop at the same time.
 //!
-//! One core *calls* the barrier. The cores then *meet* again and again, and at each meeting every core learns what all
-//! have to say ([`News`]). The call ends with the first meeting at which nobody has anything left to do. While a core is
-//! missing, the others may give the call up. `requests::at_barrier` says what the cores do between the meetings.
+//! One core opens a *call*. The cores then hold *meetings*. At a meeting each core gives a [`Report`], and when the last
+//! one has arrived, all of them get the sum of the reports. The call ends with the first meeting at which no core has
+//! anything left to do. `server::at_barrier` describes what the cores do between the meetings.
 //!
-//! The whole state is one atomic word. A waiting core polls it, because barriers are rare and short.
+//! No function here waits. A core arrives, and polls for the result until another core wakes it.
+//!
+//! # Slow cores
+//!
+//! A core that has waited for [`PATIENCE_US`] may leave the meeting and serve its clients again. The meeting stays open.
+//! When every core has come, but some have left again, a new *round* begins, and those come back. So a slow command
+//! stops the other cores once, however many requests need the barrier meanwhile.
+//!
+//! If several cores run slow commands all the time, one of them could be missing in every round. So a core that is late
+//! again also waits for as long as it has been late in earlier rounds. Only such cores ever wait longer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use crate::base::core_id::CoreId;
+use crate::runtime::io::bells::Bells;
 
-/// How long cores wait for a missing one before they give up. It doubles with each call that was given up, so that a
-/// call succeeds in the end even if several cores run slow commands all the time.
-const PATIENCE: Duration = Duration::from_millis(20);
-const DOUBLINGS_MAX: u64 = 15;
-/// A waiting core yields its CPU so often, then it sleeps between two looks.
-const YIELDS_MAX: u32 = 50;
-const NAP: Duration = Duration::from_micros(100);
+/// How long a core waits at a meeting before it may leave. A core that takes longer to arrive is late.
+const PATIENCE_US: u64 = 20_000;
 
-/// What one core says at a meeting, or all of them together.
+/// What one core reports at a meeting, or the sum of all reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct News {
-    /// Messages may be on their way between cores.
+pub struct Report {
+    /// Messages between cores may be in flight.
     pub has_messages: bool,
     /// MIGRATE or RESTORE has locked keys.
     pub has_locked_keys: bool,
-    /// The last of the cores that have something to run at the barrier.
+    /// The core that runs a request next: the highest one that has a request for the barrier.
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
-    pub is_amid: bool,
+    pub is_mid_request: bool,
 }
 
-impl News {
-    fn and(self, other: News) -> News {
-        let (is_amid, wanted_by) = (self.is_amid, self.wanted_by).max((other.is_amid, other.wanted_by));
-        News {
+impl Report {
+    const BITS: u32 = 11;
+
+    fn plus(self, other: Report) -> Report {
+        let (is_mid_request, wanted_by) =
+            (self.is_mid_request, self.wanted_by).max((other.is_mid_request, other.wanted_by));
+        Report {
             has_messages: self.has_messages || other.has_messages,
             has_locked_keys: self.has_locked_keys || other.has_locked_keys,
             wanted_by,
-            is_amid,
+            is_mid_request,
         }
     }
 
-    fn ends_call(self) -> bool {
+    /// Whether a meeting with this result is the last one of its call.
+    pub fn ends_call(self) -> bool {
         !self.has_messages && self.wanted_by.is_none()
     }
 
-    fn bits(self) -> u64 {
+    fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.is_amid) << 10
+        u64::from(self.is_mid_request) << 10
             | wanted_by << 2
             | u64::from(self.has_locked_keys) << 1
             | u64::from(self.has_messages)
     }
 
-    fn from_bits(bits: u64) -> News {
-        let wanted_by = (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize));
-        News { has_messages: bits & 1 != 0, has_locked_keys: bits & 2 != 0, wanted_by, is_amid: bits >> 10 & 1 != 0 }
+    fn unpack(bits: u64) -> Report {
+        Report {
+            has_messages: bits & 1 != 0,
+            has_locked_keys: bits & 2 != 0,
+            wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
+            is_mid_request: bits >> 10 & 1 != 0,
+        }
     }
 }
 
-/// The result of a meeting for one core.
+/// The state of the meeting at which a core waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Met {
-    /// All cores have come, and the call goes on.
-    All(News),
-    /// The call has ended, or was given up because another core was missing.
-    Over,
-    /// The call was given up because this core was missing. It must call again, because no other core will.
-    TooLate,
+pub enum Meeting {
+    /// Other cores are missing.
+    Waiting,
+    /// All cores have arrived. This is the sum of their reports.
+    Complete(Report),
+    /// This core has run out of patience and has left. [`Barrier::is_called`] tells when it must come back.
+    Left,
 }
 
-/// The number of one call. It wraps around.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CallNumber(u64);
-
-/// The content of the word.
+/// The state of the barrier, which fits one atomic word.
 ///
 /// ```text
-/// bits  0..11 news   11..22 last_news   22..30 arrived   30..34 given_up   34 is_odd   35 is_open   36..64 call
+/// bits  0..11 reports   11..22 result   22..30 present   30..38 came   38..46 round   46 is_odd   47 is_open
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
-    /// What the cores have said that wait at this meeting, and what all said at the one before.
-    news: News,
-    last_news: News,
-    arrived: u64,
-    /// How many calls in a row were given up.
-    given_up: u64,
-    /// Changes with each meeting. No core can miss a whole one.
+    /// The sum of the reports at this meeting so far.
+    reports: Report,
+    /// The sum of the reports at the previous meeting.
+    result: Report,
+    /// How many cores wait at this meeting.
+    present: u8,
+    /// How many cores have come in this round, including those that have left again.
+    came: u8,
+    /// Changes with each round and each meeting, and wraps. Both need every core, so no core can miss one.
+    round: u8,
+    /// Changes with each meeting.
     is_odd: bool,
     is_open: bool,
-    call: u64,
 }
 
-const _: () = assert!(CoreId::COUNT_MAX < 0xff, "a number of cores fits a byte of the word");
+const _: () = assert!(CoreId::COUNT_MAX < 0xff, "a number of cores fits a byte");
+const OPEN_BIT: u64 = 1 << 47;
 
 impl State {
-    fn word(self) -> u64 {
+    fn pack(self) -> u64 {
+        let counts = u64::from(self.round) << 16 | u64::from(self.came) << 8 | u64::from(self.present);
         let flags = u64::from(self.is_open) << 1 | u64::from(self.is_odd);
-        let news = self.last_news.bits() << 11 | self.news.bits();
-        self.call << 36 | flags << 34 | self.given_up << 30 | self.arrived << 22 | news
+        flags << 46 | counts << 22 | self.result.pack() << Report::BITS | self.reports.pack()
     }
 
-    fn of(word: u64) -> State {
+    fn unpack(word: u64) -> State {
         State {
-            news: News::from_bits(word),
-            last_news: News::from_bits(word >> 11),
-            arrived: word >> 22 & 0xff,
-            given_up: word >> 30 & 0xf,
-            is_odd: word >> 34 & 1 != 0,
-            is_open: word >> 35 & 1 != 0,
-            call: word >> 36,
+            reports: Report::unpack(word),
+            result: Report::unpack(word >> Report::BITS),
+            present: (word >> 22) as u8,
+            came: (word >> 30) as u8,
+            round: (word >> 38) as u8,
+            is_odd: word >> 46 & 1 != 0,
+            is_open: word & OPEN_BIT != 0,
         }
     }
 
-    fn is_in(self, call: CallNumber) -> bool {
-        self.is_open && self.call == call.0
-    }
-
-    /// One more core arrives.
-    fn with(self, news: News, cores_count: u64) -> State {
-        let news = self.news.and(news);
-        match self.arrived + 1 == cores_count {
-            false => State { news, arrived: self.arrived + 1, ..self },
-            true if news.ends_call() => State { call: self.call, ..State::default() },
-            true => State { news: News::default(), last_news: news, arrived: 0, is_odd: !self.is_odd, ..self },
-        }
-    }
-
-    /// The cores that wait at this meeting give the call up.
-    fn give_up(self) -> State {
-        let given_up = DOUBLINGS_MAX.min(self.given_up + 1);
-        State { call: self.call, is_odd: self.is_odd, given_up, ..State::default() }
-    }
-
-    /// What has become of the meeting of a core whose arrival left the state `entered`. `None` while it lasts.
-    fn outcome_for(self, entered: State) -> Option<Met> {
-        let has_met = entered.arrived == 0 || self.is_odd != entered.is_odd;
-        match self.is_open {
-            // The invitation to the next call follows.
-            _ if self.call != entered.call => Some(Met::Over),
-            true => has_met.then_some(Met::All(self.last_news)),
-            // This core has slept through the end of its meeting, and the others have missed it at the next one.
-            false if has_met && self.given_up > 0 => Some(Met::TooLate),
-            false => Some(Met::Over),
+    /// The state after one more core has arrived. The first one opens the call.
+    fn with_arrival(self, report: Report, cores_count: u8) -> State {
+        let (reports, present, came) = (self.reports.plus(report), self.present + 1, self.came + 1);
+        let round = self.round.wrapping_add(1);
+        if present == cores_count {
+            State { result: reports, round, is_odd: !self.is_odd, is_open: !reports.ends_call(), ..State::default() }
+        } else if came == cores_count {
+            State { reports, present, came: present, round, ..self }
+        } else {
+            State { reports, present, came, is_open: true, ..self }
         }
     }
 }
 
-/// One core's access to the barrier of its node.
-#[derive(Clone)]
+/// What the cores share.
+#[derive(Default)]
+struct Shared {
+    state: AtomicU64,
+    /// When the current round began, in monotonic microseconds.
+    round_began_us: AtomicU64,
+}
+
+/// A core's stay at one meeting.
+#[derive(Clone, Copy)]
+struct Stay {
+    /// `State::is_odd` of that meeting.
+    is_odd: bool,
+    /// When the core may leave, in monotonic microseconds.
+    until_us: u64,
+}
+
+/// One core's end of the barrier.
 pub struct Barrier {
-    word: Arc<AtomicU64>,
-    cores_count: u64,
+    shared: Arc<Shared>,
+    bells: Bells,
+    me: CoreId,
+    cores_count: u8,
+    stay: Option<Stay>,
+    /// The round in which this core has left, until it comes back.
+    left_round: Option<u8>,
+    /// The sum of the times by which this core was late at the current meeting.
+    late_us: u64,
 }
 
 impl Barrier {
-    /// A barrier for 1 to `CoreId::COUNT_MAX` cores. Each of them gets a clone.
-    pub fn new(cores_count: usize) -> Barrier {
-        Barrier { word: Arc::default(), cores_count: cores_count as u64 }
-    }
-
-    /// Joins the call under way, or makes a new one. Returns true for a new one: the other cores must be invited.
-    pub fn join_or_call(&self) -> (CallNumber, bool) {
-        let opened =
-            |old: State| State { call: old.call + 1, is_open: true, given_up: old.given_up, ..State::default() };
-        match self.change(|old| (!old.is_open).then(|| opened(old))) {
-            Ok(new) => (CallNumber(new.call), true),
-            Err(old) => (CallNumber(old.call), false),
-        }
-    }
-
-    /// Waits until all cores have come. With `may_give_up`, it waits for a limited time only. It calls `meanwhile`
-    /// between its naps.
-    pub fn meet(&self, call: CallNumber, news: News, may_give_up: bool, mut meanwhile: impl FnMut()) -> Met {
-        let Ok(entered) = self.change(|old| old.is_in(call).then(|| old.with(news, self.cores_count))) else {
-            return Met::TooLate;
+    /// Returns the ends of a barrier for 1 to `CoreId::COUNT_MAX` cores, by core.
+    pub fn build(cores_count: usize, bells: &Bells) -> Vec<Barrier> {
+        let shared = Arc::<Shared>::default();
+        let end = |index| Barrier {
+            shared: shared.clone(),
+            bells: bells.clone(),
+            me: CoreId::new(index),
+            cores_count: cores_count as u8,
+            stay: None,
+            left_round: None,
+            late_us: 0,
         };
-        let deadline = may_give_up.then(|| Instant::now() + PATIENCE * (1 << entered.given_up));
-        let (mut state, mut looks) = (entered, 0);
-        loop {
-            if let Some(met) = state.outcome_for(entered) {
-                return met;
-            }
-            looks = YIELDS_MAX.min(looks + 1);
-            match looks < YIELDS_MAX {
-                true => std::thread::yield_now(),
-                false => {
-                    meanwhile();
-                    std::thread::sleep(NAP);
-                }
-            }
-            let is_overdue = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            let give_up = |old: State| (is_overdue && old.outcome_for(entered).is_none()).then(|| old.give_up());
-            let (Ok(now) | Err(now)) = self.change(give_up);
-            state = now;
+        (0..cores_count).map(end).collect()
+    }
+
+    /// Whether a call is open and this core, which is not at a meeting, must arrive.
+    #[inline]
+    pub fn is_called(&self) -> bool {
+        let word = self.shared.state.load(Ordering::Acquire);
+        word & OPEN_BIT != 0 && self.left_round != Some(State::unpack(word).round)
+    }
+
+    /// Whether this core has left a meeting and is not back yet. It may arrive only when it [`Barrier::is_called`].
+    #[inline]
+    pub fn has_left(&self) -> bool {
+        self.left_round.is_some()
+    }
+
+    /// Whether this core has arrived at a meeting and has not taken its result yet.
+    #[inline]
+    pub fn is_at_meeting(&self) -> bool {
+        self.stay.is_some()
+    }
+
+    /// Whether the meeting at which this core waits is complete.
+    pub fn has_result(&self) -> bool {
+        self.stay.is_some_and(|stay| stay.is_odd != self.state().is_odd)
+    }
+
+    /// Arrives at the current meeting, and opens a call if there is none. Wakes the other cores if they must act.
+    ///
+    /// A core that comes from serving clients must report `has_messages`, because earlier reports may be outdated.
+    pub fn arrive(&mut self, report: Report, now_us: u64) {
+        assert!(self.stay.is_none() && (!self.has_left() || self.is_called()), "a core arrives once in a round");
+        let began_us = self.shared.round_began_us.load(Ordering::Relaxed);
+        let (old, new) = self.update(|old| old.with_arrival(report, self.cores_count));
+        let late_us = if old.is_open { now_us.saturating_sub(began_us) } else { 0 };
+        let mut until_us = now_us + PATIENCE_US;
+        if late_us > PATIENCE_US {
+            until_us += self.late_us;
+            self.late_us += late_us;
+        }
+        (self.stay, self.left_round) = (Some(Stay { is_odd: old.is_odd, until_us }), None);
+        if !old.is_open || new.round != old.round {
+            self.shared.round_began_us.store(now_us, Ordering::Relaxed);
+            let cores = (0..usize::from(self.cores_count)).map(CoreId::new);
+            cores.filter(|core| *core != self.me).for_each(|core| self.bells.ring(core));
         }
     }
 
-    /// Returns the new state, or the old one as an error if `next` leaves it.
-    fn change(&self, next: impl Fn(State) -> Option<State>) -> Result<State, State> {
-        let mut new = 0;
-        let update = |word| next(State::of(word)).map(State::word).inspect(|word| new = *word);
-        let outcome = self.word.fetch_update(Ordering::AcqRel, Ordering::Acquire, update);
-        outcome.map(|_| State::of(new)).map_err(State::of)
+    /// Returns the state of the meeting at which this core has arrived. With `may_leave`, the core leaves if its
+    /// patience has run out.
+    ///
+    /// # Panics
+    /// The core is not at a meeting.
+    pub fn poll(&mut self, now_us: u64, may_leave: bool) -> Meeting {
+        let stay = self.stay.expect("the core has arrived");
+        let leaves = may_leave && now_us >= stay.until_us;
+        let without_me = |old: State| match old.is_odd == stay.is_odd {
+            true => State { present: old.present - 1, ..old },
+            false => old,
+        };
+        let state = if leaves { self.update(without_me).1 } else { self.state() };
+        if state.is_odd != stay.is_odd {
+            (self.stay, self.late_us) = (None, 0);
+            Meeting::Complete(state.result)
+        } else if leaves {
+            (self.stay, self.left_round) = (None, Some(state.round));
+            Meeting::Left
+        } else {
+            Meeting::Waiting
+        }
+    }
+
+    fn state(&self) -> State {
+        State::unpack(self.shared.state.load(Ordering::Acquire))
+    }
+
+    /// Changes the state atomically. Returns the old state and the new one.
+    fn update(&self, change: impl Fn(State) -> State) -> (State, State) {
+        let next = |word| Some(change(State::unpack(word)).pack());
+        let (Ok(old) | Err(old)) = self.shared.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
+        (State::unpack(old), change(State::unpack(old)))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::random::Random;
 
-    const GOES_ON: News = News { has_messages: true, has_locked_keys: false, wanted_by: None, is_amid: false };
+    const GOES_ON: Report =
+        Report { has_messages: true, has_locked_keys: false, wanted_by: None, is_mid_request: false };
+
+    fn ends(count: usize) -> Vec<Barrier> {
+        Barrier::build(count, &Bells::new(count).unwrap())
+    }
 
     #[test]
     fn a_state_fits_its_word() {
-        let last = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let news = News { has_messages: true, has_locked_keys: true, wanted_by: last, is_amid: true };
-        let full = State {
-            news,
-            last_news: news,
-            arrived: CoreId::COUNT_MAX as u64,
-            given_up: DOUBLINGS_MAX,
-            is_odd: true,
-            is_open: true,
-            call: (1 << 28) - 1,
-        };
-        for state in [full, State { news: GOES_ON, is_odd: false, ..full }, State { last_news: GOES_ON, ..full }] {
-            assert_eq!(State::of(state.word()), state);
+        let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
+        let all = Report { has_messages: true, has_locked_keys: true, wanted_by, is_mid_request: true };
+        let count = CoreId::COUNT_MAX as u8;
+        let full =
+            State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };
+        for state in [full, State { reports: GOES_ON, is_odd: false, ..full }, State { result: GOES_ON, ..full }] {
+            assert_eq!(State::unpack(state.pack()), state);
         }
     }
 
     #[test]
     fn a_core_in_the_middle_of_a_request_goes_first() {
-        let amid = News { wanted_by: Some(CoreId::new(1)), is_amid: true, ..News::default() };
-        let later = News { wanted_by: Some(CoreId::new(2)), ..News::default() };
-        assert_eq!([amid.and(later), later.and(amid)], [amid; 2]);
+        let begun = Report { wanted_by: Some(CoreId::new(1)), is_mid_request: true, ..Report::default() };
+        let later = Report { wanted_by: Some(CoreId::new(2)), ..Report::default() };
+        assert_eq!([begun.plus(later), later.plus(begun)], [begun; 2]);
     }
 
     #[test]
-    fn all_cores_learn_the_same_at_each_meeting() {
+    fn all_threads_get_the_same_result_at_each_meeting() {
         const CORES: usize = 4;
-        const MEETINGS: usize = 200;
-        let barrier = Barrier::new(CORES);
-        let (call, is_new) = barrier.join_or_call();
-        assert!(is_new);
-        let run = |core: usize| {
-            assert_eq!(barrier.join_or_call(), (call, false));
-            for meeting in 0..MEETINGS {
+        let run = |core: usize, mut end: Barrier| {
+            let mut meet = |report| {
+                end.arrive(report, 0);
+                while !end.has_result() {
+                    std::thread::yield_now();
+                }
+                end.poll(0, false)
+            };
+            for meeting in 0..200 {
                 let wanted_by = (core <= meeting % CORES).then(|| CoreId::new(core));
-                let own = News { has_messages: false, has_locked_keys: core == meeting % 8, wanted_by, is_amid: false };
+                let own = Report { has_locked_keys: core == meeting % 8, wanted_by, ..Report::default() };
                 let wanted_by = Some(CoreId::new(meeting % CORES));
-                let all = News { has_messages: false, has_locked_keys: meeting % 8 < CORES, wanted_by, is_amid: false };
-                assert_eq!(barrier.meet(call, own, false, || ()), Met::All(all));
+                let all = Report { has_locked_keys: meeting % 8 < CORES, wanted_by, ..Report::default() };
+                assert_eq!(meet(own), Meeting::Complete(all));
             }
-            assert_eq!(barrier.meet(call, News::default(), false, || ()), Met::Over);
+            assert_eq!(meet(Report::default()), Meeting::Complete(Report::default()));
+            assert!(!end.is_called(), "the call has ended");
         };
-        std::thread::scope(|scope| (0..CORES).for_each(|core| _ = scope.spawn(move || run(core))));
-        assert!(barrier.join_or_call().1, "the call has ended");
+        std::thread::scope(|scope| {
+            ends(CORES).into_iter().enumerate().for_each(|(core, end)| _ = scope.spawn(move || run(core, end)));
+        });
     }
 
     #[test]
-    fn a_core_that_sleeps_at_a_meeting_learns_whether_it_was_missed() {
-        for is_odd in [false, true] {
-            let entered = State { is_open: true, is_odd, call: 7, ..State::default() }.with(News::default(), 2);
-            assert_eq!(entered.outcome_for(entered), None);
-            assert_eq!(entered.give_up().outcome_for(entered), Some(Met::Over));
-            assert_eq!(entered.with(News::default(), 2).outcome_for(entered), Some(Met::Over));
-            let next_meeting = entered.with(GOES_ON, 2).with(GOES_ON, 2);
-            assert_eq!(next_meeting.outcome_for(entered), Some(Met::All(GOES_ON)));
-            assert_eq!(next_meeting.give_up().outcome_for(entered), Some(Met::TooLate));
+    fn a_core_that_has_left_is_called_back_when_the_slow_core_arrives() {
+        let Ok([mut quick, mut slow]) = <[Barrier; 2]>::try_from(ends(2)) else { panic!() };
+        quick.arrive(GOES_ON, 0);
+        assert_eq!(quick.poll(PATIENCE_US - 1, true), Meeting::Waiting);
+        assert_eq!(quick.poll(PATIENCE_US, false), Meeting::Waiting);
+        assert_eq!(quick.poll(PATIENCE_US, true), Meeting::Left);
+        assert!(quick.has_left() && !quick.is_called() && slow.is_called());
+        slow.arrive(GOES_ON, 5_000_000);
+        assert!(quick.is_called());
+        quick.arrive(GOES_ON, 5_000_000);
+        assert_eq!([&mut quick, &mut slow].map(|end| end.poll(u64::MAX, true)), [Meeting::Complete(GOES_ON); 2]);
+    }
+
+    #[test]
+    fn a_meeting_completes_although_several_cores_always_run_slow_commands() {
+        const STEP_US: u64 = 1000;
+        for seed in 0..200 {
+            let (mut random, mut ends) = (Random::new(seed), ends(6));
+            // Cores 0 and 1 run no slow commands.
+            let command_us = [0, 0, 1, 1, 1, 1].map(|is_slow| is_slow * (25_000 + random.below(400_000)));
+            let mut busy_until_us = command_us.map(|length_us| random.below(length_us));
+            let mut arrived_us = [0; 6];
+            ends[0].arrive(GOES_ON, 0);
+            let completes = (0..20_000).map(|step| step * STEP_US).any(|now_us| {
+                ends.iter_mut().enumerate().any(|(core, end)| {
+                    if now_us < busy_until_us[core] {
+                        return false;
+                    }
+                    if !end.is_at_meeting() && end.is_called() {
+                        end.arrive(GOES_ON, now_us);
+                        arrived_us[core] = now_us;
+                    }
+                    match end.is_at_meeting().then(|| end.poll(now_us, true)) {
+                        Some(Meeting::Complete(_)) => return true,
+                        Some(Meeting::Waiting) => assert!(core > 1 || now_us - arrived_us[core] < PATIENCE_US),
+                        Some(Meeting::Left) | None => busy_until_us[core] = now_us + command_us[core],
+                    }
+                    false
+                })
+            });
+            assert!(completes, "seed {seed}");
         }
-    }
-
-    #[test]
-    fn a_core_that_comes_after_the_others_have_given_up_is_told_so() {
-        let barrier = Barrier::new(2);
-        let (first, _) = barrier.join_or_call();
-        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::Over);
-        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::TooLate);
-        let (second, is_new) = barrier.join_or_call();
-        assert!(is_new && second != first);
-        assert_eq!(barrier.meet(first, GOES_ON, true, || ()), Met::TooLate, "it does not count for the next call");
-        assert_eq!(State::of(barrier.word.load(Ordering::Relaxed)).given_up, 1);
     }
 }

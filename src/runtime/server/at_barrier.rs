@@ -2,46 +2,59 @@
 //! transactions with commands for several cores (`pieces`).
 //!
 //! ```text
-//! one core    has such a request: it calls the barrier, and invites the others (`Message::Barrier`)
-//! each core   comes between two turns. It reads nothing from clients and does no background work until the end
-//! each core   handles messages until none is on its way: all have applied the same decrees, and know who is busy
+//! one core    has such a request, and calls the barrier
+//! each core   arrives between two turns. Until the call ends, it serves no client and does no background work
+//! each core   handles messages until none is in flight. Now all have the same state, and know which cores are busy
 //! one core    passes the request through the gate again, and runs it or refuses it as a whole
-//! each core   handles messages until none is on its way: all shares are done. The next such request follows, or the end
+//! each core   handles messages until none is in flight. The next such request follows, or the call ends
 //! ```
 //!
-//! A transaction takes several such steps. Between them the time of keys stands still, and no blocked client is served.
+//! A transaction takes several such steps. Between them no key expires, and no blocked client is served. So no client
+//! and no snapshot sees the request done on only some cores.
 //!
-//! So no client and no snapshot sees some cores flushed and others not, and no share of a client's flush meets a slow script.
-//!
-//! A core that runs a slow command does not stall the others: they give the call up and go on with their turns. The slow
-//! core calls again when its command has ended.
+//! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
+//! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
 
 use std::collections::VecDeque;
 
 use super::CoreServer;
 use super::message::Message;
 use super::pieces::Pieces;
-use crate::base::clock::TurnClock;
-use crate::runtime::cores::barrier::{CallNumber, Met, News};
+use crate::base::clock::{Clock, TurnClock};
+use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::aof::recording;
 use crate::runtime::features::{bus, replication};
 
-/// What one core wants of the barrier.
+/// How often a core polls a meeting before it sleeps. Most meetings take less time than a wake-up.
+const SPINS_MAX: u32 = 50;
+
+/// One core's requests for the barrier, and its part in the current call.
 #[derive(Default)]
 pub struct AtBarrier {
     /// Clients whose next request waits for the barrier.
     clients: VecDeque<u32>,
     /// The request that this core is in the middle of.
     pub amid: Option<Amid>,
-    /// Those that ask again at the next tick: a command of their transaction would have to wait for locked keys.
+    /// Clients that try again at the next tick, because their transaction needs keys that MIGRATE has locked.
     obstructed: Vec<u32>,
-    /// Another core has called, or this one must call again.
-    pub is_invited: bool,
-    /// The last call was given up while this core waited. The core that was missing calls again.
-    awaits_call: bool,
+    /// When this core stopped serving its clients. `None` while it serves them.
+    stopped_at: Option<Clock>,
+    /// How often this core has polled the current meeting.
+    polls_count: u32,
 }
 
-/// A request that goes on when no more messages are on their way.
+/// What the turn loop must do after [`CoreServer::step_barrier`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BarrierStep {
+    /// The core is no longer at the barrier. It goes on with an ordinary turn.
+    Left,
+    /// The core offers its CPU to other threads, and takes the next step.
+    Spin,
+    /// The core sleeps until it is woken, but at most for a nap, and takes the next step.
+    Sleep,
+}
+
+/// A request that continues when no more messages are in flight.
 pub enum Amid {
     /// The cores have been asked whether the transaction of the client at `index` writes keys that MIGRATE has locked.
     Asking {
@@ -52,7 +65,7 @@ pub enum Amid {
 }
 
 impl AtBarrier {
-    /// The client's first postponed request waits for the barrier.
+    /// Lets the client's first postponed request wait for the barrier.
     pub fn add_client(&mut self, index: u32) {
         if !self.clients.contains(&index) {
             self.clients.push_back(index);
@@ -70,10 +83,11 @@ impl AtBarrier {
 }
 
 impl CoreServer {
-    /// Whether this core must go to the barrier before its next turn.
+    /// Whether this core must call `step_barrier` before it serves clients.
     #[inline]
     pub fn is_barrier_due(&self) -> bool {
-        self.at_barrier.is_invited || self.wants_barrier() && !self.at_barrier.awaits_call
+        let barrier = &self.mesh.barrier;
+        barrier.is_at_meeting() || barrier.is_called() || self.wants_barrier() && !barrier.has_left()
     }
 
     #[inline]
@@ -81,65 +95,88 @@ impl CoreServer {
         !self.at_barrier.clients.is_empty() || self.at_barrier.amid.is_some() || replication::stream::is_flush_due(self)
     }
 
-    /// Takes part in one call of the barrier. This is the only place where a core waits for other cores.
-    #[cold]
+    /// Takes steps until the core has left the barrier.
     pub fn attend_barrier(&mut self, clock: &mut TurnClock) {
-        recording::recorder(self).hold_turn();
-        let barrier = self.mesh.barrier();
-        let (call, is_new) = barrier.join_or_call();
-        if is_new {
-            self.send_to_others(|| Message::Barrier);
-        }
-        let is_too_late = self.meet_until_over(call, clock) == Met::TooLate;
-        self.end_moment();
-        self.at_barrier.is_invited = is_too_late;
-        self.at_barrier.awaits_call = self.wants_barrier();
-    }
-
-    fn meet_until_over(&mut self, call: CallNumber, clock: &mut TurnClock) -> Met {
-        let barrier = self.mesh.barrier();
-        // Until all have come, the others may send more.
-        let mut heard: Option<News> = None;
-        self.set_clock(clock);
-        let began = self.core.clock;
         loop {
-            let quiet = heard.filter(|news| !news.has_messages);
-            if quiet.is_some_and(|news| !news.is_amid) {
-                self.end_moment();
-            }
-            let time_of_keys = self.core.keyspace.now();
-            self.set_clock(clock);
-            if self.core.pause.is_at_barrier {
-                self.core.set_time_of_keys(time_of_keys);
-            }
-            if let Some(News { has_locked_keys, wanted_by, .. }) = quiet {
-                self.core.pause.is_at_barrier = true;
-                if wanted_by == Some(self.core.id) {
-                    self.run_alone(has_locked_keys);
-                }
-            }
-            self.settle_execs();
-            self.take_messages();
-            replication::log::feed(self);
-            let news = News {
-                has_messages: heard.is_none() || self.mesh.has_outgoing(),
-                has_locked_keys: self.core.key_moves.is_active(),
-                wanted_by: self.wants_barrier().then_some(self.core.id),
-                is_amid: self.at_barrier.amid.is_some(),
-            };
-            self.mesh.flush();
-            // A transaction may have many steps, or a slow script on another core.
-            self.core.show_life(began);
-            match barrier.meet(call, news, !self.core.pause.is_at_barrier, || self.core.show_life(began)) {
-                Met::All(news) => heard = Some(news),
-                end => return end,
+            match self.step_barrier(clock) {
+                BarrierStep::Left => return,
+                BarrierStep::Spin => std::thread::yield_now(),
+                BarrierStep::Sleep => std::thread::sleep(std::time::Duration::from_micros(100)),
             }
         }
     }
 
-    /// A request has ended on all cores. Blocked clients get what it has brought.
+    /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
+    #[cold]
+    pub fn step_barrier(&mut self, clock: &mut TurnClock) -> BarrierStep {
+        let time_of_keys = self.core.keyspace.now();
+        self.set_clock(clock);
+        if self.core.pause.is_at_barrier {
+            self.core.set_time_of_keys(time_of_keys);
+        }
+        let Some(stopped_at) = self.at_barrier.stopped_at else {
+            self.at_barrier.stopped_at = Some(self.core.clock);
+            recording::recorder(self).hold_turn();
+            return self.arrive(true, clock);
+        };
+        // A transaction may have many steps, or a slow script on another core.
+        self.core.show_life(stopped_at);
+        match self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier) {
+            Meeting::Waiting => {
+                // An envelope may have found its queue full.
+                self.mesh.flush();
+                self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
+                if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
+            }
+            Meeting::Complete(all) if !all.ends_call() => {
+                if !all.has_messages {
+                    self.begin_step(all);
+                }
+                self.arrive(false, clock)
+            }
+            Meeting::Complete(_) | Meeting::Left => {
+                self.at_barrier.stopped_at = None;
+                self.end_moment();
+                BarrierStep::Left
+            }
+        }
+    }
+
+    /// No message is in flight, so the core that `all` names runs its request, or the next step of it.
+    fn begin_step(&mut self, all: Report) {
+        if !all.is_mid_request {
+            self.end_moment();
+        }
+        self.core.pause.is_at_barrier = true;
+        if all.wanted_by == Some(self.core.id) {
+            self.run_alone(all.has_locked_keys);
+        }
+    }
+
+    /// Handles the messages that have come, and arrives at the next meeting. `has_served` is true if the core comes
+    /// from an ordinary turn, in which it may have sent messages.
+    fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
+        self.settle_execs();
+        self.take_messages();
+        replication::log::feed(self);
+        let report = Report {
+            has_messages: has_served || self.mesh.has_outgoing(),
+            has_locked_keys: self.core.key_moves.is_active(),
+            wanted_by: self.wants_barrier().then_some(self.core.id),
+            is_mid_request: self.at_barrier.amid.is_some(),
+        };
+        self.mesh.flush();
+        // The messages may have contained a slow command.
+        let (now, _) = clock.now(&mut self.core.nanos);
+        self.mesh.barrier.arrive(report, now.monotonic_us());
+        self.at_barrier.polls_count = 0;
+        BarrierStep::Spin
+    }
+
+    /// A request has ended on all cores. Keys expire again, and blocked clients are served.
     fn end_moment(&mut self) {
         self.core.pause.is_at_barrier = false;
+        self.core.set_time_of_keys(self.core.clock.unix());
         self.carry_out_effects();
     }
 
@@ -169,7 +206,7 @@ impl CoreServer {
         }
     }
 
-    /// Another core has locked keys that the transaction writes about which this core has asked.
+    /// Notes that the transaction about which this core has asked writes keys that another core has locked.
     pub fn keys_are_locked(&mut self) {
         if let Some(Amid::Asking { is_locked, .. }) = &mut self.at_barrier.amid {
             *is_locked = true;

@@ -230,7 +230,6 @@ impl CoreServer {
                     bus::broadcast(self, channel.to_vec().into(), message.to_vec().into(), is_sharded);
                     self.mesh.drop_from(from, (channel, message));
                 }
-                Message::Barrier => self.at_barrier.is_invited = true,
                 Message::AreKeysLocked(queue) => {
                     if self.core.key_moves.obstructs(&queue) {
                         self.mesh.send(from, Message::KeysAreLocked);

@@ -154,8 +154,6 @@ pub enum Message {
         message: Bytes,
         is_sharded: bool,
     },
-    /// The sender has called the barrier. The receiver goes there before its next turn.
-    Barrier,
     /// At the barrier: the receiver sends `KeysAreLocked` if this transaction would have to wait for MIGRATE there.
     AreKeysLocked(Vec<Queued>),
     KeysAreLocked,

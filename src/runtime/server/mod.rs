@@ -2,7 +2,7 @@
 //! connection in order.
 //!
 //! [`CoreServer`] owns the core's data and its connections. The turn loop in `worker` calls it and moves the bytes.
-//! Nothing here uses the ring, and only `at_barrier` waits.
+//! Nothing here uses the ring or waits.
 //!
 //! The submodules, in the order in which a request meets them:
 //!
@@ -20,7 +20,7 @@
 //! - `limits`, `debts`: work at the end of a turn, and between turns
 //! - `features`: everything else that a node does, such as replication and snapshots
 
-mod at_barrier;
+pub mod at_barrier;
 mod crossing;
 mod debts;
 mod decrees;

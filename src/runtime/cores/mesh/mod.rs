@@ -20,13 +20,13 @@ use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Instant;
 
 use queue::{Receiver, Sender};
 
 use super::barrier::Barrier;
 use super::batch::{ReplyBatch, RequestBatch};
 use super::heartbeat::Heartbeat;
+use crate::base::clock::monotonic_ns;
 use crate::base::core_id::CoreId;
 use crate::persistence::snapshots::cut::Cut;
 use crate::runtime::io::bells::{BellPull, Bells};
@@ -57,7 +57,7 @@ pub struct Envelope<M> {
     /// The last decree that the sender had applied by then.
     decree: u64,
     /// When it was sent (see `Mesh::now`).
-    sent: Option<Instant>,
+    sent: Option<u64>,
     /// One of the messages is (`Mail::is_for_subscribers`).
     is_for_subscribers: bool,
     /// The memory that the sender has allocated for it, and the receiver will free.
@@ -100,7 +100,7 @@ pub struct Mesh<M> {
     inbox: VecDeque<(CoreId, Envelope<M>)>,
     outgoing: Vec<Envelope<M>>,
     bells: Bells,
-    barrier: Barrier,
+    pub barrier: Barrier,
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
@@ -117,10 +117,11 @@ impl<M: Mail> Mesh<M> {
     pub fn build(count: usize) -> std::io::Result<Vec<Self>> {
         let bells = Bells::new(count)?;
         let heartbeat = Heartbeat::new(count);
-        let barrier = Barrier::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let mut ends: Vec<Self> = (0..count)
-            .map(|index| Mesh {
+        let mut ends: Vec<Self> = Barrier::build(count, &bells)
+            .into_iter()
+            .enumerate()
+            .map(|(index, barrier)| Mesh {
                 inbox: VecDeque::new(),
                 me: CoreId::new(index),
                 cut: Cut::default(),
@@ -129,7 +130,7 @@ impl<M: Mail> Mesh<M> {
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
                 bells: bells.clone(),
-                barrier: barrier.clone(),
+                barrier,
                 heartbeat: heartbeat.clone(),
                 beats: None,
                 gained_bytes: 0,
@@ -183,11 +184,6 @@ impl<M: Mail> Mesh<M> {
         let freed_bytes = -measure(|| drop(shared)).1;
         self.gained_bytes += freed_bytes;
         self.freed_bytes[from.index()].fetch_add(freed_bytes, Ordering::Relaxed);
-    }
-
-    /// The barrier of this node.
-    pub fn barrier(&self) -> Barrier {
-        self.barrier.clone()
     }
 
     /// Core 0 is there, now. The others see that when they can have all that it has sent up to the end of this turn, which may take long.
@@ -280,8 +276,8 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
-    fn now(&self) -> Option<Instant> {
-        (self.to.len() > 2).then(Instant::now)
+    fn now(&self) -> Option<u64> {
+        (self.to.len() > 2).then(monotonic_ns)
     }
 
     /// Not to a core whose queue is full: it does not know everything.
@@ -334,11 +330,14 @@ impl<M: Mail> Mesh<M> {
         self.inbox.iter().position(|(from, envelope)| *from == CoreId::FIRST || envelope.decree <= self.decree)
     }
 
-    /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile. The core must
-    /// not sleep then.
+    /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
+    /// needs the core. It must not sleep then. At a meeting of the barrier, only the end of that meeting counts.
     pub fn begin_wait(&mut self) -> bool {
         self.bells.begin_wait(self.me);
-        let quiet = !self.has_mail() && self.next_to_open().is_none();
+        let quiet = match self.barrier.is_at_meeting() {
+            true => !self.barrier.has_result(),
+            false => !self.has_mail() && self.next_to_open().is_none() && !self.barrier.is_called(),
+        };
         if !quiet {
             self.end_wait();
         }
@@ -442,8 +441,8 @@ mod tests {
             let (channel, message) = (Bytes::new(), Bytes::new());
             ends[*sender].send(last.me, Message::Broadcast { channel, message, is_sharded: false });
             assert!(!ends[*sender].flush());
-            let sent = Instant::now();
-            while Instant::now() == sent {}
+            let sent = monotonic_ns();
+            while monotonic_ns() == sent {}
         }
         let opened: Vec<usize> = std::iter::from_fn(|| last.take()).map(|(from, _)| from.index()).collect();
         assert_eq!(opened, senders);

@@ -1,8 +1,9 @@
-//! Holds the shape of the source tree: which folder may import which (`imports`), how large a struct may grow (`sizes`),
-//! and what stays inside `runtime/`.
+//! Holds the shape of the source tree: which folder may import which (`imports`), what drivers may name (`drivers`),
+//! how large a struct may grow (`sizes`), and what stays inside `runtime/`.
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
+mod drivers;
 mod imports;
 mod sizes;
 mod source;
@@ -147,14 +148,6 @@ fn threads_are_started_in_one_place() {
     let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
     let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
     assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());
-}
-
-#[test]
-fn features_add_no_methods_to_the_server() {
-    let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/features/"));
-    let wrong: Vec<String> =
-        sources.filter(|source| source.code.contains("impl CoreServer")).map(|source| source.path).collect();
-    assert_none("drivers with methods of CoreServer", &wrong);
 }
 
 #[test]

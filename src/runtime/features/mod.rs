@@ -10,20 +10,24 @@
 
 pub mod aof;
 pub mod bus;
+mod busy_script;
+mod events;
+pub mod host;
 pub mod key_moves;
 pub mod loading;
 pub mod migration;
 mod pace;
 pub mod relocation;
 pub mod replication;
+pub mod replies;
+mod retired;
 pub mod shutdown;
 pub mod snapshots;
 pub mod tls;
 mod tracking;
 
-use super::server::CoreServer;
-use super::server::message::Message;
 use aof::{files, recording};
+use host::Host;
 use tls::{certificates, encryption};
 
 use crate::base::core_id::CoreId;
@@ -40,66 +44,77 @@ pub trait Feature: Default {
     }
 
     /// Handles a message of a core, which may be this one.
-    fn receive(_: &mut CoreServer, _from: CoreId, _: Self::Message) {}
+    fn receive(_: &mut impl Host, _from: CoreId, _: Self::Message) {}
+
+    /// Runs first in each tick, even with DEBUG PAUSE-CRON.
+    fn begin_tick(_: &mut impl Host) {}
 
     /// Does the periodic work, `hz` times a second.
-    fn tick(_: &mut CoreServer) {}
+    fn tick(_: &mut impl Host) {}
 
     /// The time that `deadline_ms` has named may have come.
-    fn time_out(_: &mut CoreServer) {}
+    fn time_out(_: &mut impl Host) {}
 
     /// Does what has come and what is due, after the requests of a turn. Returns true if there was anything.
-    fn attend(_: &mut CoreServer) -> bool {
+    fn attend(_: &mut impl Host) -> bool {
         false
     }
 
     /// Does what must follow the work of all features.
-    fn settle(_: &mut CoreServer) {}
+    fn settle(_: &mut impl Host) {}
 
     /// Reads the journal of this turn, which is emptied afterwards.
-    fn end_turn(_: &mut CoreServer) {}
+    fn end_turn(_: &mut impl Host) {}
 
     /// A client of this core has gone.
-    fn client_left(_: &mut CoreServer, _: &Client) {}
+    fn client_left(_: &mut impl Host, _: &Client) {}
 
     /// Whether the next turn must follow at once.
-    fn has_work(_: &CoreServer) -> bool {
+    fn has_work(_: &impl Host) -> bool {
         false
     }
 
     /// Whether the next turn must follow within a millisecond, even if nothing happens.
-    fn naps(_: &CoreServer) -> bool {
+    fn naps(_: &impl Host) -> bool {
         false
     }
 
     /// When `time_out` must be called, in monotonic milliseconds.
-    fn deadline_ms(_: &CoreServer) -> Option<u64> {
+    fn deadline_ms(_: &impl Host) -> Option<u64> {
         None
     }
 
     /// Does a slice of long work, after the replies of a turn have left. `is_asked` is true if new requests wait.
-    fn work_between_turns(_: &mut CoreServer, _is_asked: bool) {}
+    fn work_between_turns(_: &mut impl Host, _is_asked: bool) {}
 }
 
-/// Sends the messages of a feature. A message to the own core is handled at once.
-pub trait Tell: Feature {
+/// A feature that is in the table below. It has a state on each core, and sends messages to its peers on other cores.
+pub trait Driver: Feature {
+    fn of(features: &Features) -> &Self;
+
+    fn of_mut(features: &mut Features) -> &mut Self;
+
     fn wrap(message: Self::Message) -> FeatureMessage;
 
-    fn tell(requests: &mut CoreServer, to: CoreId, message: Self::Message) {
-        match to == requests.core.id {
-            true => Self::receive(requests, to, message),
-            false => requests.mesh.send(to, Message::Feature(Box::new(Self::wrap(message)))),
+    /// Sends a message to a core. A message to the own core is handled at once.
+    fn send(host: &mut impl Host, to: CoreId, message: Self::Message) {
+        match to == host.core().id {
+            true => Self::receive(host, to, message),
+            false => host.send(to, Self::wrap(message)),
         }
     }
 
-    fn tell_others(requests: &mut CoreServer, message: impl Fn() -> Self::Message) {
-        requests.send_to_others(|| Message::Feature(Box::new(Self::wrap(message()))));
+    fn send_to_others(host: &mut impl Host, message: impl Fn() -> Self::Message) {
+        let (own, cores_count) = (host.core().id, host.core().facts.cores_count);
+        for to in (0..cores_count).map(CoreId::new).filter(|core| *core != own) {
+            host.send(to, Self::wrap(message()));
+        }
     }
 
-    /// Tells the other cores first, and then this one.
-    fn tell_all(requests: &mut CoreServer, message: impl Fn() -> Self::Message) {
-        Self::tell_others(requests, &message);
-        Self::receive(requests, requests.core.id, message());
+    /// Sends to the other cores first, and then to this one.
+    fn send_to_all(host: &mut impl Host, message: impl Fn() -> Self::Message) {
+        Self::send_to_others(host, &message);
+        Self::receive(host, host.core().id, message());
     }
 }
 
@@ -108,9 +123,8 @@ macro_rules! features {
     ($($name:ident: $feature:ty,)*) => {
         /// One core's state of all features.
         #[derive(Default)]
-        #[expect(dead_code, reason = "not every driver has a state")]
         pub struct Features {
-            $(pub $name: $feature,)*
+            $($name: $feature,)*
         }
 
         /// A message about one feature.
@@ -127,73 +141,88 @@ macro_rules! features {
             }
         }
 
-        $(impl Tell for $feature {
+        $(impl Driver for $feature {
+            #[inline]
+            fn of(features: &Features) -> &Self {
+                &features.$name
+            }
+
+            #[inline]
+            fn of_mut(features: &mut Features) -> &mut Self {
+                &mut features.$name
+            }
+
             fn wrap(message: Self::Message) -> FeatureMessage {
                 FeatureMessage::$name(message)
             }
         })*
 
-        pub fn receive(requests: &mut CoreServer, from: CoreId, message: FeatureMessage) {
+        pub fn receive(host: &mut impl Host, from: CoreId, message: FeatureMessage) {
             match message {
-                $(FeatureMessage::$name(message) => <$feature>::receive(requests, from, message),)*
+                $(FeatureMessage::$name(message) => <$feature>::receive(host, from, message),)*
             }
         }
 
-        pub fn tick(requests: &mut CoreServer) {
-            $(<$feature>::tick(requests);)*
+        pub fn begin_tick(host: &mut impl Host) {
+            $(<$feature>::begin_tick(host);)*
         }
 
-        pub fn time_out(requests: &mut CoreServer) {
-            $(<$feature>::time_out(requests);)*
+        pub fn tick(host: &mut impl Host) {
+            $(<$feature>::tick(host);)*
         }
 
-        #[inline]
-        pub fn attend(requests: &mut CoreServer) -> bool {
-            $(<$feature>::attend(requests))|*
-        }
-
-        #[inline]
-        pub fn settle(requests: &mut CoreServer) {
-            $(<$feature>::settle(requests);)*
+        pub fn time_out(host: &mut impl Host) {
+            $(<$feature>::time_out(host);)*
         }
 
         #[inline]
-        pub fn end_turn(requests: &mut CoreServer) {
-            $(<$feature>::end_turn(requests);)*
-        }
-
-        pub fn client_left(requests: &mut CoreServer, client: &Client) {
-            $(<$feature>::client_left(requests, client);)*
+        pub fn attend(host: &mut impl Host) -> bool {
+            $(<$feature>::attend(host))|*
         }
 
         #[inline]
-        pub fn has_work(requests: &CoreServer) -> bool {
-            $(<$feature>::has_work(requests))||*
+        pub fn settle(host: &mut impl Host) {
+            $(<$feature>::settle(host);)*
         }
 
         #[inline]
-        pub fn naps(requests: &CoreServer) -> bool {
-            $(<$feature>::naps(requests))||*
+        pub fn end_turn(host: &mut impl Host) {
+            $(<$feature>::end_turn(host);)*
+        }
+
+        pub fn client_left(host: &mut impl Host, client: &Client) {
+            $(<$feature>::client_left(host, client);)*
         }
 
         #[inline]
-        pub fn deadline_ms(requests: &CoreServer) -> Option<u64> {
-            [$(<$feature>::deadline_ms(requests),)*].into_iter().flatten().min()
+        pub fn has_work(host: &impl Host) -> bool {
+            $(<$feature>::has_work(host))||*
         }
 
         #[inline]
-        pub fn work_between_turns(requests: &mut CoreServer, is_asked: bool) {
-            $(<$feature>::work_between_turns(requests, is_asked);)*
+        pub fn naps(host: &impl Host) -> bool {
+            $(<$feature>::naps(host))||*
+        }
+
+        #[inline]
+        pub fn deadline_ms(host: &impl Host) -> Option<u64> {
+            [$(<$feature>::deadline_ms(host),)*].into_iter().flatten().min()
+        }
+
+        #[inline]
+        pub fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+            $(<$feature>::work_between_turns(host, is_asked);)*
         }
     };
 }
 
 // In the order in which they have their turn.
 features! {
+    retired: retired::RetiredDriver,
     encryption: encryption::EncryptionDriver,
     certificates: certificates::CertificatesDriver,
     loading: loading::LoadingDriver,
-    slow_scripts: super::server::standing::SlowScripts,
+    busy_script: busy_script::BusyScriptDriver,
     snapshots: snapshots::SnapshotsDriver,
     files: files::FilesDriver,
     recording: recording::RecordingDriver,

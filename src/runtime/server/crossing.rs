@@ -1,7 +1,6 @@
 //! Requests and replies that cross between cores: batches, commands of every core, and all other messages.
 
 use super::door::{WatchingExec, Work};
-use super::finish::ReplyScope;
 use super::message::Message;
 use super::{CoreServer, Gather, PREFETCH_MIN};
 use crate::base::core_id::CoreId;
@@ -18,6 +17,7 @@ use crate::resp::{LOOKAHEAD_MAX, ReplyBuffer};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::Envelope;
 use crate::runtime::features::aof::recording;
+use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{self, bus, loading, relocation, replication, snapshots};
 use crate::runtime::net::connection::Connection;
 use crate::runtime::process::allocator;
@@ -25,10 +25,20 @@ use crate::runtime::process::allocator;
 impl CoreServer {
     pub fn gather(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
         if call.command.spec().name == "debug" && debug::loads_again(&call.args) {
-            return loading::ask_to_reload(self, connection, call, wanted);
+            let is_reload = |effect: &Effect| matches!(effect, Effect::Reload(_));
+            if let Some((client, Effect::Reload(order))) = self.run_for_effect(connection, call, wanted, is_reload) {
+                loading::request_reload(self, client, order);
+            }
+            return;
         }
         if call.command.spec().name == "debug" && debug::relocates(&call.args) {
-            return relocation::ask(self, connection, call, wanted);
+            let is_order = |effect: &Effect| matches!(effect, Effect::Relocate { .. });
+            if let Some((client, Effect::Relocate { slots, to })) =
+                self.run_for_effect(connection, call, wanted, is_order)
+            {
+                relocation::request(self, slots, to, client);
+            }
+            return;
         }
         let scope = self.scope_of_call(call);
         let own = self.run_part(call);

@@ -1,15 +1,14 @@
 //! Decrees: values that core 0 publishes to all cores, in one order (see `mesh`).
 
 use super::CoreServer;
-use super::finish::ReplyScope;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::engine::core::{Effect, Publication};
 use crate::persistence::aof::recorder::KeyScope;
-use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;
+use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::process::allocator;
 
 /// Decrees that core 0 has sent, until every core has applied them.
@@ -66,19 +65,6 @@ impl CoreServer {
         let publications = self.take_publications();
         self.publish(publications, None);
         self.carry_out_effects();
-    }
-
-    pub fn publish_disk(&mut self, view: DiskView) {
-        self.publish(vec![Publication::Disk(view)], None);
-    }
-
-    /// Tells every core whether the disk refuses writes, if that has changed.
-    pub fn publish_refusal(&mut self) {
-        let Some(node) = &self.core.node else { return };
-        let view = node.persistence.view(&node.config, &self.core.disk);
-        if view != self.core.disk {
-            self.publish_disk(view);
-        }
     }
 
     /// Whether some core has not applied all decrees yet.

@@ -178,7 +178,11 @@ impl CoreServer {
                     self.core.effects.push(Effect::Deliver { to, delivery });
                 }
                 Effect::MonitorLine { to, line } if to == own && is_monitor => connection.push(&line),
-                Effect::Sync { client, request } => replication::arrivals::asks(self, client, request, connection),
+                Effect::Sync { client, request } => {
+                    let sequence = connection.await_reply(true);
+                    connection.hold_until(sequence);
+                    replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
+                }
                 other => self.core.effects.push(other),
             }
         }

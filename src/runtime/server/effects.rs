@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::CoreServer;
-use super::finish::ReplyScope;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -21,6 +20,7 @@ use crate::replication::state::Hold;
 use crate::resp::RespVersion;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::aof::{files, recording};
+use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
 use crate::runtime::net::connection::Connection;
 

@@ -7,25 +7,17 @@ use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{Slot, key_slot};
-use crate::engine::error::CommandError;
 use crate::engine::execute::{Call, Share};
 use crate::engine::spec::{Flags, Keys, Run};
 use crate::engine::table::CommandId;
 use crate::engine::transactions::Exec;
 use crate::persistence::aof::recorder::KeyScope;
-use crate::resp::{Reply, ReplyBuffer, RespVersion};
+use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::aof::recording::{self, Unreleased};
-use crate::runtime::features::snapshots;
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::shutdown;
 use crate::runtime::net::connection::Connection;
-
-/// What decides whether a reply waits for the append-only file. It is taken before the request runs.
-#[derive(Clone, Copy, Debug)]
-pub struct ReplyScope {
-    /// The journal's position before the request.
-    pub start_position: u64,
-    pub keys: KeyScope,
-}
 
 impl CoreServer {
     /// Whether the reply is complete and may leave as soon as the handler returns. The call must not be one that may
@@ -45,7 +37,7 @@ impl CoreServer {
     /// The scope of the reply to a request about these keys that is about to run.
     #[inline]
     pub fn scope(&self, keys: KeyScope) -> ReplyScope {
-        ReplyScope { start_position: self.core.journal.position(), keys }
+        ReplyScope::new(&self.core, keys)
     }
 
     /// The scope of the reply to a call that is about to run.
@@ -90,7 +82,7 @@ impl CoreServer {
         connection: Option<&mut Connection>,
     ) {
         let publications = self.take_publications();
-        let Some((target, reply)) = snapshots::hold_reply(self, target, reply) else {
+        let Some((target, reply)) = shutdown::hold_reply(self, target, reply) else {
             return self.publish(publications, None);
         };
         if !publications.is_empty() && self.mesh.others().next().is_some() {
@@ -180,18 +172,4 @@ fn only_slot(call: &Call<'_>) -> Option<Slot> {
         Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
         _ => call.slot,
     }
-}
-
-/// A reply that is this error.
-pub fn error_reply(error: &CommandError) -> Box<ReplyBuffer> {
-    let mut reply = Box::new(ReplyBuffer::new());
-    Reply::new(&mut reply, RespVersion::V2).error(error.line());
-    reply
-}
-
-/// A reply that is OK.
-pub fn ok_reply() -> Box<ReplyBuffer> {
-    let mut reply = Box::new(ReplyBuffer::new());
-    Reply::new(&mut reply, RespVersion::V2).ok();
-    reply
 }

@@ -143,7 +143,7 @@ impl CoreServer {
             }
             exec.client_has_left();
         }
-        let standing = self.features.slow_scripts.exec().filter(|exec| exec.caller.client.id == client.id);
+        let standing = self.slow_scripts.exec().filter(|exec| exec.caller.client.id == client.id);
         standing.into_iter().for_each(|exec| exec.client_has_left());
         self.forget_held_calls(client, |spec| !spec.may_write() || spec.flags.has(Flags::BLOCKING));
     }

@@ -25,21 +25,22 @@ mod crossing;
 mod debts;
 mod decrees;
 mod dispatch;
-pub mod door;
+mod door;
 mod effects;
 mod exec;
 mod exec_state;
-pub mod finish;
+mod feature_host;
+mod finish;
 mod held;
 pub mod host;
 mod input;
 mod limits;
 pub mod message;
-pub mod output;
+mod output;
 mod pausing;
 mod pieces;
 mod put_off;
-pub mod standing;
+mod standing;
 mod tick;
 mod upkeep;
 pub mod worker;
@@ -59,12 +60,12 @@ use held::HeldRequests;
 use message::Message;
 use pausing::Pauses;
 use put_off::PutOff;
+use standing::SlowScripts;
 
 use super::cores::batch::{OwnedCall, ReplyTarget};
 use super::cores::census::Census;
 use super::cores::mesh::Mesh;
-use super::features::snapshots::snapshot_file::Retired;
-use super::features::{self, Features, loading, migration, snapshots};
+use super::features::{self, Features, loading, migration};
 use super::net::connection::{Connection, Encryption};
 use super::net::listen::Accepted;
 use super::net::transport::Transport;
@@ -140,8 +141,6 @@ pub struct CoreServer {
     pub pause_changed: bool,
     /// No output leaves for clients, because some core has not begun the cut yet.
     pub output_held: bool,
-    /// Threads of features whose work is done or cancelled. The tick joins them when they have ended.
-    pub retired_threads: Vec<Retired>,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
     pub stopped: Option<Option<ShutdownOptions>>,
     /// The pass through the keys with an expiry that is under way.
@@ -151,12 +150,11 @@ pub struct CoreServer {
     held_requests: HeldRequests,
     /// What waits for the end of a script that stands still.
     put_off: PutOff,
+    slow_scripts: SlowScripts,
     pauses: Pauses,
     pub at_barrier: AtBarrier,
     /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
-    pub ticked_ms: u64,
-    /// The same; a standstill that the cluster has been told of changes nothing here.
-    listened_ms: u64,
+    ticked_ms: u64,
     /// Requests that are read ahead. All connections use the same buffer.
     ahead: Lookahead,
 }
@@ -191,17 +189,16 @@ impl CoreServer {
             clients_limit_bytes: None,
             pause_changed: false,
             output_held: false,
-            retired_threads: Vec::new(),
             stopped: None,
             expiring: None,
             expiry_upkeep: Upkeep::default(),
             garbage_upkeep: Upkeep::default(),
             held_requests: HeldRequests::default(),
             put_off: PutOff::default(),
+            slow_scripts: SlowScripts::default(),
             pauses: Pauses::default(),
             at_barrier: AtBarrier::default(),
             ticked_ms: 0,
-            listened_ms: 0,
             ahead: Lookahead::default(),
         }
     }
@@ -212,17 +209,6 @@ impl CoreServer {
         let (now, now_ns) = clock.now(&mut self.core.nanos);
         self.core.set_clock(now);
         self.core.stats.turn_begins(now_ns);
-    }
-
-    /// The time of this turn, in monotonic milliseconds.
-    pub fn now_ms(&self) -> u64 {
-        self.core.clock.monotonic_us() / 1000
-    }
-
-    /// Whether slots are held back for a relocation. Nothing may begin then that all cores do in their own time, such as a cut.
-    #[inline]
-    pub fn is_relocating(&self) -> bool {
-        self.core.relocation.is_some()
     }
 
     pub fn connection(&mut self, index: u32) -> Option<&mut Connection> {
@@ -436,12 +422,12 @@ impl CoreServer {
 
     /// Does the periodic work, `hz` times a second.
     pub fn tick(&mut self) {
-        self.ticked_ms = self.core.clock.monotonic_us() / 1000;
-        let unheard_ms = self.ticked_ms - std::mem::replace(&mut self.listened_ms, self.ticked_ms);
+        let now_ms = self.core.clock.monotonic_us() / 1000;
+        let unheard_ms = now_ms - std::mem::replace(&mut self.ticked_ms, now_ms);
         let own_bytes = self.core.allocated_bytes();
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
-        snapshots::flush_walk(self);
+        features::begin_tick(self);
         self.at_barrier.tick();
         if self.core.paused_tick {
             return;
@@ -476,7 +462,6 @@ impl CoreServer {
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());
-        self.retired_threads.extract_if(.., |thread| thread.has_ended()).for_each(Retired::join);
         features::tick(self);
         if self.core.id == CoreId::FIRST {
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));

@@ -2,8 +2,6 @@
 
 use super::CoreServer;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
-use crate::config::OutputLimit;
 use crate::engine::client::CloseReason;
 
 /// A client that has never given its password is closed if more output than this waits for it.
@@ -71,7 +69,7 @@ impl CoreServer {
         let overrun = !client.is_replica
             && !client.is_upstream
             && client.migration.is_none()
-            && (is_over(limit, waiting, now, &mut client.output_soft_since)
+            && (limit.is_exceeded(waiting, now, &mut client.output_soft_since)
                 || is_stranger && waiting > UNAUTHENTICATED_BYTES_MAX);
         if !overrun || client.closing.is_some() {
             return true;
@@ -95,15 +93,4 @@ impl CoreServer {
         self.close(index, CloseReason::OutputLimit);
         self.account(index);
     }
-}
-
-/// Whether `waiting` bytes are above the hard limit, or have been above the soft limit for too long.
-pub fn is_over(limit: &OutputLimit, waiting: u64, now: UnixMillis, soft_since: &mut Option<UnixMillis>) -> bool {
-    let above_soft = limit.soft_bytes > 0 && waiting > limit.soft_bytes;
-    let since = *soft_since.get_or_insert(now);
-    if !above_soft {
-        *soft_since = None;
-    }
-    let soft_ms = i64::try_from(limit.soft_seconds).unwrap_or(i64::MAX).saturating_mul(1000);
-    limit.hard_bytes > 0 && waiting > limit.hard_bytes || above_soft && now.since(since) > soft_ms
 }

@@ -1,7 +1,6 @@
 //! Scripts that take too long, and transactions that stand still with a script of theirs (`engine::scripting::parked`).
 
 use super::CoreServer;
-use super::finish::ReplyScope;
 use super::message::Message;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
@@ -10,7 +9,7 @@ use crate::engine::gate::late;
 use crate::engine::transactions::{self, Exec, Ran};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::Feature;
+use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::net::connection::Connection;
 
 /// A slow script goes on in each turn, like the work of a feature.
@@ -28,20 +27,6 @@ impl SlowScripts {
     /// The transaction that stands still with a script.
     pub fn exec(&mut self) -> Option<&mut Box<Exec>> {
         self.standing.as_mut().map(|standing| &mut standing.exec)
-    }
-}
-
-impl Feature for SlowScripts {
-    type Message = std::convert::Infallible;
-
-    #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        requests.attend_script()
-    }
-
-    #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        requests.core.has_script_to_go_on_with()
     }
 }
 
@@ -72,7 +57,7 @@ impl CoreServer {
     pub fn stand_still(&mut self, mut standing: BegunExec, connection: Option<&mut Connection>) {
         let target = standing.target;
         self.prepare_to_wait(target, &mut standing.exec, connection);
-        self.features.slow_scripts.standing = Some(Box::new(standing));
+        self.slow_scripts.standing = Some(Box::new(standing));
         self.script_stands(target, None);
     }
 
@@ -107,17 +92,17 @@ impl CoreServer {
     /// This node becomes a replica. What a script has seen until now must not lead to a write later, when the node may lead again.
     pub fn forbid_writes_of_script(&mut self) {
         self.core.forbid_parked_writes();
-        if let Some(standing) = &mut self.features.slow_scripts.standing {
+        if let Some(standing) = &mut self.slow_scripts.standing {
             standing.is_stale = true;
         }
     }
 
     /// Goes on with a script that stands still. Returns true if there is one.
-    fn attend_script(&mut self) -> bool {
+    pub fn attend_script(&mut self) -> bool {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
-        match self.features.slow_scripts.standing.take() {
+        match self.slow_scripts.standing.take() {
             Some(standing) => self.go_on_with_transaction(*standing),
             None => self.core.go_on_with_script(),
         }
@@ -125,7 +110,7 @@ impl CoreServer {
         self.carry_out_effects();
         if !self.core.is_busy() {
             self.script_has_ended();
-            self.features.slow_scripts.has_held = true;
+            self.slow_scripts.has_held = true;
         }
         true
     }
@@ -133,9 +118,9 @@ impl CoreServer {
     /// Runs the requests that have waited for a script, once it has ended. Writes among them may have to wait on.
     #[inline]
     pub fn run_held_behind_script(&mut self) {
-        if self.features.slow_scripts.has_held && !self.core.is_busy() {
-            self.features.slow_scripts.has_held = self.core.holds_late_writes();
-            self.run_held(self.features.slow_scripts.has_held);
+        if self.slow_scripts.has_held && !self.core.is_busy() {
+            self.slow_scripts.has_held = self.core.holds_late_writes();
+            self.run_held(self.slow_scripts.has_held);
         }
     }
 
@@ -145,9 +130,9 @@ impl CoreServer {
             return;
         }
         self.core.give_parked_script_up();
-        self.features.slow_scripts.is_giving_up = true;
+        self.slow_scripts.is_giving_up = true;
         self.attend_script();
-        self.features.slow_scripts.is_giving_up = false;
+        self.slow_scripts.is_giving_up = false;
     }
 
     fn go_on_with_transaction(&mut self, mut standing: BegunExec) {
@@ -158,7 +143,7 @@ impl CoreServer {
         standing.has_written |= self.core.keyspace.stats.dirty != dirty;
         if self.core.is_busy() {
             self.core.journal.end_transaction();
-            self.features.slow_scripts.standing = Some(Box::new(standing));
+            self.slow_scripts.standing = Some(Box::new(standing));
             return;
         }
         let Some(Effect::Answer { reply: mut said, .. }) = self.core.effects.pop() else {
@@ -192,7 +177,7 @@ impl CoreServer {
 
     /// Judges what is left of a transaction that has stood still.
     fn judge_rest(&self, exec: &Exec, is_stale: bool) -> Result<(), CommandError> {
-        let must_not_write = is_stale || self.features.slow_scripts.is_giving_up || self.core.is_handing_over();
+        let must_not_write = is_stale || self.slow_scripts.is_giving_up || self.core.is_handing_over();
         if must_not_write && exec.may_write() {
             return Err(CommandError::STATE_CHANGED);
         }

@@ -14,10 +14,10 @@ use crate::persistence::aof::files::{
 use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::runtime::features::snapshots::{self, snapshot_header};
-use crate::runtime::features::{Feature, Tell, loading, replication, shutdown};
+use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::snapshots::{self, Base, DueSnapshot, snapshot_header};
+use crate::runtime::features::{Driver, Feature, Host, retired};
 use crate::runtime::process::threads;
-use crate::runtime::server::CoreServer;
 
 /// What the thread sends back.
 type Done = (Folder, Result<Made, String>);
@@ -36,225 +36,243 @@ pub struct FilesDriver {
 impl Feature for FilesDriver {
     type Message = FileReport;
 
-    fn receive(requests: &mut CoreServer, from: CoreId, report: FileReport) {
+    fn receive(host: &mut impl Host, from: CoreId, report: FileReport) {
         let is_flush = matches!(report, FileReport::Switched { kind: SwitchKind::Flush, .. });
-        if is_flush && from == CoreId::FIRST && files(requests).is_recording() {
-            let base = snapshot_header::base_without_keys(&mut requests.core);
-            state(requests).files.keep_flushed_base(base);
+        if is_flush && from == CoreId::FIRST && files(host).is_recording() {
+            let base = snapshot_header::base_without_keys(host.core_mut());
+            state_mut(host).files.keep_flushed_base(base);
         }
-        step(requests, |files, cx| files.reported(cx, from, report));
+        step(host, |files, cx| files.reported(cx, from, report));
     }
 
-    fn tick(requests: &mut CoreServer) {
-        if requests.core.id != CoreId::FIRST {
+    fn tick(host: &mut impl Host) {
+        if host.core().id != CoreId::FIRST {
             return;
         }
-        if requests.core.disk.loading {
+        if host.core().disk.loading {
             // A flush waits for its files, and the reload waits for the flush.
-            if loading::is_preparing(requests) && are_pending(requests) {
-                advance(requests);
+            if Condition::PreparingReload.holds(host) && are_pending(host) {
+                advance(host);
             }
             return;
         }
-        let figures = requests.core.append_figures;
-        report(requests, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
-        if requests.retired_threads.is_empty() {
-            delete_needless(state(requests));
+        let figures = host.core().append_figures;
+        report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
+        if retired::have_all_ended(host) {
+            delete_needless(state_mut(host));
         }
-        if !requests.core.awaits_base() {
-            recording::end_waits_for_base(requests);
+        if !host.core().awaits_base() {
+            recording::end_waits_for_base(host);
         }
-        advance(requests);
-        step(requests, Files::begin_due_rewrite);
-        requests.publish_refusal();
+        advance(host);
+        step(host, Files::begin_due_rewrite);
+        host.publish_refusal();
     }
 
     /// Takes in what the thread has done, and begins or ends the files.
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        if requests.core.id != CoreId::FIRST {
+    fn attend(host: &mut impl Host) -> bool {
+        if host.core().id != CoreId::FIRST {
             return false;
         }
-        let done = state(requests).job.as_ref().and_then(|job| job.try_recv().ok());
-        let has_ended = done.map(|done| end_job(requests, done)).is_some();
-        let needs_attention = files(requests).needs_attention(requests.core.records_in_files());
-        has_ended | (needs_attention && step(requests, Files::attend))
+        let done = state_mut(host).job.as_ref().and_then(|job| job.try_recv().ok());
+        let has_ended = done.map(|done| end_job(host, done)).is_some();
+        let needs_attention = files(host).needs_attention(host.core().records_in_files());
+        has_ended | (needs_attention && step(host, Files::attend))
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        files(requests).have_ended()
+    fn has_work(host: &impl Host) -> bool {
+        files(host).have_ended()
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut FilesDriver {
-    &mut requests.features.files
+#[inline]
+fn state(host: &impl Host) -> &FilesDriver {
+    host.state()
 }
 
-fn files(requests: &CoreServer) -> &Files {
-    &requests.features.files.files
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut FilesDriver {
+    host.split().1
+}
+
+fn files(host: &impl Host) -> &Files {
+    &state(host).files
 }
 
 // ---- events ----------------------------------------------------------------------------------------------------------
 
 /// The files of this folder lead to the data that were just loaded. Gives each core its file, in their order.
-pub fn start(requests: &mut CoreServer, folder: Folder, files: Vec<AppendFile>) {
+pub fn start(host: &mut impl Host, folder: Folder, files: Vec<AppendFile>) {
     let facts = facts_of(&folder);
-    state(requests).folder = Some(folder);
-    step(requests, |machine, cx| machine.start(cx, facts));
+    state_mut(host).folder = Some(folder);
+    step(host, |machine, cx| machine.start(cx, facts));
     for (index, file) in files.into_iter().enumerate() {
-        recording::tell(requests, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
+        recording::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
     }
 }
 
-pub fn begin_at(requests: &mut CoreServer, cut: u64) {
-    state(requests).files.begin_at(cut);
+pub fn begin_at(host: &mut impl Host, cut: u64) {
+    state_mut(host).files.begin_at(cut);
 }
 
 /// Tells core 0 about this core's file.
-pub fn report(requests: &mut CoreServer, report: FileReport) {
-    FilesDriver::tell(requests, CoreId::FIRST, report);
+pub fn report(host: &mut impl Host, report: FileReport) {
+    FilesDriver::send(host, CoreId::FIRST, report);
 }
 
 /// Ends the files if changes must not be recorded any more. A turn ends, so no core has begun with what comes next.
 #[inline]
-pub fn end_unwanted(requests: &mut CoreServer) {
-    if files(requests).is_recording() && !requests.core.records_in_files() {
-        step(requests, Files::end_unwanted);
+pub fn end_unwanted(host: &mut impl Host) {
+    if files(host).is_recording() && !host.core().records_in_files() {
+        step(host, Files::end_unwanted);
     }
 }
 
 /// Begins the next job, if there is one.
-pub fn advance(requests: &mut CoreServer) {
-    step(requests, Files::advance);
+pub fn advance(host: &mut impl Host) {
+    step(host, Files::advance);
 }
 
 /// Begins the rewrite that BGREWRITEAOF has registered.
-pub fn begin_rewrite(requests: &mut CoreServer) {
-    step(requests, Files::begin_rewrite);
+pub fn begin_rewrite(host: &mut impl Host) {
+    step(host, Files::begin_rewrite);
 }
 
-/// The snapshot of the rewrite has ended. `outcome` is `None` if it was given up.
-pub fn base_is_written(requests: &mut CoreServer, outcome: Option<bool>) {
-    step(requests, |files, cx| files.base_is_written(cx, outcome));
+/// Begins the snapshot of the rewrite.
+pub fn begin_base(host: &mut impl Host, due: DueSnapshot) {
+    let base = rewrite(host).map(|rewrite| Base {
+        folder: rewrite.place.folder.clone(),
+        name: rewrite.place.name.clone(),
+        begins_files: rewrite.begins_files,
+        switches_files: rewrite.switches_files,
+    });
+    snapshots::begin_file(host, due, base);
 }
 
-pub fn give_up_rewrite(requests: &mut CoreServer) {
-    step(requests, Files::give_up_rewrite);
+/// Handles the end of the rewrite's snapshot. `outcome` says whether it was saved, and is `None` if it was cancelled.
+pub fn on_base_saved(host: &mut impl Host, outcome: Option<bool>) {
+    step(host, |files, cx| files.base_is_written(cx, outcome));
 }
 
-pub fn giver_is_safe(requests: &mut CoreServer, relocation: u64) {
-    step(requests, |files, cx| files.giver_is_safe(cx, relocation));
+pub fn give_up_rewrite(host: &mut impl Host) {
+    step(host, Files::give_up_rewrite);
+}
+
+pub fn giver_is_safe(host: &mut impl Host, relocation: u64) {
+    step(host, |files, cx| files.giver_is_safe(cx, relocation));
 }
 
 /// The node is to end as soon as [`lets_node_end`].
-pub fn end_with_node(requests: &mut CoreServer) {
-    step(requests, Files::end_with_node);
+pub fn end_with_node(host: &mut impl Host) {
+    step(host, Files::end_with_node);
 }
 
 /// The node does not wait for its end any more.
-pub fn release_node(requests: &mut CoreServer) {
-    state(requests).files.release_node();
+pub fn release_node(host: &mut impl Host) {
+    state_mut(host).files.release_node();
 }
 
 /// The core stops. Other cores may still write, so the lock on the folder must hold until the process has ended.
-pub fn keep_locked(requests: &mut CoreServer) {
-    std::mem::forget(state(requests).folder.take());
+pub fn keep_locked(host: &mut impl Host) {
+    std::mem::forget(state_mut(host).folder.take());
 }
 
 // ---- questions -------------------------------------------------------------------------------------------------------
 
 /// The folder, if it is open and no job is under way.
-pub fn open_folder(requests: &CoreServer) -> Option<&Folder> {
-    requests.features.files.folder.as_ref()
+pub fn open_folder(host: &impl Host) -> Option<&Folder> {
+    state(host).folder.as_ref()
 }
 
-pub fn rewrite(requests: &CoreServer) -> Option<&Rewrite> {
-    files(requests).rewrite()
+pub fn rewrite(host: &impl Host) -> Option<&Rewrite> {
+    files(host).rewrite()
 }
 
-pub fn are_pending(requests: &CoreServer) -> bool {
-    files(requests).are_pending(requests.is_relocating())
+pub fn are_pending(host: &impl Host) -> bool {
+    files(host).are_pending(host.is_relocating())
 }
 
 /// Whether no core has a file, and the folder is closed.
-pub fn are_closed(requests: &CoreServer) -> bool {
-    files(requests).are_closed()
+pub fn are_closed(host: &impl Host) -> bool {
+    files(host).are_closed()
 }
 
-pub fn is_naming_base(requests: &CoreServer) -> bool {
-    files(requests).is_naming()
+pub fn is_naming_base(host: &impl Host) -> bool {
+    files(host).is_naming()
 }
 
-pub fn does_taker_wait(requests: &CoreServer) -> bool {
-    files(requests).does_taker_wait()
+pub fn does_taker_wait(host: &impl Host) -> bool {
+    files(host).does_taker_wait()
 }
 
-pub fn lets_node_end(requests: &mut CoreServer) -> bool {
-    step(requests, |files, cx| files.lets_node_end(cx))
+pub fn lets_node_end(host: &mut impl Host) -> bool {
+    step(host, |files, cx| files.lets_node_end(cx))
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------------
 
 /// Gives the machine an event, and carries out its actions.
-fn step<T>(requests: &mut CoreServer, event: impl FnOnce(&mut Files, &mut Context<'_>) -> T) -> T {
-    let core = &requests.core;
+fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>) -> T) -> T {
+    let core = host.core();
     let facts = Facts {
-        now_ms: requests.now_ms(),
+        now_ms: host.now_ms(),
         now_s: core.clock.unix().seconds(),
         writers_count: core.writers_count(),
         is_loading: core.disk.loading,
         are_files_replaced: core.disk.replaces_files,
-        is_relocating: requests.is_relocating(),
-        is_cut_beginning: snapshots::is_cut_beginning(requests),
-        is_writing_base: snapshots::current(requests) == Some(SaveFor::Rewrite),
-        may_save: snapshots::is_idle(requests)
-            && !shutdown::is_under_way(requests)
+        is_relocating: host.is_relocating(),
+        is_cut_beginning: snapshots::is_cut_beginning(host),
+        is_writing_base: snapshots::current(host) == Some(SaveFor::Rewrite),
+        may_save: snapshots::is_idle(host)
+            && !Condition::ShuttingDown.holds(host)
             && core.has_whole_data()
-            && !replication::primary::has_received_data(requests),
+            && !Condition::FullSyncReceived.holds(host),
     };
-    let node = requests.core.node.as_mut().expect("only core 0 has the folder");
-    let (books, config) = (&mut node.persistence.append_only, &requests.core.config);
+    let (core, own) = host.split::<FilesDriver>();
+    let node = core.node.as_mut().expect("only core 0 has the folder");
+    let (books, config) = (&mut node.persistence.append_only, &core.config);
     let mut cx = Context { books, config, facts, actions: Vec::new() };
-    let outcome = event(&mut requests.features.files.files, &mut cx);
-    cx.actions.into_iter().for_each(|action| carry_out(requests, action));
+    let outcome = event(&mut own.files, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
 }
 
-fn carry_out(requests: &mut CoreServer, action: Action) {
+fn carry_out(host: &mut impl Host, action: Action) {
     match action {
         Action::Order { core, begun_at, order } => {
-            recording::tell(requests, core, RecorderMessage::Order { begun_at, order });
+            recording::tell(host, core, RecorderMessage::Order { begun_at, order });
         }
-        Action::OpenFolder(number) => open_for_rewrite(requests, number),
-        Action::Work(job) => begin_job(requests, job),
-        Action::CloseFolder => state(requests).folder = None,
-        Action::Delete(path) => state(requests).needless.push(path),
+        Action::OpenFolder(number) => open_for_rewrite(host, number),
+        Action::Work(job) => begin_job(host, job),
+        Action::CloseFolder => state_mut(host).folder = None,
+        Action::Delete(path) => state_mut(host).needless.push(path),
         Action::BeginSnapshot => {
-            tracing::info!("Background append only file rewriting started by pid {}", requests.core.facts.process_id);
-            snapshots::ask(requests, SaveFor::Rewrite, None);
+            tracing::info!("Background append only file rewriting started by pid {}", host.core().facts.process_id);
+            snapshots::ask(host, SaveFor::Rewrite, None);
         }
-        Action::GiveUpSnapshot => snapshots::give_up(requests, Outcome::GivenUp),
-        Action::TakeSnapshotBack => snapshots::take_back(requests, |purpose| purpose == SaveFor::Rewrite),
-        Action::BaseIsNamed => recording::end_waits_for_base(requests),
-        Action::PublishRefusal => requests.publish_refusal(),
+        Action::GiveUpSnapshot => snapshots::give_up(host, Outcome::GivenUp),
+        Action::TakeSnapshotBack => snapshots::take_back(host, |purpose| purpose == SaveFor::Rewrite),
+        Action::BaseIsNamed => recording::end_waits_for_base(host),
+        Action::PublishRefusal => host.publish_refusal(),
     }
 }
 
-fn open_for_rewrite(requests: &mut CoreServer, number: u64) {
-    let folder = state(requests).folder.take().map_or_else(|| Folder::open(&requests.core.config), Ok);
+fn open_for_rewrite(host: &mut impl Host, number: u64) {
+    let folder = state_mut(host).folder.take().map_or_else(|| Folder::open(&host.core().config), Ok);
     let opened = folder.map(|folder| {
         let name = folder.temporary_name("rewriteaof", number);
         let place = RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() };
-        (facts_of(state(requests).folder.insert(folder)), place)
+        (facts_of(state_mut(host).folder.insert(folder)), place)
     });
-    step(requests, |files, cx| files.folder_opened(cx, opened));
+    step(host, |files, cx| files.folder_opened(cx, opened));
 }
 
-fn begin_job(requests: &mut CoreServer, job: FolderJob) {
-    let folder = state(requests).folder.take().expect("a job begins when the folder is open and free");
+fn begin_job(host: &mut impl Host, job: FolderJob) {
+    let folder = state_mut(host).folder.take().expect("a job begins when the folder is open and free");
     let ((give, given), (report, done)) = (channel::<Folder>(), channel());
-    let (report_failure, bell) = (report.clone(), requests.mesh.bell_pull());
+    let (report_failure, bell) = (report.clone(), host.waker());
     let started = threads::spawn("append-only", move || {
         let Ok(mut folder) = given.recv() else { return };
         let result = folder.work(&job).map(|files| Made { files, base_bytes: folder.base_bytes() });
@@ -271,15 +289,15 @@ fn begin_job(requests: &mut CoreServer, job: FolderJob) {
             _ = report_failure.send((folder, Err(format!("Can't start a thread for the AOF files: {error}"))))
         }
     }
-    state(requests).job = Some(done);
+    state_mut(host).job = Some(done);
 }
 
-fn end_job(requests: &mut CoreServer, (folder, result): Done) {
+fn end_job(host: &mut impl Host, (folder, result): Done) {
     let facts = facts_of(&folder);
-    let own = state(requests);
+    let own = state_mut(host);
     (own.folder, own.job) = (Some(folder), None);
-    step(requests, |files, cx| files.job_ended(cx, facts, result));
-    shutdown::folder_job_ended(requests);
+    step(host, |files, cx| files.job_ended(cx, facts, result));
+    emit(host, Event::FolderJobEnded);
 }
 
 /// A thread deletes them, because they may be large. Without a thread they stay until the next time.

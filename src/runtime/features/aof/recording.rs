@@ -5,7 +5,6 @@
 
 use std::fs::File;
 
-use super::files;
 use crate::base::core_id::CoreId;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
@@ -15,11 +14,12 @@ use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
 use crate::persistence::aof::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
+use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::{Feature, Tell, migration, relocation, replication, snapshots};
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::finish::ReplyScope;
+use crate::runtime::features::events::{Event, emit};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{Driver, Feature, Host, snapshots};
 
 /// What waits for the disk.
 pub enum Unreleased {
@@ -57,212 +57,230 @@ pub struct RecordingDriver {
 impl Feature for RecordingDriver {
     type Message = RecorderMessage;
 
-    fn receive(requests: &mut CoreServer, from: CoreId, message: RecorderMessage) {
+    fn receive(host: &mut impl Host, from: CoreId, message: RecorderMessage) {
         match message {
             RecorderMessage::Open(file) => {
-                let position = record_for_file(requests);
-                recorder(requests).open(file, position);
+                let position = record_for_file(host);
+                recorder(host).open(file, position);
             }
-            RecorderMessage::Order { begun_at, order } => recorder(requests).take_order(begun_at, order),
-            RecorderMessage::AwaitDurable { ticket } => tell_when_durable(requests, Asker { core: from, ticket }),
-            RecorderMessage::AwaitWritten { ticket } => tell_when_written(requests, Asker { core: from, ticket }),
-            RecorderMessage::Durable { ticket, has_files } => core_is_durable(requests, ticket, has_files),
+            RecorderMessage::Order { begun_at, order } => recorder(host).take_order(begun_at, order),
+            RecorderMessage::AwaitDurable { ticket } => tell_when_durable(host, Asker { core: from, ticket }),
+            RecorderMessage::AwaitWritten { ticket } => tell_when_written(host, Asker { core: from, ticket }),
+            RecorderMessage::Durable { ticket, has_files } => on_core_fsynced(host, ticket, has_files),
         }
     }
 
     /// Tells core 0 how large this core's file is, if that has changed. Core 0 reads its own size itself.
-    fn tick(requests: &mut CoreServer) {
-        let figures = requests.core.append_figures;
+    fn tick(host: &mut impl Host) {
+        let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
-        let has_changed = figures.is_open && state(requests).told_bytes != (size_bytes, base_bytes);
-        if has_changed && requests.core.id != CoreId::FIRST {
-            state(requests).told_bytes = (size_bytes, base_bytes);
-            files::report(requests, FileReport::Size { size_bytes, base_bytes });
+        let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
+        if has_changed && host.core().id != CoreId::FIRST {
+            state_mut(host).told_bytes = (size_bytes, base_bytes);
+            emit(host, Event::FileChanged(FileReport::Size { size_bytes, base_bytes }));
         }
     }
 
     #[inline]
-    fn settle(requests: &mut CoreServer) {
-        if state(requests).own_answers.is_empty() {
+    fn settle(host: &mut impl Host) {
+        if state_mut(host).own_answers.is_empty() {
             return;
         }
-        for (ticket, has_files) in std::mem::take(&mut state(requests).own_answers) {
-            core_is_durable(requests, ticket, has_files);
+        for (ticket, has_files) in std::mem::take(&mut state_mut(host).own_answers) {
+            on_core_fsynced(host, ticket, has_files);
         }
-        requests.carry_out_effects();
+        host.carry_out_effects();
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        let own = &requests.features.recording;
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
         own.recorder.has_orders() || !own.faults.is_empty() || !own.own_answers.is_empty()
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut RecordingDriver {
-    &mut requests.features.recording
+#[inline]
+fn state(host: &impl Host) -> &RecordingDriver {
+    host.state()
 }
 
-pub fn recorder(requests: &mut CoreServer) -> &mut Recorder<File, Unreleased> {
-    &mut state(requests).recorder
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut RecordingDriver {
+    host.split().1
+}
+
+pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
+    &mut state_mut(host).recorder
 }
 
 // ---- replies that wait -----------------------------------------------------------------------------------------------
 
 /// Whether replies may have to wait.
 #[inline]
-pub fn holds_replies(requests: &CoreServer) -> bool {
-    requests.core.journal.is_for(JournalReader::File)
-        && requests.features.recording.recorder.holds_replies(requests.core.config.appendfsync)
+pub fn holds_replies(host: &impl Host) -> bool {
+    host.core().journal.is_for(JournalReader::File)
+        && state(host).recorder.holds_replies(host.core().config.appendfsync)
 }
 
 /// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
 #[inline]
-pub fn holds_reads(requests: &CoreServer) -> bool {
-    requests.features.recording.recorder.holds_reads(requests.core.config.appendfsync)
+pub fn holds_reads(host: &impl Host) -> bool {
+    state(host).recorder.holds_reads(host.core().config.appendfsync)
 }
 
 /// The journal position that a reply about these keys would have to wait for, or `None` if it could leave.
 #[inline]
-pub fn awaited_position(requests: &CoreServer, keys: KeyScope) -> Option<u64> {
-    let (core, recorder) = (&requests.core, &requests.features.recording.recorder);
-    holds_replies(requests)
-        .then(|| recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()))?
+pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
+    let (core, recorder) = (host.core(), &state(host).recorder);
+    holds_replies(host).then(|| recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()))?
 }
 
 /// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.
-pub fn end_request(requests: &mut CoreServer, scope: ReplyScope) -> Option<u64> {
-    if !holds_replies(requests) {
+pub fn end_request(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
+    if !holds_replies(host) {
         return None;
     }
-    let (policy, position) = (requests.core.config.appendfsync, requests.core.journal.position());
+    let (policy, position) = (host.core().config.appendfsync, host.core().journal.position());
     let has_recorded = position != scope.start_position;
     let keys = if has_recorded && scope.keys == KeyScope::None { KeyScope::Write(None) } else { scope.keys };
     // A read records only the removal of expired keys, which a start would repeat.
     if let (true, KeyScope::Write(slot)) = (has_recorded, keys) {
-        recorder(requests).note_change(policy, slot, position);
+        recorder(host).note_change(policy, slot, position);
     }
-    awaited_position(requests, keys)
+    awaited_position(host, keys)
 }
 
 /// This core is about to do its share of a command.
-pub fn begin_share(requests: &mut CoreServer) {
-    state(requests).has_flushed = false;
+pub fn begin_share(host: &mut impl Host) {
+    state_mut(host).has_flushed = false;
 }
 
 /// Like [`end_request`], for this core's share of a command.
-pub fn end_share(requests: &mut CoreServer, scope: ReplyScope) -> Option<u64> {
+pub fn end_share(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
     // The next file replaces all that was recorded before a flush, so no position matters.
-    if std::mem::take(&mut state(requests).has_flushed) { Some(0) } else { end_request(requests, scope) }
+    if std::mem::take(&mut state_mut(host).has_flushed) { Some(0) } else { end_request(host, scope) }
 }
 
 /// Holds a reply or a share until the journal is safe up to `position`.
-pub fn hold(requests: &mut CoreServer, position: u64, reply: Unreleased) {
-    recorder(requests).hold(position, reply);
+pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
+    recorder(host).hold(position, reply);
 }
 
 // ---- files -----------------------------------------------------------------------------------------------------------
 
 /// Sends a message to the recorder of a core.
-pub fn tell(requests: &mut CoreServer, core: CoreId, message: RecorderMessage) {
-    RecordingDriver::tell(requests, core, message);
+pub fn tell(host: &mut impl Host, core: CoreId, message: RecorderMessage) {
+    RecordingDriver::send(host, core, message);
+}
+
+/// Switches to another file, or begins to record, if the cut says so.
+pub fn on_cut(host: &mut impl Host, cut: Cut) {
+    let has_keys = host.core().config.cluster_enabled || host.core().id == CoreId::FIRST;
+    if cut.plan.switches_files && has_keys {
+        switch_file(host, SwitchKind::Cut);
+    }
+    if cut.plan.begins_files && has_keys {
+        begin_file(host, cut.number);
+    }
 }
 
 /// From the cut of this number on, this core records its changes. Its file comes later.
-pub fn begin_file(requests: &mut CoreServer, cut: u64) {
-    if requests.core.id == CoreId::FIRST {
-        files::begin_at(requests, cut);
+fn begin_file(host: &mut impl Host, cut: u64) {
+    if host.core().id == CoreId::FIRST {
+        emit(host, Event::RecordingBegun { cut });
     }
-    let position = record_for_file(requests);
-    recorder(requests).begin(cut, position);
-    act(requests);
+    let position = record_for_file(host);
+    recorder(host).begin(cut, position);
+    act(host);
 }
 
 /// Makes the journal record for a file, and returns its position.
-fn record_for_file(requests: &mut CoreServer) -> u64 {
-    replication::log::feed(requests);
-    requests.core.journal.discard();
-    requests.core.set_journal(JournalReader::File, true);
-    requests.core.journal.position()
+fn record_for_file(host: &mut impl Host) -> u64 {
+    emit(host, Event::JournalBoundary);
+    host.core_mut().journal.discard();
+    host.core_mut().set_journal(JournalReader::File, true);
+    host.core().journal.position()
 }
 
 /// This core goes on to another file, from where the journal is now.
-pub fn switch_file(requests: &mut CoreServer, kind: SwitchKind) {
-    replication::log::feed(requests);
-    let recording = &mut requests.features.recording;
-    recording.recorder.switch(kind, &mut requests.core.journal);
+pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
+    emit(host, Event::JournalBoundary);
+    let (core, recording) = host.split::<RecordingDriver>();
+    recording.recorder.switch(kind, &mut core.journal);
     recording.has_flushed |= kind == SwitchKind::Flush;
-    requests.core.journal.restart();
-    act(requests);
+    host.core_mut().journal.restart();
+    act(host);
 }
 
 // ---- for the turn loop -----------------------------------------------------------------------------------------------
 
 /// Whether the recorder has anything to do.
 #[inline]
-pub fn is_active(requests: &CoreServer) -> bool {
-    let recording = &requests.features.recording;
-    requests.core.journal.is_for(JournalReader::File)
-        || requests.core.append_figures.is_open
+pub fn is_active(host: &impl Host) -> bool {
+    let recording = state(host);
+    host.core().journal.is_for(JournalReader::File)
+        || host.core().append_figures.is_open
         || recording.recorder.has_orders()
         || !recording.faults.is_empty()
 }
 
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
-pub fn add_fault(requests: &mut CoreServer, fault: DiskFault) {
-    state(requests).faults.push(fault);
+pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
+    state_mut(host).faults.push(fault);
 }
 
-pub fn take_faults(requests: &mut CoreServer) -> Vec<DiskFault> {
-    std::mem::take(&mut state(requests).faults)
+pub fn take_faults(host: &mut impl Host) -> Vec<DiskFault> {
+    std::mem::take(&mut state_mut(host).faults)
 }
 
 /// Gives the recorder what the journal has recorded in this turn.
-pub fn record_turn(requests: &mut CoreServer) {
-    let spares_disk = requests.core.config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(requests);
-    let (core, recorder) = (&mut requests.core, &mut requests.features.recording.recorder);
+pub fn record_turn(host: &mut impl Host) {
+    let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
+    let (core, RecordingDriver { recorder, .. }) = host.split();
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
 }
 
 /// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has
 /// waited `blocked_ns` for it.
-pub fn wrote(requests: &mut CoreServer, result: i32, blocked_ns: u64) {
-    requests.features.recording.recorder.wrote(result, blocked_ns, &requests.core.journal, &requests.core.clock);
+pub fn wrote(host: &mut impl Host, result: i32, blocked_ns: u64) {
+    let (core, own) = host.split::<RecordingDriver>();
+    own.recorder.wrote(result, blocked_ns, &core.journal, &core.clock);
 }
 
 /// The fsync under way has ended. `result` is 0, or a negated error number.
-pub fn synced(requests: &mut CoreServer, result: i32) {
-    requests.features.recording.recorder.synced(result, &requests.core.journal, &requests.core.clock);
+pub fn synced(host: &mut impl Host, result: i32) {
+    let (core, own) = host.split::<RecordingDriver>();
+    own.recorder.synced(result, &core.journal, &core.clock);
 }
 
 /// Carries out what follows from the end of a turn, or of an operation of the disk.
-pub fn follow_recorder(requests: &mut CoreServer) {
-    act(requests);
-    requests.carry_out_effects();
-    requests.core.append_figures = recorder(requests).figures();
+pub fn follow_recorder(host: &mut impl Host) {
+    act(host);
+    host.carry_out_effects();
+    host.core_mut().append_figures = recorder(host).figures();
 }
 
-fn act(requests: &mut CoreServer) {
-    while let Some(action) = recorder(requests).next_action() {
+fn act(host: &mut impl Host) {
+    while let Some(action) = recorder(host).next_action() {
         match action {
-            Action::Release(Unreleased::Reply { target, reply }) => requests.answer(target, reply),
-            Action::Release(Unreleased::Share { to, gather, share }) => requests.send_share(to, gather, share),
-            Action::Release(Unreleased::Answer(asker)) => tell_durable(requests, asker, true),
-            Action::Tell { asker, is_durable } => tell_durable(requests, asker, is_durable),
-            Action::Report(report) => files::report(requests, report),
-            Action::Reached(position) => relocation::journal_is_safe(requests, position),
+            Action::Release(Unreleased::Reply { target, reply }) => host.answer(target, reply),
+            Action::Release(Unreleased::Share { to, gather, share }) => host.send_share(to, gather, share),
+            Action::Release(Unreleased::Answer(asker)) => tell_durable(host, asker, true),
+            Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
+            Action::Report(report) => emit(host, Event::FileChanged(report)),
+            Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
             Action::StopRecording => {
-                requests.core.set_journal(JournalReader::File, false);
+                host.core_mut().set_journal(JournalReader::File, false);
                 // There will be no base.
-                for asker in std::mem::take(&mut state(requests).await_base) {
-                    tell_durable(requests, asker, false);
+                for asker in std::mem::take(&mut state_mut(host).await_base) {
+                    tell_durable(host, asker, false);
                 }
             }
             Action::Took { event, duration_ns } => {
-                requests.core.note_latency(event, duration_ns);
+                host.core_mut().note_latency(event, duration_ns);
                 if event.starts_with("aof-write-") {
-                    requests.core.note_latency("aof-write", duration_ns);
+                    host.core_mut().note_latency("aof-write", duration_ns);
                 }
             }
         }
@@ -272,65 +290,65 @@ fn act(requests: &mut CoreServer) {
 // ---- who waits for all cores -----------------------------------------------------------------------------------------
 
 /// Asks all cores to answer when everything is durable that they have recorded so far.
-pub fn await_durable(requests: &mut CoreServer, waiter: Waiter) {
-    let cores_count = requests.core.facts.cores_count;
-    let ticket = state(requests).waits.begin(waiter, cores_count);
-    RecordingDriver::tell_all(requests, || RecorderMessage::AwaitDurable { ticket });
+pub fn await_durable(host: &mut impl Host, waiter: Waiter) {
+    let cores_count = host.core().facts.cores_count;
+    let ticket = state_mut(host).waits.begin(waiter, cores_count);
+    RecordingDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket });
 }
 
 /// Asks all cores to answer when everything that they have recorded so far is as safe as an acknowledged write.
-pub fn await_written(requests: &mut CoreServer, waiter: Waiter) {
-    if requests.core.config.appendfsync == AppendFsync::Always {
-        return await_durable(requests, waiter);
+pub fn await_written(host: &mut impl Host, waiter: Waiter) {
+    if host.core().config.appendfsync == AppendFsync::Always {
+        return await_durable(host, waiter);
     }
-    let cores_count = requests.core.facts.cores_count;
-    let ticket = state(requests).waits.begin(waiter, cores_count);
-    RecordingDriver::tell_all(requests, || RecorderMessage::AwaitWritten { ticket });
+    let cores_count = host.core().facts.cores_count;
+    let ticket = state_mut(host).waits.begin(waiter, cores_count);
+    RecordingDriver::send_to_all(host, || RecorderMessage::AwaitWritten { ticket });
 }
 
-fn tell_when_written(requests: &mut CoreServer, asker: Asker) {
-    match awaited_position(requests, KeyScope::Write(None)) {
-        Some(position) => hold(requests, position, Unreleased::Answer(asker)),
-        None => tell_durable(requests, asker, true),
+fn tell_when_written(host: &mut impl Host, asker: Asker) {
+    match awaited_position(host, KeyScope::Write(None)) {
+        Some(position) => hold(host, position, Unreleased::Answer(asker)),
+        None => tell_durable(host, asker, true),
     }
 }
 
 /// Answers the asker when everything is durable that this core has recorded so far.
-fn tell_when_durable(requests: &mut CoreServer, asker: Asker) {
-    let is_first = requests.core.id == CoreId::FIRST;
-    if is_first && requests.core.awaits_base() {
+fn tell_when_durable(host: &mut impl Host, asker: Asker) {
+    let is_first = host.core().id == CoreId::FIRST;
+    if is_first && host.core().awaits_base() {
         // What is in the files already is of no use yet.
-        return state(requests).await_base.push(asker);
+        return state_mut(host).await_base.push(asker);
     }
-    if !requests.core.journal.is_for(JournalReader::File) {
+    if !host.core().journal.is_for(JournalReader::File) {
         // Core 0 has a file whenever there are any.
-        return tell_durable(requests, asker, !is_first);
+        return tell_durable(host, asker, !is_first);
     }
-    let position = requests.core.journal.position();
-    recorder(requests).ask(position, asker);
-    act(requests);
+    let position = host.core().journal.position();
+    recorder(host).ask(position, asker);
+    act(host);
 }
 
 /// There is a base now, or none is wanted any more (core 0 only).
-pub fn end_waits_for_base(requests: &mut CoreServer) {
-    for asker in std::mem::take(&mut state(requests).await_base) {
-        tell_when_durable(requests, asker);
+pub fn end_waits_for_base(host: &mut impl Host) {
+    for asker in std::mem::take(&mut state_mut(host).await_base) {
+        tell_when_durable(host, asker);
     }
 }
 
-fn tell_durable(requests: &mut CoreServer, Asker { core, ticket }: Asker, has_files: bool) {
-    match core == requests.core.id {
+fn tell_durable(host: &mut impl Host, Asker { core, ticket }: Asker, has_files: bool) {
+    match core == host.core().id {
         // The connection of the client that asks may be in use now.
-        true => state(requests).own_answers.push((ticket, has_files)),
-        false => tell(requests, core, RecorderMessage::Durable { ticket, has_files }),
+        true => state_mut(host).own_answers.push((ticket, has_files)),
+        false => tell(host, core, RecorderMessage::Durable { ticket, has_files }),
     }
 }
 
-fn core_is_durable(requests: &mut CoreServer, ticket: u32, has_files: bool) {
-    match state(requests).waits.answered(ticket, has_files) {
-        Some(Waiter::Client(id)) => blocking::is_safe(&mut requests.core, id, has_files),
-        Some(Waiter::Primary) => replication::primary::stream_is_durable(requests, has_files),
-        Some(Waiter::Import(job)) => migration::import::is_durable(requests, job),
+fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
+    match state_mut(host).waits.answered(ticket, has_files) {
+        Some(Waiter::Client(id)) => blocking::is_safe(host.core_mut(), id, has_files),
+        Some(Waiter::Primary) => emit(host, Event::StreamFsynced { has_files }),
+        Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
         None => {}
     }
 }

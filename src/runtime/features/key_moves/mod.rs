@@ -6,15 +6,14 @@ mod links;
 
 use std::convert::Infallible;
 
-use super::Feature;
 use super::pace::Pace;
+use super::replies::ReplyScope;
+use super::{Feature, Host};
 use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::net::peer_socket::RingOrder;
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::door::Work;
 use links::Links;
 
 /// Keys are dumped or made for so long before others have their turn.
@@ -32,81 +31,93 @@ impl Feature for KeyMovesDriver {
     type Message = Infallible;
 
     /// Closes connections that nobody has used for a while.
-    fn tick(requests: &mut CoreServer) {
-        let (now_ms, links) = (requests.now_ms(), &mut requests.features.key_moves.links);
-        links.close_unused(now_ms);
-        requests.core.key_moves.sockets_count = links.len();
+    fn tick(host: &mut impl Host) {
+        let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
+        own.links.close_unused(now_ms);
+        core.key_moves.sockets_count = own.links.len();
     }
 
-    fn time_out(requests: &mut CoreServer) {
-        let own = &mut requests.features.key_moves;
-        own.mover.time_out(&requests.core, &mut own.links);
+    fn time_out(host: &mut impl Host) {
+        let (core, own) = host.split::<Self>();
+        own.mover.time_out(core, &mut own.links);
     }
 
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        let has_restored = makes_values(&requests.core) && restore_slice(requests);
-        let has_ended = (requests.core.key_moves.has_fresh() || moves_keys(requests)) && go_on_moving(requests);
+    fn attend(host: &mut impl Host) -> bool {
+        let has_restored = makes_values(host.core()) && restore_slice(host);
+        let has_ended = (host.core().key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
         if has_ended || has_restored {
-            requests.carry_out_effects();
-            requests.run_held(false);
+            host.carry_out_effects();
+            host.resume_key_waiters();
         }
         // The connections of jobs that have ended are free for those that wait.
-        has_restored || has_ended && requests.features.key_moves.mover.has_line()
+        has_restored || has_ended && state(host).mover.has_line()
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        let own = &requests.features.key_moves;
-        requests.core.key_moves.has_fresh() && may_begin(&requests.core)
-            || Self::naps(requests) && own.pace.is_none_or(|pace| pace.has_time())
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
+        host.core().key_moves.has_fresh() && may_begin(host.core())
+            || Self::naps(host) && own.pace.is_none_or(|pace| pace.has_time())
             || !own.links.orders.is_empty()
     }
 
     #[inline]
-    fn naps(requests: &CoreServer) -> bool {
-        let own = &requests.features.key_moves;
-        makes_values(&requests.core) || own.mover.wants_to_dump(&requests.core, &own.links)
+    fn naps(host: &impl Host) -> bool {
+        let own = state(host);
+        makes_values(host.core()) || own.mover.wants_to_dump(host.core(), &own.links)
     }
 
     #[inline]
-    fn deadline_ms(requests: &CoreServer) -> Option<u64> {
-        requests.features.key_moves.mover.deadline_ms()
+    fn deadline_ms(host: &impl Host) -> Option<u64> {
+        state(host).mover.deadline_ms()
     }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &KeyMovesDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut KeyMovesDriver {
+    host.split().1
 }
 
 /// Whether keys of this core are on their way to other nodes.
 #[inline]
-pub fn moves_keys(requests: &CoreServer) -> bool {
-    !requests.features.key_moves.mover.is_empty()
+pub fn moves_keys(host: &impl Host) -> bool {
+    !state(host).mover.is_empty()
 }
 
 /// Returns what the ring must do for the connections to targets.
-pub fn take_ring_orders(requests: &mut CoreServer) -> Vec<RingOrder> {
-    std::mem::take(&mut requests.features.key_moves.links.orders)
+pub fn take_ring_orders(host: &mut impl Host) -> Vec<RingOrder> {
+    std::mem::take(&mut state_mut(host).links.orders)
 }
 
 /// The ring says that a connection can be read from.
-pub fn readable(requests: &mut CoreServer, link: u32) {
-    link_event(requests, link, Links::readable);
+pub fn readable(host: &mut impl Host, link: u32) {
+    link_event(host, link, Links::readable);
 }
 
 /// The ring says that a connection can be written to, has been established, or has failed.
-pub fn writable(requests: &mut CoreServer, link: u32) {
-    link_event(requests, link, Links::writable);
+pub fn writable(host: &mut impl Host, link: u32) {
+    link_event(host, link, Links::writable);
 }
 
-fn link_event(requests: &mut CoreServer, link: u32, event: fn(&mut Links, u32) -> Option<LinkEvent>) {
-    let own = &mut requests.features.key_moves;
+fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Option<LinkEvent>) {
+    let (core, own) = host.split::<KeyMovesDriver>();
     if let Some(event) = event(&mut own.links, link) {
-        own.mover.link_event(&requests.core, &mut own.links, link, event);
+        own.mover.link_event(core, &mut own.links, link, event);
     }
 }
 
 /// Begins new jobs, and goes on with the others. Returns true if some have ended.
-fn go_on_moving(requests: &mut CoreServer) -> bool {
-    let (core, KeyMovesDriver { mover, links, pace }) = (&mut requests.core, &mut requests.features.key_moves);
-    links.bell.get_or_insert_with(|| requests.mesh.bell_pull());
+fn go_on_moving(host: &mut impl Host) -> bool {
+    if state(host).links.bell.is_none() {
+        state_mut(host).links.bell = Some(host.waker());
+    }
+    let (core, KeyMovesDriver { mover, links, pace }) = host.split();
     links.tls = core.config.tls_cluster.then(|| core.credentials().clone());
     if may_begin(core) {
         core.key_moves.take_fresh().into_iter().for_each(|number| mover.take_up(core, links, number));
@@ -123,32 +134,32 @@ fn go_on_moving(requests: &mut CoreServer) -> bool {
     }
     mover.send(core, links);
     core.key_moves.sockets_count = links.len();
-    may_end(core) && answer_ended(requests)
+    may_end(core) && answer_ended(host)
 }
 
-fn answer_ended(requests: &mut CoreServer) -> bool {
+fn answer_ended(host: &mut impl Host) -> bool {
     let mut has_ended = false;
-    while let Some((number, moved, outcome)) = requests.features.key_moves.mover.next_ended() {
-        let scope = requests.scope(KeyScope::None);
-        let answer = key_moves::end(&mut requests.core, number, &moved, outcome);
-        requests.finish(scope, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply, None);
+    while let Some((number, moved, outcome)) = state_mut(host).mover.next_ended() {
+        let scope = ReplyScope::new(host.core(), KeyScope::None);
+        let answer = key_moves::end(host.core_mut(), number, &moved, outcome);
+        host.finish_request(scope, ReplyTarget { client: answer.client, sequence: answer.sequence }, answer.reply);
         has_ended = true;
     }
     has_ended
 }
 
 /// Goes on with the values that RESTORE is making. Returns true if one is complete, and its client has been answered.
-fn restore_slice(requests: &mut CoreServer) -> bool {
+fn restore_slice(host: &mut impl Host) -> bool {
     let mut made = Vec::new();
-    let pace = &mut requests.features.key_moves.pace;
-    for_a_slice(&mut requests.core, pace, |core| Restore::go_on(core).map(|restore| made.extend(restore)).is_some());
+    let (core, KeyMovesDriver { pace, .. }) = host.split();
+    for_a_slice(core, pace, |core| Restore::go_on(core).map(|restore| made.extend(restore)).is_some());
     let has_made = !made.is_empty();
     for restore in made {
         let sequence = restore.sequence;
-        requests.core.stats.last_instant_ns = requests.core.nanos.now_ns();
-        let call = restore.prepare(&mut requests.core);
-        requests.enter_without_waiting(Work::call(&call.as_call(), sequence));
-        Restore::done(&mut requests.core);
+        host.core_mut().stats.last_instant_ns = host.core().nanos.now_ns();
+        let call = restore.prepare(host.core_mut());
+        host.run_call(&call.as_call(), sequence);
+        Restore::done(host.core_mut());
     }
     has_made
 }

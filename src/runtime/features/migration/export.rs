@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::link::{Report, Settings, TargetAttempt};
-use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, state, step, tell_first};
+use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, state, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -18,10 +18,9 @@ use crate::engine::core::Core;
 use crate::engine::migration::export::{Exports, WINDOW_BYTES};
 use crate::resp::write_request;
 use crate::runtime::features::pace::Pace;
-use crate::runtime::features::{Tell, bus};
+use crate::runtime::features::{Driver, Host, bus, retired};
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::allocator::Uncounted;
-use crate::runtime::server::CoreServer;
 
 /// How long a walk goes on between two turns.
 const SLICE_NS: u64 = 100_000;
@@ -71,48 +70,50 @@ impl Exporting {
     }
 }
 
-fn exporting(requests: &mut CoreServer) -> &mut Exporting {
-    &mut state(requests).exporting
+fn exporting(host: &mut impl Host) -> &mut Exporting {
+    &mut state_mut(host).exporting
 }
 
 /// Sends core 0 what this core has for targets. Core 0 counts what waits in their connections, until these are gone.
 #[inline]
-pub(super) fn end_turn(requests: &mut CoreServer) {
-    let exports = &mut requests.features.migration.exporting.exports;
-    if !exports.is_empty() {
-        exports.take_news(&mut requests.core).into_iter().for_each(|message| tell_first(requests, message));
+pub(super) fn end_turn(host: &mut impl Host) {
+    let (core, own) = host.split::<MigrationDriver>();
+    if !own.exporting.exports.is_empty() {
+        own.exporting.exports.take_news(core).into_iter().for_each(|message| tell_first(host, message));
     }
-    let targets = &mut requests.features.migration.exporting.targets;
-    if !targets.is_empty() {
-        targets.retain(|target| requests.core.own_client(*target).is_some());
-        let connections = targets.iter().filter_map(|target| requests.connections.get(target.index as usize)?.as_ref());
-        requests.core.unread_bytes = connections.map(|connection| connection.output_memory_bytes() as u64).sum();
+    let (core, own) = host.split::<MigrationDriver>();
+    if !own.exporting.targets.is_empty() {
+        own.exporting.targets.retain(|target| core.own_client(*target).is_some());
+        let targets = state(host).exporting.targets.iter();
+        let connections = targets.filter_map(|target| host.connection(target.index));
+        host.core_mut().unread_bytes = connections.map(|connection| connection.output_memory_bytes() as u64).sum();
     }
 }
 
 /// Goes on with all exports on core 0. Returns true if there was anything to do.
-pub(super) fn attend(requests: &mut CoreServer) -> bool {
-    attend_attempts(requests) | attend_connections(requests) | grant_to_informed(requests)
+pub(super) fn attend(host: &mut impl Host) -> bool {
+    attend_attempts(host) | attend_connections(host) | grant_to_informed(host)
 }
 
 // ---- attempts --------------------------------------------------------------------------------------------------------
 
-pub(super) fn connect(requests: &mut CoreServer, job: HexId) {
-    match settings(requests, job).and_then(|settings| TargetAttempt::begin(settings, requests.mesh.bell_pull())) {
-        Ok(attempt) => exporting(requests).attempts.push((job, attempt)),
-        Err(why) => step(requests, job, Event::Refused(format!("Unable to connect to target node: {why}"))),
+pub(super) fn connect(host: &mut impl Host, job: HexId) {
+    match settings(host, job).and_then(|settings| TargetAttempt::begin(settings, host.waker())) {
+        Ok(attempt) => exporting(host).attempts.push((job, attempt)),
+        Err(why) => step(host, job, Event::Refused(format!("Unable to connect to target node: {why}"))),
     }
 }
 
-pub(super) fn cancel_attempt(requests: &mut CoreServer, job: HexId) {
-    let attempts = requests.features.migration.exporting.attempts.extract_if(.., |(name, _)| *name == job);
-    requests.retired_threads.extend(attempts.map(|(_, attempt)| attempt.cancel()));
+pub(super) fn cancel_attempt(host: &mut impl Host, job: HexId) {
+    let attempts = exporting(host).attempts.extract_if(.., |(name, _)| *name == job);
+    let threads: Vec<_> = attempts.map(|(_, attempt)| attempt.cancel()).collect();
+    retired::join_later(host, threads);
 }
 
-fn settings(requests: &CoreServer, name: HexId) -> Result<Settings, String> {
-    let config = &requests.core.config;
-    let job = job_named(requests, name).ok_or("the job is gone")?;
-    let state = requests.core.node.as_ref().and_then(|node| node.cluster.as_deref()).ok_or("no cluster")?.state();
+fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
+    let config = &host.core().config;
+    let job = job_named(host, name).ok_or("the job is gone")?;
+    let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).ok_or("no cluster")?.state();
     let address = &state.node(job.target.and_then(|id| state.find(&id)).ok_or("target node not found")?).address;
     let request = |words: Vec<&[u8]>| {
         let mut bytes = Vec::new();
@@ -131,7 +132,7 @@ fn settings(requests: &CoreServer, name: HexId) -> Result<Settings, String> {
     Ok(Settings {
         host: address.ip.clone(),
         port: address.port_with(is_tls),
-        tls: is_tls.then(|| requests.core.credentials().clone()),
+        tls: is_tls.then(|| host.core().credentials().clone()),
         source: config.bind_source_addr.clone(),
         patience: Duration::from_secs(u64::from(config.repl_timeout)),
         auth: (!config.masterauth.is_empty()).then(|| request(auth.collect())),
@@ -139,97 +140,99 @@ fn settings(requests: &CoreServer, name: HexId) -> Result<Settings, String> {
     })
 }
 
-fn attend_attempts(requests: &mut CoreServer) -> bool {
-    let attempts = exporting(requests).attempts.iter();
+fn attend_attempts(host: &mut impl Host) -> bool {
+    let attempts = exporting(host).attempts.iter();
     let reports: Vec<_> = attempts.flat_map(|(job, attempt)| attempt.reports().map(|report| (*job, report))).collect();
     let worked = !reports.is_empty();
     for (job, report) in reports {
         let is_last = !matches!(report, Report::Connected);
-        let ended = requests.features.migration.exporting.attempts.extract_if(.., |(name, _)| is_last && *name == job);
-        requests.retired_threads.extend(ended.map(|(_, attempt)| attempt.retire()));
+        let ended = exporting(host).attempts.extract_if(.., |(name, _)| is_last && *name == job);
+        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.retire()).collect();
+        retired::join_later(host, threads);
         match report {
-            Report::Connected => step(requests, job, Event::Connected),
-            Report::Failed(why) => step(requests, job, Event::Refused(why)),
-            Report::Made(socket, rest) => established(requests, job, socket, rest),
+            Report::Connected => step(host, job, Event::Connected),
+            Report::Failed(why) => step(host, job, Event::Refused(why)),
+            Report::Made(socket, rest) => established(host, job, socket, rest),
         }
     }
     worked
 }
 
 /// The target has accepted the job. `rest` has been read behind its answer.
-fn established(requests: &mut CoreServer, job: HexId, socket: Transport, mut rest: Vec<u8>) {
-    if job_named(requests, job).is_none_or(|job| !job.state.is_under_way()) {
+fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Vec<u8>) {
+    if job_named(host, job).is_none_or(|job| !job.state.is_under_way()) {
         return;
     }
     let prepare = |client: &mut Client| {
         (client.reply_mode, client.migration) = (ReplyMode::Off, Some(Box::new(MigrationEnd::Export { job })));
     };
-    match requests.add_link(socket, &mut rest, prepare) {
+    match host.add_link(socket, &mut rest, prepare) {
         Ok(client) => {
-            state(requests).traffic.connected(job, client);
-            exporting(requests).targets.push(client);
-            step(requests, job, Event::Established);
+            state_mut(host).traffic.connected(job, client);
+            exporting(host).targets.push(client);
+            step(host, job, Event::Established);
             if !rest.is_empty() {
-                requests.input(client.index, &rest);
+                host.handle_input(client.index, &rest);
             }
         }
-        Err(error) => step(requests, job, Event::Refused(format!("Unable to connect to target node: {error}"))),
+        Err(error) => step(host, job, Event::Refused(format!("Unable to connect to target node: {error}"))),
     }
 }
 
 // ---- what is on its way ----------------------------------------------------------------------------------------------
 
-pub(super) fn begin_walk(requests: &mut CoreServer, job: HexId) {
+pub(super) fn begin_walk(host: &mut impl Host, job: HexId) {
     // Slots that change their core are on neither of the two for a moment.
-    if requests.is_relocating() {
-        return exporting(requests).waiting_walks.push(job);
+    if host.is_relocating() {
+        return exporting(host).waiting_walks.push(job);
     }
-    let Some(slots) = job_named(requests, job).map(|job| job.slots.clone()) else { return };
-    requests.features.migration.traffic.begin_export(job, requests.core.facts.cores_count);
-    MigrationDriver::tell_all(requests, || Said::Walk { job, slots: slots.clone() });
+    let Some(slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
+    let cores_count = host.core().facts.cores_count;
+    state_mut(host).traffic.begin_export(job, cores_count);
+    MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
 }
 
 /// A relocation has ended.
-pub fn begin_walks_that_waited(requests: &mut CoreServer) {
-    for job in std::mem::take(&mut exporting(requests).waiting_walks) {
-        if job_named(requests, job).is_some_and(|job| job.state == State::Snapshotting) {
-            begin_walk(requests, job);
+pub fn begin_walks_that_waited(host: &mut impl Host) {
+    for job in std::mem::take(&mut exporting(host).waiting_walks) {
+        if job_named(host, job).is_some_and(|job| job.state == State::Snapshotting) {
+            begin_walk(host, job);
         }
     }
 }
 
-pub(super) fn chunk_came(requests: &mut CoreServer, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
-    requests.core.node().migrations.note_sent(&job, keys, bytes.len() as u64);
-    let traffic = &mut state(requests).traffic;
+pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
+    host.core_mut().node().migrations.note_sent(&job, keys, bytes.len() as u64);
+    let traffic = &mut state_mut(host).traffic;
     if traffic.put(job, from, bytes.len())
         && let Some(end) = traffic.end_of(job)
     {
-        requests.core.unread_bytes += bytes.len() as u64;
-        requests.push(end, &Bytes::from(bytes.into_counted()));
+        host.core_mut().unread_bytes += bytes.len() as u64;
+        host.push(end, &Bytes::from(bytes.into_counted()));
     }
 }
 
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
-fn attend_connections(requests: &mut CoreServer) -> bool {
+fn attend_connections(host: &mut impl Host) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
-    let windows_bytes = (requests.core.facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
-    let limit_bytes = requests.core.config.client_output_buffer_limit.replica.hard_bytes;
-    let jobs: Vec<_> = requests.core.node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
+    let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
+    let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
+    let jobs: Vec<_> = host.core_mut().node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
     let mut worked = false;
     for (job, job_state) in jobs {
-        let connection = state(requests).traffic.end_of(job).and_then(|end| requests.connection(end.index));
+        let connection = state_mut(host).traffic.end_of(job).and_then(|end| host.connection(end.index));
         let Some(queued_bytes) = connection.map(|connection| connection.output_bytes()) else { continue };
         if limit_bytes > 0 && queued_bytes as u64 > limit_bytes.saturating_add(windows_bytes) {
-            step(requests, job, Event::Broken(TOO_SLOW.to_owned()));
+            step(host, job, Event::Broken(TOO_SLOW.to_owned()));
             worked = true;
             continue;
         }
-        let Some(sent) = state(requests).traffic.take_sent(job, queued_bytes) else { continue };
-        requests.core.node().migrations.note_queued(&job, queued_bytes as u64);
+        let Some(sent) = state_mut(host).traffic.take_sent(job, queued_bytes) else { continue };
+        host.core_mut().node().migrations.note_queued(&job, queued_bytes as u64);
         worked |= !sent.is_empty();
-        sent.into_iter().for_each(|(core, bytes)| MigrationDriver::tell(requests, core, Said::Sent { job, bytes }));
+        sent.into_iter().for_each(|(core, bytes)| MigrationDriver::send(host, core, Said::Sent { job, bytes }));
         if job_state == State::WaitingToPause {
-            step(requests, job, Event::Queued { bytes: queued_bytes as u64 });
+            step(host, job, Event::Queued { bytes: queued_bytes as u64 });
         }
     }
     worked
@@ -238,25 +241,24 @@ fn attend_connections(requests: &mut CoreServer) -> bool {
 // ---- the grant -------------------------------------------------------------------------------------------------------
 
 /// The target asks for its slots.
-pub(super) fn target_asks(requests: &mut CoreServer, job: HexId) {
-    exporting(requests).asking.push(job);
-    grant_to_informed(requests);
+pub(super) fn target_asks(host: &mut impl Host, job: HexId) {
+    exporting(host).asking.push(job);
+    grant_to_informed(host);
 }
 
 /// Grants targets their slots once they know this node's epoch, so that they claim with a later one. Returns true if it has.
-fn grant_to_informed(requests: &mut CoreServer) -> bool {
+fn grant_to_informed(host: &mut impl Host) -> bool {
     let mut has_granted = false;
-    for job in std::mem::take(&mut exporting(requests).asking) {
-        if is_handing_over(requests) {
-            step(requests, job, Event::Broken("A failover of the source is under way".to_owned()));
+    for job in std::mem::take(&mut exporting(host).asking) {
+        if is_handing_over(host) {
+            step(host, job, Event::Broken("A failover of the source is under way".to_owned()));
             continue;
         }
-        let target =
-            job_named(requests, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
-        if target.is_some_and(|target| !is_informed(requests, target)) {
-            exporting(requests).asking.push(job);
+        let target = job_named(host, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
+        if target.is_some_and(|target| !is_informed(host, target)) {
+            exporting(host).asking.push(job);
         } else {
-            step(requests, job, Event::Heard(Word::RequestFailover));
+            step(host, job, Event::Heard(Word::RequestFailover));
             has_granted |= target.is_some();
         }
     }
@@ -264,9 +266,9 @@ fn grant_to_informed(requests: &mut CoreServer) -> bool {
 }
 
 /// Whether a node knows this node's epoch. If it does not, it is pinged.
-fn is_informed(requests: &mut CoreServer, target: HexId) -> bool {
-    let since_ms = requests.now_ms().saturating_sub(TICK_MS);
-    let is_informed = bus::step(requests, |machine, now| {
+fn is_informed(host: &mut impl Host, target: HexId) -> bool {
+    let since_ms = host.now_ms().saturating_sub(TICK_MS);
+    let is_informed = bus::step(host, |machine, now| {
         let is_informed = machine.knows_own_epoch(&target);
         if !is_informed {
             machine.ask(now, &target, since_ms);
@@ -277,20 +279,20 @@ fn is_informed(requests: &mut CoreServer, target: HexId) -> bool {
 }
 
 /// Pings a target that was granted its slots until it is known whether it has taken them, and tells the job.
-pub(super) fn ask_granted_target(requests: &mut CoreServer, job: HexId, job_state: State, target: Option<HexId>) {
+pub(super) fn ask_granted_target(host: &mut impl Host, job: HexId, job_state: State, target: Option<HexId>) {
     let Some(target) = target.filter(|_| job_state == State::FailoverGranted) else { return };
-    let since_ms = requests.now_ms().saturating_sub(TICK_MS);
-    let facts = bus::step(requests, |machine, now| {
+    let since_ms = host.now_ms().saturating_sub(TICK_MS);
+    let facts = bus::step(host, |machine, now| {
         machine.ask(now, &target, since_ms);
         let (answered_ms, has_failed) = machine.last_answer(now, &target);
         TargetFacts { answered_ms, has_failed }
     });
-    facts.into_iter().for_each(|facts| step(requests, job, Event::Target(facts)));
+    facts.into_iter().for_each(|facts| step(host, job, Event::Target(facts)));
 }
 
 /// Tells the cluster which targets may be about to take slots. Meanwhile it helps no replica of this node to take over.
-pub(super) fn note_grants(requests: &mut CoreServer) {
-    let jobs = requests.core.node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
+pub(super) fn note_grants(host: &mut impl Host) {
+    let jobs = host.core_mut().node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
     let granted = jobs.filter_map(|job| Some(Grant { target: job.target?, slots: job.slots.clone() })).collect();
-    bus::step(requests, |machine, _| machine.note_grants(granted));
+    bus::step(host, |machine, _| machine.note_grants(granted));
 }

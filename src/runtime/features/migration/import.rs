@@ -1,6 +1,6 @@
 //! The target's side: a source that comes, slots that become this node's, and keys that go again if they do not.
 
-use super::{MigrationDriver, Said, is_handing_over, job_named, moment, publish, send, state, step, tell_first};
+use super::{MigrationDriver, Said, is_handing_over, job_named, moment, publish, send, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -10,69 +10,70 @@ use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::engine::flush;
 use crate::resp::Args;
-use crate::runtime::features::{Tell, bus};
-use crate::runtime::server::CoreServer;
+use crate::runtime::features::{Driver, Host, bus};
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 /// A source wants to send these slots, and its request `args` has been accepted.
-pub(super) fn establish(requests: &mut CoreServer, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
-    requests.features.migration.traffic.begin_import(job, client, requests.core.facts.cores_count);
+pub(super) fn establish(host: &mut impl Host, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
+    let cores_count = host.core().facts.cores_count;
+    state_mut(host).traffic.begin_import(job, client, cores_count);
     // Before any key of the slots is recorded.
-    let begun = job_named(requests, job).map_or(Vec::new(), |job| facts::of_beginning(&job.name, &job.ranges));
-    words::record(&mut requests.core, &args.iter().collect::<Vec<_>>(), &begun);
-    publish(requests);
-    MigrationDriver::tell_all(requests, || Said::Prepare { job, slots: Box::new(slots.clone()) });
+    let begun = job_named(host, job).map_or(Vec::new(), |job| facts::of_beginning(&job.name, &job.ranges));
+    words::record(host.core_mut(), &args.iter().collect::<Vec<_>>(), &begun);
+    publish(host);
+    MigrationDriver::send_to_all(host, || Said::Prepare { job, slots: Box::new(slots.clone()) });
 }
 
-pub(super) fn core_has_prepared(requests: &mut CoreServer, job: HexId) {
-    if state(requests).traffic.prepared(job)
-        && let Some(client) = state(requests).traffic.end_of(job)
-        && let Some(waiting) = job_named(requests, job).filter(|job| job.state == State::WaitingForAck)
+pub(super) fn core_has_prepared(host: &mut impl Host, job: HexId) {
+    if state_mut(host).traffic.prepared(job)
+        && let Some(client) = state_mut(host).traffic.end_of(job)
+        && let Some(waiting) = job_named(host, job).filter(|job| job.state == State::WaitingForAck)
     {
         let slots = waiting.slots.clone();
-        MigrationDriver::tell(requests, client.core, Said::Begin { client, job, slots });
+        MigrationDriver::send(host, client.core, Said::Begin { client, job, slots });
     }
 }
 
-/// Everything is on the disk that came before the source's PAUSED.
-pub fn is_durable(requests: &mut CoreServer, job: HexId) {
-    step(requests, job, Event::Heard(Word::Paused));
+/// Gives the job the source's PAUSED, now that everything before it is on the disk.
+pub fn on_fsynced(host: &mut impl Host, job: HexId) {
+    step(host, job, Event::Heard(Word::Paused));
 }
 
 /// Makes the slots this node's, if that can be written down.
-pub(super) fn claim(requests: &mut CoreServer, job: HexId) {
-    let Some((slots, Some(source))) = job_named(requests, job).map(|job| (job.slots.clone(), job.source)) else {
+pub(super) fn claim(host: &mut impl Host, job: HexId) {
+    let Some((slots, Some(source))) = job_named(host, job).map(|job| (job.slots.clone(), job.source)) else {
         return;
     };
-    if is_handing_over(requests) {
+    if is_handing_over(host) {
         // The replica that takes over has been told where this node's data end.
-        return step(requests, job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
+        return step(host, job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
     }
-    let claimed = match bus::order(requests, |machine, now| machine.claim_slots(now, &slots, &source)) {
+    let claimed = match bus::order(host, |machine, now| machine.claim_slots(now, &slots, &source)) {
         Ok(Ok(())) => Ok(()),
         Ok(Err(ClaimRefusal::Replica)) => Err("A failover occurred during slot import".to_owned()),
         Ok(Err(ClaimRefusal::NotTheSources)) => Err("Slots are no longer owned by source node".to_owned()),
         Ok(Err(ClaimRefusal::CutOff)) => Err("The target was cut off from the majority".to_owned()),
         Err(error) => Err(format!("The cluster config file cannot be written: {error}")),
     };
-    step(requests, job, Event::Claimed(claimed));
+    step(host, job, Event::Claimed(claimed));
 }
 
 /// Has all cores drop the keys that have come, except those of slots that this node owns by now.
-pub(super) fn undo(requests: &mut CoreServer, job: HexId) {
-    let Some(mut slots) = job_named(requests, job).map(|job| job.slots.clone()) else { return };
-    if let Some(own) = requests.core.node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
+pub(super) fn undo(host: &mut impl Host, job: HexId) {
+    let Some(mut slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
+    if let Some(own) = host.core_mut().node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
         own.iter().for_each(|slot| _ = slots.remove(slot));
     }
-    let core = requests.features.migration.traffic.begin_undo(job, requests.core.facts.cores_count);
-    MigrationDriver::tell(requests, core, Said::Undo { job, slots });
+    let cores_count = host.core().facts.cores_count;
+    let core = state_mut(host).traffic.begin_undo(job, cores_count);
+    MigrationDriver::send(host, core, Said::Undo { job, slots });
 }
 
 /// Tells replicas and files how the job has ended.
-pub(super) fn record_end(requests: &mut CoreServer, name: HexId) {
-    state(requests).traffic.end_import(name);
-    let Some(job) = job_named(requests, name) else { return };
+pub(super) fn record_end(host: &mut impl Host, name: HexId) {
+    state_mut(host).traffic.end_import(name);
+    let Some(job) = job_named(host, name) else { return };
     let (succeeded, message) = (job.state == State::Success, job.message.clone());
     let outcome = if succeeded { "SUCCESS" } else { "FAILED" };
     let mut command: Vec<&[u8]> =
@@ -80,16 +81,16 @@ pub(super) fn record_end(requests: &mut CoreServer, name: HexId) {
     if !message.is_empty() {
         command.extend([&b"MESSAGE"[..], message.as_bytes()]);
     }
-    words::record(&mut requests.core, &command, &[facts::of_end(&name, succeeded, &message)]);
+    words::record(host.core_mut(), &command, &[facts::of_end(&name, succeeded, &message)]);
 }
 
-/// The files that were loaded have these facts about imports. With `are_primarys`, they replace what was known.
-pub fn note_loaded(requests: &mut CoreServer, imports: &[String], are_primarys: bool) {
+/// Takes over the facts about imports from loaded files. With `are_primarys`, they replace what was known.
+pub fn on_loaded(host: &mut impl Host, imports: &[String], are_primarys: bool) {
     // Without a cluster no import could end, and its keys would be hidden for ever.
-    if !requests.core.cluster.enabled {
+    if !host.core().cluster.enabled {
         return;
     }
-    let (now, node) = (moment(requests), requests.core.node());
+    let (now, node) = (moment(host), host.core_mut().node());
     if are_primarys {
         node.migrations.forget_known();
     }
@@ -97,70 +98,69 @@ pub fn note_loaded(requests: &mut CoreServer, imports: &[String], are_primarys: 
     imports.iter().for_each(|fact| node.migrations.note_fact(now, &limits, fact));
     // The files of a long time may tell of many.
     node.trim_migrations();
-    publish(requests);
+    publish(host);
 }
 
-/// The node has started. A primary ends the imports that were under way, and drops their keys. A replica leaves that to
-/// its primary.
-pub fn end_those_of_before(requests: &mut CoreServer) {
-    let node = requests.core.node();
+/// Ends the imports that were under way before the start, and drops their keys. A replica leaves that to its primary.
+pub fn on_started(host: &mut impl Host) {
+    let node = host.core_mut().node();
     let is_replica = node.cluster.as_deref().is_none_or(|cluster| cluster.state().myself().is_replica());
     let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| !is_replica).collect();
-    jobs.into_iter().for_each(|job| step(requests, job, Event::Broken("Process restarted".to_owned())));
+    jobs.into_iter().for_each(|job| step(host, job, Event::Broken("Process restarted".to_owned())));
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
 /// Slots are about to come. Removes what an earlier time may have left of them.
-pub(super) fn prepare(requests: &mut CoreServer, job: HexId, slots: &SlotSet) {
-    drop_slots(requests, slots);
-    tell_first(requests, Said::Prepared(job));
+pub(super) fn prepare(host: &mut impl Host, job: HexId, slots: &SlotSet) {
+    drop_slots(host, slots);
+    tell_first(host, Said::Prepared(job));
 }
 
 /// A client of this core is the source of these slots from now on.
-pub(super) fn begin(requests: &mut CoreServer, client: ClientRef, job: HexId, slots: Box<SlotSet>) {
-    match requests.core.own_client(client).filter(|client| client.closing.is_none()) {
+pub(super) fn begin(host: &mut impl Host, client: ClientRef, job: HexId, slots: Box<SlotSet>) {
+    match host.core_mut().own_client(client).filter(|client| client.closing.is_none()) {
         Some(source) => {
             (source.reply_mode, source.migration) =
                 (ReplyMode::Off, Some(Box::new(MigrationEnd::Import { job, slots })));
-            state(requests).sources.push((client, 0));
-            send(requests, client, b"+OK\r\n".into());
+            state_mut(host).sources.push((client, 0));
+            send(host, client, b"+OK\r\n".into());
         }
-        None => tell_first(requests, Said::Left(client)),
+        None => tell_first(host, Said::Left(client)),
     }
 }
 
 /// Tells core 0 which sources have sent anything since the last tick.
-pub(super) fn report_data(requests: &mut CoreServer) {
-    for (client, before) in std::mem::take(&mut state(requests).sources) {
-        let Some(bytes) = requests.core.own_client(client).map(|source| source.traffic.received_bytes) else {
+pub(super) fn report_data(host: &mut impl Host) {
+    for (client, before) in std::mem::take(&mut state_mut(host).sources) {
+        let Some(bytes) = host.core_mut().own_client(client).map(|source| source.traffic.received_bytes) else {
             continue;
         };
-        state(requests).sources.push((client, bytes));
+        state_mut(host).sources.push((client, bytes));
         if bytes != before {
-            tell_first(requests, Said::Data(client));
+            tell_first(host, Said::Data(client));
         }
     }
 }
 
-pub(super) fn drop_keys(requests: &mut CoreServer, job: HexId, slots: &SlotSet) {
-    drop_slots(requests, slots);
-    state(requests).dropped.push(job);
-    report_dropped(requests);
+pub(super) fn drop_keys(host: &mut impl Host, job: HexId, slots: &SlotSet) {
+    drop_slots(host, slots);
+    state_mut(host).dropped.push(job);
+    report_dropped(host);
 }
 
 /// Tells core 0 of the jobs whose keys are gone, once their removals have been reported. Returns true if there were any.
 #[inline]
-pub fn report_dropped(requests: &mut CoreServer) -> bool {
-    if state(requests).dropped.is_empty() || requests.core.keyspace.leaving_slots().next().is_some() {
+pub fn report_dropped(host: &mut impl Host) -> bool {
+    if state_mut(host).dropped.is_empty() || host.core().keyspace.leaving_slots().next().is_some() {
         return false;
     }
-    std::mem::take(&mut state(requests).dropped).into_iter().for_each(|job| tell_first(requests, Said::Dropped(job)));
+    std::mem::take(&mut state_mut(host).dropped).into_iter().for_each(|job| tell_first(host, Said::Dropped(job)));
     true
 }
 
-fn drop_slots(requests: &mut CoreServer, slots: &SlotSet) {
-    requests.drop_held_imports(slots);
-    flush::drop_slots(&mut requests.core, slots);
-    requests.carry_out_effects();
+fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
+    host.cancel_imports(slots);
+    flush::drop_slots(host.core_mut(), slots);
+    host.carry_out_effects();
 }

@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::engine::core::MemoryFigures;
-use crate::runtime::features::snapshots::snapshot_file::Retired;
+use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
@@ -91,12 +91,12 @@ impl TargetAttempt {
         if let SocketHandle::Socket(socket) = held {
             let _ = socket.shutdown(Shutdown::Both);
         }
-        Retired::of(self.thread)
+        Retired::new(self.thread)
     }
 
     /// It has reported its last.
     pub fn retire(self) -> Retired {
-        Retired::of(self.thread)
+        Retired::new(self.thread)
     }
 }
 

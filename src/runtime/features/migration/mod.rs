@@ -17,7 +17,7 @@ mod link;
 use bytes::Bytes;
 
 use super::aof::recording;
-use super::{Feature, Tell, bus};
+use super::{Driver, Feature, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -33,7 +33,6 @@ use crate::engine::migration::{MigrationMessage, MigrationView, Order};
 use crate::persistence::aof::waits::Waiter;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
-use crate::runtime::server::CoreServer;
 
 /// The jobs get a tick so often.
 const TICK_MS: u64 = 100;
@@ -58,105 +57,112 @@ pub struct MigrationDriver {
 impl Feature for MigrationDriver {
     type Message = Said;
 
-    fn receive(requests: &mut CoreServer, from: CoreId, message: Said) {
-        let (core, own) = (&mut requests.core, &mut requests.features.migration);
+    fn receive(host: &mut impl Host, from: CoreId, message: Said) {
+        let (core, own) = host.split::<Self>();
         let (job, event) = match message {
-            Said::Word { client, words } => return hear_word(requests, client, &words),
+            Said::Word { client, words } => return hear_word(host, client, &words),
             Said::Broken { client, why } => (own.traffic.job_of(client), Some(Event::Broken(why))),
             Said::Data(client) => (own.traffic.job_of(client), Some(Event::Data)),
             Said::Left(client) => {
                 (own.traffic.job_of(client).inspect(|job| _ = own.traffic.disconnect(*job)), Some(Event::Lost))
             }
-            Said::Chunk { job, bytes, keys } => return export::chunk_came(requests, from, job, bytes, keys),
+            Said::Chunk { job, bytes, keys } => return export::chunk_came(host, from, job, bytes, keys),
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
-            Said::Prepared(job) => return import::core_has_prepared(requests, job),
+            Said::Prepared(job) => return import::core_has_prepared(host, job),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
             Said::Sent { job, bytes } => return own.exporting.exports.sent(job, bytes),
-            Said::Quiesce(job) => return Self::tell_all(requests, || Said::Mark(job)),
+            Said::Quiesce(job) => return Self::send_to_all(host, || Said::Mark(job)),
             Said::Stop(job) => return own.exporting.exports.stop(core, job),
-            Said::Prepare { job, slots } => return import::prepare(requests, job, &slots),
-            Said::Begin { client, job, slots } => return import::begin(requests, client, job, slots),
+            Said::Prepare { job, slots } => return import::prepare(host, job, &slots),
+            Said::Begin { client, job, slots } => return import::begin(host, client, job, slots),
             Said::Close(client) if core.own_client(client).is_none() => return,
-            Said::Close(client) => return requests.close(client.index, CloseReason::Killed),
-            Said::Undo { job, slots } => return Self::tell_all(requests, || Said::Drop { job, slots: slots.clone() }),
+            Said::Close(client) => return host.close(client.index, CloseReason::Killed),
+            Said::Undo { job, slots } => return Self::send_to_all(host, || Said::Drop { job, slots: slots.clone() }),
             Said::Mark(job) => {
                 let news = own.exporting.exports.marked(core, job);
-                return news.into_iter().for_each(|message| tell_first(requests, message));
+                return news.into_iter().for_each(|message| tell_first(host, message));
             }
-            Said::Drop { job, slots } => return import::drop_keys(requests, job, &slots),
+            Said::Drop { job, slots } => return import::drop_keys(host, job, &slots),
         };
         if let Some((job, event)) = job.zip(event) {
-            step(requests, job, event);
+            step(host, job, event);
         }
     }
 
-    fn tick(requests: &mut CoreServer) {
-        import::report_data(requests);
+    fn tick(host: &mut impl Host) {
+        import::report_data(host);
     }
 
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        let has_jobs = requests.core.node.as_ref().is_some_and(|node| !node.migrations.is_empty());
-        has_jobs && !requests.core.disk.loading && attend_jobs(requests)
+    fn attend(host: &mut impl Host) -> bool {
+        let has_jobs = host.core().node.as_ref().is_some_and(|node| !node.migrations.is_empty());
+        has_jobs && !host.core().disk.loading && attend_jobs(host)
     }
 
     #[inline]
-    fn end_turn(requests: &mut CoreServer) {
-        export::end_turn(requests);
+    fn end_turn(host: &mut impl Host) {
+        export::end_turn(host);
     }
 
-    fn client_left(requests: &mut CoreServer, client: &Client) {
+    fn client_left(host: &mut impl Host, client: &Client) {
         if client.migration.is_some() {
-            tell_first(requests, Said::Left(client.caller(requests.core.id).client));
+            tell_first(host, Said::Left(client.caller(host.core().id).client));
         }
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        requests.features.migration.exporting.is_due()
+    fn has_work(host: &impl Host) -> bool {
+        state(host).exporting.is_due()
     }
 
     #[inline]
-    fn naps(requests: &CoreServer) -> bool {
-        requests.features.migration.exporting.exports.has_work()
+    fn naps(host: &impl Host) -> bool {
+        state(host).exporting.exports.has_work()
     }
 
     #[inline]
-    fn work_between_turns(requests: &mut CoreServer, is_asked: bool) {
-        if Self::naps(requests) {
-            requests.features.migration.exporting.walk(&mut requests.core, is_asked);
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        if Self::naps(host) {
+            let (core, own) = host.split::<Self>();
+            own.exporting.walk(core, is_asked);
         }
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut MigrationDriver {
-    &mut requests.features.migration
+#[inline]
+fn state(host: &impl Host) -> &MigrationDriver {
+    host.state()
 }
 
-fn tell_first(requests: &mut CoreServer, message: Said) {
-    MigrationDriver::tell(requests, CoreId::FIRST, message);
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut MigrationDriver {
+    host.split().1
+}
+
+fn tell_first(host: &mut impl Host, message: Said) {
+    MigrationDriver::send(host, CoreId::FIRST, message);
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
 /// Carries out what a handler has ordered.
-pub fn carry_out(requests: &mut CoreServer, order: Order) {
+pub fn carry_out(host: &mut impl Host, order: Order) {
     match order {
-        Order::Do { job, acts } => act(requests, job, acts),
-        Order::Word { client, words } => tell_first(requests, Said::Word { client, words }),
-        Order::Broken { client, why } => tell_first(requests, Said::Broken { client, why }),
-        Order::Known => publish(requests),
+        Order::Do { job, acts } => act(host, job, acts),
+        Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
+        Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
+        Order::Known => publish(host),
     }
 }
 
 /// The gate of a connection to the other node. What it refuses ends the job.
 #[cold]
-pub fn judge(requests: &mut CoreServer, index: u32, args: &Args<'_>) -> Verdict {
-    let verdict = words::judge(&mut requests.core, index, args);
+pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
+    let verdict = words::judge(host.core_mut(), index, args);
     if let Verdict::Refused { error, .. } = &verdict {
-        let client = requests.core.clients[index as usize].caller(requests.core.id).client;
+        let client = host.core().clients[index as usize].caller(host.core().id).client;
         let name = args.get(0).unwrap_or_default();
         let name = String::from_utf8_lossy(name.get(..64).unwrap_or(name));
         tracing::warn!("Slot migration: '{name}' from the other node is refused: {}", error.text());
@@ -164,156 +170,155 @@ pub fn judge(requests: &mut CoreServer, index: u32, args: &Args<'_>) -> Verdict 
             CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
             _ => "Failed to process command during slot migration. Check logs for more information",
         };
-        requests.close(index, CloseReason::Killed);
-        requests.core.effects.push(Effect::Migration(Order::Broken { client, why: why.to_owned() }));
+        host.close(index, CloseReason::Killed);
+        host.core_mut().effects.push(Effect::Migration(Order::Broken { client, why: why.to_owned() }));
     }
     verdict
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
-fn attend_jobs(requests: &mut CoreServer) -> bool {
-    let worked = export::attend(requests);
-    let now_ms = requests.now_ms();
-    let is_due = now_ms.saturating_sub(state(requests).ticked_ms) >= TICK_MS;
-    let node = requests.core.node();
+fn attend_jobs(host: &mut impl Host) -> bool {
+    let worked = export::attend(host);
+    let now_ms = host.now_ms();
+    let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
+    let (core, own) = host.split::<MigrationDriver>();
+    let node = core.node();
     if let Some(cluster) = node.cluster.as_deref()
-        && (std::mem::replace(&mut requests.features.migration.generation, cluster.generation())
-            != cluster.generation()
-            || is_due)
+        && (std::mem::replace(&mut own.generation, cluster.generation()) != cluster.generation() || is_due)
     {
         let events = node.migrations.review(cluster.state());
-        events.into_iter().for_each(|(job, event)| step(requests, job, event));
+        events.into_iter().for_each(|(job, event)| step(host, job, event));
     }
-    if is_due && !requests.core.paused_tick {
-        state(requests).ticked_ms = now_ms;
+    if is_due && !host.core().paused_tick {
+        state_mut(host).ticked_ms = now_ms;
         let jobs: Vec<_> =
-            requests.core.node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
+            host.core_mut().node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
         for (job, state, target) in jobs {
-            step(requests, job, Event::Tick);
-            export::ask_granted_target(requests, job, state, target);
+            step(host, job, Event::Tick);
+            export::ask_granted_target(host, job, state, target);
         }
     }
     worked
 }
 
 /// A client has sent CLUSTER SYNCSLOTS.
-fn hear_word(requests: &mut CoreServer, client: ClientRef, words: &ArgsBuf) {
+fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
     let args = words.as_args();
     let said = args.get(2).unwrap_or_default();
-    let refusal = match (state(requests).traffic.job_of(client), Word::parse(said)) {
+    let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
         // The source is about to delete the keys, so they must be as safe here as an acknowledged write.
-        (Some(job), Some(Word::Paused)) if requests.core.records_in_files() => {
-            return recording::await_written(requests, Waiter::Import(job));
+        (Some(job), Some(Word::Paused)) if host.core().records_in_files() => {
+            return recording::await_written(host, Waiter::Import(job));
         }
-        (Some(job), Some(Word::RequestFailover)) => return export::target_asks(requests, job),
-        (Some(job), Some(word)) => return step(requests, job, Event::Heard(word)),
+        (Some(job), Some(Word::RequestFailover)) => return export::target_asks(host, job),
+        (Some(job), Some(word)) => return step(host, job, Event::Heard(word)),
         (None, Some(word)) => {
             let word = word.text();
             CommandError::formatted(format!(
                 "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
             ))
         }
-        (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => match words::establish(&mut requests.core, &args) {
-            Ok((job, slots)) => return import::establish(requests, client, job, &slots, &args),
+        (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => match words::establish(host.core_mut(), &args) {
+            Ok((job, slots)) => return import::establish(host, client, job, &slots, &args),
             Err(error) => error,
         },
-        (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(&mut requests.core, &args),
+        (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(host.core_mut(), &args),
         // Nothing that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
-        (Some(job), None) => return step(requests, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),
+        (Some(job), None) => return step(host, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),
         (None, None) => CommandError::text_static("ERR syntax error"),
     };
-    send(requests, client, format!("-{}\r\n", String::from_utf8_lossy(&refusal.line())).into());
+    send(host, client, format!("-{}\r\n", String::from_utf8_lossy(&refusal.line())).into());
 }
 
 /// Gives a job an event, and carries out what follows.
-fn step(requests: &mut CoreServer, job: HexId, event: Event) {
-    let (now, node) = (moment(requests), requests.core.node());
+fn step(host: &mut impl Host, job: HexId, event: Event) {
+    let (now, node) = (moment(host), host.core_mut().node());
     let limits = node.migration_limits();
     let acts = node.migrations.handle(now, &limits, &job, event);
-    act(requests, job, acts);
+    act(host, job, acts);
 }
 
-fn act(requests: &mut CoreServer, job: HexId, acts: Vec<Act>) {
+fn act(host: &mut impl Host, job: HexId, acts: Vec<Act>) {
     if acts.is_empty() {
         return;
     }
     for act in acts {
         match act {
-            Act::Connect => export::connect(requests, job),
-            Act::Say(word) => say(requests, job, word),
-            Act::Walk => export::begin_walk(requests, job),
+            Act::Connect => export::connect(host, job),
+            Act::Say(word) => say(host, job, word),
+            Act::Walk => export::begin_walk(host, job),
             Act::Hold => {
-                publish(requests);
-                MigrationDriver::tell_all(requests, || Said::Quiesce(job));
+                publish(host);
+                MigrationDriver::send_to_all(host, || Said::Quiesce(job));
             }
             Act::Release => {
-                publish(requests);
-                export::note_grants(requests);
+                publish(host);
+                export::note_grants(host);
             }
-            Act::Close => close(requests, job),
-            Act::Claim => import::claim(requests, job),
+            Act::Close => close(host, job),
+            Act::Claim => import::claim(host, job),
             Act::Reclaim => {
                 // If that cannot be written down, it is tried again.
-                let claimed = bus::order(requests, |machine, _| machine.reclaim_slots());
-                step(requests, job, Event::Claimed(claimed.map_err(|error| error.to_string())));
+                let claimed = bus::order(host, |machine, _| machine.reclaim_slots());
+                step(host, job, Event::Claimed(claimed.map_err(|error| error.to_string())));
             }
-            Act::Drop => import::undo(requests, job),
-            Act::TellEnd => import::record_end(requests, job),
+            Act::Drop => import::undo(host, job),
+            Act::TellEnd => import::record_end(host, job),
         }
     }
-    requests.core.node().trim_migrations();
-    publish(requests);
-    requests.carry_out_effects();
+    host.core_mut().node().trim_migrations();
+    publish(host);
+    host.carry_out_effects();
 }
 
-fn say(requests: &mut CoreServer, job: HexId, word: Word) {
+fn say(host: &mut impl Host, job: HexId, word: Word) {
     if word == Word::FailoverGranted {
-        export::note_grants(requests);
+        export::note_grants(host);
     }
-    let Some(to) = state(requests).traffic.end_of(job) else { return };
+    let Some(to) = state_mut(host).traffic.end_of(job) else { return };
     let mut bytes = Vec::new();
     write_request(&mut bytes, [&b"CLUSTER"[..], b"SYNCSLOTS", word.text().as_bytes()].into_iter());
-    send(requests, to, bytes);
+    send(host, to, bytes);
 }
 
 /// Sends bytes to a client of any core.
-fn send(requests: &mut CoreServer, to: ClientRef, bytes: Vec<u8>) {
-    requests.carry_out(Effect::Push { to, bytes: Bytes::from(bytes) });
+fn send(host: &mut impl Host, to: ClientRef, bytes: Vec<u8>) {
+    host.carry_out(Effect::Push { to, bytes: Bytes::from(bytes) });
 }
 
 /// Ends whatever leads to the other node.
-fn close(requests: &mut CoreServer, job: HexId) {
-    export::cancel_attempt(requests, job);
-    if state(requests).traffic.end_export(job) {
-        MigrationDriver::tell_all(requests, || Said::Stop(job));
+fn close(host: &mut impl Host, job: HexId) {
+    export::cancel_attempt(host, job);
+    if state_mut(host).traffic.end_export(job) {
+        MigrationDriver::send_to_all(host, || Said::Stop(job));
     }
-    if let Some(client) = state(requests).traffic.disconnect(job) {
-        MigrationDriver::tell(requests, client.core, Said::Close(client));
+    if let Some(client) = state_mut(host).traffic.disconnect(job) {
+        MigrationDriver::send(host, client.core, Said::Close(client));
     }
 }
 
 /// Gives every core the view of migrations, if it has changed.
-fn publish(requests: &mut CoreServer) {
-    let jobs = &requests.core.node().migrations;
+fn publish(host: &mut impl Host) {
+    let jobs = &host.core_mut().node().migrations;
     let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
     let view = MigrationView { held: some(jobs.held_slots()), hidden: some(jobs.hidden_slots()) };
-    if view != requests.core.migration {
-        requests.publish(vec![Publication::Migration(view)], None);
+    if view != host.core().migration {
+        host.publish(vec![Publication::Migration(view)], None);
     }
 }
 
-fn job_named(requests: &CoreServer, name: HexId) -> Option<&Job> {
-    requests.core.node.as_ref()?.migrations.get(&name)
+fn job_named(host: &impl Host, name: HexId) -> Option<&Job> {
+    host.core().node.as_ref()?.migrations.get(&name)
 }
 
 /// Whether this node helps its replica to take over.
-fn is_handing_over(requests: &CoreServer) -> bool {
-    let cluster = requests.core.node.as_ref().and_then(|node| node.cluster.as_deref());
+fn is_handing_over(host: &impl Host) -> bool {
+    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
     cluster.is_some_and(|cluster| cluster.machine().is_handing_over())
 }
 
-fn moment(requests: &CoreServer) -> Moment {
-    Moment { ms: requests.now_ms(), unix_s: requests.core.clock.unix().seconds() }
+fn moment(host: &impl Host) -> Moment {
+    Moment { ms: host.now_ms(), unix_s: host.core().clock.unix().seconds() }
 }

@@ -1,16 +1,17 @@
 //! The driver of relocations (`engine::relocation`): slots that move to another core.
 
 use super::aof::{files, recording};
-use super::{Feature, Tell, bus, loading, migration, replication, shutdown, snapshots};
+use super::host::Pending;
+use super::replies::{error_reply, ok_reply};
+use super::{Driver, Feature, Host, bus, loading, migration, replication, shutdown, snapshots};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::migration::End;
 use crate::cluster::view::Serving;
-use crate::engine::core::{Core, Effect};
+use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::execute::Call;
 use crate::engine::journal::JournalReader;
 use crate::engine::relocation::load::{CoreLoad, Rebalancing};
 use crate::engine::relocation::orders::{Action, Context, Obstacle, Orders};
@@ -19,10 +20,6 @@ use crate::engine::relocation::{self, Moved, Relocation, RelocationMessage};
 use crate::engine::tracking;
 use crate::persistence::aof::orders::SwitchKind;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::net::connection::Connection;
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::finish::{error_reply, ok_reply};
-use crate::runtime::server::message::Message;
 
 type Said = RelocationMessage<ReplyTarget>;
 
@@ -38,252 +35,250 @@ pub struct RelocationDriver {
 impl Feature for RelocationDriver {
     type Message = Said;
 
-    fn receive(requests: &mut CoreServer, _: CoreId, message: Said) {
+    fn receive(host: &mut impl Host, _: CoreId, message: Said) {
         match message {
             // Its connection may be in use, so the order begins when the requests of the turn have run.
-            Said::Ask { slots, to, client } => want(requests, slots, to, Some(client)),
-            Said::Ready(number) => step(requests, |orders, cx| orders.giver_is_ready(cx, number)),
+            Said::Ask { slots, to, client } => want(host, slots, to, Some(client)),
+            Said::Ready(number) => step(host, |orders, cx| orders.giver_is_ready(cx, number)),
             Said::Marked(number) => {
-                state(requests).orders.marked(number);
-                mark_if_possible(requests);
+                state_mut(host).orders.marked(number);
+                mark_if_possible(host);
             }
-            Said::Refused { number, why } => step(requests, |orders, cx| orders.giver_refuses(cx, number, why)),
-            Said::Tables { number, moved } => step(requests, |orders, cx| orders.tables_came(cx, number, moved)),
-            Said::Installed(number) => step(requests, |orders, cx| orders.installed(cx, number)),
-            Said::Passed(number) => step(requests, |orders, cx| orders.passed(cx, number)),
-            Said::Safe(number) => files::giver_is_safe(requests, number),
-            Said::Load(load) => load_came(requests, load),
+            Said::Refused { number, why } => step(host, |orders, cx| orders.giver_refuses(cx, number, why)),
+            Said::Tables { number, moved } => step(host, |orders, cx| orders.tables_came(cx, number, moved)),
+            Said::Installed(number) => step(host, |orders, cx| orders.installed(cx, number)),
+            Said::Passed(number) => step(host, |orders, cx| orders.passed(cx, number)),
+            Said::Safe(number) => files::giver_is_safe(host, number),
+            Said::Load(load) => load_came(host, load),
             Said::AskLoad => {
-                let load = CoreLoad::of(&requests.core, requests.core.nanos.now_ns(), thread_cpu_ns());
-                tell_first(requests, Said::Load(load));
+                let load = CoreLoad::of(host.core(), host.core().nanos.now_ns(), thread_cpu_ns());
+                tell_first(host, Said::Load(load));
             }
             Said::Prepare { number, slots } => {
-                state(requests).part.preparing = Some((number, slots));
-                go_on_preparing(requests);
+                state_mut(host).part.preparing = Some((number, slots));
+                go_on_preparing(host);
             }
             Said::Hold(relocation) => {
-                assert!(requests.core.relocation.replace(relocation).is_none(), "one relocation at a time");
-                state(requests).part.hold();
-                mark_if_possible(requests);
+                assert!(host.core_mut().relocation.replace(relocation).is_none(), "one relocation at a time");
+                state_mut(host).part.hold();
+                mark_if_possible(host);
             }
             Said::CallOff(number) => {
-                if is_current(requests, number) && state(requests).part.forgo_giving() {
-                    tell_first(requests, Said::Refused { number, why: "a core does not come to it" });
+                if is_current(host, number) && state_mut(host).part.forgo_giving() {
+                    tell_first(host, Said::Refused { number, why: "a core does not come to it" });
                 }
             }
             Said::Install { number, moved } => {
-                assert!(is_current(requests, number), "slots come while requests for them are held back");
-                state(requests).part.arrived(moved);
-                give_or_take(requests);
+                assert!(is_current(host, number), "slots come while requests for them are held back");
+                state_mut(host).part.arrived(moved);
+                give_or_take(host);
             }
-            Said::Release { number, has_moved } => release(requests, number, has_moved),
+            Said::Release { number, has_moved } => release(host, number, has_moved),
             Said::Mark(number) => {
-                state(requests).part.marked(number);
-                give_or_take(requests);
+                state_mut(host).part.marked(number);
+                give_or_take(host);
             }
-            Said::Behind(number) => tell_first(requests, Said::Passed(number)),
+            Said::Behind(number) => tell_first(host, Said::Passed(number)),
         }
     }
 
     /// Asks all cores how busy they are, if it is time.
-    fn tick(requests: &mut CoreServer) {
-        let (now_ms, core) = (requests.now_ms(), &requests.core);
+    fn tick(host: &mut impl Host) {
+        let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let is_wanted = core.id == CoreId::FIRST
             && core.config.slots_rebalance
             && core.config.cluster_enabled
             && !core.replication.role.is_replica();
-        if requests.features.relocation.rebalancing.tick(is_wanted, now_ms, core.facts.cores_count) {
-            Self::tell_all(requests, || Said::AskLoad);
+        if own.rebalancing.tick(is_wanted, now_ms, core.facts.cores_count) {
+            Self::send_to_all(host, || Said::AskLoad);
         }
     }
 
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        Self::naps(requests)
-            && go_on_preparing(requests)
-                | mark_if_possible(requests)
-                | (state(requests).orders.is_busy() && step(requests, Orders::attend))
+    fn attend(host: &mut impl Host) -> bool {
+        Self::naps(host)
+            && go_on_preparing(host)
+                | mark_if_possible(host)
+                | (state_mut(host).orders.is_busy() && step(host, Orders::attend))
     }
 
     #[inline]
-    fn naps(requests: &CoreServer) -> bool {
-        let own = &requests.features.relocation;
-        requests.is_relocating() || own.part.preparing.is_some() || own.orders.is_busy()
+    fn naps(host: &impl Host) -> bool {
+        let own = state(host);
+        host.is_relocating() || own.part.preparing.is_some() || own.orders.is_busy()
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut RelocationDriver {
-    &mut requests.features.relocation
+#[inline]
+fn state(host: &impl Host) -> &RelocationDriver {
+    host.state()
 }
 
-fn tell_first(requests: &mut CoreServer, message: Said) {
-    RelocationDriver::tell(requests, CoreId::FIRST, message);
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut RelocationDriver {
+    host.split().1
+}
+
+fn tell_first(host: &mut impl Host, message: Said) {
+    RelocationDriver::send(host, CoreId::FIRST, message);
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
-/// DEBUG SLOT-CORE. No later request of the client runs before the slots are on their core.
+/// Handles DEBUG SLOT-CORE. The client gets its reply when the slots are on their core.
 #[cold]
-pub fn ask(requests: &mut CoreServer, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
-    let is_order = |effect: &Effect| matches!(effect, Effect::Relocate { .. });
-    if let Some((client, Effect::Relocate { slots, to })) = requests.run_for_effect(connection, call, wanted, is_order)
-    {
-        tell_first(requests, Said::Ask { slots, to, client });
-    }
+pub fn request(host: &mut impl Host, slots: Box<SlotSet>, to: CoreId, client: ReplyTarget) {
+    tell_first(host, Said::Ask { slots, to, client });
 }
 
 /// The node has lost these slots. Those that are on their way to this core are dropped when they have come.
-pub fn drop_on_arrival(requests: &mut CoreServer, slots: &SlotSet) {
-    if let Some(relocation) = requests.core.relocation.as_ref().filter(|relocation| relocation.to == requests.core.id) {
-        requests.features.relocation.part.lose(relocation, slots);
+pub fn drop_on_arrival(host: &mut impl Host, slots: &SlotSet) {
+    let (core, own) = host.split::<RelocationDriver>();
+    if let Some(relocation) = core.relocation.as_ref().filter(|relocation| relocation.to == core.id) {
+        own.part.lose(relocation, slots);
     }
 }
 
 /// All cores are told that a client of this core has gone, or that its peer sends nothing more. A taker must hear it again
 /// when it has the slots.
-pub fn tell_again_that_it_left(requests: &mut CoreServer, client: ClientRef) {
-    if requests.is_relocating() {
-        state(requests).part.client_left(client);
+pub fn tell_again_that_it_left(host: &mut impl Host, client: ClientRef) {
+    if host.is_relocating() {
+        state_mut(host).part.client_left(client);
     }
 }
 
-/// This core's append-only file is safe up to a position of the journal.
+/// Tells core 0 of the relocations whose records are safe, now that this core's file is up to this journal position.
 #[inline]
-pub fn journal_is_safe(requests: &mut CoreServer, position: u64) {
-    while let Some(number) = state(requests).part.next_safe(position) {
-        tell_first(requests, Said::Safe(number));
+pub fn on_fsynced(host: &mut impl Host, position: u64) {
+    while let Some(number) = state_mut(host).part.next_safe(position) {
+        tell_first(host, Said::Safe(number));
     }
 }
 
-fn is_current(requests: &CoreServer, number: u64) -> bool {
-    requests.core.relocation.as_ref().is_some_and(|relocation| relocation.number == number)
+fn is_current(host: &impl Host, number: u64) -> bool {
+    host.core().relocation.as_ref().is_some_and(|relocation| relocation.number == number)
 }
 
-fn go_on_preparing(requests: &mut CoreServer) -> bool {
-    let preparing = &mut requests.features.relocation.part.preparing;
-    let ready = preparing.take_if(|(_, slots)| requests.core.keyspace.walk_first(slots));
-    ready.map(|(number, _)| tell_first(requests, Said::Ready(number))).is_some()
+fn go_on_preparing(host: &mut impl Host) -> bool {
+    let (core, own) = host.split::<RelocationDriver>();
+    let ready = own.part.preparing.take_if(|(_, slots)| core.keyspace.walk_first(slots));
+    ready.map(|(number, _)| tell_first(host, Said::Ready(number))).is_some()
 }
 
 /// Marks if nothing that is under way here will still send the giver or the taker something about the slots.
-fn mark_if_possible(requests: &mut CoreServer) -> bool {
-    let (core, own) = (&requests.core, &requests.features.relocation);
+fn mark_if_possible(host: &mut impl Host) -> bool {
+    let (core, own) = (host.core(), state(host));
     let Some(relocation) = core.relocation.as_deref().filter(|_| !own.part.has_marked()) else { return false };
     let Relocation { number, from, to, .. } = *relocation;
-    let must_wait = [from, to].contains(&core.id) && (core.is_busy() || requests.holds_shares())
+    let must_wait = [from, to].contains(&core.id) && (core.is_busy() || host.has_pending(Pending::ForAllSlots))
         || own.orders.awaits_other_marks()
-        || requests.execs.iter().any(|(_, exec)| exec.concerns(relocation, core.id));
+        || host.has_pending(Pending::Transaction(relocation));
     if must_wait {
         return false;
     }
-    state(requests).part.mark();
-    RelocationDriver::tell(requests, from, Said::Mark(number));
-    RelocationDriver::tell(requests, to, Said::Mark(number));
-    tell_first(requests, Said::Marked(number));
+    state_mut(host).part.mark();
+    RelocationDriver::send(host, from, Said::Mark(number));
+    RelocationDriver::send(host, to, Said::Mark(number));
+    tell_first(host, Said::Marked(number));
     true
 }
 
-fn give_or_take(requests: &mut CoreServer) {
-    let core = &requests.core;
+fn give_or_take(host: &mut impl Host) {
+    let (core, own) = host.split::<RelocationDriver>();
     let Some(relocation) = &core.relocation else { return };
-    let Some(turn) = requests.features.relocation.part.next_turn(relocation, core.id, core.facts.cores_count) else {
+    let Some(turn) = own.part.next_turn(relocation, core.id, core.facts.cores_count) else {
         return;
     };
     let relocation = relocation.clone();
     match turn {
-        Turn::Give => give(requests, &relocation),
-        Turn::Take { moved, lost } => take(requests, &relocation, *moved, &lost),
+        Turn::Give => give(host, &relocation),
+        Turn::Take { moved, lost } => take(host, &relocation, *moved, &lost),
     }
 }
 
-fn give(requests: &mut CoreServer, relocation: &Relocation) {
+fn give(host: &mut impl Host, relocation: &Relocation) {
     let number = relocation.number;
-    if let Some(why) = obstacle_of_giver(requests, &relocation.slots) {
-        return tell_first(requests, Said::Refused { number, why });
+    if let Some(why) = obstacle_of_giver(host, &relocation.slots) {
+        return tell_first(host, Said::Refused { number, why });
     }
-    requests.core.settle();
-    if requests.core.tracking.has_news() {
-        tracking::broadcast(&mut requests.core);
+    host.core_mut().settle();
+    if host.core().tracking.has_news() {
+        tracking::broadcast(host.core_mut());
     }
-    requests.carry_out_effects();
-    replication::log::feed(requests);
-    let moved = Box::new(relocation::take(&mut requests.core, &relocation.slots, relocation.to));
-    RelocationDriver::tell_others(requests, || Said::Behind(number));
-    tell_first(requests, Said::Tables { number, moved });
-    if !requests.core.journal.is_for(JournalReader::File) {
-        return tell_first(requests, Said::Safe(number));
+    host.carry_out_effects();
+    replication::log::feed(host);
+    let moved = Box::new(relocation::take(host.core_mut(), &relocation.slots, relocation.to));
+    RelocationDriver::send_to_others(host, || Said::Behind(number));
+    tell_first(host, Said::Tables { number, moved });
+    if !host.core().journal.is_for(JournalReader::File) {
+        return tell_first(host, Said::Safe(number));
     }
-    let position = requests.core.journal.position();
-    state(requests).part.await_safety(position, number);
-    recording::recorder(requests).sync_until(position);
+    let position = host.core().journal.position();
+    state_mut(host).part.await_safety(position, number);
+    recording::recorder(host).sync_until(position);
 }
 
-fn obstacle_of_giver(requests: &CoreServer, slots: &SlotSet) -> Option<&'static str> {
-    let core = &requests.core;
+fn obstacle_of_giver(host: &impl Host, slots: &SlotSet) -> Option<&'static str> {
+    let core = host.core();
     match () {
         () if !core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
         () if core.is_busy() => Some("a script runs"),
         () if core.pause.is_at_barrier => Some("a request runs on all cores"),
         () if relocation::has_locked_keys(core, slots) => Some("keys of it are on their way"),
-        () if requests.holds_requests_for(slots) => Some("requests wait for keys that are on their way"),
+        () if host.has_pending(Pending::ForSlots(slots)) => Some("requests wait for keys that are on their way"),
         () => None,
     }
 }
 
-fn take(requests: &mut CoreServer, relocation: &Relocation, moved: Moved, lost: &SlotSet) {
-    if requests.core.journal.is_for(JournalReader::File) {
-        recording::switch_file(requests, SwitchKind::HandOver(relocation.number));
+fn take(host: &mut impl Host, relocation: &Relocation, moved: Moved, lost: &SlotSet) {
+    if host.core().journal.is_for(JournalReader::File) {
+        recording::switch_file(host, SwitchKind::HandOver(relocation.number));
     }
-    relocation::put(&mut requests.core, &relocation.slots, moved);
+    relocation::put(host.core_mut(), &relocation.slots, moved);
     if !lost.is_empty() {
-        bus::drop_slots(requests, lost);
+        bus::drop_slots(host, lost);
     }
-    requests.carry_out_effects();
-    tell_first(requests, Said::Installed(relocation.number));
+    host.carry_out_effects();
+    tell_first(host, Said::Installed(relocation.number));
 }
 
-fn release(requests: &mut CoreServer, number: u64, has_moved: bool) {
-    let core = &mut requests.core;
+fn release(host: &mut impl Host, number: u64, has_moved: bool) {
+    let core = host.core_mut();
     let Some(relocation) = core.relocation.as_ref().filter(|relocation| relocation.number == number) else { return };
     let (taker, is_taker) = (relocation.to, relocation.to == core.id);
     if has_moved && is_taker {
         core.stats.slots_relocated += relocation.slots.count() as u64;
     }
     relocation::end(core, has_moved);
-    for client in state(requests).part.release(number) {
-        match (requests.core.own_client(client).is_some(), is_taker) {
-            (true, true) => requests.end_wait(client),
-            (true, false) => requests.mesh.send(taker, Message::PeerEnded(client)),
-            (false, true) => requests.core.client_left(client),
-            (false, false) => requests.mesh.send(taker, Message::ClientLeft(client)),
-        }
+    for client in state_mut(host).part.release(number) {
+        host.repeat_disconnect(client, taker);
     }
-    requests.pause_changed = true;
+    host.resume_paused_clients();
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 /// Orders these slots to a core. An order that cannot be carried out for a while is given up.
-pub fn want(requests: &mut CoreServer, slots: Box<SlotSet>, to: CoreId, client: Option<ReplyTarget>) {
-    assert!(requests.core.id == CoreId::FIRST, "core 0 has the orders");
-    let now_ms = requests.now_ms();
-    state(requests).orders.want(slots, to, client, now_ms);
+pub fn want(host: &mut impl Host, slots: Box<SlotSet>, to: CoreId, client: Option<ReplyTarget>) {
+    assert!(host.core().id == CoreId::FIRST, "core 0 has the orders");
+    let now_ms = host.now_ms();
+    state_mut(host).orders.want(slots, to, client, now_ms);
 }
 
-fn load_came(requests: &mut CoreServer, load: CoreLoad) {
-    let own = state(requests);
+fn load_came(host: &mut impl Host, load: CoreLoad) {
+    let own = state_mut(host);
     for (to, slots) in own.rebalancing.load_came(load, own.orders.is_busy()) {
         tracing::debug!("{} slots are to go to core {}, which has less to do", slots.count(), to.index());
-        want(requests, slots, to, None);
+        want(host, slots, to, None);
     }
 }
 
 /// Gives core 0's machine an event, and carries out its actions.
 fn step<T>(
-    requests: &mut CoreServer,
+    host: &mut impl Host,
     event: impl FnOnce(&mut Orders<ReplyTarget>, &mut Context<'_, ReplyTarget>) -> T,
 ) -> T {
-    let (of_node, core) = (obstacle_of_node(requests), &requests.core);
+    let (of_node, (core, own)) = (obstacle_of_node(host), host.split::<RelocationDriver>());
     let mut cx = Context {
         now_us: core.clock.monotonic_us(),
         cores_count: core.facts.cores_count,
@@ -292,22 +287,22 @@ fn step<T>(
         obstacle: &|slots| obstacle(core, slots, of_node),
         actions: Vec::new(),
     };
-    let outcome = event(&mut requests.features.relocation.orders, &mut cx);
+    let outcome = event(&mut own.orders, &mut cx);
     for action in cx.actions {
         match action {
-            Action::Tell(core, message) => RelocationDriver::tell(requests, core, message),
+            Action::Tell(core, message) => RelocationDriver::send(host, core, message),
             Action::Hold(relocation) => {
-                RelocationDriver::tell_all(requests, || Said::Hold(Box::new(relocation.clone())))
+                RelocationDriver::send_to_all(host, || Said::Hold(Box::new(relocation.clone())))
             }
             Action::Release { number, has_moved } => {
-                RelocationDriver::tell_all(requests, || Said::Release { number, has_moved });
-                migration::export::begin_walks_that_waited(requests);
+                RelocationDriver::send_to_all(host, || Said::Release { number, has_moved });
+                migration::export::begin_walks_that_waited(host);
             }
-            Action::BeginNext => step(requests, Orders::begin_next),
-            Action::Answer(client, Ok(())) => requests.answer(client, ok_reply()),
+            Action::BeginNext => step(host, Orders::begin_next),
+            Action::Answer(client, Ok(())) => host.answer(client, ok_reply()),
             Action::Answer(client, Err(why)) => {
                 let error = CommandError::formatted(format!("ERR The slot stays on its core: {why}"));
-                requests.answer(client, error_reply(&error));
+                host.answer(client, error_reply(&error));
             }
         }
     }
@@ -315,18 +310,18 @@ fn step<T>(
 }
 
 /// What delays every relocation now.
-fn obstacle_of_node(requests: &CoreServer) -> Option<&'static str> {
-    let core = &requests.core;
+fn obstacle_of_node(host: &impl Host) -> Option<&'static str> {
+    let core = host.core();
     let is_scheduled = core.node.as_ref().is_some_and(|node| node.persistence.append_only.is_scheduled());
-    let rewrites = core.awaits_base() || is_scheduled && snapshots::current(requests).is_none();
+    let rewrites = core.awaits_base() || is_scheduled && snapshots::current(host).is_none();
     match () {
-        () if shutdown::is_under_way(requests) => Some("the node is about to end"),
-        () if replication::primary::is_behind(requests) => Some("what has come from the primary is applied"),
-        () if core.disk.loading || !loading::is_idle(requests) => Some("data are loaded"),
-        () if snapshots::has_next(requests) || snapshots::is_cut_beginning(requests) => Some("a snapshot begins"),
+        () if shutdown::is_under_way(host) => Some("the node is about to end"),
+        () if replication::primary::is_behind(host) => Some("what has come from the primary is applied"),
+        () if core.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
+        () if snapshots::has_next(host) || snapshots::is_cut_beginning(host) => Some("a snapshot begins"),
         () if rewrites => Some("a rewrite of the append-only files begins"),
         // The records of that taker wait in its memory meanwhile.
-        () if files::does_taker_wait(requests) => Some("the file of the last one is made"),
+        () if files::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,
     }
 }

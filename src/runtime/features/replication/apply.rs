@@ -3,7 +3,7 @@
 //! A command that fails ends the stream: the core runs nothing more of it, and core 0 halts the link
 //! (`Following::halt`). Other cores may have applied later commands by then, but these are never acknowledged.
 
-use super::{ReplicationDriver, ReplicationMessage, state};
+use super::{ReplicationDriver, ReplicationMessage, state_mut};
 use crate::base::core_id::CoreId;
 use crate::config::{AppendFsync, PropagationErrorBehavior};
 use crate::engine::execute::{self, Call};
@@ -15,11 +15,11 @@ use crate::persistence::aof::recorder::KeyScope;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::RequestBatch;
-use crate::runtime::features::Tell;
 use crate::runtime::features::aof::recording;
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{Driver, Host};
 use crate::runtime::process;
 use crate::runtime::process::allocator::{counted, counted_list};
-use crate::runtime::server::CoreServer;
 
 /// The log says so often that the disk does not take what is applied.
 const WITHOUT_DISK_EVERY_S: i64 = 10;
@@ -96,112 +96,111 @@ pub(super) struct Applier {
 }
 
 /// Applies a batch, unless it must wait for a script.
-pub(super) fn batch_or_put_off(requests: &mut CoreServer, batch: ApplyBatch) {
-    match requests.core.is_busy() {
-        true => state(requests).applier.put_off.push(batch),
-        false => apply_batch(requests, &batch),
+pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
+    match host.core().is_busy() {
+        true => state_mut(host).applier.put_off.push(batch),
+        false => apply_batch(host, &batch),
     }
 }
 
 /// Applies the batches that have waited for a script, whether it has ended or not.
-pub fn do_put_off(requests: &mut CoreServer) {
-    for batch in std::mem::take(&mut state(requests).applier.put_off) {
-        apply_batch(requests, &batch);
+pub fn do_put_off(host: &mut impl Host) {
+    for batch in std::mem::take(&mut state_mut(host).applier.put_off) {
+        apply_batch(host, &batch);
     }
 }
 
-fn apply_batch(requests: &mut CoreServer, batch: &ApplyBatch) {
+fn apply_batch(host: &mut impl Host, batch: &ApplyBatch) {
     let mut scratch = ReplyBuffer::new();
     let mut is_open = false;
     for ((next, _), mark) in batch.calls.calls_from(0).zip(&batch.marks) {
-        if state(requests).applier.failed.is_some_and(|failed| failed.failures_count == batch.origin.failures_count) {
+        if state_mut(host).applier.failed.is_some_and(|failed| failed.failures_count == batch.origin.failures_count) {
             break;
         }
         if *mark == Mark::Within && !is_open {
             is_open = true;
-            requests.core.journal.begin_transaction();
+            host.core_mut().journal.begin_transaction();
         }
-        let outcome = call(requests, &next, &mut scratch);
+        let outcome = call(host, &next, &mut scratch);
         if *mark == Mark::Last || is_open && outcome.is_err() {
             is_open = false;
-            end_transaction(requests);
+            end_transaction(host);
         }
-        if !is_open && requests.core.blocked.has_ready() {
-            requests.serve_waiters();
+        if !is_open && host.core().blocked.has_ready() {
+            host.serve_blocked_clients();
         }
         if let Err(halt) = outcome {
-            state(requests).applier.failed = Some(batch.origin);
-            ReplicationDriver::tell(requests, CoreId::FIRST, ReplicationMessage::Failed { origin: batch.origin, halt });
+            state_mut(host).applier.failed = Some(batch.origin);
+            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Failed { origin: batch.origin, halt });
         }
     }
     let applied = ReplicationMessage::Applied { place: batch.place, bytes: batch.bytes };
-    ReplicationDriver::tell(requests, CoreId::FIRST, applied);
+    ReplicationDriver::send(host, CoreId::FIRST, applied);
 }
 
 /// Runs a command of the primary, or this core's share of one. It sees expired keys, because the primary removes them.
 ///
 /// # Errors
 /// The command has failed. Nothing more of its stream must run.
-pub(super) fn call(requests: &mut CoreServer, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Result<(), Box<Halt>> {
-    let scope = holds_reads_for_disk(requests).then(|| requests.scope_of_call(call));
-    requests.core.keyspace.expires_nothing = true;
+pub(super) fn call(host: &mut impl Host, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Result<(), Box<Halt>> {
+    let scope = holds_reads_for_disk(host).then(|| host.scope_of(call));
+    host.core_mut().keyspace.expires_nothing = true;
     let failed = match call.command.spec().run {
         Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            let share = requests.run_part(call);
+            let share = host.run_share(call);
             let failed = share.part.err().map(|error| error.line().into_owned());
-            if requests.core.id == CoreId::FIRST {
-                requests.core.stats.called(call.command, share.duration_ns, failed.is_some(), false);
+            if host.core().id == CoreId::FIRST {
+                host.core_mut().stats.called(call.command, share.duration_ns, failed.is_some(), false);
             }
             failed
         }
         _ => {
             let mark = scratch.mark();
-            execute::run(&mut requests.core, call, scratch);
+            execute::run(host.core_mut(), call, scratch);
             let line = scratch.slices(1).next().and_then(|reply| reply.strip_prefix(b"-")).map(<[u8]>::to_vec);
             scratch.truncate_to(mark);
             line
         }
     };
-    requests.core.keyspace.expires_nothing = requests.core.disk.loading;
+    host.core_mut().keyspace.expires_nothing = host.core().disk.loading;
     if let Some(scope) = scope {
-        recording::end_request(requests, scope);
+        recording::end_request(host, scope);
     }
-    if !requests.core.monitors.is_empty() && requests.core.id == CoreId::FIRST {
-        monitor::feed(&mut requests.core, call);
+    if !host.core().monitors.is_empty() && host.core().id == CoreId::FIRST {
+        monitor::feed(host.core_mut(), call);
     }
-    failed
-        .map_or(Ok(()), |line| Err(note_failure(requests, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
+    failed.map_or(Ok(()), |line| Err(note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
 }
 
 /// Ends a transaction of the primary on this core.
-pub(super) fn end_transaction(requests: &mut CoreServer) {
-    let scope = holds_reads_for_disk(requests).then(|| requests.scope(KeyScope::Write(None)));
-    requests.core.journal.end_transaction();
+pub(super) fn end_transaction(host: &mut impl Host) {
+    let scope = holds_reads_for_disk(host).then(|| ReplyScope::new(host.core(), KeyScope::Write(None)));
+    host.core_mut().journal.end_transaction();
     if let Some(scope) = scope {
-        recording::end_request(requests, scope);
+        recording::end_request(host, scope);
     }
 }
 
 /// Whether reads must wait until the primary's changes are on this node's disk. Not if the replica is to go on while
 /// its disk fails: they would wait for ever.
 #[inline]
-fn holds_reads_for_disk(requests: &CoreServer) -> bool {
-    let config = &requests.core.config;
+fn holds_reads_for_disk(host: &impl Host) -> bool {
+    let config = &host.core().config;
     config.appendfsync == AppendFsync::Always && !config.replica_ignore_disk_write_errors
 }
 
 /// Logs and counts a command of the primary that this node cannot run. Ends the process if
 /// `propagation-error-behavior` says so.
 #[cold]
-pub(super) fn note_failure(requests: &mut CoreServer, command: &[u8], error: &[u8]) -> Box<Halt> {
-    requests.core.stats.unexpected_error_replies += 1;
+pub(super) fn note_failure(host: &mut impl Host, command: &[u8], error: &[u8]) -> Box<Halt> {
+    host.core_mut().stats.unexpected_error_replies += 1;
     let halt = Halt::new(command, error);
     let Halt { command, error } = &halt;
     tracing::warn!(
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command \
          '{command}'"
     );
-    let config = &requests.core.config;
+    let config = &host.core().config;
     if config.replica_read_only && config.propagation_error_behavior != PropagationErrorBehavior::Ignore {
         give_up(&format!(
             "This replica panicked sending an error to its master after processing the command '{command}'"
@@ -212,15 +211,15 @@ pub(super) fn note_failure(requests: &mut CoreServer, command: &[u8], error: &[u
 
 /// The primary sends this while the node's disk takes no writes: `replica-ignore-disk-write-errors`.
 #[cold]
-pub(super) fn without_disk(requests: &mut CoreServer, action: &Action) {
+pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
     let Action::Data(Destination::Core { command, .. } | Destination::EveryCore(command)) = action else { return };
     if !command.spec().flags.has(Flags::WRITE) {
         return;
     }
-    if !requests.core.config.replica_ignore_disk_write_errors {
+    if !host.core().config.replica_ignore_disk_write_errors {
         give_up("Replica was unable to write command to disk.");
     }
-    let (now_s, said_s) = (requests.core.clock.unix().seconds(), &mut state(requests).applier.without_disk_s);
+    let (now_s, said_s) = (host.core().clock.unix().seconds(), &mut state_mut(host).applier.without_disk_s);
     if now_s > *said_s + WITHOUT_DISK_EVERY_S {
         *said_s = now_s;
         tracing::warn!("Replica is applying a command it is unable to write to disk.");

@@ -4,20 +4,17 @@
 //! the receive is cancelled, and the output is sent. Connection and client go to core 0 as a message, with the input that
 //! has come behind the request.
 
-use super::{ReplicationDriver, ReplicationMessage, replicas, state};
-use crate::base::client_ref::ClientRef;
+use super::{ReplicationDriver, ReplicationMessage, replicas, state, state_mut};
 use crate::base::core_id::CoreId;
-use crate::engine::client::{Client, CloseReason};
+use crate::engine::client::CloseReason;
 use crate::replication::replicas::SyncRequest;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::Tell;
-use crate::runtime::net::connection::{Connection, ConnectionParts};
-use crate::runtime::server::CoreServer;
+use crate::runtime::features::host::DetachedClient;
+use crate::runtime::features::{Driver, Host};
 
 /// A client that moves to core 0.
 pub struct Arrival {
-    client: Client,
-    connection: ConnectionParts,
+    client: DetachedClient,
     request: SyncRequest,
 }
 
@@ -36,81 +33,58 @@ impl Arrivals {
     }
 }
 
-/// A client of this core asks to be a replica. Its input is being run.
+/// Handles PSYNC or SYNC of a client of this core. Its later requests wait for the reply to `target`.
 #[cold]
-pub fn asks(requests: &mut CoreServer, client: ClientRef, request: SyncRequest, connection: &mut Connection) {
-    let sequence = hold(connection);
-    state(requests).arrivals.asking.push((ReplyTarget { client, sequence }, request));
+pub fn asks(host: &mut impl Host, target: ReplyTarget, request: SyncRequest) {
+    state_mut(host).arrivals.asking.push((target, request));
 }
 
 /// Whether the client is leaving this core, which must not receive from it any more.
-pub fn is_departing(requests: &CoreServer, index: u32) -> bool {
-    requests.features.replication.arrivals.departing.iter().any(|(target, _)| target.client.index == index)
+pub fn is_departing(host: &impl Host, index: u32) -> bool {
+    state(host).arrivals.departing.iter().any(|(target, _)| target.client.index == index)
 }
 
 /// Answers the clients that ask on core 0, and sends the others there.
 #[inline]
-pub(super) fn settle(requests: &mut CoreServer) {
-    let own = &mut state(requests).arrivals;
+pub(super) fn settle(host: &mut impl Host) {
+    let own = &mut state_mut(host).arrivals;
     if own.asking.is_empty() && own.departing.is_empty() {
         return;
     }
     for (target, request) in std::mem::take(&mut own.asking) {
-        if requests.core.id == CoreId::FIRST {
-            replicas::asks(requests, target, &request);
+        if host.core().id == CoreId::FIRST {
+            replicas::asks(host, target, &request);
             continue;
         }
-        if requests.connection(target.client.index).is_some_and(|connection| connection.receiving) {
-            requests.held.push(target.client.index);
+        if host.connection(target.client.index).is_some_and(|connection| connection.receiving) {
+            host.pause_receiving(target.client.index);
         }
-        state(requests).arrivals.departing.push((target, request));
+        state_mut(host).arrivals.departing.push((target, request));
     }
-    for (target, request) in std::mem::take(&mut state(requests).arrivals.departing) {
-        depart(requests, target, request);
+    for (target, request) in std::mem::take(&mut state_mut(host).arrivals.departing) {
+        depart(host, target, request);
     }
 }
 
 /// Sends a client to core 0 if nothing of it is under way here.
-fn depart(requests: &mut CoreServer, target: ReplyTarget, request: SyncRequest) {
-    if requests.core.own_client(target.client).is_none_or(|client| client.closing.is_some()) {
+fn depart(host: &mut impl Host, target: ReplyTarget, request: SyncRequest) {
+    if host.core_mut().own_client(target.client).is_none_or(|client| client.closing.is_some()) {
         return;
     }
-    let index = target.client.index;
-    let is_idle =
-        |c: &mut Box<Connection>| !c.receiving && !c.is_sending && !c.has_output() && c.elsewhere_count() <= 1;
-    let Some(connection) = requests.connections[index as usize].take_if(is_idle) else {
-        return state(requests).arrivals.departing.push((target, request));
+    let Some(client) = host.detach(target.client) else {
+        return state_mut(host).arrivals.departing.push((target, request));
     };
-    let client = requests.core.clients.remove(index as usize);
-    requests.account_gone(&client);
-    if client.has_footprint {
-        requests.client_left(target.client);
-    }
-    requests.census.move_to_first(requests.core.id);
-    let arrival = Box::new(Arrival { client, connection: connection.take_apart(), request });
-    ReplicationDriver::tell(requests, CoreId::FIRST, ReplicationMessage::Arrival(arrival));
+    let arrival = Box::new(Arrival { client, request });
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Arrival(arrival));
 }
 
 /// A client of another core comes to core 0.
-pub(super) fn arrive(requests: &mut CoreServer, Arrival { client, connection, request }: Arrival) {
-    let mut connection = connection.assemble();
-    let sequence = hold(&mut connection);
-    let client = requests.add_client(connection, |index, _| Client {
-        index,
-        has_footprint: false,
-        accounted_bytes: 0,
-        ..client
-    });
+pub(super) fn arrive(host: &mut impl Host, Arrival { client, request }: Arrival) {
+    let target = host.attach(client);
+    let client = target.client;
     // On its way it was among the clients of no core.
-    match requests.core.accounts.exists(requests.core.clients[client.index as usize].user) {
-        true => state(requests).arrivals.asking.push((ReplyTarget { client, sequence }, request)),
-        false => requests.close(client.index, CloseReason::Killed),
+    match host.core().accounts.exists(host.core().clients[client.index as usize].user) {
+        true => state_mut(host).arrivals.asking.push((target, request)),
+        false => host.close(client.index, CloseReason::Killed),
     }
-}
-
-/// Lets the client's later requests wait for the answer, and returns its sequence number.
-fn hold(connection: &mut Connection) -> u32 {
-    let sequence = connection.await_reply(true);
-    connection.hold_until(sequence);
-    sequence
 }

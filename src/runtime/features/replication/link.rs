@@ -23,7 +23,7 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
-use crate::runtime::features::snapshots::snapshot_file::Retired;
+use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
@@ -178,12 +178,12 @@ impl PrimaryAttempt {
             let _ = socket.shutdown(Shutdown::Both);
         }
         let _ = fs::remove_file(&self.temporary);
-        Retired::of(self.thread)
+        Retired::new(self.thread)
     }
 
     /// It has reported its last.
     pub fn retire(self) -> Retired {
-        Retired::of(self.thread)
+        Retired::new(self.thread)
     }
 }
 

@@ -4,7 +4,7 @@
 //! - `replicas`: PSYNC, the snapshots for replicas, and WAIT. `arrivals`: a replica's connection moves to core 0
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `holds`: writes that stop for a failover or the end of the node
-//! - `cluster`: what the cluster knows and decides about this node's role
+//! - `cluster`: what the cluster decides about this node's role
 
 pub mod apply;
 pub mod arrivals;
@@ -19,7 +19,7 @@ pub mod stream;
 use bytes::Bytes;
 
 use super::aof::recording;
-use super::{Feature, Tell, bus};
+use super::{Driver, Feature, Host, bus};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
@@ -33,7 +33,6 @@ use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
-use crate::runtime::server::CoreServer;
 
 /// What the cores tell each other about replication.
 pub enum ReplicationMessage {
@@ -94,137 +93,143 @@ impl Feature for ReplicationDriver {
         if let ReplicationMessage::Apply(batch) = message { batch.counted_bytes() } else { 0 }
     }
 
-    fn receive(requests: &mut CoreServer, from: CoreId, message: ReplicationMessage) {
+    fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::Feed(bytes) => log::fed(requests, from, &bytes),
-            ReplicationMessage::FlushPassed { term } => log::flush_passed(requests, from, term),
+            ReplicationMessage::Feed(bytes) => log::fed(host, from, &bytes),
+            ReplicationMessage::FlushPassed { term } => log::flush_passed(host, from, term),
             ReplicationMessage::MarkLog(mark) => {
-                log::feed(requests);
-                Self::tell(requests, CoreId::FIRST, ReplicationMessage::LogMarked(mark));
+                log::feed(host);
+                Self::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark));
             }
-            ReplicationMessage::LogMarked(mark) => step(requests, |machines, cx| machines.waits.marked(cx, mark)),
-            ReplicationMessage::Count(count) => count.tell(&mut requests.core),
-            ReplicationMessage::Arrival(arrival) => arrivals::arrive(requests, *arrival),
-            ReplicationMessage::Apply(batch) => apply::batch_or_put_off(requests, *batch),
-            ReplicationMessage::Applied { place, bytes } => stream::core_applied(requests, from, place, bytes),
-            ReplicationMessage::Failed { origin, halt } => stream::fail(requests, origin, *halt),
-            ReplicationMessage::Hold(message) => holds::receive(requests, message),
+            ReplicationMessage::LogMarked(mark) => step(host, |machines, cx| machines.waits.marked(cx, mark)),
+            ReplicationMessage::Count(count) => count.tell(host.core_mut()),
+            ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
+            ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, *batch),
+            ReplicationMessage::Applied { place, bytes } => stream::core_applied(host, from, place, bytes),
+            ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
+            ReplicationMessage::Hold(message) => holds::receive(host, message),
         }
     }
 
-    fn tick(requests: &mut CoreServer) {
-        if requests.core.id == CoreId::FIRST {
-            replicas::tick(requests);
-            primary::tick(requests);
+    fn tick(host: &mut impl Host) {
+        if host.core().id == CoreId::FIRST {
+            replicas::tick(host);
+            primary::tick(host);
         }
     }
 
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
+    fn attend(host: &mut impl Host) -> bool {
         // What the last turn has answered of moves has left by now.
-        holds::tell_if_moves_have_ended(requests);
-        requests.core.id == CoreId::FIRST && (replicas::attend(requests) | primary::attend(requests))
+        holds::tell_if_moves_have_ended(host);
+        host.core().id == CoreId::FIRST && (replicas::attend(host) | primary::attend(host))
     }
 
     #[inline]
-    fn settle(requests: &mut CoreServer) {
-        arrivals::settle(requests);
-        replicas::settle(requests);
+    fn settle(host: &mut impl Host) {
+        arrivals::settle(host);
+        replicas::settle(host);
     }
 
     #[inline]
-    fn end_turn(requests: &mut CoreServer) {
-        log::feed(requests);
-        log::feed_replicas(requests);
+    fn end_turn(host: &mut impl Host) {
+        log::feed(host);
+        log::feed_replicas(host);
     }
 
-    fn client_left(requests: &mut CoreServer, client: &Client) {
+    fn client_left(host: &mut impl Host, client: &Client) {
         if client.is_upstream {
-            primary::left(requests, client.id);
+            primary::left(host, client.id);
         }
         if client.is_replica {
-            step(requests, |machines, cx| machines.serving.left(cx, client.id));
+            step(host, |machines, cx| machines.serving.left(cx, client.id));
         }
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        let own = &requests.features.replication;
-        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(requests)
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
+        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host)
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut ReplicationDriver {
-    &mut requests.features.replication
+#[inline]
+fn state(host: &impl Host) -> &ReplicationDriver {
+    host.state()
 }
 
-/// The node has loaded its files at the start, and they say this about their history.
-pub fn take_history_up(requests: &mut CoreServer, facts: HistoryFacts) {
-    let now = requests.core.clock.unix();
-    requests.core.node().replication.take_history_up(facts, now);
-    publish_role(requests);
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut ReplicationDriver {
+    host.split().1
+}
+
+/// Takes over the replication history from the files that were loaded at the start.
+pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
+    let now = host.core().clock.unix();
+    host.core_mut().node().replication.take_history_up(facts, now);
+    publish_role(host);
 }
 
 /// Gives one of core 0's machines an event, and carries out its actions.
-fn step<T>(requests: &mut CoreServer, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
-    let has_files = requests.core.records_in_files();
-    let Core { node, config, clock, random, facts, .. } = &mut requests.core;
+fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
+    let has_files = host.core().records_in_files();
+    let (Core { node, config, clock, random, facts, .. }, own) = host.split::<ReplicationDriver>();
     let node = node.as_mut().expect("only core 0 has the machines");
     let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
     let (books, clock, cores_count) = (&mut node.replication, *clock, facts.cores_count);
     let mut cx = Context { books, config, clock, random, cores_count, has_files, holds_acks, actions: Vec::new() };
-    let outcome = event(&mut requests.features.replication.machines, &mut cx);
-    cx.actions.into_iter().for_each(|action| carry_out(requests, action));
+    let outcome = event(&mut own.machines, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
     outcome
 }
 
-fn carry_out(requests: &mut CoreServer, action: Action) {
+fn carry_out(host: &mut impl Host, action: Action) {
     match action {
-        Action::Send(client, bytes) => requests.push(client, &Bytes::from(bytes)),
+        Action::Send(client, bytes) => host.push(client, &Bytes::from(bytes)),
         Action::Answer { client, sequence, bytes } => {
             let mut reply = Box::new(ReplyBuffer::new());
             reply.extend(&bytes);
-            requests.answer(ReplyTarget { client, sequence }, reply);
+            host.answer(ReplyTarget { client, sequence }, reply);
         }
-        Action::Close(client, Closing::Obsolete) => requests.close(client.index, CloseReason::Killed),
-        Action::Close(client, Closing::Done) => requests.close(client.index, CloseReason::AfterReply),
-        Action::Close(client, Closing::Failed) => requests.close(client.index, CloseReason::Peer),
-        Action::Close(client, Closing::Silent) => requests.close(client.index, CloseReason::Timeout),
-        Action::PublishRole => publish_role(requests),
-        Action::AdoptReplica(client) => replicas::adopt(requests, client),
-        Action::ReplicasChanged => bus::beat(requests),
-        Action::TellOpenSlots => cluster::tell_open_slots(requests),
-        Action::TellCount { client, wait, count } => replicas::tell_count(requests, client, wait, count),
-        Action::Connect { known } => primary::connect(requests, known),
-        Action::CancelAttempt => primary::cancel_attempt(requests),
-        Action::DiscardData => primary::discard_data(requests),
-        Action::CutStreamOff => state(requests).dealer.cut_off(),
-        Action::AwaitDurable => recording::await_durable(requests, Waiter::Primary),
-        Action::TellCores(message) => ReplicationDriver::tell_all(requests, || ReplicationMessage::Hold(message)),
-        Action::MovesEnded(hold) => holds::stop_writes(requests, hold),
-        Action::WritesStopped(hold) => holds::writes_have_stopped(requests, hold),
-        Action::Release(hold) => holds::release(requests, hold),
+        Action::Close(client, Closing::Obsolete) => host.close(client.index, CloseReason::Killed),
+        Action::Close(client, Closing::Done) => host.close(client.index, CloseReason::AfterReply),
+        Action::Close(client, Closing::Failed) => host.close(client.index, CloseReason::Peer),
+        Action::Close(client, Closing::Silent) => host.close(client.index, CloseReason::Timeout),
+        Action::PublishRole => publish_role(host),
+        Action::AdoptReplica(client) => replicas::adopt(host, client),
+        Action::ReplicasChanged => bus::beat(host),
+        Action::TellOpenSlots => cluster::tell_open_slots(host),
+        Action::TellCount { client, wait, count } => replicas::tell_count(host, client, wait, count),
+        Action::Connect { known } => primary::connect(host, known),
+        Action::CancelAttempt => primary::cancel_attempt(host),
+        Action::DiscardData => primary::discard_data(host),
+        Action::CutStreamOff => state_mut(host).dealer.cut_off(),
+        Action::AwaitDurable => recording::await_durable(host, Waiter::Primary),
+        Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
+        Action::MovesEnded(hold) => holds::stop_writes(host, hold),
+        Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),
+        Action::Release(hold) => holds::release(host, hold),
         Action::HandOverTo(replica) => {
-            upstream::follow(&mut requests.core, &replica);
-            requests.core.node().replication.upstream.iter_mut().for_each(|upstream| upstream.takes_over = true);
-            requests.publish_effects();
+            upstream::follow(host.core_mut(), &replica);
+            host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.takes_over = true);
+            host.publish_effects();
         }
-        Action::Lead => lead(requests),
+        Action::Lead => lead(host),
     }
 }
 
 /// Makes this node a primary, with everything that it has received.
-fn lead(requests: &mut CoreServer) {
-    stream::apply_now(requests);
-    upstream::lead(&mut requests.core);
-    requests.publish_effects();
+fn lead(host: &mut impl Host) {
+    stream::apply_now(host);
+    upstream::lead(host.core_mut());
+    host.publish_effects();
 }
 
 /// Gives every core the view of replication, if it has changed.
-fn publish_role(requests: &mut CoreServer) {
-    let now = requests.core.clock.unix();
-    let view = requests.core.node().replication_view(now);
-    if view != requests.core.replication {
-        requests.publish(vec![Publication::Replication(view)], None);
+fn publish_role(host: &mut impl Host) {
+    let now = host.core().clock.unix();
+    let view = host.core_mut().node().replication_view(now);
+    if view != host.core().replication {
+        host.publish(vec![Publication::Replication(view)], None);
     }
 }

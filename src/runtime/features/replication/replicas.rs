@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{ReplicationDriver, ReplicationMessage, lead, log, state, step};
+use super::{ReplicationDriver, ReplicationMessage, lead, log, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
@@ -17,14 +17,15 @@ use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::{Delivery, LogMark, hand_over};
 use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::replies::error_reply;
 use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
 use crate::runtime::features::snapshots::sink::Sink;
 use crate::runtime::features::snapshots::snapshot_stream::{SnapshotStream, StreamSettings};
+use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
-use crate::runtime::features::{Tell, shutdown, snapshots};
+use crate::runtime::features::{Driver, Host, retired};
 use crate::runtime::net::connection::Connection;
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::finish::error_reply;
 
 /// So many replicas have what a client had written when its wait of this number began.
 pub struct Count {
@@ -61,170 +62,178 @@ impl Transfers {
 // ---- replicas come ---------------------------------------------------------------------------------------------------
 
 /// A client of core 0 asks to be a replica.
-pub(super) fn asks(requests: &mut CoreServer, target: ReplyTarget, request: &SyncRequest) {
-    let now = requests.core.clock.unix();
-    let Some(client) = requests.core.own_client(target.client) else { return };
+pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequest) {
+    let now = host.core().clock.unix();
+    let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
     let replica = Replica::waiting(facts, client.host(), target.client, now);
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
         tracing::info!("Failover request received for replid {}.", String::from_utf8_lossy(id_text));
-        if let Err(text) = hand_over::may_take_over(&requests.core.node().replication, *id) {
-            return requests.answer(target, error_reply(&CommandError::text_static(text)));
+        if let Err(text) = hand_over::may_take_over(&host.core_mut().node().replication, *id) {
+            return host.answer(target, error_reply(&CommandError::text_static(text)));
         }
-        lead(requests);
+        lead(host);
         tracing::warn!("MASTER MODE enabled (failover request)");
     }
-    step(requests, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request));
-    begin_snapshot_if_due(requests);
+    step(host, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request));
+    begin_snapshot_if_due(host);
 }
 
-pub(super) fn adopt(requests: &mut CoreServer, replica: ClientRef) {
-    if let Some(client) = requests.core.own_client(replica) {
+pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
+    if let Some(client) = host.core_mut().own_client(replica) {
         client.is_replica = true;
     }
-    let delays = requests.core.config.repl_disable_tcp_nodelay;
-    if let Some(connection) = requests.connection(replica.index) {
+    let delays = host.core().config.repl_disable_tcp_nodelay;
+    if let Some(connection) = host.connection_mut(replica.index) {
         connection.set_nodelay(!delays);
     }
 }
 
 /// A replica has acknowledged a place. With `has_snapshot`, it has waited for the log since its snapshot.
-pub fn acked(requests: &mut CoreServer, client: ClientRef, has_snapshot: bool) {
-    let is_stream_at_end = snapshots::is_stream_at_end(requests);
-    step(requests, |machines, cx| machines.serving.acked(cx, client.id, has_snapshot, is_stream_at_end));
-    shutdown::leave_if_replicas_follow(requests);
-    step(requests, |_, cx| hand_over::go_on(cx));
+pub fn acked(host: &mut impl Host, client: ClientRef, has_snapshot: bool) {
+    let is_stream_at_end = snapshots::is_stream_at_end(host);
+    step(host, |machines, cx| machines.serving.acked(cx, client.id, has_snapshot, is_stream_at_end));
+    emit(host, Event::ReplicaAcked);
+    step(host, |_, cx| hand_over::go_on(cx));
 }
 
 /// This node is about to have other data than its replicas.
-pub fn begin_history_anew(requests: &mut CoreServer) {
-    step(requests, |machines, cx| machines.serving.begin_history_anew(cx));
+pub fn begin_history_anew(host: &mut impl Host) {
+    step(host, |machines, cx| machines.serving.begin_history_anew(cx));
 }
 
-pub(super) fn tick(requests: &mut CoreServer) {
-    let bytes = state(requests).transfers.sent_bytes.swap(0, Ordering::Relaxed);
-    requests.core.stats.sent_bytes += bytes;
-    requests.core.stats.replication_sent_bytes += bytes;
-    if requests.core.disk.loading {
+pub(super) fn tick(host: &mut impl Host) {
+    let bytes = state_mut(host).transfers.sent_bytes.swap(0, Ordering::Relaxed);
+    host.core_mut().stats.sent_bytes += bytes;
+    host.core_mut().stats.replication_sent_bytes += bytes;
+    if host.core().disk.loading {
         return;
     }
-    log::feed(requests);
-    step(requests, |_, cx| hand_over::go_on(cx));
-    begin_snapshot_if_due(requests);
-    let Core { node: Some(node), clients, clock, config, .. } = &requests.core else { return };
+    log::feed(host);
+    step(host, |_, cx| hand_over::go_on(cx));
+    begin_snapshot_if_due(host);
+    let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
     let heard = |replica: &Replica| {
         let index = replica.client.index as usize;
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
         let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
         let is_late = waits && clock.unix().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
-        requests.connections.get(index)?.as_ref().filter(|connection| !(is_late && connection.is_stalled))?;
+        host.connection(replica.client.index).filter(|connection| !(is_late && connection.is_stalled))?;
         Some((replica.client, clients.get(index)?.last_interaction))
     };
     let heard: Vec<_> = node.replication.replicas.list.iter().filter_map(heard).collect();
     let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
-    step(requests, |machines, cx| machines.serving.tick(cx, heard));
+    step(host, |machines, cx| machines.serving.tick(cx, heard));
 }
 
 // ---- snapshots -------------------------------------------------------------------------------------------------------
 
-fn begin_snapshot_if_due(requests: &mut CoreServer) {
-    let Some(delivery) = step(requests, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
-    let persistence = &requests.core.node().persistence;
+fn begin_snapshot_if_due(host: &mut impl Host) {
+    let Some(delivery) = step(host, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
+    let persistence = &host.core_mut().node().persistence;
     let is_busy = persistence.saving.is_under_way()
         || persistence.is_rewriting()
-        || snapshots::current(requests).is_some()
-        || shutdown::is_under_way(requests)
-        || !requests.core.has_whole_data();
-    if is_busy || requests.is_publishing() || !are_quiet(requests, ReplicaState::WaitsForSnapshot) {
+        || snapshots::current(host).is_some()
+        || Condition::ShuttingDown.holds(host)
+        || !host.core().has_whole_data();
+    if is_busy || host.is_publishing() || !are_quiet(host, ReplicaState::WaitsForSnapshot) {
         return;
     }
-    step(requests, |machines, cx| machines.serving.begin_snapshot(cx, delivery));
+    step(host, |machines, cx| machines.serving.begin_snapshot(cx, delivery));
     let purpose = if delivery == Delivery::Stream { SaveFor::Replicas } else { SaveFor::ReplicasFile };
-    snapshots::register_and_ask(requests, purpose);
+    snapshots::register_and_ask(host, purpose);
+}
+
+/// Begins the snapshot that is streamed to the waiting replicas.
+pub fn begin_stream(host: &mut impl Host, due: DueSnapshot) {
+    snapshots::begin_stream(host, due, open_stream);
 }
 
 /// Returns the stream that a snapshot for the waiting replicas goes to.
 ///
 /// # Errors
 /// A line for the log.
-pub fn open_stream(requests: &mut CoreServer) -> Result<SnapshotStream, String> {
-    let (clients, mark) = step(requests, |machines, cx| machines.serving.begin_stream(cx));
+fn open_stream(host: &mut impl Host) -> Result<SnapshotStream, String> {
+    let (clients, mark) = step(host, |machines, cx| machines.serving.begin_stream(cx));
     if clients.is_empty() {
         return Err("no replica waits for a snapshot any more".to_owned());
     }
-    let (checksum, patience) = (requests.core.config.rdbchecksum, patience(requests));
+    let (checksum, patience) = (host.core().config.rdbchecksum, patience(host));
     let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec() };
-    SnapshotStream::begin(settings, sinks(requests, &clients), requests.mesh.bell_pull())
+    SnapshotStream::begin(settings, sinks(host, &clients), host.waker())
 }
 
-/// The cut of the snapshot is at `place`. Returns what a stream must begin with.
-pub fn cut(requests: &mut CoreServer, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
-    step(requests, |machines, cx| machines.serving.cut(cx, delivery, place))
+/// Tells the replicas of a snapshot at which replication offset its cut is.
+pub fn on_cut(host: &mut impl Host, delivery: Delivery, offset: u64) {
+    if let Some(preface) = step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
+        snapshots::send_preface(host, preface);
+    }
 }
 
-/// The snapshot has been streamed, or is in its file, or never will be.
-pub fn saved(requests: &mut CoreServer, delivery: Delivery, mut is_saved: bool) {
+/// Handles the end of a snapshot for replicas. A file is opened, to be sent to them.
+pub fn on_saved(host: &mut impl Host, delivery: Delivery, mut is_saved: bool) {
     if is_saved && delivery == Delivery::File {
-        let path = Path::new(&requests.core.config.dir).join(&requests.core.config.dbfilename);
+        let path = Path::new(&host.core().config.dir).join(&host.core().config.dbfilename);
         let warn = |error: &_| tracing::warn!("Can't open {} for the replicas: {error}", path.display());
         let file = File::open(&path).inspect_err(warn).ok();
         is_saved = file.is_some();
-        state(requests).transfers.ready = file;
+        state_mut(host).transfers.ready = file;
     }
-    step(requests, |machines, cx| machines.serving.saved(cx, delivery, is_saved));
+    step(host, |machines, cx| machines.serving.saved(cx, delivery, is_saved));
 }
 
 /// A replica does not take its snapshot.
-pub fn lost_during_snapshot(requests: &mut CoreServer, client_id: u64) {
-    step(requests, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
+pub fn lost_during_snapshot(host: &mut impl Host, client_id: u64) {
+    step(host, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
 }
 
 /// Sends off the file that is ready, and takes in what is reported of files on their way. Returns true if there was anything.
 #[inline]
-pub(super) fn attend(requests: &mut CoreServer) -> bool {
-    let own = &state(requests).transfers;
+pub(super) fn attend(host: &mut impl Host) -> bool {
+    let own = &state_mut(host).transfers;
     if own.ready.is_none() && own.files.is_empty() {
         return false;
     }
-    let mut worked = send_ready_file(requests);
-    for stream in std::mem::take(&mut state(requests).transfers.files) {
+    let mut worked = send_ready_file(host);
+    for stream in std::mem::take(&mut state_mut(host).transfers.files) {
         let mut has_ended = false;
         while let Some(report) = stream.report() {
             worked = true;
             match report {
-                Sent::Whole(client_id) => step(requests, |machines, cx| machines.serving.file_is_sent(cx, client_id)),
-                Sent::Gone(client_id) => lost_during_snapshot(requests, client_id),
+                Sent::Whole(client_id) => step(host, |machines, cx| machines.serving.file_is_sent(cx, client_id)),
+                Sent::Gone(client_id) => lost_during_snapshot(host, client_id),
                 Sent::End => has_ended = true,
             }
         }
         match has_ended {
-            true => requests.retired_threads.push(stream.retire()),
-            false => state(requests).transfers.files.push(stream),
+            true => retired::join_later(host, [stream.retire()]),
+            false => state_mut(host).transfers.files.push(stream),
         }
     }
     worked
 }
 
-fn send_ready_file(requests: &mut CoreServer) -> bool {
-    let are_quiet = are_quiet(requests, ReplicaState::WaitsForFile);
-    let Some(file) = state(requests).transfers.ready.take_if(|_| are_quiet) else { return false };
-    let clients = step(requests, |machines, cx| machines.serving.begin_file(cx));
-    match FileStream::begin(file, patience(requests), sinks(requests, &clients), requests.mesh.bell_pull()) {
-        Ok(stream) => state(requests).transfers.files.push(stream),
+fn send_ready_file(host: &mut impl Host) -> bool {
+    let are_quiet = are_quiet(host, ReplicaState::WaitsForFile);
+    let Some(file) = state_mut(host).transfers.ready.take_if(|_| are_quiet) else { return false };
+    let clients = step(host, |machines, cx| machines.serving.begin_file(cx));
+    match FileStream::begin(file, patience(host), sinks(host, &clients), host.waker()) {
+        Ok(stream) => state_mut(host).transfers.files.push(stream),
         Err(line) => {
             tracing::warn!("{line}");
-            clients.into_iter().for_each(|client| lost_during_snapshot(requests, client.id));
+            clients.into_iter().for_each(|client| lost_during_snapshot(host, client.id));
         }
     }
     true
 }
 
 /// Whether nothing is on its way to the replicas in this state. Only then may a thread write to their sockets.
-fn are_quiet(requests: &CoreServer, state: ReplicaState) -> bool {
-    requests.core.node.iter().flat_map(|node| node.replication.replicas.in_state(state)).all(|replica| {
-        let connection = requests.connections.get(replica.client.index as usize).and_then(Option::as_ref);
-        connection.is_some_and(|connection| is_quiet(connection))
-    })
+fn are_quiet(host: &impl Host, state: ReplicaState) -> bool {
+    host.core()
+        .node
+        .iter()
+        .flat_map(|node| node.replication.replicas.in_state(state))
+        .all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
 }
 
 /// The thread of an earlier snapshot may still have the TLS session.
@@ -233,66 +242,62 @@ fn is_quiet(connection: &Connection) -> bool {
 }
 
 /// Returns the sockets of these replicas for a thread.
-fn sinks(requests: &mut CoreServer, replicas: &[ClientRef]) -> Vec<Sink> {
+fn sinks(host: &mut impl Host, replicas: &[ClientRef]) -> Vec<Sink> {
     let mut sinks = Vec::new();
     for replica in replicas {
         // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
-        let connection = requests.connection(replica.index).filter(|connection| is_quiet(connection));
+        let connection = host.connection(replica.index).filter(|connection| is_quiet(connection));
         let socket = connection.ok_or("it has not read its earlier replies").and_then(|connection| {
             connection.clone_socket().map_err(|_| "there is no descriptor left to send it a snapshot")
         });
         match socket {
             Ok(socket) => {
-                let sent_bytes = state(requests).transfers.sent_bytes.clone();
-                sinks.push(Sink {
-                    client_id: replica.id,
-                    socket,
-                    sent_bytes,
-                    loan: encryption::lend(requests, *replica),
-                });
+                let sent_bytes = state_mut(host).transfers.sent_bytes.clone();
+                sinks.push(Sink { client_id: replica.id, socket, sent_bytes, loan: encryption::lend(host, *replica) });
             }
             Err(why) => {
-                let name = requests.core.node().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
+                let name =
+                    host.core_mut().node().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
                 let name = name.unwrap_or_default();
                 tracing::warn!("Disconnecting replica {name}: {why}");
-                requests.close(replica.index, CloseReason::Killed);
+                host.close(replica.index, CloseReason::Killed);
             }
         }
     }
     sinks
 }
 
-fn patience(requests: &CoreServer) -> Duration {
-    Duration::from_secs(u64::from(requests.core.config.repl_timeout))
+fn patience(host: &impl Host) -> Duration {
+    Duration::from_secs(u64::from(host.core().config.repl_timeout))
 }
 
 // ---- WAIT and WAITAOF ------------------------------------------------------------------------------------------------
 
 /// A client of this core waits for replicas.
-pub fn ask(requests: &mut CoreServer, question: ReplicaQuestion) {
-    let Some((wait, deadline_ms)) = requests.core.blocked.wait_of(question.client.id) else { return };
+pub fn ask(host: &mut impl Host, question: ReplicaQuestion) {
+    let Some((wait, deadline_ms)) = host.core().blocked.wait_of(question.client.id) else { return };
     let mark = LogMark { question, wait, deadline_ms };
     match question.of_nothing {
-        true => ReplicationDriver::tell(requests, CoreId::FIRST, ReplicationMessage::LogMarked(mark)),
-        false => ReplicationDriver::tell_all(requests, || ReplicationMessage::MarkLog(mark)),
+        true => ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark)),
+        false => ReplicationDriver::send_to_all(host, || ReplicationMessage::MarkLog(mark)),
     }
 }
 
-pub(super) fn tell_count(requests: &mut CoreServer, client: ClientRef, wait: u64, count: usize) {
+pub(super) fn tell_count(host: &mut impl Host, client: ClientRef, wait: u64, count: usize) {
     let count = Count { client_id: client.id, wait, count };
     match client.core {
-        CoreId::FIRST => state(requests).transfers.own_counts.push(count),
-        core => ReplicationDriver::tell(requests, core, ReplicationMessage::Count(count)),
+        CoreId::FIRST => state_mut(host).transfers.own_counts.push(count),
+        core => ReplicationDriver::send(host, core, ReplicationMessage::Count(count)),
     }
 }
 
 /// Tells the clients of core 0 what has come for them.
 #[inline]
-pub(super) fn settle(requests: &mut CoreServer) {
-    if state(requests).transfers.has_work() {
-        for count in std::mem::take(&mut state(requests).transfers.own_counts) {
-            count.tell(&mut requests.core);
+pub(super) fn settle(host: &mut impl Host) {
+    if state_mut(host).transfers.has_work() {
+        for count in std::mem::take(&mut state_mut(host).transfers.own_counts) {
+            count.tell(host.core_mut());
         }
-        requests.carry_out_effects();
+        host.carry_out_effects();
     }
 }

@@ -6,7 +6,7 @@
 //! Only a primary without slots can send a transaction over keys of several cores. Each core applies its part as one.
 
 use super::apply::{self, ApplyBatch, Mark, Origin};
-use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, step};
+use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Caller, CloseReason};
@@ -17,8 +17,8 @@ use crate::engine::table::table;
 use crate::engine::{flush, monitor};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer};
-use crate::runtime::features::{Tell, bus, shutdown};
-use crate::runtime::server::CoreServer;
+use crate::runtime::features::events::Condition;
+use crate::runtime::features::{Driver, Host, bus};
 
 /// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
 const UNIT_BYTES_MAX: u64 = 2 << 30;
@@ -50,13 +50,13 @@ impl Dealer {
     }
 }
 
-fn dealer(requests: &mut CoreServer) -> &mut Dealer {
-    &mut state(requests).dealer
+fn dealer(host: &mut impl Host) -> &mut Dealer {
+    &mut state_mut(host).dealer
 }
 
 /// A stream begins, or goes on.
-pub(super) fn begin(requests: &mut CoreServer) {
-    let (core, dealer) = (&mut requests.core, &mut requests.features.replication.dealer);
+pub(super) fn begin(host: &mut impl Host) {
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
@@ -65,37 +65,37 @@ pub(super) fn begin(requests: &mut CoreServer) {
 }
 
 /// Bytes have come over a connection to a primary.
-pub fn input(requests: &mut CoreServer, index: u32, chunk: &[u8]) {
-    let Some(client) = primary::following(requests).client().filter(|client| client.index == index) else { return };
-    if may_apply(requests) && dealer(requests).put_aside.is_empty() {
-        return deal(requests, client, chunk, true);
+pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
+    let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };
+    if may_apply(host) && dealer(host).put_aside.is_empty() {
+        return deal(host, client, chunk, true);
     }
     // Receiving goes on, because what has been received is there if the primary fails.
-    dealer(requests).put_aside.extend_from_slice(chunk);
-    let aside_bytes = dealer(requests).aside_bytes();
-    if requests.core.disk.loading || primary::following(requests).applying.is_full(aside_bytes) {
-        primary::pause(requests);
+    dealer(host).put_aside.extend_from_slice(chunk);
+    let aside_bytes = dealer(host).aside_bytes();
+    if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+        primary::pause(host);
     }
 }
 
 /// A core has applied a batch.
-pub(super) fn core_applied(requests: &mut CoreServer, core: CoreId, place: u64, bytes: u64) {
-    state(requests).machines.following.applying.applied(core, place, bytes);
-    primary::resume_if_caught_up(requests);
-    note_applied(requests);
+pub(super) fn core_applied(host: &mut impl Host, core: CoreId, place: u64, bytes: u64) {
+    state_mut(host).machines.following.applying.applied(core, place, bytes);
+    primary::resume_if_caught_up(host);
+    note_applied(host);
 }
 
 /// A command of this stream has failed on some core. Only the first failure of a stream counts.
 #[cold]
-pub(super) fn fail(requests: &mut CoreServer, origin: Origin, halt: Halt) {
-    let current = &mut dealer(requests).origin;
+pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
+    let current = &mut dealer(host).origin;
     if origin.failures_count != current.failures_count {
         return;
     }
     current.failures_count += 1;
-    step(requests, |machines, cx| machines.following.halt(cx, origin.term, halt));
-    if requests.core.node().replication.upstream.is_some() {
-        bus::step(requests, |machine, _| machine.note_diverged_data());
+    step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
+    if host.core_mut().node().replication.upstream.is_some() {
+        bus::step(host, |machine, _| machine.note_diverged_data());
     }
 }
 
@@ -103,71 +103,71 @@ pub(super) fn fail(requests: &mut CoreServer, origin: Origin, halt: Halt) {
 
 /// Applies what was put aside, if it need not wait any more. Returns true then.
 #[inline]
-pub(super) fn apply_if_due(requests: &mut CoreServer) -> bool {
-    let dealer = dealer(requests);
-    let is_due = !dealer.put_aside.is_empty() && !dealer.awaits_barrier && may_apply(requests);
+pub(super) fn apply_if_due(host: &mut impl Host) -> bool {
+    let dealer = dealer(host);
+    let is_due = !dealer.put_aside.is_empty() && !dealer.awaits_barrier && may_apply(host);
     if is_due {
-        deal_put_aside(requests, true);
+        deal_put_aside(host, true);
     }
     is_due
 }
 
 /// Applies what was put aside, also a flush. Either all cores stand at the barrier, or a slow script of this core has
 /// ended. The next script might begin before the barrier does, and the one after that too.
-pub fn apply_with_flush(requests: &mut CoreServer) {
-    if !dealer(requests).put_aside.is_empty() && may_apply(requests) {
-        deal_put_aside(requests, false);
-        primary::resume_if_caught_up(requests);
+pub fn apply_with_flush(host: &mut impl Host) {
+    if !dealer(host).put_aside.is_empty() && may_apply(host) {
+        deal_put_aside(host, false);
+        primary::resume_if_caught_up(host);
     }
 }
 
 /// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
 /// to lead or to end.
-pub fn apply_now(requests: &mut CoreServer) {
-    if !requests.core.disk.loading {
-        deal_put_aside(requests, false);
+pub fn apply_now(host: &mut impl Host) {
+    if !host.core().disk.loading {
+        deal_put_aside(host, false);
     }
 }
 
 /// Whether a flush of the primary waits only for the barrier. A slow script of another core is no obstacle: that core
 /// serves nobody until the script has ended, and flushes first then.
 #[inline]
-pub fn is_flush_due(requests: &CoreServer) -> bool {
-    requests.features.replication.dealer.awaits_barrier && may_apply(requests) && !requests.is_relocating()
+pub fn is_flush_due(host: &impl Host) -> bool {
+    state(host).dealer.awaits_barrier && may_apply(host) && !host.is_relocating()
 }
 
-fn may_apply(requests: &CoreServer) -> bool {
-    !requests.core.disk.loading && !requests.core.is_busy()
+fn may_apply(host: &impl Host) -> bool {
+    !host.core().disk.loading && !host.core().is_busy()
 }
 
-fn deal_put_aside(requests: &mut CoreServer, may_wait: bool) {
-    let (client, dealer) = (primary::following(requests).client(), dealer(requests));
+fn deal_put_aside(host: &mut impl Host, may_wait: bool) {
+    let (client, dealer) = (primary::following(host).client(), dealer(host));
     dealer.awaits_barrier = false;
     if let Some(client) = client.filter(|_| !dealer.put_aside.is_empty()) {
         let bytes = std::mem::take(&mut dealer.put_aside);
-        deal(requests, client, &bytes, may_wait);
+        deal(host, client, &bytes, may_wait);
     }
 }
 
 // ---- dealing ---------------------------------------------------------------------------------------------------------
 
 /// With `may_wait`, a flush and everything behind it are put aside until all cores stand at the barrier.
-fn deal(requests: &mut CoreServer, client: ClientRef, chunk: &[u8], may_wait: bool) {
-    let Some(routes) = dealer(requests).routes.take() else { return };
-    let flush_waits = may_wait && !shutdown::is_under_way(requests) && flush::needs_barrier(&requests.core);
-    let mut stream = std::mem::take(&mut dealer(requests).stream);
+fn deal(host: &mut impl Host, client: ClientRef, chunk: &[u8], may_wait: bool) {
+    let Some(routes) = dealer(host).routes.take() else { return };
+    let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
+    let mut stream = std::mem::take(&mut dealer(host).stream);
     let joined = stream.joined(chunk);
     let data = joined.as_deref().unwrap_or(chunk);
     let mut halt = None;
     let outcome = loop {
         match stream.read(data, &routes) {
             Ok(group) if flush_waits && stream.has_flush() => {
-                let dealer = dealer(requests);
+                let dealer = dealer(host);
                 (dealer.put_aside, dealer.awaits_barrier) = (stream.take_back(data, group), true);
                 break Ok(());
             }
             Ok(group) => {
-                halt = deal_group(requests, client, &stream, data, group).err();
+                halt = deal_group(host, client, &stream, data, group).err();
                 stream.pass();
                 if group.is_last || halt.is_some() {
                     break Ok(());
@@ -176,74 +176,74 @@ fn deal(requests: &mut CoreServer, client: ClientRef, chunk: &[u8], may_wait: bo
             Err(reason) => break Err(reason),
         }
     };
-    send_batches(requests);
+    send_batches(host);
     if let Err(reason) = outcome {
         tracing::warn!("Protocol error from the master ({reason}): the link is given up");
-        give_link_up(requests, client, CloseReason::Killed);
-    } else if !dealer(requests).awaits_barrier {
+        give_link_up(host, client, CloseReason::Killed);
+    } else if !dealer(host).awaits_barrier {
         stream.keep(joined.map_or(Data::Chunk(chunk), Data::Joined));
     }
-    let limit = requests.core.config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
+    let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
     if stream.pending_bytes() as u64 > limit {
         tracing::warn!("The master sends more than {limit} bytes without an end: the link is given up");
-        give_link_up(requests, client, CloseReason::QueryBufferLimit);
+        give_link_up(host, client, CloseReason::QueryBufferLimit);
     }
-    let dealer = dealer(requests);
+    let dealer = dealer(host);
     (dealer.stream, dealer.routes) = (stream, Some(routes));
     let origin = dealer.origin;
     if let Some(halt) = halt {
-        fail(requests, origin, *halt);
+        fail(host, origin, *halt);
     }
-    if primary::following(requests).applying.is_full(0) || primary::has_full_buffer(requests) {
-        primary::pause(requests);
+    if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
+        primary::pause(host);
     }
-    note_applied(requests);
-    requests.carry_out_effects();
+    note_applied(host);
+    host.carry_out_effects();
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
-fn give_link_up(requests: &mut CoreServer, client: ClientRef, reason: CloseReason) {
-    requests.core.node().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
-    requests.close(client.index, reason);
+fn give_link_up(host: &mut impl Host, client: ClientRef, reason: CloseReason) {
+    host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
+    host.close(client.index, reason);
 }
 
 /// Runs the commands of a group, or gathers them for their cores. Stops at the first one that fails here.
 fn deal_group(
-    requests: &mut CoreServer,
+    host: &mut impl Host,
     client: ClientRef,
     stream: &Stream,
     data: &[u8],
     group: Group,
 ) -> Result<(), Box<Halt>> {
     let Some(raw) = data.get(group.begin..group.end).filter(|raw| !raw.is_empty()) else { return Ok(()) };
-    let books = &mut requests.core.node().replication;
+    let books = &mut host.core_mut().node().replication;
     let begin = books.place_of_all();
     books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), raw);
     books.stream_db = stream.db();
     let runs_here = |item: &Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
     if let Some((first, _)) = stream.items(data).find(|(item, _)| runs_here(item)) {
         let here = stream.items(data).filter(|(item, _)| runs_here(item) && item.db == first.db);
-        requests.core.prefetch(usize::from(first.db), here.map(|(_, args)| args));
+        host.core_mut().prefetch(usize::from(first.db), here.map(|(_, args)| args));
     }
     let mut scratch = ReplyBuffer::new();
     let mut is_open = false;
     for (item, args) in stream.runnable_items(data) {
         if item.in_transaction && !is_open {
             is_open = true;
-            requests.core.journal.begin_transaction();
+            host.core_mut().journal.begin_transaction();
         }
         if item.action == Action::Acknowledge {
             // As in Redis, what is acknowledged ends where the question begins.
-            state(requests).machines.following.ack_is_wanted(begin + (item.start - group.begin) as u64);
+            state_mut(host).machines.following.ack_is_wanted(begin + (item.start - group.begin) as u64);
         }
-        let outcome = deal_item(requests, client, item, &args, raw.len() as u64, &mut scratch);
+        let outcome = deal_item(host, client, item, &args, raw.len() as u64, &mut scratch);
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
-            apply::end_transaction(requests);
-            dealer(requests).batches.iter_mut().for_each(ApplyBatch::end_transaction);
+            apply::end_transaction(host);
+            dealer(host).batches.iter_mut().for_each(ApplyBatch::end_transaction);
         }
-        if !is_open && requests.core.blocked.has_ready() {
-            requests.serve_waiters();
+        if !is_open && host.core().blocked.has_ready() {
+            host.serve_blocked_clients();
         }
         outcome?;
     }
@@ -251,17 +251,17 @@ fn deal_group(
 }
 
 fn deal_item(
-    requests: &mut CoreServer,
+    host: &mut impl Host,
     client: ClientRef,
     item: &Item,
     args: &Args<'_>,
     raw: u64,
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    if requests.core.disk.refusal.is_some() {
-        apply::without_disk(requests, &item.action);
+    if host.core().disk.refusal.is_some() {
+        apply::without_disk(host, &item.action);
     }
-    if let Some(client) = requests.core.own_client(client) {
+    if let Some(client) = host.core_mut().own_client(client) {
         client.db = item.db;
     }
     let (caller, mark) =
@@ -269,56 +269,56 @@ fn deal_item(
     let call = |command| Call { command, caller, slot: item.slot(), args: *args };
     match &item.action {
         Action::Data(Destination::Core { command, core, .. }) if *core != CoreId::FIRST => {
-            gather_for(requests, *core, &call(*command), mark, raw);
+            gather_for(host, *core, &call(*command), mark, raw);
         }
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
-            apply::call(requests, &call(*command), scratch)?;
+            apply::call(host, &call(*command), scratch)?;
         }
         Action::Data(Destination::EveryCore(command)) => {
-            apply::call(requests, &call(*command), scratch)?;
-            for core in (1..requests.core.facts.cores_count).map(CoreId::new) {
-                gather_for(requests, core, &call(*command), mark, raw);
+            apply::call(host, &call(*command), scratch)?;
+            for core in (1..host.core().facts.cores_count).map(CoreId::new) {
+                gather_for(host, core, &call(*command), mark, raw);
             }
         }
         Action::Data(Destination::Select(_)) => {
             // Monitors see it.
-            if let Some(command) = table().find_recorded(b"select", None).filter(|_| !requests.core.monitors.is_empty())
-            {
-                monitor::feed(&mut requests.core, &call(command));
+            if let Some(command) = table().find_recorded(b"select", None).filter(|_| !host.core().monitors.is_empty()) {
+                monitor::feed(host.core_mut(), &call(command));
             }
         }
-        Action::SlotState => cluster::follow_set_slot(requests, args),
-        Action::SlotChanges(changes) => cluster::apply_slot_changes(requests, changes),
+        Action::SlotState => cluster::follow_set_slot(host, args),
+        Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
         Action::Data(Destination::Nowhere) | Action::Acknowledge => {}
         Action::Wrong(reason) => {
             let error = format!("ERR {reason}");
-            return Err(apply::note_failure(requests, args.get(0).unwrap_or_default(), error.as_bytes()));
+            return Err(apply::note_failure(host, args.get(0).unwrap_or_default(), error.as_bytes()));
         }
     }
     Ok(())
 }
 
-fn gather_for(requests: &mut CoreServer, core: CoreId, call: &Call<'_>, mark: Mark, raw: u64) {
-    let has_room = dealer(requests).batches[core.index()].push(call, mark, raw);
+fn gather_for(host: &mut impl Host, core: CoreId, call: &Call<'_>, mark: Mark, raw: u64) {
+    let has_room = dealer(host).batches[core.index()].push(call, mark, raw);
     if !has_room && mark == Mark::Alone {
-        send_batches(requests);
+        send_batches(host);
     }
 }
 
 /// Sends the cores what was gathered for them.
-fn send_batches(requests: &mut CoreServer) {
-    let (origin, place) = (dealer(requests).origin, requests.core.node().replication.place_of_all());
-    for core in (1..requests.core.facts.cores_count).map(CoreId::new) {
-        if let Some(batch) = dealer(requests).batches[core.index()].take(origin, place) {
-            state(requests).machines.following.applying.sent(core, batch.bytes());
-            ReplicationDriver::tell(requests, core, ReplicationMessage::Apply(batch));
+fn send_batches(host: &mut impl Host) {
+    let (origin, place) = (dealer(host).origin, host.core_mut().node().replication.place_of_all());
+    for core in (1..host.core().facts.cores_count).map(CoreId::new) {
+        if let Some(batch) = dealer(host).batches[core.index()].take(origin, place) {
+            state_mut(host).machines.following.applying.sent(core, batch.bytes());
+            ReplicationDriver::send(host, core, ReplicationMessage::Apply(batch));
         }
     }
 }
 
 /// Brings the books up to date.
-fn note_applied(requests: &mut CoreServer) {
-    let books = &mut requests.core.node().replication;
-    let place = requests.features.replication.machines.following.applying.place(books.place_of_all());
+fn note_applied(host: &mut impl Host) {
+    let (core, own) = host.split::<ReplicationDriver>();
+    let books = &mut core.node().replication;
+    let place = own.machines.following.applying.place(books.place_of_all());
     books.upstream.iter_mut().for_each(|upstream| upstream.applied = place);
 }

@@ -14,18 +14,19 @@
 use std::convert::Infallible;
 
 use super::aof::files;
+use super::replies::error_reply;
 use super::snapshots::Waiting;
-use super::{Feature, loading, replication, snapshots};
+use super::{Feature, Host, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::replication::state::{Hold, HoldStage};
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, supervisor};
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::finish::error_reply;
-use crate::runtime::server::message::Message;
 
 /// Core 0's state.
 #[derive(Default)]
@@ -61,72 +62,78 @@ impl Feature for ShutdownDriver {
     type Message = Infallible;
 
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
-        if state(requests).ending.is_some() {
-            stop_if_files_are_done(requests);
+    fn attend(host: &mut impl Host) -> bool {
+        if state_mut(host).ending.is_some() {
+            stop_if_files_are_done(host);
         }
-        if state(requests).leaving.is_some() {
-            leave_if_replicas_follow(requests);
+        if state_mut(host).leaving.is_some() {
+            leave_if_replicas_follow(host);
         }
         false
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut ShutdownDriver {
-    &mut requests.features.shutdown
+#[inline]
+fn state(host: &impl Host) -> &ShutdownDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut ShutdownDriver {
+    host.split().1
 }
 
 /// Whether the node is about to end, and no longer waits for replicas.
 #[inline]
-pub fn is_under_way(requests: &CoreServer) -> bool {
-    requests.features.shutdown.ending.is_some()
+pub fn is_under_way(host: &impl Host) -> bool {
+    state(host).ending.is_some()
 }
 
 /// Whether the node is about to end, or waits for replicas to do so.
-pub fn is_asked(requests: &CoreServer) -> bool {
-    is_under_way(requests) || requests.features.shutdown.leaving.is_some()
+pub fn is_asked(host: &impl Host) -> bool {
+    is_under_way(host) || state(host).leaving.is_some()
 }
 
 // ---- signals ---------------------------------------------------------------------------------------------------------
 
 /// SIGINT or SIGTERM has come.
-pub fn signalled(requests: &mut CoreServer, is_interrupt: bool) {
-    if loading::is_under_way(requests) {
+pub fn signalled(host: &mut impl Host, is_interrupt: bool) {
+    if loading::is_under_way(host) {
         // While data are loaded, there are no changes that must be saved.
         tracing::warn!("Received shutdown signal during loading, exiting now.");
         process::exit(0);
     }
     let is_second =
-        state(requests).signalled.is_some() || requests.core.node().persistence.saving.is_ending_by_signal();
+        state_mut(host).signalled.is_some() || host.core_mut().node().persistence.saving.is_ending_by_signal();
     if is_interrupt && is_second {
         tracing::warn!("You insist... exiting now.");
-        snapshots::remove_unfinished_file(requests);
+        snapshots::remove_unfinished_file(host);
         process::exit(1);
     }
-    let config = &requests.core.config;
+    let config = &host.core().config;
     let (name, options) = match is_interrupt {
         true => ("SIGINT", config.shutdown_on_sigint),
         false => ("SIGTERM", config.shutdown_on_sigterm),
     };
     tracing::warn!("Received {name} scheduling shutdown...");
-    end_by_signal(requests, name, shutdown::by_signal(options));
+    end_by_signal(host, name, shutdown::by_signal(options));
 }
 
-/// A job on the folder of append-only files has ended.
-pub fn folder_job_ended(requests: &mut CoreServer) {
-    if let Some((name, options)) = state(requests).signalled.take() {
-        end_by_signal(requests, name, options);
+/// Handles a signal that has waited for a job on the folder of append-only files.
+pub fn on_folder_job_ended(host: &mut impl Host) {
+    if let Some((name, options)) = state_mut(host).signalled.take() {
+        end_by_signal(host, name, options);
     }
 }
 
 /// The node does not end before it has its first append-only files. A signal that comes while their base is being named
 /// waits for that, because the operator may have seen the manifest already.
-fn end_by_signal(requests: &mut CoreServer, name: &'static str, options: ShutdownOptions) {
-    if files::is_naming_base(requests) && !options.force && requests.core.awaits_base() {
-        state(requests).signalled = Some((name, options));
-    } else if shutdown::may_end(&mut requests.core, options) {
-        begin(requests, options, None);
-        requests.core.node().persistence.saving.signalled();
+fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOptions) {
+    if files::is_naming_base(host) && !options.force && host.core().awaits_base() {
+        state_mut(host).signalled = Some((name, options));
+    } else if shutdown::may_end(host.core_mut(), options) {
+        begin(host, options, None);
+        host.core_mut().node().persistence.saving.signalled();
     } else {
         tracing::warn!(
             "{name} received but errors trying to shut down the server, check the logs for more information"
@@ -137,66 +144,90 @@ fn end_by_signal(requests: &mut CoreServer, name: &'static str, options: Shutdow
 
 // ---- beginning and calling off ---------------------------------------------------------------------------------------
 
+/// Keeps the reply to a command that has asked for a snapshot or for the end of the node. Returns it if it need not wait.
+pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
+    let effects = &mut host.core_mut().effects;
+    let holds = |effect: &Effect| matches!(effect, Effect::Save(SaveFor::Foreground) | Effect::Shutdown(_));
+    let Some(at) = effects.iter().position(holds) else { return Some((target, reply)) };
+    let held = effects.remove(at);
+    // BGSAVE came before in the same batch, and is registered already.
+    if let Some(earlier) = effects.iter().position(|effect| matches!(effect, Effect::Save(_))) {
+        let earlier = effects.remove(earlier);
+        host.carry_out(earlier);
+    }
+    match held {
+        // It is declined. The caller sends the error, because the client's connection may be in use.
+        Effect::Save(purpose) if is_under_way(host) => {
+            snapshots::ask(host, purpose, None);
+            return Some((target, snapshots::not_saved()));
+        }
+        Effect::Save(purpose) => snapshots::ask(host, purpose, Some((target, reply))),
+        Effect::Shutdown(options) => begin(host, options, Some((target, reply))),
+        _ => unreachable!("it holds no reply"),
+    }
+    None
+}
+
 /// Ends the node, once its replicas and its files have the data.
-pub fn begin(requests: &mut CoreServer, options: ShutdownOptions, waiting: Option<Waiting>) {
-    if let Some(ending) = &mut state(requests).ending {
+pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    if let Some(ending) = &mut state_mut(host).ending {
         return ending.waiting.extend(waiting);
     }
     // Replies and files wait for these, and a script may have no end.
-    replication::stream::apply_now(requests);
-    requests.do_put_off();
-    requests.send_to_others(|| Message::DoPutOff);
-    let may_wait = requests.core.config.shutdown_timeout > 0 && requests.core.node().replication.upstream.is_none();
-    match &mut state(requests).leaving {
+    replication::stream::apply_now(host);
+    host.run_deferred();
+    host.run_deferred_on_other_cores();
+    let may_wait = host.core().config.shutdown_timeout > 0 && host.core_mut().node().replication.upstream.is_none();
+    match &mut state_mut(host).leaving {
         Some(leaving) if !options.now && !leaving.is_over => leaving.waiting.extend(waiting),
-        None if !options.now && may_wait => begin_leaving(requests, options, waiting),
-        _ => begin_ending(requests, options, waiting),
+        None if !options.now && may_wait => begin_leaving(host, options, waiting),
+        _ => begin_ending(host, options, waiting),
     }
 }
 
 /// SHUTDOWN ABORT, or the data could not be saved: the node goes on.
-pub fn call_off(requests: &mut CoreServer) {
-    if let Some(leaving) = state(requests).leaving.take() {
-        let node = requests.core.node();
+pub fn call_off(host: &mut impl Host) {
+    if let Some(leaving) = state_mut(host).leaving.take() {
+        let node = host.core_mut().node();
         node.persistence.saving.set_shutting_down(false);
         node.replication.leaves_by = None;
-        replication::holds::release(requests, Hold::Leaving);
-        answer_with_error(requests, leaving.waiting);
+        replication::holds::release(host, Hold::Leaving);
+        answer_with_error(host, leaving.waiting);
     }
-    let Some(ending) = state(requests).ending.take() else { return };
-    requests.core.node().persistence.saving.set_shutting_down(false);
-    files::release_node(requests);
+    let Some(ending) = state_mut(host).ending.take() else { return };
+    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    files::release_node(host);
     let is_last = |purpose| matches!(purpose, SaveFor::Shutdown(_));
-    if snapshots::current(requests).is_some_and(is_last) {
-        snapshots::give_up(requests, Outcome::GivenUp);
+    if snapshots::current(host).is_some_and(is_last) {
+        snapshots::give_up(host, Outcome::GivenUp);
     }
-    snapshots::take_back(requests, is_last);
+    snapshots::take_back(host, is_last);
     if ending.waiting.is_empty() {
         tracing::warn!(
             "SIGTERM received but errors trying to shut down the server, check the logs for more information"
         );
     }
-    answer_with_error(requests, ending.waiting);
+    answer_with_error(host, ending.waiting);
     if ending.saves {
-        snapshots::release_output(requests);
+        snapshots::release_output(host);
     }
 }
 
-fn answer_with_error(requests: &mut CoreServer, waiting: Vec<Waiting>) {
+fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
     for (client, _) in waiting {
-        requests.answer(client, error_reply(&CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.")));
+        host.answer(client, error_reply(&CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.")));
     }
 }
 
 // ---- the wait for replicas -------------------------------------------------------------------------------------------
 
-fn begin_leaving(requests: &mut CoreServer, options: ShutdownOptions, waiting: Option<Waiting>) {
-    let (now_ms, timeout_ms) = (requests.now_ms(), u64::from(requests.core.config.shutdown_timeout) * 1000);
-    let leaves_by = requests.core.clock.unix().plus(timeout_ms.cast_signed());
-    let node = requests.core.node();
+fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    let (now_ms, timeout_ms) = (host.now_ms(), u64::from(host.core().config.shutdown_timeout) * 1000);
+    let leaves_by = host.core().clock.unix().plus(timeout_ms.cast_signed());
+    let node = host.core_mut().node();
     node.replication.leaves_by = Some(leaves_by);
     node.persistence.saving.set_shutting_down(true);
-    state(requests).leaving = Some(Leaving {
+    state_mut(host).leaving = Some(Leaving {
         options,
         waiting: waiting.into_iter().collect(),
         deadline_ms: now_ms + timeout_ms,
@@ -204,43 +235,33 @@ fn begin_leaving(requests: &mut CoreServer, options: ShutdownOptions, waiting: O
         place: None,
         is_over: false,
     });
-    replication::holds::begin(requests, Hold::Leaving);
+    replication::holds::begin(host, Hold::Leaving);
 }
 
-/// No keys move any more. Returns true if writes must wait now. A node without replicas ends at once instead.
-pub fn moves_have_ended(requests: &mut CoreServer) -> bool {
-    // What other cores have acknowledged may still be on its way to the log, so a replica's offset says nothing yet.
-    let has_replicas = !requests.core.node().replication.replicas.list.is_empty();
-    if !has_replicas {
-        writes_have_stopped(requests);
-        leave_if_replicas_follow(requests);
-    }
-    has_replicas
-}
-
-/// All cores have stopped writing, and the log has what they have written.
-pub fn writes_have_stopped(requests: &mut CoreServer) {
-    let books = &mut requests.core.node().replication;
+/// Notes the offset that the replicas must reach, now that all cores have stopped writing.
+pub fn on_writes_stopped(host: &mut impl Host) {
+    let books = &mut host.core_mut().node().replication;
     let place = books.place_of_data();
     if books.replicas.behind(place).next().is_some() {
         tracing::info!("Waiting for replicas before shutting down.");
         books.replicas.must_be_asked = true;
     }
-    if let Some(leaving) = &mut state(requests).leaving {
+    if let Some(leaving) = &mut state_mut(host).leaving {
         leaving.place = Some(place);
     }
 }
 
 /// Goes on to the end if the replicas have everything, or have had their time.
-pub fn leave_if_replicas_follow(requests: &mut CoreServer) {
-    let now_ms = requests.now_ms();
-    let Some(leaving) = requests.features.shutdown.leaving.as_ref().filter(|leaving| !leaving.is_over) else { return };
+pub fn leave_if_replicas_follow(host: &mut impl Host) {
+    let now_ms = host.now_ms();
+    let (core, own) = host.split::<ShutdownDriver>();
+    let Some(leaving) = own.leaving.as_ref().filter(|leaving| !leaving.is_over) else { return };
     let (is_late, options) = (now_ms >= leaving.deadline_ms, leaving.options);
-    let books = &requests.core.node().replication;
+    let books = &core.node().replication;
     let count = books.replicas.list.len();
     let are_moves_late = is_late || count > 0 && now_ms >= leaving.moves_end_ms;
     if leaving.place.is_none() && are_moves_late && books.hold(Hold::Leaving) == Some(HoldStage::EndsMoves) {
-        return replication::holds::stop_writes(requests, Hold::Leaving);
+        return replication::holds::stop_writes(host, Hold::Leaving);
     }
     let place = leaving.place.unwrap_or_else(|| books.place_of_data());
     let lagging_count = books.replicas.behind(place).count();
@@ -255,96 +276,95 @@ pub fn leave_if_replicas_follow(requests: &mut CoreServer) {
         tracing::info!("{} of {count} replicas are in sync when shutting down.", count - lagging_count);
     }
     // Append-only files may have been switched on meanwhile.
-    if !shutdown::may_end(&mut requests.core, options) {
-        return call_off(requests);
+    if !shutdown::may_end(host.core_mut(), options) {
+        return call_off(host);
     }
-    let Some(leaving) = &mut state(requests).leaving else { return };
+    let Some(leaving) = &mut state_mut(host).leaving else { return };
     leaving.is_over = true;
     let mut waiting = std::mem::take(&mut leaving.waiting).into_iter();
-    begin(requests, options, waiting.next());
-    waiting.for_each(|waiting| begin(requests, options, Some(waiting)));
+    begin(host, options, waiting.next());
+    waiting.for_each(|waiting| begin(host, options, Some(waiting)));
 }
 
 // ---- the wait for files ----------------------------------------------------------------------------------------------
 
-fn begin_ending(requests: &mut CoreServer, options: ShutdownOptions, waiting: Option<Waiting>) {
-    if files::rewrite(requests).is_some() {
-        files::give_up_rewrite(requests);
+fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    if files::rewrite(host).is_some() {
+        files::give_up_rewrite(host);
         // In case the node goes on after all.
-        requests.core.node().persistence.append_only.schedule();
+        host.core_mut().node().persistence.append_only.schedule();
     }
     // A DEBUG RELOAD that has not begun to load leaves the data as they are.
-    loading::call_reload_off(requests);
+    loading::cancel_reload(host);
     // Half of what is being loaded would replace the file that has all of it.
-    let saves = requests.core.has_whole_data() && options.save.unwrap_or(!requests.core.config.save.is_empty());
-    snapshots::take_back(requests, |purpose| saves || purpose != SaveFor::Foreground);
-    requests.core.node().persistence.saving.set_shutting_down(true);
-    state(requests).ending =
+    let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().config.save.is_empty());
+    snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
+    host.core_mut().node().persistence.saving.set_shutting_down(true);
+    state_mut(host).ending =
         Some(Ending { options, saves, waiting: waiting.into_iter().collect(), awaits_files: false });
-    match saves && snapshots::current(requests).is_some() {
-        true => snapshots::give_up(requests, Outcome::GivenUp),
-        false => go_on(requests),
+    match saves && snapshots::current(host).is_some() {
+        true => snapshots::give_up(host, Outcome::GivenUp),
+        false => resume(host),
     }
 }
 
-/// Nothing is in the way of the last snapshot, if the node is to end.
-pub fn go_on(requests: &mut CoreServer) {
-    match requests.features.shutdown.ending {
+/// Goes on with a shutdown that has waited for another snapshot.
+pub fn resume(host: &mut impl Host) {
+    match state(host).ending {
         Some(Ending { options, saves: true, .. }) => {
             tracing::info!("Saving the final RDB snapshot before exiting.");
-            snapshots::register_and_ask(requests, SaveFor::Shutdown(options));
+            snapshots::register_and_ask(host, SaveFor::Shutdown(options));
         }
-        Some(_) if !snapshots::has(requests, SaveFor::Foreground) => await_files(requests),
+        Some(_) if !snapshots::has(host, SaveFor::Foreground) => await_files(host),
         _ => {}
     }
 }
 
-/// The last snapshot has ended.
-pub fn saved(requests: &mut CoreServer, outcome: Outcome) {
+/// Handles the end of the last snapshot.
+pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
     // The SHUTDOWN that has asked for it may have been called off.
-    let Some(Ending { options, .. }) = state(requests).ending else { return };
+    let Some(Ending { options, .. }) = state_mut(host).ending else { return };
     if outcome == Outcome::Failed {
         tracing::warn!("Error trying to save the DB, can't exit.");
     }
     match outcome {
         // That SHUTDOWN was called off, and this is another.
-        Outcome::GivenUp => go_on(requests),
+        Outcome::GivenUp => resume(host),
         Outcome::Failed if !options.force => {
             shutdown::log_failure();
             supervisor::cannot_stop();
-            call_off(requests);
+            call_off(host);
         }
-        Outcome::Saved | Outcome::Failed => await_files(requests),
+        Outcome::Saved | Outcome::Failed => await_files(host),
     }
 }
 
-fn await_files(requests: &mut CoreServer) {
-    let Some(ending) = &mut state(requests).ending else { return };
+fn await_files(host: &mut impl Host) {
+    let Some(ending) = &mut state_mut(host).ending else { return };
     ending.awaits_files = true;
-    files::end_with_node(requests);
-    stop_if_files_are_done(requests);
+    files::end_with_node(host);
+    stop_if_files_are_done(host);
 }
 
 /// Stops every core after its turn, if none waits for a file any more.
-fn stop_if_files_are_done(requests: &mut CoreServer) {
-    let Some(Ending { options, awaits_files: true, .. }) = state(requests).ending else { return };
-    if requests.stopped.is_some() || !files::lets_node_end(requests) {
+fn stop_if_files_are_done(host: &mut impl Host) {
+    let Some(Ending { options, awaits_files: true, .. }) = state_mut(host).ending else { return };
+    if host.is_stopping() || !files::lets_node_end(host) {
         return;
     }
     // Append-only files may have been switched on meanwhile.
-    if !options.force && requests.core.awaits_base() && !shutdown::may_end(&mut requests.core, options) {
+    if !options.force && host.core().awaits_base() && !shutdown::may_end(host.core_mut(), options) {
         supervisor::cannot_stop();
-        return call_off(requests);
+        return call_off(host);
     }
-    assert!(requests.core.id == CoreId::FIRST, "core 0 ends the node");
+    assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
     // It cannot be called off any more.
     supervisor::stopping();
-    requests.core.node().persistence.saving.set_shutting_down(false);
-    files::release_node(requests);
-    snapshots::remove_unfinished_file(requests);
-    if let Ok(cluster) = requests.core.node().cluster() {
+    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    files::release_node(host);
+    snapshots::remove_unfinished_file(host);
+    if let Ok(cluster) = host.core_mut().node().cluster() {
         cluster.end();
     }
-    requests.send_to_others(|| Message::Stop);
-    requests.stopped = Some(Some(options));
+    host.stop_node(options);
 }

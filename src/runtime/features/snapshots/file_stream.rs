@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::sink::Sink;
-use super::snapshot_file::Retired;
 use super::snapshot_stream::{LOOK_EVERY, spawn};
 use crate::engine::core::MemoryFigures;
+use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;
 
 /// Bytes of the file that are read at once, for one replica.

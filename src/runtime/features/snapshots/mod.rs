@@ -9,14 +9,15 @@ mod snapshot_output;
 pub mod snapshot_stream;
 pub mod snapshot_target;
 
-use super::aof::{files, recording};
-use super::{Feature, Tell, loading, replication, shutdown};
+use std::path::PathBuf;
+
+use super::events::{Condition, Event, emit};
+use super::replies::error_reply;
+use super::{Driver, Feature, Host, retired};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
-use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
-use crate::persistence::aof::orders::SwitchKind;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots};
 use crate::persistence::snapshots::saving::SaveFor;
@@ -24,16 +25,31 @@ use crate::replication::machine::Delivery;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
-use crate::runtime::server::CoreServer;
-use crate::runtime::server::finish::error_reply;
-use crate::runtime::server::message::Message;
 use snapshot::{CoreWalk, WINDOW_BYTES};
 use snapshot_file::{FileSettings, SnapshotFile, Written};
 use snapshot_header::Front;
+use snapshot_stream::SnapshotStream;
 use snapshot_target::SnapshotTarget;
 
 /// A reply that waits, and for whom.
 pub type Waiting = (ReplyTarget, Box<ReplyBuffer>);
+
+/// A snapshot whose turn it is. It must be given to [`begin_file`] or [`begin_stream`] at once.
+#[must_use]
+pub struct DueSnapshot {
+    purpose: SaveFor,
+    waiting: Option<Waiting>,
+}
+
+/// The file that the snapshot of a rewrite becomes, and what the cores do with their append-only files at its cut.
+pub struct Base {
+    pub folder: PathBuf,
+    pub name: String,
+    /// They begin to record.
+    pub begins_files: bool,
+    /// They switch to new files.
+    pub switches_files: bool,
+}
 
 type Machine = Snapshots<Waiting, Uncounted>;
 
@@ -50,23 +66,33 @@ pub struct SnapshotsDriver {
 impl Feature for SnapshotsDriver {
     type Message = SnapshotMessage<Uncounted>;
 
-    fn receive(requests: &mut CoreServer, from: CoreId, message: Self::Message) {
-        let walk = &mut requests.features.snapshots.walk;
+    fn receive(host: &mut impl Host, from: CoreId, message: Self::Message) {
+        let (core, SnapshotsDriver { walk, .. }) = host.split();
         match message {
             SnapshotMessage::Cut => {}
             SnapshotMessage::CutBegun { number, at_cut } => {
-                step(requests, |machine, cx| machine.cut_begun(cx, from, number, &at_cut));
+                step(host, |machine, cx| machine.cut_begun(cx, from, number, &at_cut));
             }
-            SnapshotMessage::ReleaseOutput { number } => requests.output_held &= number != requests.mesh.cut().number,
-            SnapshotMessage::Chunk(chunk) => step(requests, |machine, cx| machine.chunk_came(cx, from, chunk)),
+            SnapshotMessage::ReleaseOutput { number } => {
+                if number == host.cut().number {
+                    host.hold_output(false);
+                }
+            }
+            SnapshotMessage::Chunk(chunk) => step(host, |machine, cx| machine.chunk_came(cx, from, chunk)),
             SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
-            SnapshotMessage::Abandon { number } => walk.abandon(&mut requests.core, number),
+            SnapshotMessage::Abandon { number } => walk.abandon(core, number),
         }
     }
 
+    /// Sends what the walk has gathered.
+    fn begin_tick(host: &mut impl Host) {
+        let chunks = state_mut(host).walk.tick();
+        send_chunks(host, chunks);
+    }
+
     /// Asks for a snapshot if a save point is reached, or slots have left.
-    fn tick(requests: &mut CoreServer) {
-        let core = &mut requests.core;
+    fn tick(host: &mut impl Host) {
+        let core = host.core_mut();
         if core.id != CoreId::FIRST || core.disk.loading {
             return;
         }
@@ -79,68 +105,75 @@ impl Feature for SnapshotsDriver {
         }
         let is_busy = node.persistence.is_rewriting() || !is_whole;
         if node.persistence.saving.is_due(&node.config, now_s, changes, is_busy) {
-            register_and_ask(requests, SaveFor::Background);
+            register_and_ask(host, SaveFor::Background);
         }
     }
 
     /// Takes in what the target reports.
     #[inline]
-    fn attend(requests: &mut CoreServer) -> bool {
+    fn attend(host: &mut impl Host) -> bool {
         let mut worked = false;
-        while let Some(report) = state(requests).target.as_ref().and_then(SnapshotTarget::report) {
+        while let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report) {
             worked = true;
-            reported(requests, report);
+            reported(host, report);
         }
-        let is_over = machine(requests).is_over();
+        let is_over = machine(host).is_over();
         if is_over {
-            step(requests, Machine::conclude);
+            step(host, Machine::conclude);
         }
         worked || is_over
     }
 
     #[inline]
-    fn settle(requests: &mut CoreServer) {
-        if has_next(requests) {
-            step(requests, Machine::begin_next);
+    fn settle(host: &mut impl Host) {
+        if has_next(host) {
+            step(host, Machine::begin_next);
         }
     }
 
     #[inline]
-    fn has_work(requests: &CoreServer) -> bool {
-        let can_begin = has_next(requests) && !replication::primary::is_behind(requests) && !requests.is_relocating();
-        let is_due = requests.features.snapshots.walk.is_due() || requests.core.keyspace.is_snapshot_awaited();
-        can_begin || is_due || machine(requests).is_over()
+    fn has_work(host: &impl Host) -> bool {
+        let can_begin = has_next(host) && !Condition::ApplyingStream.holds(host) && !host.is_relocating();
+        let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
+        can_begin || is_due || machine(host).is_over()
     }
 
     #[inline]
-    fn naps(requests: &CoreServer) -> bool {
-        requests.features.snapshots.walk.has_work()
+    fn naps(host: &impl Host) -> bool {
+        state(host).walk.has_work()
     }
 
     #[inline]
-    fn work_between_turns(requests: &mut CoreServer, is_asked: bool) {
-        if is_walk_under_way(requests) {
-            let chunks = requests.features.snapshots.walk.turn(&mut requests.core, is_asked);
-            send_chunks(requests, chunks);
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        if is_walk_under_way(host) {
+            let (core, own) = host.split::<Self>();
+            let chunks = own.walk.turn(core, is_asked);
+            send_chunks(host, chunks);
         }
     }
 }
 
-fn state(requests: &mut CoreServer) -> &mut SnapshotsDriver {
-    &mut requests.features.snapshots
+#[inline]
+fn state(host: &impl Host) -> &SnapshotsDriver {
+    host.state()
 }
 
-fn machine(requests: &CoreServer) -> &Machine {
-    &requests.features.snapshots.machine
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut SnapshotsDriver {
+    host.split().1
+}
+
+fn machine(host: &impl Host) -> &Machine {
+    &state(host).machine
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
 /// Begins this core's cut. Whatever it runs from now on comes after it.
-pub fn begin_cut(requests: &mut CoreServer, cut: Cut) {
-    replication::log::feed(requests);
-    requests.mesh.begin_cut(cut);
-    let core = &mut requests.core;
+pub fn begin_cut(host: &mut impl Host, cut: Cut) {
+    emit(host, Event::JournalBoundary);
+    host.begin_cut(cut);
+    let (core, own) = host.split::<SnapshotsDriver>();
     if cut.plan.feeds {
         if !core.journal.is_fed() {
             core.set_journal(JournalReader::Log, true);
@@ -149,110 +182,75 @@ pub fn begin_cut(requests: &mut CoreServer, cut: Cut) {
         // A replica that begins with this snapshot has selected no database.
         core.journal.restart();
     }
-    let at_cut = requests.features.snapshots.walk.begin(core, cut);
-    let has_keys = core.config.cluster_enabled || core.id == CoreId::FIRST;
-    requests.output_held = true;
-    if cut.plan.switches_files && has_keys {
-        recording::switch_file(requests, SwitchKind::Cut);
-    }
-    if cut.plan.begins_files && has_keys {
-        recording::begin_file(requests, cut.number);
-    }
-    SnapshotsDriver::tell(requests, CoreId::FIRST, SnapshotMessage::CutBegun { number: cut.number, at_cut });
-}
-
-/// Sends what the walk has gathered. This happens at each tick, also with DEBUG PAUSE-CRON.
-pub fn flush_walk(requests: &mut CoreServer) {
-    let chunks = state(requests).walk.tick();
-    send_chunks(requests, chunks);
+    let at_cut = own.walk.begin(core, cut);
+    host.hold_output(true);
+    emit(host, Event::CutBegun(cut));
+    SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::CutBegun { number: cut.number, at_cut });
 }
 
 #[inline]
-pub fn is_walk_under_way(requests: &CoreServer) -> bool {
-    requests.features.snapshots.walk.is_under_way()
+pub fn is_walk_under_way(host: &impl Host) -> bool {
+    state(host).walk.is_under_way()
 }
 
-fn send_chunks(requests: &mut CoreServer, chunks: Vec<Chunk<Uncounted>>) {
+fn send_chunks(host: &mut impl Host, chunks: Vec<Chunk<Uncounted>>) {
     for chunk in chunks {
-        SnapshotsDriver::tell(requests, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
+        SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
     }
 }
 
 // ---- events of core 0 ------------------------------------------------------------------------------------------------
 
 /// Asks for a snapshot that the books have already.
-pub fn ask(requests: &mut CoreServer, purpose: SaveFor, waiting: Option<Waiting>) {
-    step(requests, |machine, cx| machine.ask(cx, purpose, waiting));
+pub fn ask(host: &mut impl Host, purpose: SaveFor, waiting: Option<Waiting>) {
+    step(host, |machine, cx| machine.ask(cx, purpose, waiting));
 }
 
 /// Asks for a snapshot that no command has registered.
-pub fn register_and_ask(requests: &mut CoreServer, purpose: SaveFor) {
-    let now_s = requests.core.clock.unix().seconds();
-    requests.core.node().persistence.saving.begin(purpose, now_s);
-    ask(requests, purpose, None);
-}
-
-/// Keeps the reply to a command that has asked for a snapshot or for the end of the node. Returns it if it need not wait.
-pub fn hold_reply(requests: &mut CoreServer, target: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
-    let effects = &mut requests.core.effects;
-    let holds = |effect: &Effect| matches!(effect, Effect::Save(SaveFor::Foreground) | Effect::Shutdown(_));
-    let Some(at) = effects.iter().position(holds) else { return Some((target, reply)) };
-    let held = effects.remove(at);
-    // BGSAVE came before in the same batch, and is in the books.
-    if let Some(earlier) = effects.iter().position(|effect| matches!(effect, Effect::Save(_))) {
-        let earlier = effects.remove(earlier);
-        requests.carry_out(earlier);
-    }
-    match held {
-        // It is declined. The caller sends the error, because the client's connection may be in use.
-        Effect::Save(purpose) if shutdown::is_under_way(requests) => {
-            ask(requests, purpose, None);
-            return Some((target, not_saved()));
-        }
-        Effect::Save(purpose) => ask(requests, purpose, Some((target, reply))),
-        Effect::Shutdown(options) => shutdown::begin(requests, options, Some((target, reply))),
-        _ => unreachable!("it holds no reply"),
-    }
-    None
+pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
+    let now_s = host.core().clock.unix().seconds();
+    host.core_mut().node().persistence.saving.begin(purpose, now_s);
+    ask(host, purpose, None);
 }
 
 /// Takes back the snapshots with such a purpose that have not begun.
-pub fn take_back(requests: &mut CoreServer, is_meant: impl Fn(SaveFor) -> bool) {
-    step(requests, |machine, cx| machine.take_back(cx, is_meant));
+pub fn take_back(host: &mut impl Host, is_meant: impl Fn(SaveFor) -> bool) {
+    step(host, |machine, cx| machine.take_back(cx, is_meant));
 }
 
 /// Gives up the snapshot under way.
-pub fn give_up(requests: &mut CoreServer, outcome: Outcome) {
-    step(requests, |machine, cx| machine.give_up(cx, outcome));
+pub fn give_up(host: &mut impl Host, outcome: Outcome) {
+    step(host, |machine, cx| machine.give_up(cx, outcome));
 }
 
 /// Lets all cores send their output again.
-pub fn release_output(requests: &mut CoreServer) {
-    if requests.output_held {
-        let number = requests.mesh.cut().number;
-        SnapshotsDriver::tell_all(requests, || SnapshotMessage::ReleaseOutput { number });
+pub fn release_output(host: &mut impl Host) {
+    if host.is_output_held() {
+        let number = host.cut().number;
+        SnapshotsDriver::send_to_all(host, || SnapshotMessage::ReleaseOutput { number });
     }
 }
 
 /// The process ends. Removes a file that is not complete.
-pub fn remove_unfinished_file(requests: &mut CoreServer) {
-    state(requests).machine.forget();
-    if let Some(target) = state(requests).target.take() {
+pub fn remove_unfinished_file(host: &mut impl Host) {
+    state_mut(host).machine.forget();
+    if let Some(target) = state_mut(host).target.take() {
         target.remove();
     }
 }
 
-fn reported(requests: &mut CoreServer, report: Written) {
+fn reported(host: &mut impl Host, report: Written) {
     match report {
         Written::Bytes(core, buffer) => {
-            if let Some(number) = state(requests).machine.written(buffer.len()) {
-                SnapshotsDriver::tell(requests, core, SnapshotMessage::Written { number, buffer });
+            if let Some(number) = state_mut(host).machine.written(buffer.len()) {
+                SnapshotsDriver::send(host, core, SnapshotMessage::Written { number, buffer });
             }
         }
-        Written::Gone(client_id) => replication::replicas::lost_during_snapshot(requests, client_id),
+        Written::Gone(client_id) => emit(host, Event::ReplicaLost(client_id)),
         Written::End(result) => {
-            requests.retired_threads.extend(requests.features.snapshots.target.take().map(SnapshotTarget::retire));
-            step(requests, |machine, cx| machine.target_ended(cx, result));
+            let writer = state_mut(host).target.take().map(SnapshotTarget::retire);
+            retired::join_later(host, writer);
+            step(host, |machine, cx| machine.target_ended(cx, result));
         }
     }
 }
@@ -260,49 +258,49 @@ fn reported(requests: &mut CoreServer, report: Written) {
 // ---- questions to core 0 ---------------------------------------------------------------------------------------------
 
 /// The purpose of the snapshot under way.
-pub fn current(requests: &CoreServer) -> Option<SaveFor> {
-    machine(requests).current()
+pub fn current(host: &impl Host) -> Option<SaveFor> {
+    machine(host).current()
 }
 
 /// Whether no snapshot is under way or asked for.
-pub fn is_idle(requests: &CoreServer) -> bool {
-    machine(requests).is_idle()
+pub fn is_idle(host: &impl Host) -> bool {
+    machine(host).is_idle()
 }
 
 /// Whether a snapshot for this is under way or asked for.
-pub fn has(requests: &CoreServer, purpose: SaveFor) -> bool {
-    machine(requests).has(purpose)
+pub fn has(host: &impl Host, purpose: SaveFor) -> bool {
+    machine(host).has(purpose)
 }
 
 /// Whether a snapshot is asked for that waits for no other.
 #[inline]
-pub fn has_next(requests: &CoreServer) -> bool {
-    machine(requests).has_next()
+pub fn has_next(host: &impl Host) -> bool {
+    machine(host).has_next()
 }
 
-pub fn is_cut_beginning(requests: &CoreServer) -> bool {
-    machine(requests).is_cut_beginning()
+pub fn is_cut_beginning(host: &impl Host) -> bool {
+    machine(host).is_cut_beginning()
 }
 
 /// Whether nothing must be received from the primary until the next snapshot has begun.
-pub fn holds_stream(requests: &CoreServer) -> bool {
-    has_next(requests) && machine(requests).holds_stream(facts(requests))
+pub fn holds_stream(host: &impl Host) -> bool {
+    has_next(host) && machine(host).holds_stream(facts(host))
 }
 
 /// Whether replicas may have received all of the snapshot that is streamed to them.
-pub fn is_stream_at_end(requests: &CoreServer) -> bool {
-    matches!(&requests.features.snapshots.target, Some(SnapshotTarget::Replicas(stream)) if stream.is_at_end())
+pub fn is_stream_at_end(host: &impl Host) -> bool {
+    matches!(&state(host).target, Some(SnapshotTarget::Replicas(stream)) if stream.is_at_end())
 }
 
 /// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
 /// they take the node above `maxmemory`. Without that limit, they are never more than the data at the cut.
 #[inline]
-pub fn ahead_of_replicas_bytes(requests: &mut CoreServer) -> u64 {
-    if current(requests) != Some(SaveFor::Replicas) {
+pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
+    if current(host) != Some(SaveFor::Replicas) {
         return 0;
     }
-    let unwritten_bytes = machine(requests).unwritten_bytes();
-    let core = &mut requests.core;
+    let unwritten_bytes = machine(host).unwritten_bytes();
+    let core = host.core_mut();
     let window_bytes = (WINDOW_BYTES * 2 * core.facts.cores_count) as u64;
     let ahead_bytes = unwritten_bytes.saturating_sub(window_bytes) + core.ledger.held_bytes();
     if ahead_bytes == 0 || core.config.maxmemory == 0 {
@@ -315,90 +313,120 @@ pub fn ahead_of_replicas_bytes(requests: &mut CoreServer) -> u64 {
 
 // ---- actions ---------------------------------------------------------------------------------------------------------
 
-fn facts(requests: &CoreServer) -> Facts {
-    let core = &requests.core;
+fn facts(host: &impl Host) -> Facts {
+    let core = host.core();
     Facts {
-        now_ms: requests.now_ms(),
+        now_ms: host.now_ms(),
         now_s: core.clock.unix().seconds(),
-        is_ending: shutdown::is_under_way(requests),
-        are_cores_tied: requests.is_relocating() || core.pause.is_at_barrier,
+        is_ending: Condition::ShuttingDown.holds(host),
+        are_cores_tied: host.is_relocating() || core.pause.is_at_barrier,
         is_replica: core.replication.role.is_replica(),
-        is_behind: replication::primary::is_behind(requests),
+        is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.busy_error_of_any().is_some(),
     }
 }
 
 /// Gives the machine an event, and carries out its actions.
-fn step(requests: &mut CoreServer, event: impl FnOnce(&mut Machine, &mut Context<'_, Waiting, Uncounted>)) {
-    let facts = facts(requests);
-    let mut cx = Context { books: &mut requests.core.node().persistence.saving, facts, actions: Vec::new() };
-    event(&mut requests.features.snapshots.machine, &mut cx);
-    cx.actions.into_iter().for_each(|action| carry_out(requests, action));
+fn step(host: &mut impl Host, event: impl FnOnce(&mut Machine, &mut Context<'_, Waiting, Uncounted>)) {
+    let facts = facts(host);
+    let (core, own) = host.split::<SnapshotsDriver>();
+    let mut cx = Context { books: &mut core.node().persistence.saving, facts, actions: Vec::new() };
+    event(&mut own.machine, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
 }
 
-fn carry_out(requests: &mut CoreServer, action: Action<Waiting, Uncounted>) {
-    let target = &requests.features.snapshots.target;
+fn carry_out(host: &mut impl Host, action: Action<Waiting, Uncounted>) {
+    let target = &state(host).target;
     match action {
-        Action::Open { purpose, waiting } => open(requests, purpose, waiting),
-        Action::Decline((client, _)) => requests.answer(client, not_saved()),
-        Action::HoldStream => replication::primary::pause(requests),
-        Action::EaseStream => replication::primary::resume_if_caught_up(requests),
-        Action::ReleaseStream => replication::primary::resume(requests),
-        Action::HurryCores => requests.send_to_others(|| Message::DoPutOff),
-        Action::PassCut(core) => requests.core.node().replication.intake.pass_cut(core.index()),
-        Action::WriteHeader { purpose, at_cut } => write_header(requests, purpose, &at_cut),
+        Action::Open { purpose, waiting } => open(host, DueSnapshot { purpose, waiting }),
+        Action::Decline((client, _)) => host.answer(client, not_saved()),
+        Action::HoldStream => emit(host, Event::CutWaits),
+        Action::EaseStream => emit(host, Event::CutMayNotWait),
+        Action::ReleaseStream => emit(host, Event::CutWaitEnded),
+        Action::HurryCores => host.run_deferred_on_other_cores(),
+        Action::PassCut(core) => host.core_mut().node().replication.intake.pass_cut(core.index()),
+        Action::WriteHeader { purpose, at_cut } => write_header(host, purpose, &at_cut),
         Action::Write(core, bytes) => target.as_ref().map_or((), |target| target.write(core, bytes)),
         Action::Finish => target.iter().for_each(SnapshotTarget::finish),
-        Action::ReleaseOutput => release_output(requests),
-        Action::Abandon(number) => abandon(requests, number),
-        Action::Ended { purpose, outcome, waiting } => ended(requests, purpose, outcome, waiting),
+        Action::ReleaseOutput => release_output(host),
+        Action::Abandon(number) => abandon(host, number),
+        Action::Ended { purpose, outcome, waiting } => ended(host, purpose, outcome, waiting),
+    }
+}
+
+/// Begins a snapshot whose turn it is, or has the driver begin it that knows where it goes.
+fn open(host: &mut impl Host, due: DueSnapshot) {
+    match due.purpose {
+        SaveFor::Rewrite => emit(host, Event::BaseDue(due)),
+        SaveFor::Replicas => emit(host, Event::StreamDue(due)),
+        _ => begin_file(host, due, None),
+    }
+}
+
+/// Begins a snapshot that is written to a file: the base of a rewrite, or else `dbfilename`.
+pub fn begin_file(host: &mut impl Host, due: DueSnapshot, base: Option<Base>) {
+    let (plan, settings) = (plan(host, due.purpose, base.as_ref()), file_settings(host, base));
+    begin(host, due, plan, |host| SnapshotFile::begin(settings, host.waker()).map(SnapshotTarget::File));
+}
+
+/// Begins a snapshot that is streamed to replicas. The error of `open` is a line for the log.
+pub fn begin_stream<H: Host>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotStream, String>) {
+    let plan = plan(host, due.purpose, None);
+    begin(host, due, plan, |host| open(host).map(SnapshotTarget::Replicas));
+}
+
+/// Gives the stream of the snapshot under way the bytes that go before its header.
+pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
+    if let Some(SnapshotTarget::Replicas(stream)) = &state(host).target {
+        stream.preface(preface);
     }
 }
 
 /// Opens the target, and begins the cut.
-fn open(requests: &mut CoreServer, purpose: SaveFor, waiting: Option<Waiting>) {
-    let cut = Cut { number: requests.mesh.cut().number + 1, plan: plan(requests, purpose) };
-    let target = match purpose {
-        // A file with less than all data would replace one that has them. DEBUG RELOAD has all before it loads.
-        _ if purpose != SaveFor::Reload && !requests.core.has_whole_data() => {
-            Err("No snapshot is made: not all data are there".to_owned())
-        }
-        SaveFor::Replicas => replication::replicas::open_stream(requests).map(SnapshotTarget::Replicas),
-        _ => SnapshotFile::begin(file_settings(requests, purpose), requests.mesh.bell_pull()).map(SnapshotTarget::File),
+fn begin<H: Host>(
+    host: &mut H,
+    DueSnapshot { purpose, waiting }: DueSnapshot,
+    plan: CutPlan,
+    open: impl FnOnce(&mut H) -> Result<SnapshotTarget, String>,
+) {
+    let cut = Cut { number: host.cut().number + 1, plan };
+    // A file with less than all data would replace one that has them. DEBUG RELOAD has all before it loads.
+    let target = match purpose == SaveFor::Reload || host.core().has_whole_data() {
+        true => open(host),
+        false => Err("No snapshot is made: not all data are there".to_owned()),
     };
     if purpose == SaveFor::Background {
-        tracing::info!("Background saving started by pid {}", requests.core.facts.process_id);
+        tracing::info!("Background saving started by pid {}", host.core().facts.process_id);
     }
     let Ok(target) = target.inspect_err(|line| tracing::warn!("{line}")) else {
-        return state(requests).machine.begin(purpose, waiting, cut.number, 0);
+        return state_mut(host).machine.begin(purpose, waiting, cut.number, 0);
     };
-    let (front, cores_count) = (Front::of(&mut requests.core), requests.core.facts.cores_count);
-    let own = state(requests);
+    let (front, cores_count) = (Front::of(host.core_mut()), host.core().facts.cores_count);
+    let own = state_mut(host);
     (own.target, own.front) = (Some(target), front);
     own.machine.begin(purpose, waiting, cut.number, cores_count);
-    requests.core.node().replication.intake.begin_cut();
-    begin_cut(requests, cut);
-    SnapshotsDriver::tell_others(requests, || SnapshotMessage::Cut);
+    host.core_mut().node().replication.intake.begin_cut();
+    begin_cut(host, cut);
+    SnapshotsDriver::send_to_others(host, || SnapshotMessage::Cut);
 }
 
-fn plan(requests: &CoreServer, purpose: SaveFor) -> CutPlan {
-    let rewrite = files::rewrite(requests).filter(|_| purpose == SaveFor::Rewrite);
+fn plan(host: &impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
     CutPlan {
-        begins_files: rewrite.is_some_and(|rewrite| rewrite.begins_files),
-        switches_files: rewrite.is_some_and(|rewrite| rewrite.switches_files),
+        begins_files: base.is_some_and(|base| base.begins_files),
+        switches_files: base.is_some_and(|base| base.switches_files),
         // A node with a log has all cores in it, from this cut on at the latest.
-        feeds: requests.core.node.as_ref().is_some_and(|node| node.replication.feeds_log()),
+        feeds: host.core().node.as_ref().is_some_and(|node| node.replication.feeds_log()),
         is_hurried: matches!(purpose, SaveFor::Foreground | SaveFor::Shutdown(_) | SaveFor::Reload),
-        ..CutPlan::of(&requests.core.config)
+        ..CutPlan::of(&host.core().config)
     }
 }
 
-fn file_settings(requests: &CoreServer, purpose: SaveFor) -> FileSettings {
-    let config = &requests.core.config;
-    match files::rewrite(requests).filter(|_| purpose == SaveFor::Rewrite) {
-        Some(rewrite) => FileSettings {
-            folder: rewrite.place.folder.clone(),
-            name: rewrite.place.name.clone(),
+fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
+    let config = &host.core().config;
+    match base {
+        Some(base) => FileSettings {
+            folder: base.folder,
+            name: base.name,
             temporary_end: format!("{}.rdb", config.appendfilename),
             checksum: config.rdbchecksum,
             incremental_fsync: config.aof_rewrite_incremental_fsync,
@@ -413,55 +441,48 @@ fn file_settings(requests: &CoreServer, purpose: SaveFor) -> FileSettings {
     }
 }
 
-fn write_header(requests: &mut CoreServer, purpose: SaveFor, at_cut: &AtCut) {
-    files::advance(requests);
-    let books = &mut requests.core.node().replication;
+fn write_header(host: &mut impl Host, purpose: SaveFor, at_cut: &AtCut) {
+    emit(host, Event::CutComplete);
+    let books = &mut host.core_mut().node().replication;
     let place = books.intake.end_cut(&mut books.log);
-    let front = std::mem::take(&mut state(requests).front);
-    let header = front.header(&mut requests.core, purpose == SaveFor::Rewrite, place, at_cut);
-    let preface = delivery_of(purpose).and_then(|delivery| replication::replicas::cut(requests, delivery, place));
-    let Some(target) = &state(requests).target else { return };
-    if let (SnapshotTarget::Replicas(stream), Some(preface)) = (target, preface) {
-        stream.preface(preface);
+    let front = std::mem::take(&mut state_mut(host).front);
+    let header = front.header(host.core_mut(), purpose == SaveFor::Rewrite, place, at_cut);
+    if let Some(delivery) = delivery_of(purpose) {
+        emit(host, Event::ReplicaCutPlaced { delivery, offset: place });
     }
-    target.write(CoreId::FIRST, header);
+    if let Some(target) = &state(host).target {
+        target.write(CoreId::FIRST, header);
+    }
 }
 
-fn abandon(requests: &mut CoreServer, number: u64) {
-    match state(requests).target.take().map(SnapshotTarget::give_up) {
-        Some(Ok(retired)) => {
-            requests.retired_threads.push(retired);
-            step(requests, |machine, cx| machine.target_ended(cx, Ok(())));
+fn abandon(host: &mut impl Host, number: u64) {
+    match state_mut(host).target.take().map(SnapshotTarget::give_up) {
+        Some(Ok(writer)) => {
+            retired::join_later(host, [writer]);
+            step(host, |machine, cx| machine.target_ended(cx, Ok(())));
         }
         // It is being put in its place, and reports its end in a moment.
-        Some(Err(target)) => state(requests).target = Some(target),
+        Some(Err(target)) => state_mut(host).target = Some(target),
         None => {}
     }
-    SnapshotsDriver::tell_all(requests, || SnapshotMessage::Abandon { number });
+    SnapshotsDriver::send_to_all(host, || SnapshotMessage::Abandon { number });
 }
 
 /// Tells the feature that has asked for the snapshot, and the client that waits.
-fn ended(requests: &mut CoreServer, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
-    let is_saved = outcome == Outcome::Saved;
+fn ended(host: &mut impl Host, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
+    emit(host, Event::SnapshotEnded { purpose, outcome });
     match purpose {
-        SaveFor::Background | SaveFor::Foreground => {}
-        SaveFor::Reload => {
-            loading::saved_to_reload(requests, is_saved);
-            if !shutdown::is_under_way(requests) {
-                return;
-            }
-        }
-        SaveFor::Rewrite => files::base_is_written(requests, outcome.success()),
-        SaveFor::Replicas => replication::replicas::saved(requests, Delivery::Stream, is_saved),
-        SaveFor::ReplicasFile => replication::replicas::saved(requests, Delivery::File, is_saved),
-        SaveFor::Shutdown(_) => return shutdown::saved(requests, outcome),
+        // A reload and a shutdown go on by themselves.
+        SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,
+        SaveFor::Shutdown(_) => return,
+        _ => {}
     }
-    files::advance(requests);
-    requests.publish_refusal();
+    emit(host, Event::SnapshotReleased);
+    host.publish_refusal();
     if let Some((client, reply)) = waiting {
-        requests.answer(client, if is_saved { reply } else { not_saved() });
+        host.answer(client, if outcome == Outcome::Saved { reply } else { not_saved() });
     }
-    shutdown::go_on(requests);
+    emit(host, Event::SnapshotAnswered);
 }
 
 fn delivery_of(purpose: SaveFor) -> Option<Delivery> {
@@ -472,6 +493,7 @@ fn delivery_of(purpose: SaveFor) -> Option<Delivery> {
     }
 }
 
-fn not_saved() -> Box<ReplyBuffer> {
+/// The reply to a SAVE that has failed or is declined.
+pub fn not_saved() -> Box<ReplyBuffer> {
     error_reply(&CommandError::text_static("ERR"))
 }

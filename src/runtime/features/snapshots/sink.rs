@@ -9,10 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::sys::socket::{MsgFlags, send};
 
-use crate::tls::Session;
-
-/// Most bytes that are sealed at once.
-const SEALED_BYTES_MAX: usize = 64 << 10;
+use crate::runtime::features::tls::loan::Loan;
 
 /// A replica's socket.
 pub struct Sink {
@@ -23,17 +20,6 @@ pub struct Sink {
     /// Counts what it was sent.
     pub sent_bytes: Arc<AtomicU64>,
     pub loan: Option<Loan>,
-}
-
-/// Takes a session back. It gets `None` if a record is half sent, so that the connection cannot go on.
-pub type GiveBack = Box<dyn FnOnce(Option<Session>) + Send>;
-
-/// A TLS session that its connection has lent.
-pub struct Loan {
-    lent: Option<(Session, GiveBack)>,
-    /// Records that the socket has not taken yet, and how many bytes of the snapshot were sealed with them.
-    unsent: Vec<u8>,
-    sealed_bytes: usize,
 }
 
 impl Sink {
@@ -54,30 +40,5 @@ impl Sink {
         };
         self.sent_bytes.fetch_add(count as u64, Ordering::Relaxed);
         Ok(count)
-    }
-}
-
-impl Loan {
-    pub fn new(session: Session, give_back: GiveBack) -> Loan {
-        Loan { lent: Some((session, give_back)), unsent: Vec::new(), sealed_bytes: 0 }
-    }
-
-    fn send(&mut self, bytes: &[u8], write: impl Fn(&[u8]) -> io::Result<usize>) -> io::Result<usize> {
-        if let Some((session, _)) = self.lent.as_mut().filter(|_| self.unsent.is_empty()) {
-            self.sealed_bytes = bytes.len().min(SEALED_BYTES_MAX);
-            session.seal(&[&bytes[..self.sealed_bytes]], &mut self.unsent).map_err(io::Error::other)?;
-        }
-        while !self.unsent.is_empty() {
-            self.unsent.drain(..write(&self.unsent)?);
-        }
-        Ok(self.sealed_bytes)
-    }
-}
-
-impl Drop for Loan {
-    fn drop(&mut self) {
-        if let Some((session, give_back)) = self.lent.take() {
-            give_back(self.unsent.is_empty().then_some(session));
-        }
     }
 }

@@ -19,6 +19,7 @@ use crate::base::core_id::CoreId;
 use crate::base::folder;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;
 use crate::runtime::process::allocator::{self, Uncounted};
 use crate::runtime::process::priority;
@@ -87,32 +88,6 @@ pub struct SnapshotFile {
     thread: JoinHandle<MemoryFigures>,
 }
 
-/// The writer of a file that core 0 has done with.
-pub struct Retired(JoinHandle<MemoryFigures>);
-
-impl Retired {
-    /// Any thread that works for core 0 and tells its balance at the end.
-    pub fn of(thread: JoinHandle<MemoryFigures>) -> Retired {
-        Retired(thread)
-    }
-
-    pub(super) fn new(thread: JoinHandle<MemoryFigures>) -> Retired {
-        Retired(thread)
-    }
-
-    /// Whether the writer has ended.
-    pub fn has_ended(&self) -> bool {
-        self.0.is_finished()
-    }
-
-    /// Takes what the writer has freed, and the core had allocated, into this core's books.
-    pub fn join(self) {
-        if let Ok(figures) = self.0.join() {
-            allocator::take_over(figures);
-        }
-    }
-}
-
 impl SnapshotFile {
     /// Opens the temporary file and starts its writer.
     ///
@@ -156,7 +131,7 @@ impl SnapshotFile {
 
     /// The writer has reported its end.
     pub fn retire(self) -> Retired {
-        Retired(self.thread)
+        Retired::new(self.thread)
     }
 
     /// Gives the file up: it goes, and the old one stays.
@@ -165,7 +140,7 @@ impl SnapshotFile {
     /// The file, which is being put in its place already: its end is reported in a moment.
     pub fn give_up(self) -> Result<Retired, SnapshotFile> {
         match *self.fate.get_or_init(|| Fate::GivenUp) {
-            Fate::GivenUp => Ok(Retired(self.thread)),
+            Fate::GivenUp => Ok(Retired::new(self.thread)),
             Fate::Kept => Err(self),
         }
     }

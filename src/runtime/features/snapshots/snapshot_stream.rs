@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::sink::Sink;
-use super::snapshot_file::{Retired, Written};
+use super::snapshot_file::Written;
 use crate::base::core_id::CoreId;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;
 use crate::runtime::process::allocator::{self, Uncounted};
 use crate::runtime::process::priority;

@@ -5,11 +5,10 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use crate::config::Config;
 use crate::engine::core::Publication;
-use crate::runtime::features::Feature;
-use crate::runtime::features::snapshots::snapshot_file::Retired;
+use crate::runtime::features::retired::{self, Retired};
+use crate::runtime::features::{Feature, Host};
 use crate::runtime::process::allocator;
 use crate::runtime::process::threads;
-use crate::runtime::server::CoreServer;
 use crate::tls::{self, Credentials, TlsError};
 
 /// Core 0's state.
@@ -31,21 +30,31 @@ struct Reading {
 impl Feature for CertificatesDriver {
     type Message = std::convert::Infallible;
 
-    fn tick(requests: &mut CoreServer) {
-        let (config, own) = (&requests.core.config, &requests.features.certificates);
+    fn tick(host: &mut impl Host) {
+        let (config, own) = (&host.core().config, state(host));
         let interval_ms = u64::from(config.tls_auto_reload_interval) * 1000;
-        let is_wanted = interval_ms > 0 && requests.core.node.is_some() && tls::is_wanted(config);
+        let is_wanted = interval_ms > 0 && host.core().node.is_some() && tls::is_wanted(config);
         if own.reading.is_some() {
-            finish(requests);
-        } else if is_wanted && requests.now_ms() >= own.begun_ms + interval_ms {
-            begin(requests);
+            finish(host);
+        } else if is_wanted && host.now_ms() >= own.begun_ms + interval_ms {
+            begin(host);
         }
     }
 }
 
-fn begin(requests: &mut CoreServer) {
-    requests.features.certificates.begun_ms = requests.now_ms();
-    let ((sender, result), config) = (channel(), requests.core.config.clone());
+#[inline]
+fn state(host: &impl Host) -> &CertificatesDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut CertificatesDriver {
+    host.split().1
+}
+
+fn begin(host: &mut impl Host) {
+    state_mut(host).begun_ms = host.now_ms();
+    let ((sender, result), config) = (channel(), host.core().config.clone());
     let read = move || {
         _ = sender.send(Credentials::load(&config));
         drop((sender, config));
@@ -53,23 +62,23 @@ fn begin(requests: &mut CoreServer) {
     };
     match threads::spawn("certificates", read) {
         Ok(thread) => {
-            requests.retired_threads.push(Retired::of(thread));
-            let (config, old) = (requests.core.config.clone(), requests.core.credentials().clone());
-            requests.features.certificates.reading = Some(Reading { config, old, result });
+            retired::join_later(host, [Retired::new(thread)]);
+            let (config, old) = (host.core().config.clone(), host.core().credentials().clone());
+            state_mut(host).reading = Some(Reading { config, old, result });
         }
         Err(error) => tracing::warn!("Can't start the thread that reloads certificates: {error}"),
     }
 }
 
-fn finish(requests: &mut CoreServer) {
-    let Some(reading) = requests.features.certificates.reading.take() else { return };
+fn finish(host: &mut impl Host) {
+    let Some(reading) = state_mut(host).reading.take() else { return };
     match reading.result.try_recv() {
-        Err(TryRecvError::Empty) => requests.features.certificates.reading = Some(reading),
+        Err(TryRecvError::Empty) => state_mut(host).reading = Some(reading),
         // CONFIG SET has come in between, and may have read newer files.
-        _ if reading.config != requests.core.config || !reading.old.has_same_files(requests.core.credentials()) => {}
+        _ if reading.config != host.core().config || !reading.old.has_same_files(host.core().credentials()) => {}
         Ok(Ok(new)) if reading.old.has_same_files(&new) => {}
         Ok(Ok(new)) => {
-            requests.publish(vec![Publication::Tls(new)], None);
+            host.publish(vec![Publication::Tls(new)], None);
             tracing::info!("TLS certificates and keys reloaded");
         }
         Ok(Err(error)) => tracing::warn!("TLS certificates and keys not reloaded: {error}"),

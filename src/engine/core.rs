@@ -70,6 +70,8 @@ pub struct NodeFacts {
     pub operating_system: String,
     /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
     pub has_gone: fn(i32) -> bool,
+    /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
+    pub end_input: fn(i32),
 }
 
 /// The allocator's counters for one thread or for the whole process.

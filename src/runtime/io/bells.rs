@@ -11,23 +11,31 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::base::core_id::CoreId;
 
-/// The bell of one core, whose ring polls `eventfd`.
-struct Bell {
-    eventfd: EventFd,
-    /// Whether the core sleeps, or is about to, and nobody has rung the bell yet.
-    is_waiting: AtomicBool,
+/// What a core's backend watches for `Operation::Wake`.
+pub trait WakeFd: Send + Sync {
+    /// The descriptor that the backend knows it by.
+    fn descriptor(&self) -> RawFd;
+
+    /// Makes the backend complete `Operation::Wake`. Any thread may call this.
+    fn signal(&self);
 }
 
-impl Bell {
-    fn new() -> std::io::Result<Bell> {
-        let eventfd = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
-        Ok(Bell { eventfd, is_waiting: AtomicBool::new(false) })
+impl WakeFd for EventFd {
+    fn descriptor(&self) -> RawFd {
+        self.as_raw_fd()
     }
 
-    fn ring(&self) {
-        // A write fails only if the counter is at its maximum. Then the bell is ringing already.
-        let _ = self.eventfd.write(1);
+    fn signal(&self) {
+        // A write fails only if the counter is at its maximum, which takes 2^64 writes.
+        let _ = self.write(1);
     }
+}
+
+/// The bell of one core.
+struct Bell {
+    wake_fd: Box<dyn WakeFd>,
+    /// Whether the core sleeps, or is about to, and nobody has rung the bell yet.
+    is_waiting: AtomicBool,
 }
 
 /// The bells of all cores.
@@ -40,7 +48,18 @@ impl Bells {
     /// # Errors
     /// The process has no descriptors left.
     pub fn new(count: usize) -> std::io::Result<Bells> {
-        (0..count).map(|_| Bell::new()).collect::<Result<_, _>>().map(Bells)
+        let open = |_| EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
+        Ok(Bells::of((0..count).map(open).collect::<Result<Vec<_>, _>>()?))
+    }
+
+    /// Makes a bell of each of `wake_fds`, in the order of the cores.
+    pub fn of(wake_fds: impl IntoIterator<Item = impl WakeFd + 'static>) -> Bells {
+        let bell = |wake_fd| Bell { wake_fd: Box::new(wake_fd), is_waiting: AtomicBool::new(false) };
+        Bells(wake_fds.into_iter().map(bell).collect())
+    }
+
+    pub fn cores_count(&self) -> usize {
+        self.0.len()
     }
 
     /// Wakes a core if it sleeps, so that it finds what was left for it before this call.
@@ -49,7 +68,7 @@ impl Bells {
         // Pairs with the fence in `begin_wait`: either the caller sees the flag, or the core sees what was left.
         fence(Ordering::SeqCst);
         if bell.is_waiting.load(Ordering::Relaxed) && bell.is_waiting.swap(false, Ordering::Relaxed) {
-            bell.ring();
+            bell.wake_fd.signal();
         }
     }
 
@@ -66,7 +85,7 @@ impl Bells {
 
     /// The descriptor of a core's bell. The core's ring must watch it.
     pub fn descriptor(&self, core: CoreId) -> RawFd {
-        self.0[core.index()].eventfd.as_raw_fd()
+        self.0[core.index()].wake_fd.descriptor()
     }
 
     /// Returns a way to wake a core, for a thread that works for it.
@@ -77,7 +96,10 @@ impl Bells {
     /// How often a core's bell was rung since the last call.
     #[cfg(test)]
     pub fn take_rings(&self, core: CoreId) -> u64 {
-        self.0[core.index()].eventfd.read().unwrap_or(0)
+        let mut count = [0; 8];
+        // SAFETY: the bell keeps the descriptor open.
+        let eventfd = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.descriptor(core)) };
+        nix::unistd::read(eventfd, &mut count).map_or(0, |_| u64::from_ne_bytes(count))
     }
 }
 
@@ -95,6 +117,6 @@ impl BellPull {
         self.bells.end_wait(self.core);
         // Before it sleeps, a core looks into the mesh, but not into the queue of this thread. So the bell must ring
         // even if the core is awake.
-        self.bells.0[self.core.index()].ring();
+        self.bells.0[self.core.index()].wake_fd.signal();
     }
 }

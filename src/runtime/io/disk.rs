@@ -1,8 +1,8 @@
 //! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
 //!
-//! The turn loop gives it the operations of the core's recorder. They go through the core's ring, one write and one fsync
+//! The turn loop gives it the operations of the core's recorder. They go through the core's backend, one write and one fsync
 //! at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
-//! that run the ring's file operations.
+//! that run the backend's file operations.
 
 use std::fs::File;
 use std::io;
@@ -10,16 +10,16 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
-use super::ring::ClientRing;
+use super::backend::Backend;
 use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
 use crate::persistence::aof::recorder;
 
 /// Bytes of one write: the rest is another.
 const WRITE_BYTES_MAX: usize = 64 << 20;
-/// After the kernel has had no thread for an operation, the ring is not used for this long.
-const WITHOUT_RING: Duration = Duration::from_secs(30);
+/// After the kernel has had no thread for an operation, the backend is not used for this long.
+const WITHOUT_THREADS: Duration = Duration::from_secs(30);
 
-/// An operation that has ended within [`Disk::begin`]. Errors are negated error numbers, as the ring reports them.
+/// An operation that has ended within [`Disk::begin`]. Errors are negated error numbers, as the backend reports them.
 #[derive(Clone, Copy, Debug)]
 pub enum Ended {
     /// The number of bytes written, or an error.
@@ -40,12 +40,16 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Begins an operation. Returns its result if it has ended already. Otherwise it ends with the ring's
+    /// Begins an operation. Returns its result if it has ended already. Otherwise it ends with the backend's
     /// `Operation::DiskWrite` or `Operation::DiskSync`.
     ///
     /// # Safety
     /// The bytes of a write must stay where they are until it has ended.
-    pub unsafe fn begin(&mut self, ring: &mut ClientRing, operation: recorder::Operation<'_, File>) -> Option<Ended> {
+    pub unsafe fn begin(
+        &mut self,
+        backend: &mut dyn Backend,
+        operation: recorder::Operation<'_, File>,
+    ) -> Option<Ended> {
         match operation {
             recorder::Operation::Write { file, bytes, offset, is_direct } => {
                 let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
@@ -58,19 +62,19 @@ impl Disk {
                     return Some(Ended::Write(file.write_at(bytes, offset).map_or_else(negated, |count| count as i32)));
                 }
                 // SAFETY: as the caller promises.
-                unsafe { ring.write_file(file.as_raw_fd(), bytes, offset) };
+                unsafe { backend.write_file(file.as_raw_fd(), bytes, offset) };
             }
             recorder::Operation::Sync { file } => match take(&mut self.sync_fault) {
                 FaultKind::Error(number) => return Some(Ended::Sync(-number)),
                 FaultKind::Hold => self.held_sync = Some(file.as_raw_fd()),
                 _ if self.lacks_threads() => return Some(Ended::Sync(file.sync_data().map_or_else(negated, |()| 0))),
-                FaultKind::Short | FaultKind::None => ring.sync_file(file.as_raw_fd()),
+                FaultKind::Short | FaultKind::None => backend.sync_file(file.as_raw_fd()),
             },
         }
         None
     }
 
-    /// Notes the result of a write or an fsync of the ring. The kernel cancels them if the process may start no more
+    /// Notes the result of a write or an fsync of the backend. The kernel cancels them if the process may start no more
     /// threads (`pids.max`, `RLIMIT_NPROC`). The recorder then repeats the operation.
     pub fn note_completion(&mut self, result: i32) {
         if result == -libc::ECANCELED && !self.lacks_threads() {
@@ -83,26 +87,26 @@ impl Disk {
     }
 
     fn lacks_threads(&self) -> bool {
-        self.cancelled.is_some_and(|cancelled| cancelled.elapsed() < WITHOUT_RING)
+        self.cancelled.is_some_and(|cancelled| cancelled.elapsed() < WITHOUT_THREADS)
     }
 
     /// An fsync is held back no longer, since nobody can say so any more.
-    pub fn release(&mut self, ring: &mut ClientRing) {
+    pub fn release(&mut self, backend: &mut dyn Backend) {
         self.sync_fault.take_if(|fault| fault.kind == FaultKind::Hold);
         if let Some(descriptor) = self.held_sync.take() {
-            ring.sync_file(descriptor);
+            backend.sync_file(descriptor);
         }
     }
 
     /// From now on the disk has this fault, instead of any other of the same operation.
-    pub fn inject(&mut self, ring: &mut ClientRing, fault: DiskFault) {
+    pub fn inject(&mut self, backend: &mut dyn Backend, fault: DiskFault) {
         let kept = (fault.kind != FaultKind::None).then_some(fault);
         match fault.operation {
             DiskOperation::Write => self.write_fault = kept,
             DiskOperation::Fsync => {
                 self.sync_fault = kept;
                 if let Some(descriptor) = self.held_sync.take() {
-                    ring.sync_file(descriptor);
+                    backend.sync_file(descriptor);
                 }
             }
         }

@@ -1,18 +1,16 @@
-//! The client ring: one io_uring per core, for client sockets, append-only files and all that wakes the core.
+//! The io_uring backend: one ring per core.
 //!
-//! Owns the ring, the provided receive buffers and the encoding of what was asked (`Operation`) in a
-//! completion's 64 bits. Called by the turn loop of its core only (`SINGLE_ISSUER`). It never looks into the
-//! bytes it moves.
+//! Owns the ring, the provided receive buffers, and the encoding of an `Operation` in the 64 bits of an entry. Only the
+//! thread that has created a ring may use it (`SINGLE_ISSUER`).
 //!
-//! `DEFER_TASKRUN`: the kernel does its part of a completion only inside our own enter, so that packets that
-//! arrive do not interrupt the core, and a turn reaps what has gathered. The price: an enter must ask for
-//! events (`GETEVENTS`) or nothing ever completes; `enter` below always does. Since Linux 6.13 one enter does only
-//! about 20 deferred completions, or as many as it waits for. The next enter does more, so a turn may not see
-//! everything that has arrived.
+//! With `DEFER_TASKRUN`, the kernel does its part of a completion only inside `io_uring_enter`. So arriving packets do
+//! not interrupt the core, but each enter must ask for events (`GETEVENTS`), or nothing ever completes. Since Linux 6.13
+//! one enter does only about 20 deferred completions, or as many as it waits for. The next enter does more, so a turn
+//! may not see everything that has arrived.
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::RawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
@@ -21,162 +19,37 @@ use io_uring::types::{BufRingEntry, Fd, FsyncFlags, Timespec};
 use io_uring::{IoUring, cqueue, opcode, squeue};
 use memmap2::MmapMut;
 
-/// Bytes of one receive buffer. 64 pipelined SETs of 16 + 16 B are 4.4 KB; a larger one only cools the cache.
-pub const RECEIVE_BUFFER_BYTES: usize = 16 * 1024;
-/// Receive buffers of a core, a power of two. They are handed back within the turn that received them, so this
-/// bounds how many receives one enter can complete, not how many connections there are.
-pub const RECEIVE_BUFFERS_COUNT: u16 = 128;
+use super::backend::{
+    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
+};
+
 const BUFFER_GROUP: u16 = 0;
 const SUBMISSION_ENTRIES: u32 = 1024;
 const COMPLETION_ENTRIES: u32 = 8192;
-/// The kernel's memory for one ring, rounded up: both queues and the table of buffers. Since Linux 6.14 it is counted against the limit of
-/// lockable memory, for all rings of a user together.
+/// The kernel's memory for one ring, rounded up: both queues and the table of buffers. Since Linux 6.14 it counts against
+/// the limit of lockable memory, for all rings of a user together.
 pub const RING_BYTES: usize = 256 * 1024;
+/// All timers, in the order of their declaration.
+const TIMERS: [Timer; 4] = [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick];
 
-/// What a completion answers. The index is a connection's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    /// Clients wait to be let in (core 0 only).
-    Accept,
-    Receive(u32),
-    /// The other side of a Unix socket sends nothing more.
-    PeerEnded(u32),
-    Send(u32),
-    /// The bell that other cores ring.
-    Bell,
-    /// The timer of the periodic work.
-    Tick,
-    /// The timer of what is gone on with in a moment.
-    Nap,
-    /// The timer of the blocked client whose time is over first.
-    Deadline,
-    /// The signal descriptor (core 0 only).
-    Signal,
-    /// A cancellation; its result does not matter.
-    Cancel,
-    /// Bytes for this core's append-only file.
-    DiskWrite,
-    /// An fsync of it.
-    DiskSync,
-    /// Other nodes wait to be let in (core 0 only, as all of the bus).
-    BusAccept,
-    /// This link of the bus can be read from, or written to.
-    BusRead(u32),
-    BusWrite(u32),
-    /// The timer of the cluster's periodic work.
-    BusTick,
-    /// This connection to a target of MIGRATE can be read from, or written to.
-    MoveRead(u32),
-    MoveWrite(u32),
-}
-
-impl Operation {
-    /// Whether this operation is submitted with `ClientRing::watch`.
-    const fn is_watch(self) -> bool {
-        matches!(self, Operation::Bell | Operation::Signal)
-    }
-
-    const fn encode(self) -> u64 {
-        let (kind, index) = match self {
-            Operation::Accept => (1u64, 0),
-            Operation::Receive(i) => (2, i),
-            Operation::Send(i) => (3, i),
-            Operation::Bell => (4, 0),
-            Operation::Tick => (5, 0),
-            Operation::Signal => (6, 0),
-            Operation::Cancel => (7, 0),
-            Operation::Nap => (8, 0),
-            Operation::Deadline => (9, 0),
-            Operation::DiskWrite => (10, 0),
-            Operation::DiskSync => (11, 0),
-            Operation::BusAccept => (12, 0),
-            Operation::BusRead(i) => (13, i),
-            Operation::BusWrite(i) => (14, i),
-            Operation::BusTick => (15, 0),
-            Operation::MoveRead(i) => (16, i),
-            Operation::MoveWrite(i) => (17, i),
-            Operation::PeerEnded(i) => (18, i),
-        };
-        kind << 32 | index as u64
-    }
-
-    fn decode(bits: u64) -> Operation {
-        let index = bits as u32;
-        match bits >> 32 {
-            1 => Operation::Accept,
-            2 => Operation::Receive(index),
-            3 => Operation::Send(index),
-            4 => Operation::Bell,
-            5 => Operation::Tick,
-            6 => Operation::Signal,
-            7 => Operation::Cancel,
-            8 => Operation::Nap,
-            9 => Operation::Deadline,
-            10 => Operation::DiskWrite,
-            11 => Operation::DiskSync,
-            12 => Operation::BusAccept,
-            13 => Operation::BusRead(index),
-            14 => Operation::BusWrite(index),
-            15 => Operation::BusTick,
-            16 => Operation::MoveRead(index),
-            17 => Operation::MoveWrite(index),
-            18 => Operation::PeerEnded(index),
-            kind => unreachable!("a completion of a kind this ring never submits: {kind}"),
-        }
-    }
-}
-
-/// One finished (or, for multishot operations, one more) result.
-#[derive(Clone, Copy, Debug)]
-pub struct Completion {
-    pub operation: Operation,
-    /// Bytes moved or a descriptor when >= 0, else a negated errno.
-    pub result: i32,
-    /// The receive buffer that the bytes lie in, if any; goes back with `recycle`.
-    pub buffer: Option<u16>,
-    /// A multishot operation goes on; without it, a receive has to be submitted again.
-    pub more: bool,
-}
-
-/// What a send does when its socket is full.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Patience {
-    /// Completes at once: with what the socket has taken, or with EAGAIN.
-    None,
-    /// Waits until the socket has taken everything.
-    Waits,
-}
-
-impl Patience {
-    fn flags(self) -> i32 {
-        let flags = match self {
-            Patience::None => libc::MSG_DONTWAIT,
-            Patience::Waits => libc::MSG_WAITALL,
-        };
-        flags | libc::MSG_NOSIGNAL
-    }
-}
-
-/// The client ring of one core.
-pub struct ClientRing {
+/// The ring of one core.
+pub struct Ring {
     ring: IoUring,
     /// Entries that have found no room in the submission queue, in their order.
     waiting: VecDeque<squeue::Entry>,
     buffers: ReceiveBuffers,
     /// The descriptors given to `watch`, so that `reap` can renew their polls.
     watched: Vec<(Operation, RawFd)>,
-    tick: Box<Timespec>,
-    nap: Box<Timespec>,
-    deadline: Box<Timespec>,
-    bus_tick: Box<Timespec>,
+    /// The delay of each timer. The kernel reads it when the entry is submitted.
+    delays: Box<[Timespec; TIMERS.len()]>,
 }
 
-impl ClientRing {
+impl Ring {
     /// Sets the ring up on the calling thread, which becomes its only user.
     ///
     /// # Errors
     /// What the kernel says when io_uring is forbidden, too old or short of memory (see `preflight`).
-    pub fn new() -> io::Result<ClientRing> {
+    pub fn new() -> io::Result<Ring> {
         let ring = IoUring::builder()
             .setup_single_issuer()
             .setup_defer_taskrun()
@@ -184,17 +57,7 @@ impl ClientRing {
             .setup_cqsize(COMPLETION_ENTRIES)
             .build(SUBMISSION_ENTRIES)?;
         let buffers = ReceiveBuffers::register(&ring)?;
-        let timer = Box::<Timespec>::default;
-        Ok(ClientRing {
-            ring,
-            waiting: VecDeque::new(),
-            buffers,
-            watched: Vec::new(),
-            tick: timer(),
-            nap: timer(),
-            deadline: timer(),
-            bus_tick: timer(),
-        })
+        Ok(Ring { ring, waiting: VecDeque::new(), buffers, watched: Vec::new(), delays: Box::default() })
     }
 
     fn push(&mut self, entry: squeue::Entry) {
@@ -211,7 +74,7 @@ impl ClientRing {
         unsafe { self.ring.submission().push(entry) }.is_ok()
     }
 
-    /// Makes room for the entries that wait. If the kernel takes none, they wait for the next `enter`, which reports an
+    /// Makes room for the entries that wait. If the kernel takes none, they wait for the next `submit`, which reports an
     /// error that lasts.
     #[cold]
     fn push_waiting(&mut self) {
@@ -222,122 +85,102 @@ impl ClientRing {
         }
     }
 
-    /// Receives into provided buffers until the peer closes, the buffers run out or it is cancelled.
-    pub fn receive(&mut self, connection: u32, fd: RawFd) {
-        let entry = opcode::RecvMulti::new(Fd(fd), BUFFER_GROUP);
-        self.push(entry.build().user_data(Operation::Receive(connection).encode()));
+    fn poll_once(&mut self, operation: Operation, fd: RawFd, events: i16) {
+        self.push(opcode::PollAdd::new(Fd(fd), events as u32).build().user_data(encode(operation)));
     }
 
-    /// Completes once with `PeerEnded` when the other side sends nothing more, or the socket is shut.
-    pub fn await_end(&mut self, connection: u32, fd: RawFd) {
-        let entry = opcode::PollAdd::new(Fd(fd), libc::POLLRDHUP as u32);
-        self.push(entry.build().user_data(Operation::PeerEnded(connection).encode()));
-    }
-
-    /// Sends `bytes`.
-    ///
-    /// # Safety
-    /// They must stay where they are until the completion.
-    pub unsafe fn send(&mut self, connection: u32, fd: RawFd, bytes: &[u8], patience: Patience) {
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let entry = opcode::Send::new(Fd(fd), bytes.as_ptr(), length).flags(patience.flags());
-        self.push(entry.build().user_data(Operation::Send(connection).encode()));
-    }
-
-    /// Sends the pieces that `message` names.
-    ///
-    /// # Safety
-    /// The message and its pieces must stay where they are until the completion.
-    pub unsafe fn send_vectored(
-        &mut self,
-        connection: u32,
-        fd: RawFd,
-        message: *const libc::msghdr,
-        patience: Patience,
-    ) {
-        let entry = opcode::SendMsg::new(Fd(fd), message).flags(patience.flags() as u32);
-        self.push(entry.build().user_data(Operation::Send(connection).encode()));
-    }
-
-    /// Writes `bytes` at `offset` of a file.
-    ///
-    /// # Safety
-    /// They must stay where they are until the completion.
-    pub unsafe fn write_file(&mut self, fd: RawFd, bytes: &[u8], offset: u64) {
-        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        let entry = opcode::Write::new(Fd(fd), bytes.as_ptr(), length).offset(offset);
-        self.push(entry.build().user_data(Operation::DiskWrite.encode()));
-    }
-
-    /// Brings a file's data, and its length, to the disk.
-    pub fn sync_file(&mut self, fd: RawFd) {
-        let entry = opcode::Fsync::new(Fd(fd)).flags(FsyncFlags::DATASYNC);
-        self.push(entry.build().user_data(Operation::DiskSync.encode()));
-    }
-
-    /// Stops a multishot operation; it completes with ECANCELED.
-    pub fn cancel(&mut self, operation: Operation) {
-        let entry = opcode::AsyncCancel::new(operation.encode());
-        self.push(entry.build().user_data(Operation::Cancel.encode()));
-    }
-
-    /// Completes with `operation` each time `fd` becomes readable. `fd` must stay open as long as the ring is used.
-    ///
     /// The kernel ends a multishot poll whose completion finds the queue full. `reap` then submits it again.
-    pub fn watch(&mut self, operation: Operation, fd: RawFd) {
-        assert!(operation.is_watch());
-        self.watched.push((operation, fd));
-        self.submit_watch(operation, fd);
-    }
-
     fn submit_watch(&mut self, operation: Operation, fd: RawFd) {
         let entry = opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32).multi(true);
-        self.push(entry.build().user_data(operation.encode()));
+        self.push(entry.build().user_data(encode(operation)));
     }
 
-    /// Completes once with `operation` when `fd` is readable, or broken.
-    pub fn await_input(&mut self, operation: Operation, fd: RawFd) {
-        let entry = opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32);
-        self.push(entry.build().user_data(operation.encode()));
+    /// Submits each poll of `watch` again that has its last completion among `completions`.
+    #[cold]
+    fn renew_watches(&mut self, completions: &[Completion]) {
+        for (operation, fd) in self.watched.clone() {
+            if completions.iter().any(|completion| completion.operation == operation && !completion.more) {
+                self.submit_watch(operation, fd);
+            }
+        }
+    }
+}
+
+impl Backend for Ring {
+    fn receive(&mut self, connection: u32, socket: RawFd) {
+        let entry = opcode::RecvMulti::new(Fd(socket), BUFFER_GROUP);
+        self.push(entry.build().user_data(encode(Operation::Receive(connection))));
     }
 
-    /// Completes once with `operation` when `fd` is writable, or broken.
-    pub fn await_room(&mut self, operation: Operation, fd: RawFd) {
-        let entry = opcode::PollAdd::new(Fd(fd), libc::POLLOUT as u32);
-        self.push(entry.build().user_data(operation.encode()));
+    /// In Linux 6.17 and 6.18, a receive on a Unix socket can miss the end of the stream if it comes right after the
+    /// last bytes. A receive that begins later finds it. This poll costs nothing per request.
+    fn await_end(&mut self, connection: u32, socket: RawFd) {
+        self.poll_once(Operation::PeerEnded(connection), socket, libc::POLLRDHUP);
     }
 
-    /// Completes once with `BusTick` after `delay`.
-    pub fn bus_tick_after(&mut self, delay: Duration) {
-        *self.bus_tick = Timespec::from(delay);
-        let entry = opcode::Timeout::new(&*self.bus_tick);
-        self.push(entry.build().user_data(Operation::BusTick.encode()));
+    #[inline]
+    fn received(&self, buffer: u16, length: usize) -> &[u8] {
+        self.buffers.bytes(buffer, length)
     }
 
-    /// Completes once with `Tick` after `delay`.
-    pub fn tick_after(&mut self, delay: Duration) {
-        *self.tick = Timespec::from(delay);
-        let entry = opcode::Timeout::new(&*self.tick);
-        self.push(entry.build().user_data(Operation::Tick.encode()));
+    #[inline]
+    fn recycle(&mut self, buffer: u16) {
+        self.buffers.recycle(buffer);
     }
 
-    /// Completes once with `Nap` after `delay`.
-    pub fn nap_after(&mut self, delay: Duration) {
-        *self.nap = Timespec::from(delay);
-        let entry = opcode::Timeout::new(&*self.nap);
-        self.push(entry.build().user_data(Operation::Nap.encode()));
+    #[inline]
+    unsafe fn send(&mut self, connection: u32, socket: RawFd, bytes: Outgoing<'_>, mode: SendMode) {
+        let flags = match mode {
+            SendMode::NonBlocking => libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT,
+            SendMode::WaitForRoom => libc::MSG_NOSIGNAL | libc::MSG_WAITALL,
+        };
+        let entry = match bytes {
+            Outgoing::One(bytes) => {
+                let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+                opcode::Send::new(Fd(socket), bytes.as_ptr(), length).flags(flags).build()
+            }
+            Outgoing::Many(message) => opcode::SendMsg::new(Fd(socket), message).flags(flags as u32).build(),
+        };
+        self.push(entry.user_data(encode(Operation::Send(connection))));
     }
 
-    /// Completes once with `Deadline` after `delay`.
-    pub fn deadline_after(&mut self, delay: Duration) {
-        *self.deadline = Timespec::from(delay);
-        let entry = opcode::Timeout::new(&*self.deadline);
-        self.push(entry.build().user_data(Operation::Deadline.encode()));
+    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64) {
+        let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let entry = opcode::Write::new(Fd(file), bytes.as_ptr(), length).offset(offset);
+        self.push(entry.build().user_data(encode(Operation::DiskWrite)));
     }
 
-    /// Submits what is queued, lets the kernel do its deferred work, and waits for `want` completions: for as long as that
-    /// takes, so there must be a timer in the ring.
-    pub fn enter(&mut self, want: usize) -> io::Result<()> {
+    fn sync_file(&mut self, file: RawFd) {
+        let entry = opcode::Fsync::new(Fd(file)).flags(FsyncFlags::DATASYNC);
+        self.push(entry.build().user_data(encode(Operation::DiskSync)));
+    }
+
+    fn watch(&mut self, operation: Operation, descriptor: RawFd) {
+        assert!(is_watch(operation));
+        self.watched.push((operation, descriptor));
+        self.submit_watch(operation, descriptor);
+    }
+
+    fn await_input(&mut self, operation: Operation, descriptor: RawFd) {
+        self.poll_once(operation, descriptor, libc::POLLIN);
+    }
+
+    fn await_room(&mut self, operation: Operation, descriptor: RawFd) {
+        self.poll_once(operation, descriptor, libc::POLLOUT);
+    }
+
+    fn start_timer(&mut self, timer: Timer, delay: Duration) {
+        self.delays[timer as usize] = Timespec::from(delay);
+        let entry = opcode::Timeout::new(&self.delays[timer as usize]);
+        self.push(entry.build().user_data(encode(Operation::Timer(timer))));
+    }
+
+    fn cancel(&mut self, operation: Operation) {
+        let entry = opcode::AsyncCancel::new(encode(operation));
+        self.push(entry.build().user_data(encode(Operation::Cancel)));
+    }
+
+    fn submit(&mut self, want: usize) -> io::Result<()> {
         const GETEVENTS: u32 = 1;
         if !self.waiting.is_empty() {
             self.push_waiting();
@@ -362,13 +205,12 @@ impl ClientRing {
         }
     }
 
-    /// Moves what has completed into `into`.
-    pub fn reap(&mut self, into: &mut Vec<Completion>) {
+    fn reap(&mut self, into: &mut Vec<Completion>) {
         let first = into.len();
         let mut has_watch_ended = false;
         for entry in self.ring.completion() {
-            let (operation, more) = (Operation::decode(entry.user_data()), cqueue::more(entry.flags()));
-            has_watch_ended |= !more && operation.is_watch();
+            let (operation, more) = (decode(entry.user_data()), cqueue::more(entry.flags()));
+            has_watch_ended |= !more && is_watch(operation);
             let buffer = cqueue::buffer_select(entry.flags());
             into.push(Completion { operation, result: entry.result(), buffer, more });
         }
@@ -376,25 +218,55 @@ impl ClientRing {
             self.renew_watches(&into[first..]);
         }
     }
+}
 
-    /// Submits each poll of `watch` again that has its last completion among `completions`.
-    #[cold]
-    fn renew_watches(&mut self, completions: &[Completion]) {
-        for (operation, fd) in self.watched.clone() {
-            if completions.iter().any(|completion| completion.operation == operation && !completion.more) {
-                self.submit_watch(operation, fd);
-            }
-        }
-    }
+/// Whether `operation` is started with `watch`.
+const fn is_watch(operation: Operation) -> bool {
+    matches!(operation, Operation::Wake | Operation::Signal)
+}
 
-    /// The first `length` bytes of a receive buffer that a completion named.
-    pub fn received(&self, buffer: u16, length: usize) -> &[u8] {
-        self.buffers.bytes(buffer, length)
-    }
+/// The kind of the operation in the upper half, and its index in the lower half.
+const fn encode(operation: Operation) -> u64 {
+    let (kind, index) = match operation {
+        Operation::Accept => (1u64, 0),
+        Operation::Receive(index) => (2, index),
+        Operation::PeerEnded(index) => (3, index),
+        Operation::Send(index) => (4, index),
+        Operation::Wake => (5, 0),
+        Operation::Signal => (6, 0),
+        Operation::Cancel => (7, 0),
+        Operation::DiskWrite => (8, 0),
+        Operation::DiskSync => (9, 0),
+        Operation::BusAccept => (10, 0),
+        Operation::BusRead(index) => (11, index),
+        Operation::BusWrite(index) => (12, index),
+        Operation::MoveRead(index) => (13, index),
+        Operation::MoveWrite(index) => (14, index),
+        Operation::Timer(timer) => (15, timer as u32),
+    };
+    kind << 32 | index as u64
+}
 
-    /// Gives a receive buffer back to the kernel.
-    pub fn recycle(&mut self, buffer: u16) {
-        self.buffers.recycle(buffer);
+#[inline]
+fn decode(bits: u64) -> Operation {
+    let index = bits as u32;
+    match bits >> 32 {
+        1 => Operation::Accept,
+        2 => Operation::Receive(index),
+        3 => Operation::PeerEnded(index),
+        4 => Operation::Send(index),
+        5 => Operation::Wake,
+        6 => Operation::Signal,
+        7 => Operation::Cancel,
+        8 => Operation::DiskWrite,
+        9 => Operation::DiskSync,
+        10 => Operation::BusAccept,
+        11 => Operation::BusRead(index),
+        12 => Operation::BusWrite(index),
+        13 => Operation::MoveRead(index),
+        14 => Operation::MoveWrite(index),
+        15 => Operation::Timer(TIMERS[index as usize]),
+        kind => unreachable!("a completion of a kind this ring never submits: {kind}"),
     }
 }
 
@@ -458,26 +330,21 @@ fn map_anonymous(bytes: usize) -> io::Result<NonNull<u8>> {
     Ok(NonNull::from(&mut mapping[..]).cast())
 }
 
-impl AsRawFd for ClientRing {
-    fn as_raw_fd(&self) -> RawFd {
-        self.ring.as_raw_fd()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::{Read, Write};
+    use std::os::fd::AsRawFd;
     use std::os::unix::net::UnixStream;
 
     use super::*;
 
     /// Completions until one is as wanted.
-    fn until(ring: &mut ClientRing, wanted: impl Fn(&Completion) -> bool) -> Vec<Completion> {
+    fn until(ring: &mut Ring, wanted: impl Fn(&Completion) -> bool) -> Vec<Completion> {
         let mut seen = Vec::new();
-        ring.deadline_after(Duration::from_secs(10));
+        ring.start_timer(Timer::Deadline, Duration::from_secs(10));
         while !seen.iter().any(&wanted) {
-            assert!(!seen.iter().any(|one| one.operation == Operation::Deadline), "{seen:?}");
-            ring.enter(1).unwrap();
+            assert!(!seen.iter().any(|one| one.operation == Operation::Timer(Timer::Deadline)), "{seen:?}");
+            ring.submit(1).unwrap();
             ring.reap(&mut seen);
         }
         seen
@@ -485,18 +352,18 @@ mod tests {
 
     #[test]
     fn a_watch_outlives_a_full_completion_queue() {
-        for operation in [Operation::Bell, Operation::Signal] {
-            let mut ring = ClientRing::new().unwrap();
+        for operation in [Operation::Wake, Operation::Signal] {
+            let mut ring = Ring::new().unwrap();
             let (mut ours, mut theirs) = UnixStream::pair().unwrap();
             ring.watch(operation, ours.as_raw_fd());
-            (0..COMPLETION_ENTRIES).for_each(|_| ring.cancel(Operation::Nap));
-            ring.enter(0).unwrap();
+            (0..COMPLETION_ENTRIES).for_each(|_| ring.cancel(Operation::Accept));
+            ring.submit(0).unwrap();
             theirs.write_all(b"1").unwrap();
-            ring.enter(0).unwrap();
+            ring.submit(0).unwrap();
             let seen = until(&mut ring, |one| one.operation == operation);
             assert!(seen.iter().any(|one| one.operation == operation && !one.more), "the queue was not full");
             ours.read_exact(&mut [0]).unwrap();
-            ring.enter(0).unwrap();
+            ring.submit(0).unwrap();
             theirs.write_all(b"2").unwrap();
             until(&mut ring, |one| one.operation == operation);
         }
@@ -504,11 +371,11 @@ mod tests {
 
     #[test]
     fn the_end_of_a_unix_socket_is_told_where_the_receive_misses_it() {
-        let mut ring = ClientRing::new().unwrap();
+        let mut ring = Ring::new().unwrap();
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         ring.receive(1, ours.as_raw_fd());
         ring.await_end(1, ours.as_raw_fd());
-        ring.enter(0).unwrap();
+        ring.submit(0).unwrap();
         // Both come before the ring looks again, and wake the receive as one.
         theirs.write_all(b"last").unwrap();
         drop(theirs);

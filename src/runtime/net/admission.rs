@@ -1,9 +1,5 @@
 //! Who may connect at all: maxclients and protected mode, answered before a client exists.
 
-use std::os::fd::AsRawFd;
-
-use nix::sys::socket::{MsgFlags, send};
-
 use super::listen::Accepted;
 use crate::engine::client::Endpoint;
 use crate::engine::core::Core;
@@ -30,6 +26,6 @@ pub fn refuse(accepted: Accepted, text: &'static str, has_room: bool) -> Option<
     if accepted.is_tls {
         return has_room.then_some(Accepted { refusal: Some(text), ..accepted });
     }
-    let _ = send(accepted.descriptor.as_raw_fd(), text.as_bytes(), MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL);
+    accepted.descriptor.send_now(text.as_bytes());
     None
 }

@@ -18,6 +18,7 @@ use crate::cluster::core_ports::CorePorts;
 use crate::cluster::settings::ClusterSettings;
 use crate::config::Config;
 use crate::engine::client::Endpoint;
+use crate::runtime::io::socket;
 use crate::runtime::process;
 
 /// How long a node that starts waits for a port: whoever starts it may not have waited for the end of the one before.
@@ -35,7 +36,7 @@ pub struct Listener {
 
 /// A connection that core 0 has accepted, on its way to the core that serves it.
 pub struct Accepted {
-    pub descriptor: OwnedFd,
+    pub descriptor: socket::Socket,
     pub peer: Endpoint,
     pub local: Endpoint,
     pub id: u64,
@@ -219,7 +220,7 @@ impl Accepted {
         let descriptor = unsafe { OwnedFd::from_raw_fd(descriptor) };
         if let Some(path) = &listener.unix_path {
             return Ok(Accepted {
-                descriptor,
+                descriptor: descriptor.into(),
                 peer: Endpoint::Unix(path.clone()),
                 local: Endpoint::Unix(path.clone()),
                 id,
@@ -231,7 +232,15 @@ impl Accepted {
         let socket = SockRef::from(&descriptor);
         let (peer, local) = (endpoint(&socket.peer_addr()?)?, endpoint(&socket.local_addr()?)?);
         tcp::set_options(&descriptor, keepalive_s)?;
-        Ok(Accepted { descriptor, peer, local, id, port_of: listener.core, is_tls: listener.is_tls, refusal: None })
+        Ok(Accepted {
+            descriptor: descriptor.into(),
+            peer,
+            local,
+            id,
+            port_of: listener.core,
+            is_tls: listener.is_tls,
+            refusal: None,
+        })
     }
 }
 

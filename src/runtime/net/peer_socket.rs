@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::send_queue::SendQueue;
 use super::tcp;
 use super::transport::Transport;
-use crate::runtime::io::ring::{ClientRing, Operation};
+use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::tls::Session;
 
 /// The operations by which the ring says that a socket can be read from, and written to.
@@ -165,12 +165,12 @@ pub enum RingOrder {
 }
 
 impl RingOrder {
-    pub fn give_to(self, ring: &mut ClientRing) {
+    pub fn give_to(self, backend: &mut dyn Backend) {
         match self {
-            RingOrder::AwaitInput(operation, descriptor) => ring.await_input(operation, descriptor),
-            RingOrder::AwaitRoom(operation, descriptor) => ring.await_room(operation, descriptor),
-            RingOrder::Cancel(operation) => ring.cancel(operation),
-            RingOrder::Tick(delay) => ring.bus_tick_after(delay),
+            RingOrder::AwaitInput(operation, descriptor) => backend.await_input(operation, descriptor),
+            RingOrder::AwaitRoom(operation, descriptor) => backend.await_room(operation, descriptor),
+            RingOrder::Cancel(operation) => backend.cancel(operation),
+            RingOrder::Tick(delay) => backend.start_timer(Timer::BusTick, delay),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use hashbrown::HashSet;
 
 use crate::base::sparse::Sparse;
-use crate::runtime::io::ring::RECEIVE_BUFFERS_COUNT;
+use crate::runtime::io::backend::RECEIVE_BUFFERS_COUNT;
 
 /// Connections that try in one turn. The other buffers are for those whose receives have not ended.
 const TRIED_MAX: usize = RECEIVE_BUFFERS_COUNT as usize / 2;

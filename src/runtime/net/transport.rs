@@ -4,6 +4,7 @@
 
 use std::io::{self, IoSlice, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 
 use super::connection::{Connection, Encryption};
 use crate::tls::{Session, Stream};
@@ -55,10 +56,10 @@ impl Transport {
     /// Makes a connection for the ring of it. Also returns what was decrypted and not read.
     pub fn into_connection(self) -> (Connection, Vec<u8>) {
         match self {
-            Transport::Plain(socket) => (Connection::new(socket.into()), Vec::new()),
+            Transport::Plain(socket) => (Connection::new(OwnedFd::from(socket).into()), Vec::new()),
             Transport::Tls(stream) => {
                 let (socket, session, opened, unsent) = stream.into_parts();
-                (Connection::encrypted(socket.into(), Encryption::new(session, unsent)), opened)
+                (Connection::encrypted(OwnedFd::from(socket).into(), Encryption::new(session, unsent)), opened)
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::config::{Config, LogLevel};
 use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
 use crate::runtime::cores::census::Census;
 use crate::runtime::features::aof::Folder;
-use crate::runtime::net::entrance::Entrance;
+use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::process;
 use crate::runtime::process::log;
 use crate::runtime::process::open_files;
@@ -24,12 +24,12 @@ use crate::runtime::process::open_files;
 /// This process.
 pub struct Process {
     census: Arc<Census>,
-    entrance: Rc<RefCell<Entrance>>,
+    acceptor: Rc<RefCell<dyn Acceptor>>,
 }
 
 impl Process {
-    pub fn new(census: Arc<Census>, entrance: Rc<RefCell<Entrance>>) -> Process {
-        Process { census, entrance }
+    pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
+        Process { census, acceptor }
     }
 }
 
@@ -81,7 +81,7 @@ impl Host for Process {
     }
 
     fn listen(&self, config: &Config) -> Result<(), String> {
-        self.entrance.borrow_mut().reopen_tcp(config, self.census.cores_count())
+        self.acceptor.borrow_mut().reopen_tcp(config, self.census.cores_count())
     }
 
     fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {

@@ -1,274 +1,285 @@
-//! The turn loop: the work of one core.
+//! The turn loop of one core.
 //!
-//! In each turn, a core:
+//! One pass of the loop, [`Worker::step`], does this:
 //!
-//! - takes the completions from its ring,
-//! - parses the requests that have arrived, and runs or forwards them,
-//! - handles what other cores have sent,
-//! - prepares the replies and the envelopes for other cores,
-//! - enters the ring once. This submits everything. If there is nothing left to do, it also waits for the next event.
+//! 1. It takes the completions from the backend, and does a slice of background work.
+//! 2. It runs a turn: it parses the requests that have arrived and runs or forwards them, handles the messages of other
+//!    cores, and prepares replies and envelopes.
+//! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there.
 //!
-//! The core sleeps only in that last step, or at the `barrier`. These events wake it: sockets, the bell that other cores ring, the tick
-//! (`hz` times a second), and the nap timer, which is set if some work must continue in a moment. All such work shares
-//! one timer, because a timeout with every wait costs about 3 % of the core's time in small turns.
+//! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second), the deadline of a blocked
+//! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
+//! wait costs about 3 % of the core's time in small turns.
 //!
-//! The path of a request: `Worker::completed` (bytes have arrived) -> `requests::CoreServer::input` (parsing) ->
-//! `gate::check` -> `execute::run` on this core -> `Worker::flush_connections` -> the ring. If another core owns the
-//! slot, the request goes there through the `mesh`, and its reply comes back through `Connection::arrived`.
+//! Only this file is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
 
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::CoreServer;
-use super::message::Message;
 use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
-use crate::engine::core::Core;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
-use crate::runtime::cores::census::Census;
-use crate::runtime::cores::mesh::Mesh;
 use crate::runtime::features::aof::{files, recording};
 use crate::runtime::features::{self, bus, key_moves, replication, shutdown};
+use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
 use crate::runtime::io::disk::{Disk, Ended};
-use crate::runtime::io::ring::{ClientRing, Completion, Operation, Patience};
-use crate::runtime::net::connection::Outgoing;
-use crate::runtime::net::entrance::Entrance;
-use crate::runtime::net::share::{Shares, Verdict};
+use crate::runtime::net::acceptor::Acceptor;
+use crate::runtime::net::admission;
+use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
 use crate::runtime::net::starved::Starved;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
 const NAP: Duration = Duration::from_millis(1);
 /// How often a core that is stopping checks whether its append-only file can be written again.
-const LAST_NAP: Duration = Duration::from_millis(20);
+const STOP_NAP: Duration = Duration::from_millis(20);
 /// Longest time that a core that is stopping waits for room in the queues to other cores.
-const GOODBYE_MAX: Duration = Duration::from_secs(5);
+const MESH_FLUSH_MAX_MS: u64 = 5000;
 /// If requests of a connection wait for the next turn, its replies wait too, until there are this many bytes.
 const GATHERED_BYTES: usize = 16 * 1024;
 /// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
-const TOLD_PER_TURN: usize = 512;
+const DROPPED_KEYS_PER_TURN: usize = 512;
 
-/// One core with everything that drives it.
-pub struct Worker {
-    ring: ClientRing,
-    pub requests: CoreServer,
-    census: Arc<Census>,
-    entrance: Option<Rc<RefCell<Entrance>>>,
+/// The state of a core after a pass of its loop.
+#[derive(Clone, Copy)]
+pub enum Step {
+    Running,
+    /// The core has stopped, and must not be stepped again. Core 0 has the options of the shutdown here.
+    Stopped(Option<ShutdownOptions>),
+}
+
+/// The stages of a core's life. Those after `Serving` carry the value of `Step::Stopped`.
+#[derive(Clone, Copy)]
+enum Phase {
+    Serving,
+    /// The core waits until its append-only file has all writes.
+    FlushingFiles(Option<ShutdownOptions>),
+    /// The core waits for room in the queues to other cores, which must get the message that the node stops.
+    FlushingMesh {
+        options: Option<ShutdownOptions>,
+        deadline_ms: u64,
+    },
+}
+
+/// One core and its backend.
+pub struct Worker<B> {
+    pub backend: B,
+    pub server: CoreServer,
+    /// Only core 0 has one.
+    acceptor: Option<Rc<RefCell<dyn Acceptor>>>,
+    phase: Phase,
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
     starved: Starved,
-    shares: Shares,
+    read_budgets: ReadBudgets,
     /// Accepting clients has failed. The next tick tries again.
-    entrance_is_stuck: bool,
-    /// Sends of this turn that do not wait for room in the socket. Each completes during the call that submits it.
-    sends_submitted: usize,
+    accept_is_stuck: bool,
+    /// The non-blocking sends of this turn. Each completes during the call that submits it.
+    sends_count: usize,
     /// Whether one of these sends leaves output behind, which can be sent as soon as the send has completed.
-    sends_more: bool,
+    has_more_to_send: bool,
     turn_clock: TurnClock,
-    /// Whether the nap timer is in the ring.
-    naps: bool,
+    /// Whether the nap timer is running.
+    is_napping: bool,
+    /// Whether other cores have been told that this core sleeps.
+    is_waiting: bool,
     disk: Disk,
-    /// The earliest deadline of a waiting client for which a timer is in the ring, in monotonic milliseconds.
+    /// The earliest deadline for which a timer is running, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
 
-impl Worker {
-    /// Registers everything that can wake the core. `ring` must have been created on the calling thread.
-    pub fn new(
-        mut ring: ClientRing,
-        core: Core,
-        mesh: Mesh<Message>,
-        census: Arc<Census>,
-        entrance: Option<Rc<RefCell<Entrance>>>,
-    ) -> Worker {
-        ring.watch(Operation::Bell, mesh.bell_descriptor());
-        if let Some(entrance) = &entrance {
-            let entrance = entrance.borrow();
-            ring.watch(Operation::Signal, entrance.signals.as_raw_fd());
-            ring.await_input(Operation::Accept, entrance.descriptor());
+impl<B: Backend> Worker<B> {
+    /// Registers everything that can wake the core. `backend` must have been created on the calling thread.
+    pub fn new(mut backend: B, server: CoreServer, acceptor: Option<Rc<RefCell<dyn Acceptor>>>) -> Worker<B> {
+        backend.watch(Operation::Wake, server.mesh.bell_descriptor());
+        if let Some(acceptor) = &acceptor {
+            let acceptor = acceptor.borrow();
+            backend.watch(Operation::Signal, acceptor.signal_descriptor());
+            backend.await_input(Operation::Accept, acceptor.descriptor());
         }
         let mut worker = Worker {
-            ring,
-            requests: CoreServer::new(core, mesh, census.clone()),
-            census,
-            entrance,
+            backend,
+            server,
+            acceptor,
+            phase: Phase::Serving,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
             starved: Starved::default(),
-            shares: Shares::default(),
-            entrance_is_stuck: false,
-            sends_submitted: 0,
-            sends_more: false,
+            read_budgets: ReadBudgets::default(),
+            accept_is_stuck: false,
+            sends_count: 0,
+            has_more_to_send: false,
             turn_clock: TurnClock::read(),
-            naps: false,
+            is_napping: false,
+            is_waiting: false,
             disk: Disk::default(),
             deadline_ms: None,
         };
-        worker.arm_tick();
+        worker.start_tick_timer();
         worker
     }
 
-    /// Runs turns until the node stops. Core 0 returns the options of the shutdown.
+    /// Steps the core until it stops. Core 0 returns the options of the shutdown.
     ///
     /// # Errors
-    /// The ring has failed, so the core cannot serve anything any more.
+    /// As [`Worker::step`].
     pub fn run(mut self) -> io::Result<Option<ShutdownOptions>> {
         loop {
-            let busy = self.turn();
-            if let Some(stopped) = self.requests.stopped.take() {
-                self.say_goodbye();
-                return Ok(stopped);
+            if let Step::Stopped(options) = self.step()? {
+                return Ok(options);
             }
-            self.enter(busy)?;
-            self.ring.reap(&mut self.completions);
-            // The replies of this turn have been submitted, so background work does not delay them.
-            let is_asked = self.is_asked();
-            self.requests.pay_debts(is_asked);
-            features::work_between_turns(&mut self.requests, is_asked);
         }
+    }
+
+    /// Does one pass of the loop. Its last act is `Backend::submit`, where the core may sleep. So with a backend that
+    /// returns from there at once, one thread can step several cores: each counts as asleep until its next step.
+    ///
+    /// # Errors
+    /// The backend has failed, so the core cannot serve anything any more.
+    #[inline]
+    pub fn step(&mut self) -> io::Result<Step> {
+        if std::mem::take(&mut self.is_waiting) {
+            self.server.mesh.end_wait();
+        }
+        self.backend.reap(&mut self.completions);
+        if !matches!(self.phase, Phase::Serving) {
+            return self.continue_stop();
+        }
+        // The replies of the last turn have been submitted, so background work does not delay them.
+        let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
+        self.server.pay_debts(has_events);
+        features::work_between_turns(&mut self.server, has_events);
+        let is_busy = self.turn();
+        if let Some(options) = self.server.stopped.take() {
+            return self.begin_stop(options);
+        }
+        self.submit(is_busy)?;
+        Ok(Step::Running)
     }
 
     /// Does the work of one turn. Returns true if there is more to do at once.
     fn turn(&mut self) -> bool {
-        let mut worked = self.requests.is_barrier_due();
+        let mut worked = self.server.is_barrier_due();
         if worked {
-            self.requests.attend_barrier(&mut self.turn_clock);
+            self.server.attend_barrier(&mut self.turn_clock);
         }
         self.set_clock();
-        bus::look_for_standstill(&mut self.requests);
-        // What other cores had sent when these bytes arrived comes first (see `mesh`).
-        worked |= self.requests.take_messages();
-        worked |= self.take_completions();
-        worked |= self.requests.take_messages();
-        worked |= features::attend(&mut self.requests);
-        self.requests.settle();
-        worked |= self.requests.tell_dropped(TOLD_PER_TURN);
-        if worked || self.requests.is_easing() {
+        bus::look_for_standstill(&mut self.server);
+        // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
+        worked |= self.server.take_messages();
+        worked |= self.handle_completions();
+        worked |= self.server.take_messages();
+        worked |= features::attend(&mut self.server);
+        self.server.settle();
+        worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
+        if worked || self.server.is_easing() {
             worked = true;
-            self.requests.keep_limits();
+            self.server.keep_limits();
         }
-        features::end_turn(&mut self.requests);
-        if recording::is_active(&self.requests) {
+        features::end_turn(&mut self.server);
+        if recording::is_active(&self.server) {
             self.append();
         } else {
-            self.requests.core.journal.discard();
+            self.server.core.journal.discard();
         }
-        memory_limit::enter_spared(&mut self.requests.core);
-        self.adopt_connections();
+        memory_limit::enter_spared(&mut self.server.core);
+        self.update_receives();
         self.resume_starved();
         self.close_connections();
         self.flush_connections();
         self.flush_bus();
         if worked {
-            self.requests.core.stats.turn_ends();
+            self.server.core.stats.turn_ends();
         }
-        let held_back = self.requests.mesh.flush();
-        held_back || !self.completions.is_empty() || self.starved.is_active() || self.requests.has_more_to_do()
-    }
-
-    /// Whether anything except the nap timer has completed and waits for the next turn.
-    fn is_asked(&self) -> bool {
-        self.completions.iter().any(|completion| !matches!(completion.operation, Operation::Nap))
+        let has_unsent_envelopes = self.server.mesh.flush();
+        has_unsent_envelopes || !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
     }
 
     fn set_clock(&mut self) {
-        self.requests.set_clock(&mut self.turn_clock);
+        self.server.set_clock(&mut self.turn_clock);
     }
 
-    /// Enters the ring: submits all operations, and waits if the core has nothing else to do.
-    fn enter(&mut self, busy: bool) -> io::Result<()> {
-        self.arm_deadline();
-        let sends = std::mem::take(&mut self.sends_submitted);
-        if !self.naps && (sends > 0 || features::naps(&self.requests)) {
-            self.naps = true;
-            self.ring.nap_after(NAP);
+    /// Submits all operations, and sleeps if the core has nothing else to do.
+    fn submit(&mut self, is_busy: bool) -> io::Result<()> {
+        self.start_deadline_timer();
+        let sends_count = std::mem::take(&mut self.sends_count);
+        if !self.is_napping && (sends_count > 0 || features::naps(&self.server)) {
+            self.start_nap_timer(NAP);
         }
-        // Each send of this turn completes within the call, so the core sleeps until there is one event more. If a
+        // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
         // socket was full, that event may be the end of the nap.
-        let want = sends + usize::from(!std::mem::take(&mut self.sends_more));
-        if busy || !self.requests.begin_wait() {
-            return self.ring.enter(0);
-        }
-        let result = self.ring.enter(want);
-        self.requests.mesh.end_wait();
-        result
+        let want = sends_count + usize::from(!std::mem::take(&mut self.has_more_to_send));
+        self.is_waiting = !is_busy && self.server.begin_wait();
+        self.backend.submit(if self.is_waiting { want } else { 0 })
     }
 
-    fn take_completions(&mut self) -> bool {
+    /// Handles the completions of this turn. Returns true if there was any but the nap timer.
+    fn handle_completions(&mut self) -> bool {
         let mut completions = std::mem::take(&mut self.completions);
         let mut worked = false;
-        self.shares.turn_begins();
+        self.read_budgets.turn_begins();
         for completion in completions.drain(..) {
-            if let Operation::Nap = completion.operation {
-                self.naps = false;
-            } else {
-                worked = true;
-                self.completed(completion);
-            }
+            worked |= !matches!(completion.operation, Operation::Timer(Timer::Nap));
+            self.handle(completion);
         }
         completions.append(&mut self.deferred);
         self.completions = completions;
         worked
     }
 
-    fn completed(&mut self, completion: Completion) {
+    fn handle(&mut self, completion: Completion) {
         match completion.operation {
             Operation::Receive(index) => {
-                match self.shares.judge(index, completion.result.max(0) as u32, !completion.more) {
-                    Verdict::Take => return self.received(index, completion),
+                match self.read_budgets.judge(index, completion.result.max(0) as u32, !completion.more) {
+                    Verdict::Take => return self.on_received(index, completion),
                     Verdict::Defer => {}
-                    Verdict::DeferAndStop => self.ring.cancel(Operation::Receive(index)),
+                    Verdict::DeferAndStop => self.backend.cancel(Operation::Receive(index)),
                 }
                 self.deferred.push(completion);
             }
-            // The receive that follows finds the end of the stream, see `adopt_connections`.
-            Operation::PeerEnded(index) => self.ring.cancel(Operation::Receive(index)),
-            Operation::Send(index) => self.sent(index, completion.result),
-            Operation::Accept => self.let_in(),
-            Operation::Tick => {
-                self.arm_tick();
-                if std::mem::take(&mut self.entrance_is_stuck) {
-                    self.let_in();
+            // The receive that replaces the cancelled one finds the end of the stream.
+            Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
+            Operation::Send(index) => self.on_sent(index, completion.result),
+            Operation::Accept => self.accept(),
+            Operation::Timer(Timer::Nap) => self.is_napping = false,
+            Operation::Timer(Timer::Tick) => {
+                self.start_tick_timer();
+                if std::mem::take(&mut self.accept_is_stuck) {
+                    self.accept();
                 }
-                self.requests.tick();
+                self.server.tick();
             }
-            Operation::Deadline => {
+            Operation::Timer(Timer::Deadline) => {
                 self.deadline_ms = None;
-                self.requests.time_out();
+                self.server.time_out();
             }
-            Operation::Signal => self.signalled(),
+            Operation::Signal => self.handle_signals(),
             Operation::DiskWrite => {
                 self.disk.note_completion(completion.result);
-                recording::wrote(&mut self.requests, completion.result, 0);
+                recording::wrote(&mut self.server, completion.result, 0);
                 self.use_disk();
             }
             Operation::DiskSync => {
                 self.disk.note_completion(completion.result);
-                recording::synced(&mut self.requests, completion.result);
+                recording::synced(&mut self.server, completion.result);
                 self.use_disk();
             }
-            Operation::BusAccept => bus::accept(&mut self.requests),
-            Operation::BusRead(link) if completion.result != -libc::ECANCELED => {
-                bus::readable(&mut self.requests, link)
-            }
-            Operation::BusWrite(link) if completion.result != -libc::ECANCELED => {
-                bus::writable(&mut self.requests, link)
-            }
-            Operation::BusTick => bus::tick(&mut self.requests),
+            Operation::BusAccept => bus::accept(&mut self.server),
+            Operation::BusRead(link) if completion.result != -libc::ECANCELED => bus::readable(&mut self.server, link),
+            Operation::BusWrite(link) if completion.result != -libc::ECANCELED => bus::writable(&mut self.server, link),
+            Operation::Timer(Timer::BusTick) => bus::tick(&mut self.server),
             Operation::MoveRead(link) if completion.result != -libc::ECANCELED => {
-                key_moves::readable(&mut self.requests, link)
+                key_moves::readable(&mut self.server, link)
             }
             Operation::MoveWrite(link) if completion.result != -libc::ECANCELED => {
-                key_moves::writable(&mut self.requests, link)
+                key_moves::writable(&mut self.server, link)
             }
-            Operation::Bell
-            | Operation::Nap
+            Operation::Wake
             | Operation::Cancel
             | Operation::BusRead(_)
             | Operation::BusWrite(_)
@@ -279,103 +290,79 @@ impl Worker {
 
     /// Ends a turn with append-only files. No reply or message of the turn may have left before.
     fn append(&mut self) {
-        if !self.requests.core.journal.has_file() {
-            self.requests.core.journal.discard();
+        if !self.server.core.journal.has_file() {
+            self.server.core.journal.discard();
         }
-        files::end_unwanted(&mut self.requests);
-        for fault in recording::take_faults(&mut self.requests) {
-            self.disk.inject(&mut self.ring, fault);
+        files::end_unwanted(&mut self.server);
+        for fault in recording::take_faults(&mut self.server) {
+            self.disk.inject(&mut self.backend, fault);
         }
-        recording::record_turn(&mut self.requests);
+        recording::record_turn(&mut self.server);
         self.use_disk();
     }
 
     /// Begins what the recorder wants of the disk, and carries out its other actions.
     fn use_disk(&mut self) {
         loop {
-            let begun_ns = self.requests.core.nanos.now_ns();
-            let Some(operation) = recording::recorder(&mut self.requests).next_operation() else { break };
-            // SAFETY: the recorder keeps the bytes until it hears that the write has ended. `end_append_only` waits for that.
-            match unsafe { self.disk.begin(&mut self.ring, operation) } {
+            let begun_ns = self.server.core.nanos.now_ns();
+            let Some(operation) = recording::recorder(&mut self.server).next_operation() else { break };
+            // SAFETY: the recorder keeps the bytes until the write has completed. `Phase::FlushingFiles` waits for that.
+            match unsafe { self.disk.begin(&mut self.backend, operation) } {
                 Some(Ended::Write(result)) => {
-                    let blocked_ns = self.requests.core.nanos.now_ns().saturating_sub(begun_ns);
-                    recording::wrote(&mut self.requests, result, blocked_ns);
+                    let blocked_ns = self.server.core.nanos.now_ns().saturating_sub(begun_ns);
+                    recording::wrote(&mut self.server, result, blocked_ns);
                 }
-                Some(Ended::Sync(result)) => recording::synced(&mut self.requests, result),
+                Some(Ended::Sync(result)) => recording::synced(&mut self.server, result),
                 None => {}
             }
         }
-        recording::follow_recorder(&mut self.requests);
+        recording::follow_recorder(&mut self.server);
     }
 
-    /// Writes everything that was recorded to the disk, and releases the replies that waited for it.
-    fn end_append_only(&mut self) {
-        self.disk.release(&mut self.ring);
-        recording::recorder(&mut self.requests).begin_end();
-        self.append();
-        while recording::recorder(&mut self.requests).delays_end() {
-            if !std::mem::replace(&mut self.naps, true) {
-                self.ring.nap_after(LAST_NAP);
-            }
-            if self.ring.enter(1).is_err() {
-                break;
-            }
-            self.set_clock();
-            self.ring.reap(&mut self.completions);
-            for completion in std::mem::take(&mut self.completions) {
-                match completion.operation {
-                    // Only operations that are under way are completed. Nothing new begins.
-                    Operation::DiskWrite | Operation::DiskSync | Operation::Send(_) => self.completed(completion),
-                    Operation::Nap => self.naps = false,
-                    _ => {}
-                }
-            }
-            recording::record_turn(&mut self.requests);
-            self.use_disk();
-        }
-        if let Some(reason) = recording::recorder(&mut self.requests).failure() {
-            tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
-        }
-    }
-
-    /// Sets a timer for the next deadline of a blocked client or of a feature.
-    fn arm_deadline(&mut self) {
-        let core = &self.requests.core;
-        let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.requests)).min();
+    /// Starts a timer for the next deadline of a blocked client or of a feature.
+    fn start_deadline_timer(&mut self) {
+        let core = &self.server.core;
+        let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
         let Some(next_ms) = next else { return };
-        if self.deadline_ms.is_none_or(|armed_ms| next_ms < armed_ms) {
-            let delay_ms = next_ms.saturating_sub(core.clock.monotonic_us() / 1000);
+        if self.deadline_ms.is_none_or(|started_ms| next_ms < started_ms) {
+            let delay_ms = next_ms.saturating_sub(self.server.now_ms());
             self.deadline_ms = Some(next_ms);
-            self.ring.deadline_after(Duration::from_millis(delay_ms));
+            self.backend.start_timer(Timer::Deadline, Duration::from_millis(delay_ms));
         }
     }
 
-    fn arm_tick(&mut self) {
-        let hz = self.requests.core.config.hz.clamp(1, 500);
-        self.ring.tick_after(Duration::from_millis(1000 / u64::from(hz)));
+    fn start_tick_timer(&mut self) {
+        let hz = self.server.core.config.hz.clamp(1, 500);
+        self.backend.start_timer(Timer::Tick, Duration::from_millis(1000 / u64::from(hz)));
     }
 
-    fn received(&mut self, index: u32, completion: Completion) {
+    fn start_nap_timer(&mut self, delay: Duration) {
+        self.is_napping = true;
+        self.backend.start_timer(Timer::Nap, delay);
+    }
+
+    /// Runs the requests in received bytes, and handles the end of a receive.
+    fn on_received(&mut self, index: u32, completion: Completion) {
         if let Some(buffer) = completion.buffer {
             let length = completion.result.max(0) as usize;
-            self.requests.received(index, self.ring.received(buffer, length));
-            self.ring.recycle(buffer);
+            self.server.received(index, self.backend.received(buffer, length));
+            self.backend.recycle(buffer);
         }
         if completion.more {
             return;
         }
-        let Some(connection) = self.requests.connection(index) else { return };
+        let Some(connection) = self.server.connection(index) else { return };
         connection.receiving = false;
         match -completion.result {
-            libc::ENOBUFS if self.shares.has_received(index) => self.starved.add(index),
+            libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
             libc::ENOBUFS => self.starved.add_refused(index),
             // The core had stopped receiving from this client.
-            libc::ECANCELED => self.resume_in_turn(index),
-            0 => self.requests.peer_ended(index),
-            _ if completion.result > 0 => self.resume_in_turn(index),
-            _ => self.requests.connection_broke(index),
+            libc::ECANCELED => self.resume_in_order(index),
+            0 => self.server.peer_ended(index),
+            _ if completion.result > 0 => self.resume_in_order(index),
+            _ => self.server.connection_broke(index),
         }
-        self.finish_if_shut(index);
+        self.remove_if_finished(index);
     }
 
     /// Lets the next connections that wait for buffers receive again.
@@ -386,85 +373,76 @@ impl Worker {
     }
 
     /// Lets a connection receive again, but not before those that wait for buffers.
-    fn resume_in_turn(&mut self, index: u32) {
+    fn resume_in_order(&mut self, index: u32) {
         if !self.starved.is_active() {
             self.resume_receiving(index);
-        } else if self.requests.connection(index).is_some_and(|connection| !connection.receiving) {
+        } else if self.server.connection(index).is_some_and(|connection| !connection.receiving) {
             self.starved.add(index);
         }
     }
 
     fn resume_receiving(&mut self, index: u32) {
-        let is_blocked = self.requests.core.clients.get(index as usize).is_some_and(|client| client.blocked);
-        if let Some(connection) = self.requests.connection(index)
+        let is_blocked = self.server.core.clients.get(index as usize).is_some_and(|client| client.blocked);
+        if let Some(connection) = self.server.connection(index)
             && !connection.is_shut
             && !connection.receiving
             && !connection.is_paused
             && (is_blocked || connection.postponed.is_empty() || !connection.is_full())
-            && !replication::arrivals::is_departing(&self.requests, index)
-            && !replication::primary::is_paused(&self.requests, index)
+            && !replication::arrivals::is_departing(&self.server, index)
+            && !replication::primary::is_paused(&self.server, index)
         {
-            let Some(connection) = self.requests.connection(index) else { return };
+            let Some(connection) = self.server.connection(index) else { return };
             connection.receiving = true;
-            let descriptor = connection.descriptor();
-            self.ring.receive(index, descriptor);
+            self.backend.receive(index, connection.descriptor());
         }
     }
 
-    fn sent(&mut self, index: u32, result: i32) {
+    fn on_sent(&mut self, index: u32, result: i32) {
         match usize::try_from(result) {
-            Ok(count) => self.requests.sent(index, count),
-            Err(_) if result == -libc::EAGAIN => self.requests.send_stalled(index),
-            Err(_) => self.requests.send_failed(index),
+            Ok(count) => self.server.sent(index, count),
+            Err(_) if result == -libc::EAGAIN => self.server.send_stalled(index),
+            Err(_) => self.server.send_failed(index),
         }
-        self.finish_if_shut(index);
+        self.remove_if_finished(index);
     }
 
     /// Accepts waiting clients and assigns each to a core.
-    fn let_in(&mut self) {
-        let Some(entrance) = self.entrance.clone() else { return };
-        let entrance = entrance.borrow();
-        let entry = entrance.let_in(|| self.census.next_id(), self.requests.core.config.tcp_keepalive);
-        for mut accepted in entry.accepted {
+    fn accept(&mut self) {
+        let Some(acceptor) = &self.acceptor else { return };
+        let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);
+        let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
+        for mut accepted in batch.accepted {
             // `maxclients` limits descriptors, and the links to other nodes need some too.
-            let connections_count = self.census.clients_count() + bus::links_count(&self.requests);
-            if let Some(refusal) =
-                crate::runtime::net::admission::refusal(&self.requests.core, &accepted, connections_count)
-            {
-                self.requests.core.stats.connections_rejected += 1;
-                let has_room = connections_count < self.requests.core.config.maxclients / 2;
-                let Some(to_be_told) = crate::runtime::net::admission::refuse(accepted, refusal, has_room) else {
-                    continue;
-                };
-                accepted = to_be_told;
+            let connections_count = server.census.clients_count() + bus::links_count(server);
+            if let Some(refusal) = admission::refusal(&server.core, &accepted, connections_count) {
+                server.core.stats.connections_rejected += 1;
+                let has_room = connections_count < server.core.config.maxclients / 2;
+                let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
+                accepted = with_tls;
             }
-            let core = self.census.place(accepted.port_of);
-            self.requests.assign(core, accepted);
+            let core = server.census.place(accepted.port_of);
+            server.assign(core, accepted);
         }
-        self.entrance_is_stuck = entry.is_stuck;
-        if !entry.is_stuck {
-            self.ring.await_input(Operation::Accept, entrance.descriptor());
+        self.accept_is_stuck = batch.is_stuck;
+        if !batch.is_stuck {
+            self.backend.await_input(Operation::Accept, acceptor.descriptor());
         }
     }
 
-    /// Starts to receive from new connections, and starts or stops it for others.
-    ///
-    /// In Linux 6.17 and 6.18, a receive on a Unix socket can miss the end of the stream if it comes right after the
-    /// last bytes. A receive that begins later finds it. A poll tells when the end has come, and costs nothing per
-    /// request.
-    fn adopt_connections(&mut self) {
-        while let Some((index, descriptor)) = self.requests.adopted.pop() {
-            self.ring.receive(index, descriptor);
-            if self.requests.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
-                self.ring.await_end(index, descriptor);
+    /// Starts to receive from new connections, and resumes or stops it for others.
+    fn update_receives(&mut self) {
+        while let Some((index, descriptor)) = self.server.adopted.pop() {
+            self.backend.receive(index, descriptor);
+            if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
+                self.backend.await_end(index, descriptor);
             }
         }
-        while let Some(index) = self.requests.resumed.pop() {
-            self.resume_in_turn(index);
+        while let Some(index) = self.server.resumed.pop() {
+            self.resume_in_order(index);
         }
-        while let Some(index) = self.requests.held.pop() {
-            if self.requests.connection(index).is_some_and(|c| c.receiving) {
-                self.ring.cancel(Operation::Receive(index));
+        while let Some(index) = self.server.held.pop() {
+            if self.server.connection(index).is_some_and(|connection| connection.receiving) {
+                self.backend.cancel(Operation::Receive(index));
             }
         }
     }
@@ -472,112 +450,152 @@ impl Worker {
     /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
     /// turn, its short replies wait too, because each send wakes the client.
     fn flush_connections(&mut self) {
-        if self.requests.output_held {
+        if self.server.output_held {
             return;
         }
-        let mut dirty = std::mem::take(&mut self.requests.dirty);
+        let mut dirty = std::mem::take(&mut self.server.dirty);
         dirty.retain(|&index| {
-            if !self.requests.check_output(index) {
+            // A connection that has exceeded its output limit just now is closed in the next turn.
+            if !self.server.check_output(index) {
                 return false;
             }
-            let waits = self.shares.is_behind(index)
-                && self.requests.connection(index).is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
+            let waits = self.read_budgets.is_behind(index)
+                && self.server.connection(index).is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
             if !waits {
                 self.flush_connection(index);
             }
             waits
         });
-        self.requests.dirty = dirty;
-        // Connections that have exceeded their limit just now are closed in the next turn.
+        self.server.dirty = dirty;
     }
 
     fn flush_connection(&mut self, index: u32) {
-        let Some(connection) = self.requests.connection(index) else { return };
+        let Some(connection) = self.server.connection(index) else { return };
         connection.is_dirty = false;
         if connection.is_shut {
             return;
         }
         let descriptor = connection.descriptor();
-        let patience = if connection.is_stalled { Patience::Waits } else { Patience::None };
+        let mode = if connection.is_stalled { SendMode::WaitForRoom } else { SendMode::NonBlocking };
         let outgoing = match connection.prepare_send() {
             Ok(Some(outgoing)) => outgoing,
             Ok(None) => return,
-            Err(_) => return self.requests.send_failed(index),
+            Err(_) => return self.server.send_failed(index),
         };
         // SAFETY: the connection does not touch what is being sent, and it is removed only when the send has completed.
-        unsafe {
-            match outgoing {
-                Outgoing::One(bytes) => self.ring.send(index, descriptor, bytes, patience),
-                Outgoing::Many(message) => self.ring.send_vectored(index, descriptor, message, patience),
-            }
-        }
-        if patience == Patience::None {
-            self.sends_submitted += 1;
-            self.sends_more |= connection.has_more_than_is_sent();
+        unsafe { self.backend.send(index, descriptor, outgoing, mode) };
+        if mode == SendMode::NonBlocking {
+            self.sends_count += 1;
+            self.has_more_to_send |= connection.has_more_than_is_sent();
         }
     }
 
-    /// Sends what the cluster bus has collected in this turn, and registers with the ring what the bus and MIGRATE wait
+    /// Sends what the cluster bus has collected in this turn, and starts the operations that the bus and MIGRATE wait
     /// for.
     fn flush_bus(&mut self) {
-        bus::flush(&mut self.requests);
-        bus::take_ring_orders(&mut self.requests).into_iter().for_each(|order| order.give_to(&mut self.ring));
-        key_moves::take_ring_orders(&mut self.requests).into_iter().for_each(|order| order.give_to(&mut self.ring));
+        bus::flush(&mut self.server);
+        bus::take_ring_orders(&mut self.server).into_iter().for_each(|order| order.give_to(&mut self.backend));
+        key_moves::take_ring_orders(&mut self.server).into_iter().for_each(|order| order.give_to(&mut self.backend));
     }
 
     /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
     /// completed.
     fn close_connections(&mut self) {
-        for index in self.requests.take_closable() {
-            let Some(connection) = self.requests.connection(index) else { continue };
-            connection.say_last_words();
-            shut_down(connection.descriptor());
-            connection.is_shut = true;
+        for index in self.server.take_closable() {
+            let Some(connection) = self.server.connection(index) else { continue };
+            connection.shut_down();
             if connection.receiving {
-                self.ring.cancel(Operation::Receive(index));
+                self.backend.cancel(Operation::Receive(index));
             }
             if connection.is_sending {
-                self.ring.cancel(Operation::Send(index));
+                self.backend.cancel(Operation::Send(index));
             }
-            self.finish_if_shut(index);
+            self.remove_if_finished(index);
         }
     }
 
     /// Removes a connection if its socket is shut down and its operations have completed.
-    fn finish_if_shut(&mut self, index: u32) {
-        if self.requests.forget_if_finished(index) {
-            self.census.leave(self.requests.core.id);
+    fn remove_if_finished(&mut self, index: u32) {
+        if self.server.forget_if_finished(index) {
+            self.server.census.leave(self.server.core.id);
         }
     }
 
-    fn signalled(&mut self) {
-        let Some(entrance) = self.entrance.clone() else { return };
-        let entrance = entrance.borrow();
-        while let Ok(Some(signal)) = entrance.signals.read_signal() {
-            shutdown::signalled(&mut self.requests, signal.ssi_signo == libc::SIGINT as u32);
+    fn handle_signals(&mut self) {
+        while let Some(signal) = self.acceptor.as_ref().and_then(|acceptor| acceptor.borrow_mut().next_signal()) {
+            shutdown::signalled(&mut self.server, signal == libc::SIGINT);
         }
     }
 
-    /// Stops the core. The last replies are sent as far as the sockets take them at once.
-    fn say_goodbye(&mut self) {
-        if recording::is_active(&self.requests) {
-            self.end_append_only();
+    /// Stops serving. The core then only completes the operations that are under way.
+    #[cold]
+    fn begin_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        if !recording::is_active(&self.server) {
+            return self.send_last_replies(options);
         }
-        replication::primary::abandon(&mut self.requests);
-        bus::leave(&mut self.requests);
-        files::keep_locked(&mut self.requests);
+        self.disk.release(&mut self.backend);
+        recording::recorder(&mut self.server).begin_end();
+        self.append();
+        self.phase = Phase::FlushingFiles(options);
+        self.await_files(options)
+    }
+
+    /// Does one pass of a core that is stopping.
+    #[cold]
+    fn continue_stop(&mut self) -> io::Result<Step> {
+        self.set_clock();
+        let completions = std::mem::take(&mut self.completions);
+        let options = match self.phase {
+            Phase::Serving => return Ok(Step::Running),
+            Phase::FlushingFiles(options) => options,
+            Phase::FlushingMesh { options, deadline_ms } => return self.flush_mesh(options, deadline_ms),
+        };
+        for completion in completions {
+            use Operation::{DiskSync, DiskWrite, Send};
+            if matches!(completion.operation, DiskWrite | DiskSync | Send(_) | Operation::Timer(Timer::Nap)) {
+                self.handle(completion);
+            }
+        }
+        recording::record_turn(&mut self.server);
+        self.use_disk();
+        self.await_files(options)
+    }
+
+    /// Sleeps if the append-only file still lacks writes. Otherwise goes on with the stop.
+    fn await_files(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        if recording::recorder(&mut self.server).delays_end() {
+            if !self.is_napping {
+                self.start_nap_timer(STOP_NAP);
+            }
+            return self.backend.submit(1).map(|()| Step::Running);
+        }
+        if let Some(reason) = recording::recorder(&mut self.server).failure() {
+            tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
+        }
+        self.send_last_replies(options)
+    }
+
+    /// Ends the features, and sends the last replies as far as the sockets take them at once.
+    fn send_last_replies(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        replication::primary::abandon(&mut self.server);
+        bus::leave(&mut self.server);
+        files::keep_locked(&mut self.server);
         // Short replies must not wait for more replies now.
-        self.shares.turn_begins();
+        self.read_budgets.turn_begins();
         self.flush_connections();
-        let _ = self.ring.enter(0);
-        // Cores that are behind must still receive the message that the node stops.
-        let begun = Instant::now();
-        while self.requests.mesh.flush() && begun.elapsed() < GOODBYE_MAX {
-            std::thread::yield_now();
-        }
+        self.backend.submit(0)?;
+        self.set_clock();
+        let deadline_ms = self.server.now_ms() + MESH_FLUSH_MAX_MS;
+        self.phase = Phase::FlushingMesh { options, deadline_ms };
+        self.flush_mesh(options, deadline_ms)
     }
-}
 
-fn shut_down(descriptor: RawFd) {
-    let _ = nix::sys::socket::shutdown(descriptor, nix::sys::socket::Shutdown::Both);
+    /// Stops the core if its last envelopes have left or the deadline has passed. Otherwise sleeps for a moment.
+    fn flush_mesh(&mut self, options: Option<ShutdownOptions>, deadline_ms: u64) -> io::Result<Step> {
+        if !self.server.mesh.flush() || self.server.now_ms() >= deadline_ms {
+            return Ok(Step::Stopped(options));
+        }
+        self.start_nap_timer(NAP);
+        self.backend.submit(1).map(|()| Step::Running)
+    }
 }

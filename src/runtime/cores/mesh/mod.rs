@@ -114,8 +114,14 @@ impl<M: Mail> Mesh<M> {
     ///
     /// # Errors
     /// The process has no descriptors left.
+    #[cfg(test)]
     pub fn build(count: usize) -> std::io::Result<Vec<Self>> {
-        let bells = Bells::new(count)?;
+        Bells::new(count).map(Self::with_bells)
+    }
+
+    /// Connects the cores that have these bells. Returns their ends of the mesh, by core.
+    pub fn with_bells(bells: Bells) -> Vec<Self> {
+        let count = bells.cores_count();
         let heartbeat = Heartbeat::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
         let mut ends: Vec<Self> = Barrier::build(count, &bells)
@@ -144,7 +150,7 @@ impl<M: Mail> Mesh<M> {
                 ends[target].from[source] = Some(consumer);
             }
         }
-        Ok(ends)
+        ends
     }
 
     pub fn bells(&self) -> Bells {

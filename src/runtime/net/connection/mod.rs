@@ -7,15 +7,13 @@
 mod encryption;
 
 use std::collections::VecDeque;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
-
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::socket::{MsgFlags, send};
+use std::os::fd::{OwnedFd, RawFd};
 
 pub use encryption::Encryption;
 
-use crate::engine::client::NO_DESCRIPTOR;
 use crate::resp::{ArgsBuf, ReplyBuffer, RequestParser};
+use crate::runtime::io::backend::Outgoing;
+use crate::runtime::io::socket::Socket;
 use crate::tls::Fault;
 
 /// Most pieces in one vectored send (the kernel's UIO_MAXIOV).
@@ -57,7 +55,7 @@ enum LateOrder {
 
 /// What a connection has in addition to its `Client`.
 pub struct Connection {
-    descriptor: OwnedFd,
+    socket: Socket,
     pub encryption: Option<Box<Encryption>>,
     pub parser: RequestParser,
     /// Received bytes of requests that are incomplete or must wait.
@@ -106,7 +104,7 @@ pub struct Connection {
 
 /// A connection on its way from one core to another.
 pub struct ConnectionParts {
-    descriptor: OwnedFd,
+    socket: Socket,
     encryption: Option<Box<Encryption>>,
     parser: RequestParser,
     input: Vec<u8>,
@@ -116,15 +114,15 @@ pub struct ConnectionParts {
 impl ConnectionParts {
     /// Makes a connection of the parts on the new core.
     pub fn assemble(self) -> Connection {
-        let ConnectionParts { descriptor, encryption, parser, input, postponed } = self;
-        Connection { encryption, parser, input, postponed, ..Connection::new(descriptor) }
+        let ConnectionParts { socket, encryption, parser, input, postponed } = self;
+        Connection { encryption, parser, input, postponed, ..Connection::new(socket) }
     }
 }
 
 impl Connection {
-    pub fn new(descriptor: OwnedFd) -> Connection {
+    pub fn new(socket: Socket) -> Connection {
         Connection {
-            descriptor,
+            socket,
             encryption: None,
             parser: RequestParser::new(),
             input: Vec::new(),
@@ -153,25 +151,25 @@ impl Connection {
         }
     }
 
-    pub fn encrypted(descriptor: OwnedFd, encryption: Encryption) -> Connection {
-        Connection { encryption: Some(Box::new(encryption)), ..Connection::new(descriptor) }
+    pub fn encrypted(socket: Socket, encryption: Encryption) -> Connection {
+        Connection { encryption: Some(Box::new(encryption)), ..Connection::new(socket) }
     }
 
     pub fn descriptor(&self) -> RawFd {
-        self.descriptor.as_raw_fd()
+        self.socket.descriptor()
     }
 
     /// Takes the connection apart, so that it can go to another core. No operation may be under way. No reply may be
     /// pending, except that to the request which moves the connection.
     pub fn take_apart(self) -> ConnectionParts {
         debug_assert!(!self.receiving && !self.is_sending && !self.has_output() && self.pending.len() <= 1);
-        let Connection { descriptor, encryption, parser, input, postponed, .. } = self;
-        ConnectionParts { descriptor, encryption, parser, input, postponed }
+        let Connection { socket, encryption, parser, input, postponed, .. } = self;
+        ConnectionParts { socket, encryption, parser, input, postponed }
     }
 
     /// Sets TCP_NODELAY. Without effect on Unix sockets.
     pub fn set_nodelay(&self, nodelay: bool) {
-        let _ = nix::sys::socket::setsockopt(&self.descriptor, nix::sys::socket::sockopt::TcpNoDelay, &nodelay);
+        self.socket.set_nodelay(nodelay);
     }
 
     /// Returns another descriptor of the same socket.
@@ -179,7 +177,7 @@ impl Connection {
     /// # Errors
     /// The process has no descriptors left.
     pub fn clone_socket(&self) -> std::io::Result<OwnedFd> {
-        self.descriptor.try_clone()
+        self.socket.duplicate()
     }
 
     /// How many replies are pending, including those that wait behind an earlier one.
@@ -464,11 +462,13 @@ impl Connection {
         self.encryption.iter_mut().for_each(|encryption| encryption.send_failed());
     }
 
-    /// Tells a peer with TLS that the connection ends, and why if it has failed, as far as the socket takes that at once.
-    pub fn say_last_words(&mut self) {
-        if let Some(words) = self.encryption.as_mut().map(|own| own.last_words()).filter(|words| !words.is_empty()) {
-            _ = send(self.descriptor(), &words, MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL);
+    /// Shuts the socket down. A peer with TLS first gets the closing alert, as far as the socket takes it at once.
+    pub fn shut_down(&mut self) {
+        if let Some(alert) = self.encryption.as_mut().map(|own| own.last_words()).filter(|alert| !alert.is_empty()) {
+            self.socket.send_now(&alert);
         }
+        self.socket.shut_down();
+        self.is_shut = true;
     }
 
     /// Bytes of output that have not been sent completely.
@@ -534,25 +534,6 @@ impl Connection {
             self.encryption.iter_mut().for_each(|encryption| encryption.shrink());
         }
     }
-}
-
-/// What the kernel must send. The connection keeps it until the send has completed.
-pub enum Outgoing<'a> {
-    One(&'a [u8]),
-    Many(*const libc::msghdr),
-}
-
-/// Whether the other side of a socket has closed it, or sends nothing more; also where what it sent before has not been read yet.
-pub fn has_ended(descriptor: RawFd) -> bool {
-    if descriptor == NO_DESCRIPTOR {
-        return false;
-    }
-    // SAFETY: it is only looked at, during this call. One that was closed meanwhile, or is another one by now, does no harm: whose it was
-    // has gone.
-    let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
-    let mut polled = [PollFd::new(socket, PollFlags::from_bits_retain(libc::POLLRDHUP))];
-    // Besides that, only an end of both directions and an error are told.
-    poll(&mut polled, PollTimeout::ZERO).is_ok_and(|count| count > 0)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::*;
 
 fn connection() -> Connection {
-    Connection::new(std::fs::File::open("/dev/null").unwrap().into())
+    Connection::new(OwnedFd::from(std::fs::File::open("/dev/null").unwrap()).into())
 }
 
 fn reply(text: &str) -> ReplyBuffer {
@@ -97,15 +97,6 @@ fn too_much_that_is_unanswered_is_overdue_and_the_last_answer_ends_the_pause() {
         }
         assert!(connection.ends_pause() && !connection.ends_pause() && !connection.is_overdue());
     }
-}
-
-#[test]
-fn an_end_is_seen_behind_bytes_that_nobody_has_read() {
-    let (ours, mut theirs) = std::os::unix::net::UnixStream::pair().expect("two sockets");
-    std::io::Write::write_all(&mut theirs, b"GET k").expect("it takes them");
-    assert!(!has_ended(ours.as_raw_fd()) && !has_ended(NO_DESCRIPTOR));
-    drop(theirs);
-    assert!(has_ended(ours.as_raw_fd()));
 }
 
 #[test]

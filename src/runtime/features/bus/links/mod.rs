@@ -27,7 +27,7 @@ use crate::cluster::message::{Damage, Message};
 use crate::config::Config;
 use crate::engine::core::Core;
 use crate::engine::node::LinkBuffers;
-use crate::runtime::io::ring::Operation;
+use crate::runtime::io::backend::Operation;
 use crate::runtime::net::arrivals::Arrivals;
 use crate::runtime::net::listen::Listener;
 use crate::runtime::net::peer_socket::{PeerSocket, Polls, RingOrder};

@@ -18,8 +18,8 @@ use link::TargetSocket;
 use name::Search;
 
 use crate::engine::key_moves::{LinkEvent, Network, Target};
+use crate::runtime::io::backend::Operation;
 use crate::runtime::io::bells::BellPull;
-use crate::runtime::io::ring::Operation;
 use crate::runtime::net::peer_socket::{PeerSocket, Polls, RingOrder};
 use crate::tls::Credentials;
 

@@ -1,16 +1,16 @@
 //! What one connection may take of a turn.
 //!
 //! A client that loads data, or the node that slots come from, sends as fast as its socket takes it: 2 MB are there when the
-//! core looks, some 10 ms of work for which everybody else waits. So a connection's bytes are taken up to a share in a turn, the
+//! core looks, some 10 ms of work for which everybody else waits. So a connection's bytes are taken up to a budget in a turn, the
 //! rest stays in its receive buffers until the next ones; when much stays, its receive is cancelled, so that these
 //! buffers are there for others too, and begun again when all is taken.
 
-use crate::runtime::io::ring::RECEIVE_BUFFER_BYTES;
+use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 
 /// Bytes of one connection that one turn takes: 0.1 ms of work where they are SETs of 1 KB.
-const SHARE_BYTES: u32 = 64 * 1024;
+const BUDGET_BYTES: u32 = 64 * 1024;
 /// With so much in one turn a connection is no longer received from for now.
-const STOP_BYTES: u32 = 4 * SHARE_BYTES;
+const STOP_BYTES: u32 = 4 * BUDGET_BYTES;
 
 /// What becomes of bytes that were received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,15 +33,15 @@ struct Seen {
     stopped: bool,
 }
 
-/// The shares of a core's connections in the turn under way.
+/// The read budgets of a core's connections in the turn under way.
 #[derive(Default)]
-pub struct Shares {
+pub struct ReadBudgets {
     turn: u32,
     /// By the connection's index.
     seen: Vec<Seen>,
 }
 
-impl Shares {
+impl ReadBudgets {
     pub fn turn_begins(&mut self) {
         self.turn = self.turn.wrapping_add(1);
     }
@@ -60,7 +60,7 @@ impl Shares {
         let before = seen.bytes;
         seen.bytes = before.saturating_add(bytes);
         // The rest of what a socket had is not worth a turn.
-        if before < SHARE_BYTES || !seen.deferred && bytes < RECEIVE_BUFFER_BYTES as u32 {
+        if before < BUDGET_BYTES || !seen.deferred && bytes < RECEIVE_BUFFER_BYTES as u32 {
             seen.stopped &= !is_last;
             return Verdict::Take;
         }
@@ -90,46 +90,46 @@ mod tests {
     const CHUNK: u32 = RECEIVE_BUFFER_BYTES as u32;
 
     #[test]
-    fn a_share_is_taken_and_the_rest_is_deferred_in_order() {
-        let mut shares = Shares::default();
-        shares.turn_begins();
-        let verdicts: Vec<Verdict> = (0..6).map(|_| shares.judge(7, CHUNK, false)).collect();
+    fn a_budget_is_taken_and_the_rest_is_deferred_in_order() {
+        let mut budgets = ReadBudgets::default();
+        budgets.turn_begins();
+        let verdicts: Vec<Verdict> = (0..6).map(|_| budgets.judge(7, CHUNK, false)).collect();
         assert_eq!(verdicts[..4], [Verdict::Take; 4]);
         assert_eq!(verdicts[4..], [Verdict::Defer; 2]);
-        assert_eq!(shares.judge(7, 1, false), Verdict::Defer);
+        assert_eq!(budgets.judge(7, 1, false), Verdict::Defer);
         // The end of the connection stays behind what came before it.
-        assert_eq!(shares.judge(7, 0, true), Verdict::Defer);
-        assert_eq!(shares.judge(8, CHUNK, false), Verdict::Take, "another connection has a share of its own");
-        assert!(shares.is_behind(7) && !shares.is_behind(8));
-        shares.turn_begins();
-        assert_eq!(shares.judge(7, CHUNK, false), Verdict::Take);
-        assert_eq!(shares.judge(7, CHUNK, false), Verdict::Take);
-        assert_eq!(shares.judge(7, 1, false), Verdict::Take);
-        assert_eq!(shares.judge(7, 0, true), Verdict::Take);
-        assert!(!shares.is_behind(7));
-        (0..4).for_each(|_| _ = shares.judge(9, CHUNK, false));
-        assert_eq!(shares.judge(9, CHUNK - 1, false), Verdict::Take, "the little that is left is taken too");
+        assert_eq!(budgets.judge(7, 0, true), Verdict::Defer);
+        assert_eq!(budgets.judge(8, CHUNK, false), Verdict::Take, "another connection has a budget of its own");
+        assert!(budgets.is_behind(7) && !budgets.is_behind(8));
+        budgets.turn_begins();
+        assert_eq!(budgets.judge(7, CHUNK, false), Verdict::Take);
+        assert_eq!(budgets.judge(7, CHUNK, false), Verdict::Take);
+        assert_eq!(budgets.judge(7, 1, false), Verdict::Take);
+        assert_eq!(budgets.judge(7, 0, true), Verdict::Take);
+        assert!(!budgets.is_behind(7));
+        (0..4).for_each(|_| _ = budgets.judge(9, CHUNK, false));
+        assert_eq!(budgets.judge(9, CHUNK - 1, false), Verdict::Take, "the little that is left is taken too");
     }
 
     #[test]
     fn a_connection_that_sends_much_is_stopped_once() {
-        let mut shares = Shares::default();
-        shares.turn_begins();
+        let mut budgets = ReadBudgets::default();
+        budgets.turn_begins();
         let count = |verdicts: &[Verdict], of| verdicts.iter().filter(|verdict| **verdict == of).count();
-        let first: Vec<Verdict> = (0..32).map(|_| shares.judge(0, CHUNK, false)).collect();
+        let first: Vec<Verdict> = (0..32).map(|_| budgets.judge(0, CHUNK, false)).collect();
         assert_eq!((count(&first, Verdict::Take), count(&first, Verdict::DeferAndStop)), (4, 1));
-        assert_eq!(shares.judge(0, 0, true), Verdict::Defer);
+        assert_eq!(budgets.judge(0, 0, true), Verdict::Defer);
         let mut left = 28;
         while left > 0 {
-            shares.turn_begins();
-            let next: Vec<Verdict> = (0..left).map(|_| shares.judge(0, CHUNK, false)).collect();
-            let last = shares.judge(0, 0, true);
+            budgets.turn_begins();
+            let next: Vec<Verdict> = (0..left).map(|_| budgets.judge(0, CHUNK, false)).collect();
+            let last = budgets.judge(0, 0, true);
             assert_eq!(count(&next, Verdict::DeferAndStop), 0);
             left -= count(&next, Verdict::Take);
             assert_eq!(last, if left > 0 { Verdict::Defer } else { Verdict::Take });
         }
         // The receive begun anew can be stopped again.
-        let again: Vec<Verdict> = (0..32).map(|_| shares.judge(0, CHUNK, false)).collect();
+        let again: Vec<Verdict> = (0..32).map(|_| budgets.judge(0, CHUNK, false)).collect();
         assert_eq!(count(&again, Verdict::DeferAndStop), 1);
     }
 }

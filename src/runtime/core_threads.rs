@@ -1,14 +1,15 @@
 //! The threads of the cores: each on its CPU and with its ring before the node opens a port or a file.
 //!
-//! Whatever one core lacks ends the start, while nobody is connected yet. [`Crew::run`] then gives each core its work.
+//! Whatever one core lacks ends the start, while nobody is connected yet. [`CoreThreads::run`] then gives each core its work.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::io::backend::Backend;
 use super::io::preflight;
-use super::io::ring::ClientRing;
+use super::io::ring::Ring;
 use super::process::placement;
 
 /// Stack of a core's thread, the kernel's usual size.
@@ -18,10 +19,10 @@ const RING_PATIENCE: Duration = Duration::from_secs(1);
 const RING_PAUSE: Duration = Duration::from_millis(20);
 
 /// What a core does once all of them stand ready, with its ring. An error is one line for the operator.
-pub type Work = Box<dyn FnOnce(ClientRing) -> Result<(), String> + Send>;
+pub type Work = Box<dyn FnOnce(Ring) -> Result<(), String> + Send>;
 
 /// All cores' threads, ready and without work.
-pub struct Crew {
+pub struct CoreThreads {
     members: Vec<Member>,
     /// A line from each: at the beginning whether it is ready, at the end how it went.
     reports: Receiver<Result<(), String>>,
@@ -32,12 +33,12 @@ struct Member {
     thread: JoinHandle<()>,
 }
 
-impl Crew {
+impl CoreThreads {
     /// Starts the threads. `cpus` are those to pin them to, by turns; none for no pinning.
     ///
     /// # Errors
     /// One line: what the first core that cannot work lacks, and how to mend it.
-    pub fn assemble(cores_count: usize, cpus: &[usize]) -> Result<Crew, String> {
+    pub fn start(cores_count: usize, cpus: &[usize]) -> Result<CoreThreads, String> {
         let (report, reports) = channel();
         let mut members = Vec::with_capacity(cores_count);
         for index in 0..cores_count {
@@ -57,9 +58,9 @@ impl Crew {
             });
             members.push(Member { work, thread: thread.map_err(|error| format!("Can't start a thread: {error}"))? });
         }
-        let crew = Crew { members, reports };
-        crew.all_report()?;
-        Ok(crew)
+        let threads = CoreThreads { members, reports };
+        threads.all_report()?;
+        Ok(threads)
     }
 
     /// Gives the cores their work, in their order, and returns when all have done it.
@@ -83,7 +84,7 @@ impl Crew {
 }
 
 /// Pins the calling thread and sets its ring up.
-fn prepare(index: usize, cpu: Option<usize>, cores_count: usize) -> Result<ClientRing, String> {
+fn prepare(index: usize, cpu: Option<usize>, cores_count: usize) -> Result<Ring, String> {
     if let Some(cpu) = cpu {
         placement::pin_to(cpu).map_err(|error| {
             format!("Core {index} could not be pinned to CPU {cpu}: {}. Change server-cpulist.", error.desc())
@@ -92,7 +93,7 @@ fn prepare(index: usize, cpu: Option<usize>, cores_count: usize) -> Result<Clien
     patient_ring().map_err(|error| preflight::explain(&error, cores_count))
 }
 
-fn patient_ring() -> io::Result<ClientRing> {
+fn patient_ring() -> io::Result<Ring> {
     let deadline = Instant::now() + RING_PATIENCE;
     loop {
         match usable_ring() {
@@ -105,9 +106,9 @@ fn patient_ring() -> io::Result<ClientRing> {
 }
 
 /// A profile may let rings be made and forbid to enter them.
-fn usable_ring() -> io::Result<ClientRing> {
-    let mut ring = ClientRing::new()?;
-    ring.enter(0)?;
+fn usable_ring() -> io::Result<Ring> {
+    let mut ring = Ring::new()?;
+    ring.submit(0)?;
     Ok(ring)
 }
 
@@ -117,12 +118,12 @@ mod tests {
 
     #[test]
     fn a_core_that_fails_ends_the_work_of_all() {
-        let crew = Crew::assemble(2, &[]).unwrap();
+        let threads = CoreThreads::start(2, &[]).unwrap();
         let (_never, waits) = channel::<()>();
         let work: Vec<Work> = vec![
             Box::new(move |_| waits.recv().map_err(|_| "nobody is left".to_owned())),
             Box::new(|_| Err("core 1 has failed".to_owned())),
         ];
-        assert_eq!(crew.run(work), Err("core 1 has failed".to_owned()));
+        assert_eq!(threads.run(work), Err("core 1 has failed".to_owned()));
     }
 }

@@ -197,7 +197,7 @@ fn run_cores(
         Prepared::new(plan, folder, &setup.config, owners, bells.clone(), cores_count)
     });
     first.reading = load.as_ref().map(Prepared::reading);
-    let mut parts = load.as_mut().map(Prepared::parts).into_iter().flatten();
+    let mut parts = load.as_mut().map(Prepared::take_parts).into_iter().flatten();
     let mut first = Some(first);
     let mut work: Vec<Work> = Vec::with_capacity(cores_count);
     for (index, mesh) in Mesh::with_bells(bells).into_iter().enumerate() {

@@ -92,6 +92,19 @@ fn features_do_not_name_the_server() {
 }
 
 #[test]
+fn the_turn_loop_names_no_driver() {
+    let sources = sources();
+    let source = sources.iter().find(|source| source.path == "runtime/server/worker.rs").expect("the turn loop");
+    let drivers = ORDER.iter().skip_while(|name| **name != "pace");
+    let is_named = |name: &&&str| {
+        source.code.contains(&format!("features::{name}::"))
+            || source.paths().iter().any(|(_, path)| rank(path).is_some_and(|rank| ORDER[rank] == **name))
+    };
+    let wrong: Vec<String> = drivers.filter(is_named).map(|name| (*name).to_owned()).collect();
+    assert_none("drivers that the turn loop names; use a hook of `Feature` instead", &wrong);
+}
+
+#[test]
 fn a_call_upwards_and_foreign_state_are_found() {
     let source = |path: &str, code: &str| Source { path: format!("runtime/features/{path}"), code: code.to_owned() };
     let sources = [

@@ -68,6 +68,8 @@ pub enum Event<'a> {
     // ---- from the writer of append-only files
     /// This core, core 0, records for a new file from the cut with this number on.
     RecordingBegun { cut: u64 },
+    /// A turn ends, and its records are about to be written (any core).
+    AppendDue,
     /// This core's file has changed (any core).
     FileChanged(FileReport),
     /// This core's file is safe up to this position of the journal (any core).
@@ -137,6 +139,7 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::SnapshotAnswered => shutdown::resume(host),
 
         Event::RecordingBegun { cut } => files::begin_at(host, cut),
+        Event::AppendDue => files::end_unwanted(host),
         Event::FileChanged(report) => files::report(host, report),
         Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
         Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),

@@ -1,12 +1,15 @@
-//! The features that work beside the requests, and what the turn loop knows about them.
+//! The features that work beside the requests, and the hooks through which the turn loop runs them.
 //!
-//! A feature has two parts. Its *machine* decides. It lives in the feature's folder below `runtime`, and has no socket,
-//! thread, file or clock. Its *driver* is here. The driver gives the machine events and facts, and carries out its
-//! actions.
+//! A feature has two parts. Its *machine* decides. It lives outside of `runtime`, and has no socket, thread, file or
+//! clock. Its *driver* is in a folder here, with the feature's sockets and threads. The driver gives the machine events
+//! and facts, and carries out its actions.
 //!
-//! Machines do not know each other. Drivers call each other's public functions, and never see each other's state.
+//! A driver is a set of functions over a [`Host`], which gives it the core's data, its own state and a list of services.
+//! Drivers have an order, which `tests/structure/drivers.rs` states. A driver may call those below it. It reaches those
+//! above it only through `events`, and never sees another's state. `pace`, `replies` and `retired` serve all drivers.
 //!
-//! A new feature needs a driver that implements [`Feature`], and one line in the table at the end of this file.
+//! A new feature needs a driver that implements [`Feature`], a line in the table at the end of this file, and a place
+//! in the order.
 
 pub mod aof;
 pub mod bus;
@@ -32,10 +35,12 @@ use tls::{certificates, encryption};
 
 use crate::base::core_id::CoreId;
 use crate::engine::client::Client;
+use crate::runtime::io::backend::{Backend, Operation};
 
-/// One core's state of a feature, and what the core does for it. The functions are called in this order.
+/// One core's state of a feature, and its hooks. Those from `begin_turn` to `work_between_turns` run in that order in
+/// each pass of the loop.
 pub trait Feature: Default {
-    /// What the cores tell each other about the feature.
+    /// What the cores send each other about the feature.
     type Message;
 
     /// The memory that goes to the receiver with a message, if it is much. Only `INFO cores` shows it.
@@ -46,28 +51,54 @@ pub trait Feature: Default {
     /// Handles a message of a core, which may be this one.
     fn receive(_: &mut impl Host, _from: CoreId, _: Self::Message) {}
 
+    /// Handles a completion, if the operation is one of this feature. `result` is a number of bytes, or a negated error
+    /// number.
+    fn on_completion(_: &mut impl Host, _: &mut dyn Backend, _: Operation, _result: i32) {}
+
+    /// Handles SIGINT or SIGTERM (core 0).
+    fn on_signal(_: &mut impl Host, _is_interrupt: bool) {}
+
     /// Runs first in each tick, even with DEBUG PAUSE-CRON.
     fn begin_tick(_: &mut impl Host) {}
 
     /// Does the periodic work, `hz` times a second.
     fn tick(_: &mut impl Host) {}
 
-    /// The time that `deadline_ms` has named may have come.
+    /// Handles the timer of `deadline_ms`. It may fire for another deadline.
     fn time_out(_: &mut impl Host) {}
 
-    /// Does what has come and what is due, after the requests of a turn. Returns true if there was anything.
-    fn attend(_: &mut impl Host) -> bool {
+    /// Forgets a client of this core that has gone.
+    fn client_left(_: &mut impl Host, _: &Client) {}
+
+    /// Whether nothing must be received from the client with this index.
+    fn pauses_receiving(_: &impl Host, _index: u32) -> bool {
         false
     }
 
-    /// Does what must follow the work of all features.
-    fn settle(_: &mut impl Host) {}
+    /// How many sockets of this feature count against `maxclients` (core 0).
+    fn sockets_count(_: &impl Host) -> u32 {
+        0
+    }
 
-    /// Reads the journal of this turn, which is emptied afterwards.
+    /// Runs when the clock of a turn is set, before any message or request.
+    fn begin_turn(_: &mut impl Host) {}
+
+    /// Does the work that is due, after the requests of a turn. Returns true if there was any.
+    fn poll(_: &mut impl Host) -> bool {
+        false
+    }
+
+    /// Does what must follow the `poll` of all features.
+    fn after_poll(_: &mut impl Host) {}
+
+    /// Reads the journal of this turn.
     fn end_turn(_: &mut impl Host) {}
 
-    /// A client of this core has gone.
-    fn client_left(_: &mut impl Host, _: &Client) {}
+    /// Starts to write the journal of this turn, and empties it. No reply or message of the turn has left yet.
+    fn write_journal(_: &mut impl Host, _: &mut dyn Backend) {}
+
+    /// Sends what the feature's sockets have collected, and starts the operations that they wait for.
+    fn submit(_: &mut impl Host, _: &mut dyn Backend) {}
 
     /// Whether the next turn must follow at once.
     fn has_work(_: &impl Host) -> bool {
@@ -75,7 +106,7 @@ pub trait Feature: Default {
     }
 
     /// Whether the next turn must follow within a millisecond, even if nothing happens.
-    fn naps(_: &impl Host) -> bool {
+    fn needs_short_timer(_: &impl Host) -> bool {
         false
     }
 
@@ -86,6 +117,22 @@ pub trait Feature: Default {
 
     /// Does a slice of long work, after the replies of a turn have left. `is_asked` is true if new requests wait.
     fn work_between_turns(_: &mut impl Host, _is_asked: bool) {}
+
+    /// Runs after the core's last turn. From then on, only the completions of the disk reach `on_completion`.
+    fn begin_stop(_: &mut impl Host, _: &mut dyn Backend) {}
+
+    /// Whether the core must not stop yet. Until it may, `poll_stop` follows each wait.
+    fn delays_stop(_: &impl Host) -> bool {
+        false
+    }
+
+    fn poll_stop(_: &mut impl Host, _: &mut dyn Backend) {}
+
+    /// Ends the feature, before the core sends its last replies.
+    fn stop(_: &mut impl Host) {}
+
+    /// Does what must follow the `stop` of all features.
+    fn after_stop(_: &mut impl Host) {}
 }
 
 /// A feature that is in the table below. It has a state on each core, and sends messages to its peers on other cores.
@@ -163,6 +210,14 @@ macro_rules! features {
             }
         }
 
+        pub fn on_completion(host: &mut impl Host, backend: &mut dyn Backend, operation: Operation, result: i32) {
+            $(<$feature>::on_completion(host, backend, operation, result);)*
+        }
+
+        pub fn on_signal(host: &mut impl Host, is_interrupt: bool) {
+            $(<$feature>::on_signal(host, is_interrupt);)*
+        }
+
         pub fn begin_tick(host: &mut impl Host) {
             $(<$feature>::begin_tick(host);)*
         }
@@ -175,19 +230,42 @@ macro_rules! features {
             $(<$feature>::time_out(host);)*
         }
 
+        pub fn pauses_receiving(host: &impl Host, index: u32) -> bool {
+            $(<$feature>::pauses_receiving(host, index))||*
+        }
+
+        pub fn sockets_count(host: &impl Host) -> u32 {
+            0 $(+ <$feature>::sockets_count(host))*
+        }
+
         #[inline]
-        pub fn attend(host: &mut impl Host) -> bool {
-            $(<$feature>::attend(host))|*
+        pub fn begin_turn(host: &mut impl Host) {
+            $(<$feature>::begin_turn(host);)*
+        }
+
+        #[inline]
+        pub fn poll(host: &mut impl Host) -> bool {
+            $(<$feature>::poll(host))|*
         }
 
         #[inline]
         pub fn settle(host: &mut impl Host) {
-            $(<$feature>::settle(host);)*
+            $(<$feature>::after_poll(host);)*
         }
 
         #[inline]
         pub fn end_turn(host: &mut impl Host) {
             $(<$feature>::end_turn(host);)*
+        }
+
+        #[inline]
+        pub fn write_journal(host: &mut impl Host, backend: &mut dyn Backend) {
+            $(<$feature>::write_journal(host, backend);)*
+        }
+
+        #[inline]
+        pub fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+            $(<$feature>::submit(host, backend);)*
         }
 
         pub fn client_left(host: &mut impl Host, client: &Client) {
@@ -200,8 +278,8 @@ macro_rules! features {
         }
 
         #[inline]
-        pub fn naps(host: &impl Host) -> bool {
-            $(<$feature>::naps(host))||*
+        pub fn needs_short_timer(host: &impl Host) -> bool {
+            $(<$feature>::needs_short_timer(host))||*
         }
 
         #[inline]
@@ -212,6 +290,23 @@ macro_rules! features {
         #[inline]
         pub fn work_between_turns(host: &mut impl Host, is_asked: bool) {
             $(<$feature>::work_between_turns(host, is_asked);)*
+        }
+
+        pub fn begin_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+            $(<$feature>::begin_stop(host, backend);)*
+        }
+
+        pub fn delays_stop(host: &impl Host) -> bool {
+            $(<$feature>::delays_stop(host))||*
+        }
+
+        pub fn poll_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+            $(<$feature>::poll_stop(host, backend);)*
+        }
+
+        pub fn stop(host: &mut impl Host) {
+            $(<$feature>::stop(host);)*
+            $(<$feature>::after_stop(host);)*
         }
     };
 }

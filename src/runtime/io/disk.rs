@@ -1,7 +1,7 @@
 //! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
 //!
-//! The turn loop gives it the operations of the core's recorder. They go through the core's backend, one write and one fsync
-//! at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
+//! `features::aof` gives it the operations of the core's recorder. They go through the core's backend, one write and one
+//! fsync at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
 //! that run the backend's file operations.
 
 use std::fs::File;

@@ -50,7 +50,6 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nix::sys::socket::{Shutdown, shutdown};
 use slab::Slab;
 
 use at_barrier::AtBarrier;
@@ -295,7 +294,7 @@ impl CoreServer {
         }
         if client.blocked && reason != CloseReason::AfterReply {
             // From now on no core takes an element for it (`NodeFacts::has_gone`).
-            _ = shutdown(client.descriptor, Shutdown::Read);
+            (self.core.facts.end_input)(client.descriptor);
         }
         // What another node has sent counts as received, so it must run.
         if reason == CloseReason::Killed && !client.is_node() {

@@ -23,10 +23,8 @@ use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
-use crate::runtime::features::aof::{files, recording};
-use crate::runtime::features::{self, bus, key_moves, replication, shutdown};
+use crate::runtime::features::{self, host::Host};
 use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
-use crate::runtime::io::disk::{Disk, Ended};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::admission;
 use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
@@ -88,7 +86,6 @@ pub struct Worker<B> {
     is_napping: bool,
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
-    disk: Disk,
     /// The earliest deadline for which a timer is running, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
@@ -117,7 +114,6 @@ impl<B: Backend> Worker<B> {
             turn_clock: TurnClock::read(),
             is_napping: false,
             is_waiting: false,
-            disk: Disk::default(),
             deadline_ms: None,
         };
         worker.start_tick_timer();
@@ -169,12 +165,12 @@ impl<B: Backend> Worker<B> {
             self.server.attend_barrier(&mut self.turn_clock);
         }
         self.set_clock();
-        bus::look_for_standstill(&mut self.server);
+        features::begin_turn(&mut self.server);
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
         worked |= self.server.take_messages();
         worked |= self.handle_completions();
         worked |= self.server.take_messages();
-        worked |= features::attend(&mut self.server);
+        worked |= features::poll(&mut self.server);
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
         if worked || self.server.is_easing() {
@@ -182,17 +178,13 @@ impl<B: Backend> Worker<B> {
             self.server.keep_limits();
         }
         features::end_turn(&mut self.server);
-        if recording::is_active(&self.server) {
-            self.append();
-        } else {
-            self.server.core.journal.discard();
-        }
+        features::write_journal(&mut self.server, &mut self.backend);
         memory_limit::enter_spared(&mut self.server.core);
         self.update_receives();
         self.resume_starved();
         self.close_connections();
         self.flush_connections();
-        self.flush_bus();
+        features::submit(&mut self.server, &mut self.backend);
         if worked {
             self.server.core.stats.turn_ends();
         }
@@ -208,7 +200,7 @@ impl<B: Backend> Worker<B> {
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
         let sends_count = std::mem::take(&mut self.sends_count);
-        if !self.is_napping && (sends_count > 0 || features::naps(&self.server)) {
+        if !self.is_napping && (sends_count > 0 || features::needs_short_timer(&self.server)) {
             self.start_nap_timer(NAP);
         }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
@@ -259,64 +251,9 @@ impl<B: Backend> Worker<B> {
                 self.server.time_out();
             }
             Operation::Signal => self.handle_signals(),
-            Operation::DiskWrite => {
-                self.disk.note_completion(completion.result);
-                recording::wrote(&mut self.server, completion.result, 0);
-                self.use_disk();
-            }
-            Operation::DiskSync => {
-                self.disk.note_completion(completion.result);
-                recording::synced(&mut self.server, completion.result);
-                self.use_disk();
-            }
-            Operation::BusAccept => bus::accept(&mut self.server),
-            Operation::BusRead(link) if completion.result != -libc::ECANCELED => bus::readable(&mut self.server, link),
-            Operation::BusWrite(link) if completion.result != -libc::ECANCELED => bus::writable(&mut self.server, link),
-            Operation::Timer(Timer::BusTick) => bus::tick(&mut self.server),
-            Operation::MoveRead(link) if completion.result != -libc::ECANCELED => {
-                key_moves::readable(&mut self.server, link)
-            }
-            Operation::MoveWrite(link) if completion.result != -libc::ECANCELED => {
-                key_moves::writable(&mut self.server, link)
-            }
-            Operation::Wake
-            | Operation::Cancel
-            | Operation::BusRead(_)
-            | Operation::BusWrite(_)
-            | Operation::MoveRead(_)
-            | Operation::MoveWrite(_) => {}
+            Operation::Wake | Operation::Cancel => {}
+            operation => features::on_completion(&mut self.server, &mut self.backend, operation, completion.result),
         }
-    }
-
-    /// Ends a turn with append-only files. No reply or message of the turn may have left before.
-    fn append(&mut self) {
-        if !self.server.core.journal.has_file() {
-            self.server.core.journal.discard();
-        }
-        files::end_unwanted(&mut self.server);
-        for fault in recording::take_faults(&mut self.server) {
-            self.disk.inject(&mut self.backend, fault);
-        }
-        recording::record_turn(&mut self.server);
-        self.use_disk();
-    }
-
-    /// Begins what the recorder wants of the disk, and carries out its other actions.
-    fn use_disk(&mut self) {
-        loop {
-            let begun_ns = self.server.core.nanos.now_ns();
-            let Some(operation) = recording::recorder(&mut self.server).next_operation() else { break };
-            // SAFETY: the recorder keeps the bytes until the write has completed. `Phase::FlushingFiles` waits for that.
-            match unsafe { self.disk.begin(&mut self.backend, operation) } {
-                Some(Ended::Write(result)) => {
-                    let blocked_ns = self.server.core.nanos.now_ns().saturating_sub(begun_ns);
-                    recording::wrote(&mut self.server, result, blocked_ns);
-                }
-                Some(Ended::Sync(result)) => recording::synced(&mut self.server, result),
-                None => {}
-            }
-        }
-        recording::follow_recorder(&mut self.server);
     }
 
     /// Starts a timer for the next deadline of a blocked client or of a feature.
@@ -388,8 +325,7 @@ impl<B: Backend> Worker<B> {
             && !connection.receiving
             && !connection.is_paused
             && (is_blocked || connection.postponed.is_empty() || !connection.is_full())
-            && !replication::arrivals::is_departing(&self.server, index)
-            && !replication::primary::is_paused(&self.server, index)
+            && !features::pauses_receiving(&self.server, index)
         {
             let Some(connection) = self.server.connection(index) else { return };
             connection.receiving = true;
@@ -413,7 +349,7 @@ impl<B: Backend> Worker<B> {
         let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
         for mut accepted in batch.accepted {
             // `maxclients` limits descriptors, and the links to other nodes need some too.
-            let connections_count = server.census.clients_count() + bus::links_count(server);
+            let connections_count = server.census.clients_count() + features::sockets_count(server);
             if let Some(refusal) = admission::refusal(&server.core, &accepted, connections_count) {
                 server.core.stats.connections_rejected += 1;
                 let has_room = connections_count < server.core.config.maxclients / 2;
@@ -490,14 +426,6 @@ impl<B: Backend> Worker<B> {
         }
     }
 
-    /// Sends what the cluster bus has collected in this turn, and starts the operations that the bus and MIGRATE wait
-    /// for.
-    fn flush_bus(&mut self) {
-        bus::flush(&mut self.server);
-        bus::take_ring_orders(&mut self.server).into_iter().for_each(|order| order.give_to(&mut self.backend));
-        key_moves::take_ring_orders(&mut self.server).into_iter().for_each(|order| order.give_to(&mut self.backend));
-    }
-
     /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
     /// completed.
     fn close_connections(&mut self) {
@@ -523,19 +451,14 @@ impl<B: Backend> Worker<B> {
 
     fn handle_signals(&mut self) {
         while let Some(signal) = self.acceptor.as_ref().and_then(|acceptor| acceptor.borrow_mut().next_signal()) {
-            shutdown::signalled(&mut self.server, signal == libc::SIGINT);
+            features::on_signal(&mut self.server, signal == libc::SIGINT);
         }
     }
 
     /// Stops serving. The core then only completes the operations that are under way.
     #[cold]
     fn begin_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
-        if !recording::is_active(&self.server) {
-            return self.send_last_replies(options);
-        }
-        self.disk.release(&mut self.backend);
-        recording::recorder(&mut self.server).begin_end();
-        self.append();
+        features::begin_stop(&mut self.server, &mut self.backend);
         self.phase = Phase::FlushingFiles(options);
         self.await_files(options)
     }
@@ -556,30 +479,24 @@ impl<B: Backend> Worker<B> {
                 self.handle(completion);
             }
         }
-        recording::record_turn(&mut self.server);
-        self.use_disk();
+        features::poll_stop(&mut self.server, &mut self.backend);
         self.await_files(options)
     }
 
     /// Sleeps if the append-only file still lacks writes. Otherwise goes on with the stop.
     fn await_files(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
-        if recording::recorder(&mut self.server).delays_end() {
+        if features::delays_stop(&self.server) {
             if !self.is_napping {
                 self.start_nap_timer(STOP_NAP);
             }
             return self.backend.submit(1).map(|()| Step::Running);
-        }
-        if let Some(reason) = recording::recorder(&mut self.server).failure() {
-            tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
         }
         self.send_last_replies(options)
     }
 
     /// Ends the features, and sends the last replies as far as the sockets take them at once.
     fn send_last_replies(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
-        replication::primary::abandon(&mut self.server);
-        bus::leave(&mut self.server);
-        files::keep_locked(&mut self.server);
+        features::stop(&mut self.server);
         // Short replies must not wait for more replies now.
         self.read_budgets.turn_begins();
         self.flush_connections();

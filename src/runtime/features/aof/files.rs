@@ -71,7 +71,7 @@ impl Feature for FilesDriver {
 
     /// Takes in what the thread has done, and begins or ends the files.
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         if host.core().id != CoreId::FIRST {
             return false;
         }
@@ -84,6 +84,11 @@ impl Feature for FilesDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         files(host).have_ended()
+    }
+
+    /// Keeps the lock on the folder until the process has ended, because other cores may still write.
+    fn after_stop(host: &mut impl Host) {
+        std::mem::forget(state_mut(host).folder.take());
     }
 }
 
@@ -172,11 +177,6 @@ pub fn end_with_node(host: &mut impl Host) {
 /// The node does not wait for its end any more.
 pub fn release_node(host: &mut impl Host) {
     state_mut(host).files.release_node();
-}
-
-/// The core stops. Other cores may still write, so the lock on the folder must hold until the process has ended.
-pub fn keep_locked(host: &mut impl Host) {
-    std::mem::forget(state_mut(host).folder.take());
 }
 
 // ---- questions -------------------------------------------------------------------------------------------------------

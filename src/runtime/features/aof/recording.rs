@@ -1,5 +1,5 @@
-//! The driver of every core's `Recorder` (`persistence::append_only`). It connects the recorder with the core's journal,
-//! its clients and core 0. The turn loop carries out the recorder's writes, because it has the ring.
+//! The driver of every core's `Recorder` (`persistence::aof`). It connects the recorder with the core's journal, its
+//! clients, the disk and core 0.
 //!
 //! The recorder decides which replies wait for the disk.
 
@@ -20,6 +20,8 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Event, emit};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, Feature, Host, snapshots};
+use crate::runtime::io::backend::{Backend, Operation};
+use crate::runtime::io::disk::{Disk, Ended};
 
 /// What waits for the disk.
 pub enum Unreleased {
@@ -41,6 +43,9 @@ pub enum Unreleased {
 #[derive(Default)]
 pub struct RecordingDriver {
     recorder: Recorder<File, Unreleased>,
+    disk: Disk,
+    /// The core has had its last turn, and the recorder writes what is left.
+    is_stopping: bool,
     /// Faults that the disk must have from the end of this turn on.
     faults: Vec<DiskFault>,
     /// The share that has just run has removed all keys. Its reply waits for the next file.
@@ -82,7 +87,7 @@ impl Feature for RecordingDriver {
     }
 
     #[inline]
-    fn settle(host: &mut impl Host) {
+    fn after_poll(host: &mut impl Host) {
         if state_mut(host).own_answers.is_empty() {
             return;
         }
@@ -96,6 +101,51 @@ impl Feature for RecordingDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.recorder.has_orders() || !own.faults.is_empty() || !own.own_answers.is_empty()
+    }
+
+    fn on_completion(host: &mut impl Host, backend: &mut dyn Backend, operation: Operation, result: i32) {
+        let ended = match operation {
+            Operation::DiskWrite => Ended::Write(result),
+            Operation::DiskSync => Ended::Sync(result),
+            _ => return,
+        };
+        state_mut(host).disk.note_completion(result);
+        on_ended(host, ended, 0);
+        use_disk(host, backend);
+    }
+
+    #[inline]
+    fn write_journal(host: &mut impl Host, backend: &mut dyn Backend) {
+        match is_active(host) {
+            true => append(host, backend),
+            false => host.core_mut().journal.discard(),
+        }
+    }
+
+    /// Begins to write and fsync everything that was recorded.
+    fn begin_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+        if is_active(host) {
+            let own = state_mut(host);
+            own.is_stopping = true;
+            own.disk.release(backend);
+            own.recorder.begin_end();
+            append(host, backend);
+        }
+    }
+
+    fn delays_stop(host: &impl Host) -> bool {
+        state(host).is_stopping && state(host).recorder.delays_end()
+    }
+
+    fn poll_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+        record_turn(host);
+        use_disk(host, backend);
+    }
+
+    fn stop(host: &mut impl Host) {
+        if let Some(reason) = state(host).recorder.failure().filter(|_| state(host).is_stopping) {
+            tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
+        }
     }
 }
 
@@ -212,11 +262,11 @@ pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
     act(host);
 }
 
-// ---- for the turn loop -----------------------------------------------------------------------------------------------
+// ---- the disk --------------------------------------------------------------------------------------------------------
 
 /// Whether the recorder has anything to do.
 #[inline]
-pub fn is_active(host: &impl Host) -> bool {
+fn is_active(host: &impl Host) -> bool {
     let recording = state(host);
     host.core().journal.is_for(JournalReader::File)
         || host.core().append_figures.is_open
@@ -229,36 +279,50 @@ pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
     state_mut(host).faults.push(fault);
 }
 
-pub fn take_faults(host: &mut impl Host) -> Vec<DiskFault> {
-    std::mem::take(&mut state_mut(host).faults)
+/// Ends a turn with append-only files.
+fn append(host: &mut impl Host, backend: &mut dyn Backend) {
+    if !host.core().journal.has_file() {
+        host.core_mut().journal.discard();
+    }
+    emit(host, Event::AppendDue);
+    let RecordingDriver { faults, disk, .. } = state_mut(host);
+    faults.drain(..).for_each(|fault| disk.inject(backend, fault));
+    record_turn(host);
+    use_disk(host, backend);
 }
 
 /// Gives the recorder what the journal has recorded in this turn.
-pub fn record_turn(host: &mut impl Host) {
+fn record_turn(host: &mut impl Host) {
     let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
     let (core, RecordingDriver { recorder, .. }) = host.split();
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
 }
 
-/// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has
-/// waited `blocked_ns` for it.
-pub fn wrote(host: &mut impl Host, result: i32, blocked_ns: u64) {
-    let (core, own) = host.split::<RecordingDriver>();
-    own.recorder.wrote(result, blocked_ns, &core.journal, &core.clock);
-}
-
-/// The fsync under way has ended. `result` is 0, or a negated error number.
-pub fn synced(host: &mut impl Host, result: i32) {
-    let (core, own) = host.split::<RecordingDriver>();
-    own.recorder.synced(result, &core.journal, &core.clock);
-}
-
-/// Carries out what follows from the end of a turn, or of an operation of the disk.
-pub fn follow_recorder(host: &mut impl Host) {
+/// Starts the recorder's writes and fsyncs, and then carries out its other actions.
+fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
+    loop {
+        let (core, RecordingDriver { recorder, disk, .. }) = host.split();
+        let begun_ns = core.nanos.now_ns();
+        let Some(operation) = recorder.next_operation() else { break };
+        // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
+        if let Some(ended) = unsafe { disk.begin(backend, operation) } {
+            let blocked_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+            on_ended(host, ended, blocked_ns);
+        }
+    }
     act(host);
     host.carry_out_effects();
     host.core_mut().append_figures = recorder(host).figures();
+}
+
+/// Gives the recorder the result of a write or an fsync, for which the core has waited `blocked_ns`.
+fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
+    let (core, RecordingDriver { recorder, .. }) = host.split();
+    match ended {
+        Ended::Write(result) => recorder.wrote(result, blocked_ns, &core.journal, &core.clock),
+        Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
+    }
 }
 
 fn act(host: &mut impl Host) {

@@ -4,7 +4,7 @@
 //! ```text
 //! a link is readable   `readable`: its messages, as many as one read has, are one step; nodes.conf is saved by then if it must be
 //! 100 ms have passed   `tick`
-//! a client publishes   `broadcast`, on core 0: with all others of this turn, one step in `attend`
+//! a client publishes   `broadcast`, on core 0: with all others of this turn, one step in `poll`
 //! a client orders      `commands::cluster` makes the step itself and leaves its actions as `Effect::Cluster`
 //!                      -> `take_step`: the view for every core, then `act`, the actions in their order
 //! ```
@@ -37,6 +37,7 @@ use crate::engine::core::Publication;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
+use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::runtime::net::peer_socket::RingOrder;
 use crate::runtime::process::log;
 use links::{Bus, Flow};
@@ -83,12 +84,12 @@ impl Feature for BusDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
-        state(host).on_bus.is_some() && attend(host)
+    fn poll(host: &mut impl Host) -> bool {
+        state(host).on_bus.is_some() && poll(host)
     }
 
     #[inline]
-    fn settle(host: &mut impl Host) {
+    fn after_poll(host: &mut impl Host) {
         if std::mem::take(&mut state_mut(host).hears_first_again) {
             host.core_mut().pause.cut_off(false);
             host.resume_paused_clients();
@@ -99,6 +100,38 @@ impl Feature for BusDriver {
     fn has_work(host: &impl Host) -> bool {
         let on_bus = state(host).on_bus.as_ref();
         on_bus.is_some_and(|bus| bus.is_open && (!bus.published.is_empty() || !bus.lost.is_empty()))
+    }
+
+    fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
+        match operation {
+            Operation::BusAccept => accept(host),
+            Operation::BusRead(link) if result != -libc::ECANCELED => readable(host, link),
+            Operation::BusWrite(link) if result != -libc::ECANCELED => writable(host, link),
+            Operation::Timer(Timer::BusTick) => tick(host),
+            _ => {}
+        }
+    }
+
+    fn sockets_count(host: &impl Host) -> u32 {
+        state(host).on_bus.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
+    }
+
+    #[inline]
+    fn begin_turn(host: &mut impl Host) {
+        look_for_standstill(host);
+    }
+
+    #[inline]
+    fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+        flush(host);
+        if let Some(on_bus) = &state(host).on_bus {
+            on_bus.sockets().orders.drain(..).for_each(|order| order.give_to(backend));
+        }
+    }
+
+    /// Closes the bus.
+    fn stop(host: &mut impl Host) {
+        state_mut(host).on_bus = None;
     }
 }
 
@@ -145,21 +178,6 @@ pub fn join(host: &mut impl Host, bus: Bus) {
     })));
     let (published, lost, lost_at_once, messages) = Default::default();
     state_mut(host).on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
-}
-
-/// The core stops, and closes the bus.
-pub fn leave(host: &mut impl Host) {
-    state_mut(host).on_bus = None;
-}
-
-/// What the ring is to do for the bus.
-pub fn take_ring_orders(host: &mut impl Host) -> Vec<RingOrder> {
-    state_mut(host).on_bus.as_mut().map_or(Vec::new(), |on_bus| std::mem::take(&mut on_bus.sockets().orders))
-}
-
-/// How many connections the bus has.
-pub fn links_count(host: &impl Host) -> u32 {
-    state(host).on_bus.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
 }
 
 /// Lets the state machine take note of an event, and does what it decides.
@@ -256,7 +274,7 @@ fn publish_view(host: &mut impl Host) {
 }
 
 /// The end of a turn: what has gathered becomes a step. True when there was anything.
-fn attend(host: &mut impl Host) -> bool {
+fn poll(host: &mut impl Host) -> bool {
     let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
     if !on_bus.is_open {
         return open_if_loaded(host);
@@ -303,7 +321,7 @@ pub fn beat(host: &mut impl Host) {
 }
 
 /// The cluster's periodic work.
-pub fn tick(host: &mut impl Host) {
+fn tick(host: &mut impl Host) {
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     on_bus.sockets().orders.push(RingOrder::Tick(Duration::from_millis(TICK_MS)));
@@ -351,7 +369,7 @@ fn close_overrun_links(host: &mut impl Host) {
 // ---- links -----------------------------------------------------------------------------------------------------
 
 /// Other nodes want to be let in.
-pub fn accept(host: &mut impl Host) {
+fn accept(host: &mut impl Host) {
     let Some(on_bus) = &state(host).on_bus else { return };
     let accepted = on_bus.sockets().accept(&host.core().config);
     for stream in accepted {
@@ -382,7 +400,7 @@ fn make_room_for_link(host: &mut impl Host) {
 }
 
 /// A link can be read from, or is broken.
-pub fn readable(host: &mut impl Host, number: u32) {
+fn readable(host: &mut impl Host, number: u32) {
     let Some((id, is_known)) = find_link(host, number) else { return };
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
     let mut messages = std::mem::take(&mut on_bus.messages);
@@ -401,7 +419,7 @@ pub fn readable(host: &mut impl Host, number: u32) {
 }
 
 /// A link can be written to, or has come to be, or not.
-pub fn writable(host: &mut impl Host, number: u32) {
+fn writable(host: &mut impl Host, number: u32) {
     let Some((id, _)) = find_link(host, number) else { return };
     let Some(on_bus) = &mut state_mut(host).on_bus else { return };
     let outcome = on_bus.sockets().writable(id);
@@ -451,7 +469,7 @@ fn note_link(host: &mut impl Host, id: LinkId) {
 /// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the ring's next
 /// enter, and with the mesh.
 #[inline]
-pub fn flush(host: &mut impl Host) {
+fn flush(host: &mut impl Host) {
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
     if let Some(cluster) = core.node.as_mut().and_then(|node| node.cluster.as_deref_mut()) {
         cluster.write_noted(&core.clock);

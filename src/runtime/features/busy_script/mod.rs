@@ -10,7 +10,7 @@ impl Feature for BusyScriptDriver {
     type Message = std::convert::Infallible;
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         Self::has_work(host) && host.resume_script()
     }
 

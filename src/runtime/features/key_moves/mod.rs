@@ -1,6 +1,6 @@
 //! The driver of MIGRATE and of large RESTOREs (`engine::key_moves`). It gives them their share of the core's time.
 //!
-//! Requests that wait for their keys are in `requests::held`.
+//! Requests that wait for their keys are in the server.
 
 mod links;
 
@@ -13,7 +13,7 @@ use crate::engine::core::Core;
 use crate::engine::key_moves::{self, LinkEvent, Mover, Restore};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::net::peer_socket::RingOrder;
+use crate::runtime::io::backend::{Backend, Operation};
 use links::Links;
 
 /// Keys are dumped or made for so long before others have their turn.
@@ -43,7 +43,7 @@ impl Feature for KeyMovesDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         let has_restored = makes_values(host.core()) && restore_slice(host);
         let has_ended = (host.core().key_moves.has_fresh() || moves_keys(host)) && go_on_moving(host);
         if has_ended || has_restored {
@@ -58,12 +58,12 @@ impl Feature for KeyMovesDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         host.core().key_moves.has_fresh() && may_begin(host.core())
-            || Self::naps(host) && own.pace.is_none_or(|pace| pace.has_time())
+            || Self::needs_short_timer(host) && own.pace.is_none_or(|pace| pace.has_time())
             || !own.links.orders.is_empty()
     }
 
     #[inline]
-    fn naps(host: &impl Host) -> bool {
+    fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
         makes_values(host.core()) || own.mover.wants_to_dump(host.core(), &own.links)
     }
@@ -71,6 +71,22 @@ impl Feature for KeyMovesDriver {
     #[inline]
     fn deadline_ms(host: &impl Host) -> Option<u64> {
         state(host).mover.deadline_ms()
+    }
+
+    fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
+        match operation {
+            Operation::MoveRead(link) if result != -libc::ECANCELED => link_event(host, link, Links::readable),
+            Operation::MoveWrite(link) if result != -libc::ECANCELED => link_event(host, link, Links::writable),
+            _ => {}
+        }
+    }
+
+    #[inline]
+    fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+        let orders = &mut state_mut(host).links.orders;
+        if !orders.is_empty() {
+            orders.drain(..).for_each(|order| order.give_to(backend));
+        }
     }
 }
 
@@ -88,21 +104,6 @@ fn state_mut(host: &mut impl Host) -> &mut KeyMovesDriver {
 #[inline]
 pub fn moves_keys(host: &impl Host) -> bool {
     !state(host).mover.is_empty()
-}
-
-/// Returns what the ring must do for the connections to targets.
-pub fn take_ring_orders(host: &mut impl Host) -> Vec<RingOrder> {
-    std::mem::take(&mut state_mut(host).links.orders)
-}
-
-/// The ring says that a connection can be read from.
-pub fn readable(host: &mut impl Host, link: u32) {
-    link_event(host, link, Links::readable);
-}
-
-/// The ring says that a connection can be written to, has been established, or has failed.
-pub fn writable(host: &mut impl Host, link: u32) {
-    link_event(host, link, Links::writable);
 }
 
 fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Option<LinkEvent>) {

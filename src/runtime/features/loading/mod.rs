@@ -87,12 +87,12 @@ impl Feature for LoadingDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         state_mut(host).part.take().is_some_and(|part| load_slice(host, part))
     }
 
     #[inline]
-    fn settle(host: &mut impl Host) {
+    fn after_poll(host: &mut impl Host) {
         if is_reload_due(host) {
             judge_reloads(host);
         }
@@ -327,7 +327,7 @@ fn prepare(host: &impl Host, plan: Plan, folder: Option<Folder>, replaces: bool)
     let folder = folder.map(|folder| (folder, core.writers_count()));
     let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), bells, core.facts.cores_count);
     prepared.rules.replaces = replaces;
-    let started = (prepared.reading(), prepared.parts());
+    let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
     Ok(started)
 }

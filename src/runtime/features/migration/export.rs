@@ -91,8 +91,8 @@ pub(super) fn end_turn(host: &mut impl Host) {
 }
 
 /// Goes on with all exports on core 0. Returns true if there was anything to do.
-pub(super) fn attend(host: &mut impl Host) -> bool {
-    attend_attempts(host) | attend_connections(host) | grant_to_informed(host)
+pub(super) fn poll(host: &mut impl Host) -> bool {
+    poll_attempts(host) | poll_connections(host) | grant_to_informed(host)
 }
 
 // ---- attempts --------------------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
     })
 }
 
-fn attend_attempts(host: &mut impl Host) -> bool {
+fn poll_attempts(host: &mut impl Host) -> bool {
     let attempts = exporting(host).attempts.iter();
     let reports: Vec<_> = attempts.flat_map(|(job, attempt)| attempt.reports().map(|report| (*job, report))).collect();
     let worked = !reports.is_empty();
@@ -213,7 +213,7 @@ pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: 
 }
 
 /// Gives the cores their windows back, and tells the jobs how much waits for their targets.
-fn attend_connections(host: &mut impl Host) -> bool {
+fn poll_connections(host: &mut impl Host) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
     let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
     let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;

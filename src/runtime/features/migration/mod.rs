@@ -96,9 +96,9 @@ impl Feature for MigrationDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         let has_jobs = host.core().node.as_ref().is_some_and(|node| !node.migrations.is_empty());
-        has_jobs && !host.core().disk.loading && attend_jobs(host)
+        has_jobs && !host.core().disk.loading && poll_jobs(host)
     }
 
     #[inline]
@@ -118,13 +118,13 @@ impl Feature for MigrationDriver {
     }
 
     #[inline]
-    fn naps(host: &impl Host) -> bool {
+    fn needs_short_timer(host: &impl Host) -> bool {
         state(host).exporting.exports.has_work()
     }
 
     #[inline]
     fn work_between_turns(host: &mut impl Host, is_asked: bool) {
-        if Self::naps(host) {
+        if Self::needs_short_timer(host) {
             let (core, own) = host.split::<Self>();
             own.exporting.walk(core, is_asked);
         }
@@ -178,8 +178,8 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
-fn attend_jobs(host: &mut impl Host) -> bool {
-    let worked = export::attend(host);
+fn poll_jobs(host: &mut impl Host) -> bool {
+    let worked = export::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
     let (core, own) = host.split::<MigrationDriver>();

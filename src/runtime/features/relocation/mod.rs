@@ -95,15 +95,15 @@ impl Feature for RelocationDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
-        Self::naps(host)
+    fn poll(host: &mut impl Host) -> bool {
+        Self::needs_short_timer(host)
             && go_on_preparing(host)
                 | mark_if_possible(host)
                 | (state_mut(host).orders.is_busy() && step(host, Orders::attend))
     }
 
     #[inline]
-    fn naps(host: &impl Host) -> bool {
+    fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
         host.is_relocating() || own.part.preparing.is_some() || own.orders.is_busy()
     }

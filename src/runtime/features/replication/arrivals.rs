@@ -40,13 +40,13 @@ pub fn asks(host: &mut impl Host, target: ReplyTarget, request: SyncRequest) {
 }
 
 /// Whether the client is leaving this core, which must not receive from it any more.
-pub fn is_departing(host: &impl Host, index: u32) -> bool {
+pub(super) fn is_departing(host: &impl Host, index: u32) -> bool {
     state(host).arrivals.departing.iter().any(|(target, _)| target.client.index == index)
 }
 
 /// Answers the clients that ask on core 0, and sends the others there.
 #[inline]
-pub(super) fn settle(host: &mut impl Host) {
+pub(super) fn after_poll(host: &mut impl Host) {
     let own = &mut state_mut(host).arrivals;
     if own.asking.is_empty() && own.departing.is_empty() {
         return;

@@ -119,16 +119,16 @@ impl Feature for ReplicationDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         // What the last turn has answered of moves has left by now.
         holds::tell_if_moves_have_ended(host);
-        host.core().id == CoreId::FIRST && (replicas::attend(host) | primary::attend(host))
+        host.core().id == CoreId::FIRST && (replicas::poll(host) | primary::poll(host))
     }
 
     #[inline]
-    fn settle(host: &mut impl Host) {
-        arrivals::settle(host);
-        replicas::settle(host);
+    fn after_poll(host: &mut impl Host) {
+        arrivals::after_poll(host);
+        replicas::after_poll(host);
     }
 
     #[inline]
@@ -150,6 +150,14 @@ impl Feature for ReplicationDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host)
+    }
+
+    fn pauses_receiving(host: &impl Host, index: u32) -> bool {
+        arrivals::is_departing(host, index) || primary::is_paused(host, index)
+    }
+
+    fn stop(host: &mut impl Host) {
+        primary::abandon(host);
     }
 }
 

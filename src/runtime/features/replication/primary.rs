@@ -51,7 +51,7 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
 }
 
 /// The process ends, which the thread of an attempt would not see.
-pub fn abandon(host: &mut impl Host) {
+pub(super) fn abandon(host: &mut impl Host) {
     if host.core().node.is_some() {
         stream::apply_now(host);
         step(host, |machines, cx| machines.following.drop_link(cx));
@@ -73,12 +73,12 @@ pub(super) fn left(host: &mut impl Host, client_id: u64) {
 
 /// Goes on with the link. Returns true if there was anything to do.
 #[inline]
-pub(super) fn attend(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl Host) -> bool {
     // The stream is dealt out by a table of slots that must not change.
-    host.core_mut().node().replication.upstream.is_some() && !host.is_relocating() && attend_now(host)
+    host.core_mut().node().replication.upstream.is_some() && !host.is_relocating() && poll_now(host)
 }
 
-fn attend_now(host: &mut impl Host) -> bool {
+fn poll_now(host: &mut impl Host) -> bool {
     let mut worked = false;
     while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(PrimaryAttempt::report) {
         worked = true;
@@ -311,7 +311,7 @@ pub fn is_behind(host: &impl Host) -> bool {
 }
 
 /// Whether this connection is the primary's, and nothing must be received from it for now.
-pub fn is_paused(host: &impl Host, index: u32) -> bool {
+pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
     let following = following(host);
     following.applying.is_paused() && following.client().is_some_and(|client| client.index == index)
 }

@@ -189,7 +189,7 @@ pub fn lost_during_snapshot(host: &mut impl Host, client_id: u64) {
 
 /// Sends off the file that is ready, and takes in what is reported of files on their way. Returns true if there was anything.
 #[inline]
-pub(super) fn attend(host: &mut impl Host) -> bool {
+pub(super) fn poll(host: &mut impl Host) -> bool {
     let own = &state_mut(host).transfers;
     if own.ready.is_none() && own.files.is_empty() {
         return false;
@@ -293,7 +293,7 @@ pub(super) fn tell_count(host: &mut impl Host, client: ClientRef, wait: u64, cou
 
 /// Tells the clients of core 0 what has come for them.
 #[inline]
-pub(super) fn settle(host: &mut impl Host) {
+pub(super) fn after_poll(host: &mut impl Host) {
     if state_mut(host).transfers.has_work() {
         for count in std::mem::take(&mut state_mut(host).transfers.own_counts) {
             count.tell(host.core_mut());

@@ -62,7 +62,7 @@ impl Feature for ShutdownDriver {
     type Message = Infallible;
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         if state_mut(host).ending.is_some() {
             stop_if_files_are_done(host);
         }
@@ -70,6 +70,10 @@ impl Feature for ShutdownDriver {
             leave_if_replicas_follow(host);
         }
         false
+    }
+
+    fn on_signal(host: &mut impl Host, is_interrupt: bool) {
+        handle_signal(host, is_interrupt);
     }
 }
 
@@ -96,8 +100,8 @@ pub fn is_asked(host: &impl Host) -> bool {
 
 // ---- signals ---------------------------------------------------------------------------------------------------------
 
-/// SIGINT or SIGTERM has come.
-pub fn signalled(host: &mut impl Host, is_interrupt: bool) {
+/// Begins a shutdown for SIGINT or SIGTERM, or ends the process at once.
+fn handle_signal(host: &mut impl Host, is_interrupt: bool) {
     if loading::is_under_way(host) {
         // While data are loaded, there are no changes that must be saved.
         tracing::warn!("Received shutdown signal during loading, exiting now.");

@@ -111,7 +111,7 @@ impl Feature for SnapshotsDriver {
 
     /// Takes in what the target reports.
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         let mut worked = false;
         while let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report) {
             worked = true;
@@ -125,7 +125,7 @@ impl Feature for SnapshotsDriver {
     }
 
     #[inline]
-    fn settle(host: &mut impl Host) {
+    fn after_poll(host: &mut impl Host) {
         if has_next(host) {
             step(host, Machine::begin_next);
         }
@@ -139,7 +139,7 @@ impl Feature for SnapshotsDriver {
     }
 
     #[inline]
-    fn naps(host: &impl Host) -> bool {
+    fn needs_short_timer(host: &impl Host) -> bool {
         state(host).walk.has_work()
     }
 

@@ -6,8 +6,6 @@
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
-use nix::sys::socket::{Shutdown, shutdown};
-
 use super::loan::Loan;
 use crate::base::client_ref::ClientRef;
 use crate::engine::accounts;
@@ -60,7 +58,7 @@ impl Feature for EncryptionDriver {
     }
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         let own = state_mut(host);
         if own.handshakes.is_empty() && own.loans.is_empty() {
             return false;
@@ -170,7 +168,7 @@ fn open(host: &mut impl Host, index: u32, received: &[u8]) {
     match flow {
         Ok(Flow::Open) => {}
         // From now on the socket reads as ended, as if the peer had closed it.
-        Ok(Flow::Closed) => _ = shutdown(host.core().clients[index as usize].descriptor, Shutdown::Read),
+        Ok(Flow::Closed) => (host.core().facts.end_input)(host.core().clients[index as usize].descriptor),
         Err(fault) => fail(host, index, &fault, was_ready),
     }
 }

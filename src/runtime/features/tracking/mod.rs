@@ -12,7 +12,7 @@ impl Feature for TrackingDriver {
     type Message = std::convert::Infallible;
 
     #[inline]
-    fn attend(host: &mut impl Host) -> bool {
+    fn poll(host: &mut impl Host) -> bool {
         let has_work = Self::has_work(host);
         if has_work {
             tracking::tidy(host.core_mut());

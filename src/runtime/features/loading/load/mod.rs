@@ -68,7 +68,7 @@ impl Prepared {
     }
 
     /// What each core begins with, in their order.
-    pub fn parts(&mut self) -> Vec<(Inbox, KeyRules)> {
+    pub fn take_parts(&mut self) -> Vec<(Inbox, KeyRules)> {
         std::mem::take(&mut self.inboxes).into_iter().map(|inbox| (inbox, self.rules)).collect()
     }
 

@@ -14,7 +14,7 @@ use super::cores::ledger::CoreLedger;
 use super::cores::mesh::Mesh;
 use super::features::aof::{Folder, files};
 use super::features::bus::links::Bus;
-use super::features::loading::load::{Inbox, KeyRules, Reading};
+use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::{bus, loading};
 use super::io::backend::Backend;
 use super::io::socket::{KERNEL_SOCKETS, SocketCalls};

@@ -34,7 +34,7 @@ use core_threads::{CoreThreads, Work};
 use cores::mesh::Mesh;
 use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
-use features::loading::load::{Inbox, KeyRules, Plan, Prepared};
+use features::loading::{Inbox, KeyRules, Plan, Prepared};
 use io::backend::Backend;
 use io::bells::Bells;
 use io::preflight;

@@ -5,7 +5,9 @@
 //! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
 //! `books`. `waits` are those who wait for all cores, as in WAITAOF.
 //!
-//! `runtime::persistence` has the disk and the folder. `tests/simulator/append_only` drives a recorder without them.
+//! `format` has the manifest and the contents of the files.
+//!
+//! `runtime::features::aof` has the drivers and the folder. `tests/simulator/append_only` drives a recorder without them.
 
 mod backlog;
 pub mod books;

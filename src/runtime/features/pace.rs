@@ -1,4 +1,4 @@
-//! How much of a core's time the walk of a snapshot takes.
+//! How much of a core's time background work takes: the walks of snapshots and migrations, MIGRATE and RESTORE.
 //!
 //! A core that never sleeps loses what the kernel gives to those that do: the CPU at once, when something comes for it.
 //! With fewer CPUs than threads that want them a request then waits for whole time slices of others, here and at whoever sent

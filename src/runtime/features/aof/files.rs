@@ -1,4 +1,4 @@
-//! The driver of core 0's `Files` (`persistence::append_only`). It connects them with the folder, the snapshots and the
+//! The driver of core 0's `Files` (`persistence::aof`). It connects them with the folder, the snapshots and the
 //! recorders. A thread does each job on the folder.
 
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, S
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::events::{Condition, Event, emit};
-use crate::runtime::features::snapshots::{self, Base, DueSnapshot, snapshot_header};
+use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
 use crate::runtime::features::{Driver, Feature, Host, retired};
 use crate::runtime::process::threads;
 
@@ -39,7 +39,7 @@ impl Feature for FilesDriver {
     fn receive(host: &mut impl Host, from: CoreId, report: FileReport) {
         let is_flush = matches!(report, FileReport::Switched { kind: SwitchKind::Flush, .. });
         if is_flush && from == CoreId::FIRST && files(host).is_recording() {
-            let base = snapshot_header::base_without_keys(host.core_mut());
+            let base = header::base_without_keys(host.core_mut());
             state_mut(host).files.keep_flushed_base(base);
         }
         step(host, |files, cx| files.reported(cx, from, report));

@@ -1,8 +1,16 @@
 //! The driver of loading (`persistence::loading`): every core's slices, and what core 0 does before and after them.
+//! Data are loaded at the start, from a primary, and for DEBUG RELOAD and DEBUG LOADAOF.
 //!
-//! `runtime::persistence::loading` reads the files.
+//! `plan` lists the files. A `job` starts the `reader`, a thread that finds the records in them through a `window`. The
+//! records go in `parcel`s to the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice
+//! at a time. Until everything is there, clients get `-LOADING`.
 
-pub mod load;
+mod job;
+mod parcel;
+mod part;
+mod plan;
+mod reader;
+mod window;
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -29,7 +37,14 @@ use crate::replication::history::HistoryFacts;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, log, supervisor};
-use load::{Inbox, KeyRules, LoadOrder, Part, Plan, Prepared, Reading, Slice, Source};
+use job::LoadOrder;
+use part::{Part, Slice};
+use plan::Source;
+
+pub use job::{Prepared, Reading};
+pub use parcel::Inbox;
+pub use part::KeyRules;
+pub use plan::Plan;
 
 /// What the cores tell each other about loading.
 pub enum LoadingMessage {

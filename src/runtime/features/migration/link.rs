@@ -1,8 +1,8 @@
 //! A source's connection to its target while it is made: a thread of its own connects, authenticates and has the job accepted. Then the
 //! socket goes to core 0, as a connection whose input are the target's words.
 //!
-//! One thread for each attempt, as for the link to a primary (`runtime::replication::link`). It reports by a channel and rings core 0's
-//! bell; cancelled, it ends when its socket is shut down.
+//! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
+//! wakes core 0. If it is cancelled, it ends when its socket is shut down.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

@@ -1,4 +1,4 @@
-//! The link to this node's primary (core 0). A thread makes each attempt (`runtime::replication::link`). Its socket then
+//! The link to this node's primary (core 0). A thread makes each attempt (`link`). Its socket then
 //! becomes a connection of this core, whose input is the `stream`.
 
 use std::io::Write;
@@ -20,7 +20,7 @@ use crate::replication::machine::{Following, FullSync};
 use crate::replication::upstream::{FollowOrder, Transfer};
 use crate::runtime::features::aof::files;
 use crate::runtime::features::events::Condition;
-use crate::runtime::features::loading::load::Plan;
+use crate::runtime::features::loading::Plan;
 use crate::runtime::features::{Host, loading, retired, snapshots};
 
 /// What there is of the link before it is a connection.

@@ -21,7 +21,7 @@ use crate::runtime::features::events::{Condition, Event, emit};
 use crate::runtime::features::replies::error_reply;
 use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
 use crate::runtime::features::snapshots::sink::Sink;
-use crate::runtime::features::snapshots::snapshot_stream::{SnapshotStream, StreamSettings};
+use crate::runtime::features::snapshots::stream::{SnapshotStream, StreamSettings};
 use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
 use crate::runtime::features::{Driver, Host, retired};

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::sink::Sink;
-use super::snapshot_stream::{LOOK_EVERY, spawn};
+use super::stream::{LOOK_EVERY, spawn};
 use crate::engine::core::MemoryFigures;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::io::bells::BellPull;

@@ -1,13 +1,22 @@
-//! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target.
+//! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target. BGSAVE, the base of
+//! a rewrite and a full synchronisation all use it.
+//!
+//! Core 0 begins a *cut*. Its number goes with every envelope of the mesh, so a core begins its own cut before it runs
+//! anything that was sent after another core's. No reply leaves until all cores have begun.
+//!
+//! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
+//! slices, as the `pace` allows. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
+//! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas. `file_stream` sends
+//! replicas a finished file.
 
+mod file;
 pub mod file_stream;
+pub mod header;
+mod output;
 pub mod sink;
-pub mod snapshot;
-pub mod snapshot_file;
-pub mod snapshot_header;
-mod snapshot_output;
-pub mod snapshot_stream;
-pub mod snapshot_target;
+pub mod stream;
+mod target;
+mod walk;
 
 use std::path::PathBuf;
 
@@ -25,11 +34,11 @@ use crate::replication::machine::Delivery;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::allocator::Uncounted;
-use snapshot::{CoreWalk, WINDOW_BYTES};
-use snapshot_file::{FileSettings, SnapshotFile, Written};
-use snapshot_header::Front;
-use snapshot_stream::SnapshotStream;
-use snapshot_target::SnapshotTarget;
+use file::{FileSettings, SnapshotFile, Written};
+use header::Front;
+use stream::SnapshotStream;
+use target::SnapshotTarget;
+use walk::{CoreWalk, WINDOW_BYTES};
 
 /// A reply that waits, and for whom.
 pub type Waiting = (ReplyTarget, Box<ReplyBuffer>);

@@ -1,6 +1,6 @@
 //! A snapshot on its way to replicas: a thread of its own writes it to their sockets, so that no core waits for them.
 //!
-//! What it sends is what [`SnapshotFile`](super::snapshot_file::SnapshotFile) writes, between two marks, and to all replicas at the
+//! What it sends is what [`SnapshotFile`](super::file::SnapshotFile) writes, between two marks, and to all replicas at the
 //! same pace: a piece is done with when each has taken it, and whoever has not taken any of it for `repl-timeout` is dropped.
 //! Nothing else writes to these sockets meanwhile. What is in a file already is sent by [`FileStream`](super::file_stream::FileStream).
 
@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use super::file::Written;
 use super::sink::Sink;
-use super::snapshot_file::Written;
 use crate::base::core_id::CoreId;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};

@@ -1,22 +1,15 @@
-//! Loading: files become data, at the start and for DEBUG RELOAD and DEBUG LOADAOF.
+//! One load of the node's files: the thread that reads them, and core 0's view of it.
 //!
-//! `plan` says which files there are; `reader` is the thread that reads them, through a `window` that moves over each; `parcel`
-//! is how records and commands come to the cores, and `part` what a core does with them between its turns. Core 0 watches the
-//! [`Reading`], and tells all cores when everything is there. Until then, clients are told `-LOADING`.
-//!
-//! At the start damage ends the process, with the file, the place and the reason; later it is the answer to the command.
-
-mod parcel;
-mod part;
-mod plan;
-mod reader;
-mod window;
+//! At the start of the node, a damaged file ends the process with the file's name, the offset and the reason. Later,
+//! the command that has asked for the load gets an error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use reader::{Failure, FileReader, ReaderSettings};
-
+use super::parcel::{self, Inbox, Shared};
+use super::part::KeyRules;
+use super::plan::{Plan, Source};
+use super::reader::{Failure, FileReader, ReaderSettings};
 use crate::base::clock::UnixMillis;
 use crate::cluster::view::SlotOwners;
 use crate::config::Config;
@@ -27,10 +20,6 @@ use crate::runtime::io::bells::Bells;
 use crate::runtime::process;
 use crate::runtime::process::log;
 use crate::runtime::process::threads;
-
-pub use parcel::{Inbox, Shared};
-pub use part::{KeyRules, Part, Slice};
-pub use plan::{Plan, Source};
 
 /// Stack of the thread that reads.
 const STACK_BYTES: usize = 1 << 20;

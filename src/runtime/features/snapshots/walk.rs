@@ -1,11 +1,11 @@
 //! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
 //!
-//! `requests::features::snapshots` drives it: it begins the cut, gives the walk a slice after each turn and sends off what comes out.
+//! The driver begins the cut, gives the walk a slice after each turn, and sends the chunks.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use super::snapshot_output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
+use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
 use crate::engine::core::Core;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
 use crate::runtime::features::pace::Pace;

@@ -1,7 +1,7 @@
 //! Where a snapshot goes: into a file, or to replicas. Core 0 hands the bytes over and hears what became of them in the same way.
 
-use super::snapshot_file::{SnapshotFile, Written};
-use super::snapshot_stream::SnapshotStream;
+use super::file::{SnapshotFile, Written};
+use super::stream::SnapshotStream;
 use crate::base::core_id::CoreId;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::process::allocator::Uncounted;

@@ -12,6 +12,7 @@ pub mod folder;
 pub mod geo;
 pub mod glob;
 mod grisu;
+pub mod hash;
 pub mod hex;
 pub mod hyperloglog;
 pub mod long_double;

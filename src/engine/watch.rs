@@ -59,6 +59,11 @@ struct MovedWatch {
 }
 
 impl Watches {
+    /// Whether nothing is watched on this core.
+    pub fn is_empty(&self) -> bool {
+        self.by_key.is_empty() && self.by_client.is_empty()
+    }
+
     /// Takes out what clients watch of these slots.
     pub fn take_slots(&mut self, keyspace: &mut Keyspace, slots: &SlotSet) -> MovedWatches {
         let mut moved = Vec::new();

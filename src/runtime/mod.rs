@@ -25,6 +25,7 @@ mod io;
 mod net;
 pub mod process;
 mod server;
+pub mod simulation;
 
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};

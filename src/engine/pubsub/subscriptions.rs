@@ -2,10 +2,10 @@
 //! number of receivers, without asking anyone; subscribing tells every core.
 
 use bytes::Bytes;
-use hashbrown::{HashMap, HashSet};
 
 use crate::base::client_ref::ClientRef;
 use crate::base::glob;
+use crate::base::hash::{HashMap, HashSet};
 use crate::base::sparse::Sparse;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 

@@ -19,6 +19,7 @@ mod tests;
 use std::hash::{BuildHasher, Hasher};
 
 use super::object::extrapolate;
+use crate::base::hash::SeededState;
 use crate::base::random::Random;
 use bucket::{Bucket, LargeFigures};
 
@@ -47,7 +48,7 @@ pub struct PackedMap {
     /// between and looked at. Entries that come in the order of a scan of another map fill few buckets at first.
     fullest_lately: usize,
     large: LargeFigures,
-    hasher: ahash::RandomState,
+    hasher: SeededState,
 }
 
 impl Default for PackedMap {
@@ -59,8 +60,7 @@ impl Default for PackedMap {
             fullest: 0,
             fullest_lately: 0,
             large: LargeFigures::default(),
-            // The seed only tells this hash from others: the secret behind it is the process's.
-            hasher: ahash::RandomState::with_seed(0),
+            hasher: SeededState::default(),
         }
     }
 }

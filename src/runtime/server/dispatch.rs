@@ -62,12 +62,22 @@ impl CoreServer {
     fn run_plain(&mut self, connection: &mut Connection, call: &Call<'_>, owner: CoreId) {
         debug_assert!(plain::gate_agrees(&mut self.core, call, owner), "a pass has accepted {:?}", call.command);
         debug_assert!(!self.awaits_keys(call) && !call.may_wait() && self.replies_at_once(call));
+        self.note_begun(call.caller.client.index);
         let (client, spec) = (&mut self.core.clients[call.caller.client.index as usize], call.command.spec());
         client.last_command = Some(spec);
         client.has_written |= spec.flags.has_any(Flags::REPLICATES);
         match owner == self.core.id {
             true => connection.reply_here(|out| execute::run(&mut self.core, call, out)),
             false => self.forward(owner, call, connection.await_reply(true)),
+        }
+    }
+
+    /// Tells a simulation that the client's next request begins: it has left the gate, and will not come back there.
+    #[inline(always)]
+    fn note_begun(&mut self, index: u32) {
+        if let Some(begun) = &mut self.begun_requests {
+            std::hint::cold_path();
+            begun.push(self.core.clients[index as usize].id);
         }
     }
 
@@ -109,6 +119,7 @@ impl CoreServer {
             connection.postponed.push(ArgsBuf::from(args));
             return self.postpone(index, awaited);
         }
+        self.note_begun(index);
         let wanted = self.step_reply_mode(index);
         match verdict {
             Verdict::Run { command, place, slot, is_slot_open } => {

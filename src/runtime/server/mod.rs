@@ -156,6 +156,8 @@ pub struct CoreServer {
     ticked_ms: u64,
     /// Requests that are read ahead. All connections use the same buffer.
     ahead: Lookahead,
+    /// Only in a simulation: the id of the client of each request that has begun, in that order.
+    pub begun_requests: Option<Vec<u64>>,
 }
 
 impl CoreServer {
@@ -199,6 +201,7 @@ impl CoreServer {
             at_barrier: AtBarrier::default(),
             ticked_ms: 0,
             ahead: Lookahead::default(),
+            begun_requests: None,
         }
     }
 

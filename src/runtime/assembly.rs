@@ -113,7 +113,7 @@ pub fn assemble_core<B: Backend>(
         (Some(acceptor), first.membership, first.bus, first.append_only, first.reading)
     });
     let node = acceptor.clone().map(|acceptor| new_node(setup, membership, acceptor, &mut random));
-    let core = new_core(id, setup, node, backend.clock(), random);
+    let core = new_core(id, setup, node, random);
     let mut server = CoreServer::new(core, mesh, setup.census.clone());
     if let Some((folder, files)) = append_only {
         files::start(&mut server, folder, files);
@@ -132,7 +132,7 @@ pub fn detached_core(config: Config, users: Users) -> Core {
     let mut random = Random::from_entropy();
     let facts = node_facts(&mut random, 1, String::new(), &KERNEL_SOCKETS);
     let setup = NodeSetup::new(config, users, None, facts, ClusterView::disabled(), &mut random);
-    new_core(CoreId::FIRST, &setup, None, NanoClock::new(), random)
+    new_core(CoreId::FIRST, &setup, None, random)
 }
 
 /// Collects the facts about this process. `sockets` must be those of the cores' backend.
@@ -151,6 +151,7 @@ pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, 
         executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
         config_file,
         operating_system,
+        io_backend: "none",
         has_gone: sockets.has_ended,
         end_input: sockets.end_input,
     }
@@ -193,7 +194,7 @@ fn new_node(
     })
 }
 
-fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, nanos: NanoClock, random: Random) -> Core {
+fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Random) -> Core {
     let config = setup.config.clone();
     let databases = if config.cluster_enabled { 1 } else { config.databases as usize };
     let access = crate::engine::settings::access_policy(&config);
@@ -215,7 +216,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, nanos: NanoC
         unread_bytes: 0,
         journal: Default::default(),
         clock: Clock::read(),
-        nanos,
+        nanos: NanoClock::new(),
         random,
         stats: CoreStats::new(crate::engine::table::table().len()),
         slot_usage: SlotUsage::default(),

@@ -1,10 +1,9 @@
-//! Runs the node: threads, rings, sockets, signals, data files. Only this folder uses io_uring, and only it and the
+//! Runs the node: threads, sockets, signals, data files. Only this folder uses io_uring and epoll, and only it and the
 //! clients in `admin` use sockets.
 //!
-//! `start` returns when the node has stopped. `preflight` checks whether the node can run on this machine. `core_threads`
-//! creates the cores' threads and rings. `listen` opens the listening sockets. Then each core runs one `worker`, and
-//! the `mesh` connects them. A worker runs the turn loop and sleeps only in its `ring`, so everything that a core waits
-//! for must come through the ring.
+//! `start` returns when the node has stopped. `core_threads` creates the cores' threads and chooses their backend.
+//! `net::listen` opens the listening sockets, and `assembly` builds the cores. Each core runs one `server::worker`, and
+//! the mesh connects them. A worker sleeps only in its backend, so all that a core waits for must come through `io`.
 //!
 //! # Why there is no async executor
 //!
@@ -31,7 +30,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use assembly::{FirstCore, NodeSetup};
-use core_threads::{CoreThreads, Work};
+use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
 use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
@@ -84,21 +83,24 @@ pub fn start(
         Cores::Count(count) => usize::from(count),
         Cores::Auto => placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX),
     };
-    preflight::check()?;
     if config.disable_thp {
         preflight::switch_huge_pages_off();
     }
     let signals = take_signals()?;
     config.maxclients = open_files::fit(&config, cores_count)?;
     let bells = Bells::new(cores_count).map_err(|error| format!("Can't connect the cores: {error}"))?;
-    let core_threads = CoreThreads::start(cores_count, &cpus)?;
+    let core_threads = CoreThreads::start(config.io_backend, &bells, &cpus)?;
     let mut random = Random::from_entropy();
-    let facts = assembly::node_facts(&mut random, cores_count, config_file, &KERNEL_SOCKETS);
+    let mut facts = assembly::node_facts(&mut random, cores_count, config_file, &KERNEL_SOCKETS);
+    facts.io_backend = core_threads.backend.as_str();
     tracing::warn!(
         "slotcore {} is starting: PID: {}, {cores_count} core(s)",
         env!("CARGO_PKG_VERSION"),
         facts.process_id
     );
+    if let Some(reason) = &core_threads.fallback_reason {
+        tracing::warn!("Using epoll, which takes more CPU time per request than io_uring. {reason}");
+    }
     let mode = if config.cluster_enabled { "cluster" } else { "standalone" };
     tracing::info!("Running mode={mode}, port={}.", config.main_port());
     let mut membership = Membership::open(&config, &Clock::read(), &mut random)?.map(Box::new);
@@ -203,7 +205,11 @@ fn run_cores(
     let mut work: Vec<Work> = Vec::with_capacity(cores_count);
     for (index, mesh) in Mesh::with_bells(bells).into_iter().enumerate() {
         let (setup, first, part) = (setup.clone(), first.take(), parts.next());
-        work.push(Box::new(move |ring| run_core(CoreId::new(index), ring, &setup, first, part, mesh)));
+        let id = CoreId::new(index);
+        work.push(Box::new(move |backend| match backend {
+            CoreBackend::Ring(ring) => run_core(id, *ring, &setup, first, part, mesh),
+            CoreBackend::Epoll(epoll) => run_core(id, *epoll, &setup, first, part, mesh),
+        }));
     }
     if let Some(load) = load {
         load.begin(true).map_err(|error| format!("Can't start a thread: {error}"))?;

@@ -55,11 +55,13 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/io/socket.rs",
     "runtime/io/epoll/mod.rs",
     "runtime/io/epoll/files.rs",
+    "runtime/io/epoll/waiters.rs",
     "runtime/features/aof/recording.rs",
     "runtime/io/disk.rs",
     "runtime/process/priority.rs",
     "runtime/io/ring.rs",
     "runtime/server/worker.rs",
+    "runtime/simulation/backend.rs",
     "script/calls.rs",
     "script/compiler.rs",
     "script/engine.rs",
@@ -149,7 +151,8 @@ fn machines_use_no_file_thread_or_clock() {
 /// A thread that is started in another way inherits the one CPU of a pinned core.
 #[test]
 fn threads_are_started_in_one_place() {
-    let may_start = |source: &Source| matches!(source.path.as_str(), "runtime/process/threads.rs" | "runtime/crew.rs");
+    let may_start =
+        |source: &Source| matches!(source.path.as_str(), "runtime/process/threads.rs" | "runtime/core_threads.rs");
     let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
     let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
     assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());
@@ -168,7 +171,8 @@ fn unsafe_stands_in_named_files_with_its_reason() {
         } else if !lines.is_empty() {
             let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(&source.path);
             let text = fs::read_to_string(root).expect("a source file");
-            if !text.contains("SAFETY:") {
+            // A file that only declares unsafe functions states their conditions instead.
+            if !text.contains("SAFETY:") && (source.code.contains("unsafe {") || !text.contains("# Safety")) {
                 wrong.push(format!("src/{}: unsafe without a SAFETY: reason", source.path));
             }
         }

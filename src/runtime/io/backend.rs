@@ -4,13 +4,11 @@
 //! which therefore needs no adapter. The other backends imitate it.
 //!
 //! A descriptor is only a number here. Nothing but the backend and its `SocketCalls` interprets it, so a backend can
-//! work without the kernel.
+//! work without the kernel. A core reads the time from `base::clock`, which a simulation replaces for its thread.
 
 use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
-
-use crate::base::clock::NanoClock;
 
 /// Bytes of one receive buffer. 64 pipelined SETs of 16 + 16 B are 4.4 KB; a larger buffer only cools the cache.
 pub const RECEIVE_BUFFER_BYTES: usize = 16 * 1024;
@@ -95,11 +93,6 @@ pub enum Outgoing<'a> {
 /// No bytes of a send may leave before the next [`Backend::submit`]: the core must flush its messages to other cores
 /// before a client sees a reply.
 pub trait Backend {
-    /// Makes the clock of this backend's core.
-    fn clock(&self) -> NanoClock {
-        NanoClock::new()
-    }
-
     /// Receives from a client. Each completion with bytes names a buffer. The last one has `more` unset, and its result
     /// is 0 (end of the stream), ENOBUFS (no free buffer), ECANCELED, another error, or bytes.
     fn receive(&mut self, connection: u32, socket: RawFd);
@@ -121,7 +114,7 @@ pub trait Backend {
     unsafe fn send(&mut self, connection: u32, socket: RawFd, bytes: Outgoing<'_>, mode: SendMode);
 
     /// Writes `bytes` at `offset` of a file, and completes with `DiskWrite`. ECANCELED means that no thread could be
-    /// started for it.
+    /// started for it. At most one write and one fsync may be under way.
     ///
     /// # Safety
     /// The bytes must stay where they are, and the file must stay open, until the completion.
@@ -152,6 +145,11 @@ pub trait Backend {
     /// # Errors
     /// The backend has failed for good.
     fn submit(&mut self, want: usize) -> io::Result<()>;
+
+    /// Lets other threads run for a moment. A core calls this while it polls for other cores.
+    fn yield_cpu(&mut self) {
+        std::thread::yield_now();
+    }
 
     /// Appends the completions that are ready to `into`.
     fn reap(&mut self, into: &mut Vec<Completion>);

@@ -1,21 +1,28 @@
-//! What must hold before the node listens: each failure is one line with the way to mend it.
+//! Finds out whether io_uring can be used. Each failure is one line for the operator, with the remedy.
 
 use std::io;
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::getuid;
 
-use super::ring::RING_BYTES;
+use super::ring::{self, RING_BYTES};
+use crate::runtime::process::forbidden;
 
 /// The oldest kernel with multishot receive and `DEFER_TASKRUN`.
 const KERNEL_FLOOR: (u32, u32) = (6, 1);
+const FORBIDDEN: &str = "io_uring is forbidden here: allow io_uring_setup, io_uring_enter and io_uring_register in the \
+                         container's seccomp profile, or set kernel.io_uring_disabled=0.";
 
-/// Looks at the kernel, and raises the limit that rings may be counted against.
+/// Checks the kernel and the seccomp filter, and raises the limit that rings may be counted against. Must be called
+/// before the first thread is started.
 ///
 /// # Errors
 /// One line: what is missing and how to mend it.
 pub fn check() -> Result<(), String> {
     check_kernel()?;
+    if forbidden::is_fatal(ring::make_empty_calls) {
+        return Err(FORBIDDEN.to_owned());
+    }
     raise_lockable_memory();
     Ok(())
 }
@@ -57,9 +64,7 @@ pub fn switch_huge_pages_off() {
 /// Why the kernel gives a core no ring, and how to mend it.
 pub fn explain(error: &io::Error, cores_count: usize) -> String {
     match error.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => {
-            "io_uring is forbidden here: allow io_uring_setup, io_uring_enter and io_uring_register in the container's seccomp profile, or set kernel.io_uring_disabled=0.".to_owned()
-        }
+        Some(libc::EPERM | libc::EACCES) => FORBIDDEN.to_owned(),
         Some(libc::ENOSYS) => "This kernel has no io_uring: use Linux 6.1 or newer built with CONFIG_IO_URING.".to_owned(),
         Some(libc::EINVAL) => "This kernel's io_uring lacks a feature (SINGLE_ISSUER, DEFER_TASKRUN or provided buffer rings): use Linux 6.1 or newer.".to_owned(),
         Some(libc::ENOMEM) => {

@@ -220,6 +220,15 @@ impl Backend for Ring {
     }
 }
 
+/// Makes each system call of io_uring with arguments that the kernel refuses. Only a seccomp filter reacts to them.
+pub fn make_empty_calls() {
+    const NONE: libc::c_long = 0;
+    for number in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
+        // SAFETY: -1 is neither a size nor a descriptor, and all addresses are null.
+        unsafe { libc::syscall(number, NONE - 1, NONE, NONE, NONE, NONE, NONE) };
+    }
+}
+
 /// Whether `operation` is started with `watch`.
 const fn is_watch(operation: Operation) -> bool {
     matches!(operation, Operation::Wake | Operation::Signal)

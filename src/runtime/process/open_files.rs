@@ -1,5 +1,5 @@
 //! The limit of open files: `maxclients` fits under it beside what the node itself opens. The connections of the cluster bus count as
-//! clients (`Worker::let_in`).
+//! clients (`Worker::accept`).
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -7,7 +7,7 @@ use crate::config::Config;
 
 /// What a node has once: standard streams, log, signals, folder, locks, manifest, snapshot, and files that are read for a moment.
 const OF_NODE: u64 = 32;
-/// A core's ring, its bell, its append-only file, and the next one during a rewrite.
+/// A core's ring or epoll instance, its eventfd, its append-only file, and the next one during a rewrite.
 const OF_CORE: u64 = 4;
 
 /// What the node opens beside clients, at most.

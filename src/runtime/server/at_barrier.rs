@@ -95,17 +95,6 @@ impl CoreServer {
         !self.at_barrier.clients.is_empty() || self.at_barrier.amid.is_some() || replication::stream::is_flush_due(self)
     }
 
-    /// Takes steps until the core has left the barrier.
-    pub fn attend_barrier(&mut self, clock: &mut TurnClock) {
-        loop {
-            match self.step_barrier(clock) {
-                BarrierStep::Left => return,
-                BarrierStep::Spin => std::thread::yield_now(),
-                BarrierStep::Sleep => std::thread::sleep(std::time::Duration::from_micros(100)),
-            }
-        }
-    }
-
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
     #[cold]
     pub fn step_barrier(&mut self, clock: &mut TurnClock) -> BarrierStep {

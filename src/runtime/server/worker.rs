@@ -7,6 +7,8 @@
 //!    cores, and prepares replies and envelopes.
 //! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there.
 //!
+//! While a core is at the barrier, a pass takes one step there instead of doing background work and a turn.
+//!
 //! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second), the deadline of a blocked
 //! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
 //! wait costs about 3 % of the core's time in small turns.
@@ -19,6 +21,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::CoreServer;
+use super::at_barrier::BarrierStep;
 use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::memory_limit;
@@ -86,6 +89,8 @@ pub struct Worker<B> {
     is_napping: bool,
     /// Whether other cores have been told that this core sleeps.
     is_waiting: bool,
+    /// Whether the core waits for other cores, between two turns.
+    is_at_barrier: bool,
     /// The earliest deadline for which a timer is running, in monotonic milliseconds.
     deadline_ms: Option<u64>,
 }
@@ -114,6 +119,7 @@ impl<B: Backend> Worker<B> {
             turn_clock: TurnClock::read(),
             is_napping: false,
             is_waiting: false,
+            is_at_barrier: false,
             deadline_ms: None,
         };
         worker.start_tick_timer();
@@ -146,11 +152,14 @@ impl<B: Backend> Worker<B> {
         if !matches!(self.phase, Phase::Serving) {
             return self.continue_stop();
         }
-        // The replies of the last turn have been submitted, so background work does not delay them.
-        let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
-        self.server.pay_debts(has_events);
-        features::work_between_turns(&mut self.server, has_events);
-        let is_busy = self.turn();
+        if !self.is_at_barrier {
+            self.work_between_turns();
+        }
+        let has_met = self.is_at_barrier || self.server.is_barrier_due();
+        if has_met && self.step_barrier()? {
+            return Ok(Step::Running);
+        }
+        let is_busy = self.turn(has_met);
         if let Some(options) = self.server.stopped.take() {
             return self.begin_stop(options);
         }
@@ -158,12 +167,40 @@ impl<B: Backend> Worker<B> {
         Ok(Step::Running)
     }
 
-    /// Does the work of one turn. Returns true if there is more to do at once.
-    fn turn(&mut self) -> bool {
-        let mut worked = self.server.is_barrier_due();
-        if worked {
-            self.server.attend_barrier(&mut self.turn_clock);
+    /// Does a slice of background work. The replies of the last turn have been submitted, so it does not delay them.
+    fn work_between_turns(&mut self) {
+        let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
+        self.server.pay_debts(has_events);
+        features::work_between_turns(&mut self.server, has_events);
+    }
+
+    /// Takes one step at the barrier. Returns true if the core is still there, which ends this pass. Meanwhile its
+    /// completions are only collected.
+    #[cold]
+    fn step_barrier(&mut self) -> io::Result<bool> {
+        let step = self.server.step_barrier(&mut self.turn_clock);
+        self.is_at_barrier = !matches!(step, BarrierStep::Left);
+        match step {
+            BarrierStep::Left => {}
+            BarrierStep::Spin => {
+                self.backend.yield_cpu();
+                self.backend.submit(0)?;
+            }
+            BarrierStep::Sleep => {
+                let naps = self.completions.extract_if(.., |event| event.operation == Operation::Timer(Timer::Nap));
+                if naps.count() > 0 || !self.is_napping {
+                    self.start_nap_timer(NAP);
+                }
+                self.is_waiting = self.server.mesh.begin_wait();
+                self.backend.submit(usize::from(self.is_waiting))?;
+            }
         }
+        Ok(self.is_at_barrier)
+    }
+
+    /// Does the work of one turn. `worked` is true if the core has just left the barrier. Returns true if there is more
+    /// to do at once.
+    fn turn(&mut self, mut worked: bool) -> bool {
         self.set_clock();
         features::begin_turn(&mut self.server);
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).

@@ -166,6 +166,8 @@ impl Backend for SimulatedBackend {
         Ok(())
     }
 
+    fn yield_cpu(&mut self) {}
+
     fn reap(&mut self, into: &mut Vec<Completion>) {
         if self.wake_flag.0.swap(false, Ordering::Acquire) {
             self.completions.push(Completion { operation: Operation::Wake, result: 0, buffer: None, more: true });

@@ -34,8 +34,10 @@ use crate::base::random::Random;
 use crate::base::simulated::Environment;
 use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
+use crate::commands::FAMILIES;
 use crate::config::{self, Config, Loaded, Sources};
 use crate::engine::client::Endpoint;
+use crate::engine::table;
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
 const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\n";
@@ -95,6 +97,7 @@ impl Node {
     pub fn start(options: &Options<'_>) -> Result<Node, String> {
         let environment = Environment::enter(options.seed, options.clock_reading_ns);
         sockets::clear();
+        table::build_once(FAMILIES);
         let directives = [DIRECTIVES, options.directives].concat();
         let Loaded { mut config, users, .. } =
             config::load(Sources { options: directives.as_bytes(), ..Sources::default() })

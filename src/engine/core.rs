@@ -191,13 +191,15 @@ pub enum Effect {
         index: u32,
         reason: CloseReason,
     },
-    /// Close this client of any core. A single reply to it was larger than its output limit, and was cut off.
+    /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
     Overran(ClientRef),
     /// Send a message to clients of any core.
     Deliver {
         to: Vec<ClientRef>,
         delivery: Delivery,
     },
+    /// Tell the tracking clients of all cores that all keys have gone.
+    InvalidateAll,
     /// A client has gone while its request waited here. Its core may not know that yet.
     Gone(ClientRef),
     /// Send the reply to a request that had to wait. With `has_run`, the reply may show keys or their changes.
@@ -351,6 +353,23 @@ impl Core {
     /// slots are being handed over, or a slow script runs.
     pub fn holds_late_writes(&self) -> bool {
         self.pause.holds_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
+    }
+
+    /// Whether any pause or hold makes requests wait at the gate.
+    pub fn has_pause_or_hold(&self) -> bool {
+        self.pause.until(self.clock.unix()).is_some() || self.migration.held.is_some() || self.relocation.is_some()
+    }
+
+    /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
+    pub fn has_only_client_pause(&self) -> bool {
+        let is_held = self.pause.is_of_node() || self.migration.held.is_some() || self.relocation.is_some();
+        self.pause.until(self.clock.unix()).is_some() && !is_held
+    }
+
+    /// Whether a request has left anything for the runtime to do.
+    #[inline]
+    pub fn has_effects(&self) -> bool {
+        !self.effects.is_empty() || self.has_waiters_to_serve()
     }
 
     /// Whether keys have changed that clients wait for. At the barrier they are served when the request has ended on all

@@ -242,6 +242,7 @@ const SUB: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|caching",
+        flags: SUB.flags.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
         summary: "Says whether what the next command reads is kept by the client.",
         syntax: "<YES | NO>",
@@ -257,7 +258,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|tracking",
         arity: Arity::AtLeast(3),
-        flags: SUB.flags.and(Flags::COMPLETES_FIRST),
         summary: "Tells the client when keys that it has read change.",
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",

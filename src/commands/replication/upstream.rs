@@ -103,12 +103,7 @@ fn role(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 const REPLICAOF: CommandSpec = CommandSpec {
     name: "replicaof",
     arity: Arity::Exactly(3),
-    flags: Flags::ADMIN
-        .and(Flags::NOSCRIPT)
-        .and(Flags::STALE)
-        .and(Flags::NO_ASYNC_LOADING)
-        .and(Flags::ABOUT_OWN_WRITES)
-        .and(Flags::COMPLETES_FIRST),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING),
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",

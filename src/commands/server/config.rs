@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "config|set",
         arity: Arity::AtLeast(4),
-        flags: ADMIN.and(Flags::COMPLETES_FIRST).and(Flags::ABOUT_OWN_WRITES),
+        flags: ADMIN,
         keys: Keys::None,
         group: Group::Server,
         since: "2.0.0",

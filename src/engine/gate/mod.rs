@@ -5,6 +5,7 @@
 //! accepts most requests with fewer steps, and leaves all others to `check`.
 
 pub mod late;
+pub mod order;
 pub mod plain;
 pub mod rules;
 
@@ -141,11 +142,12 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let queue = queue_of_exec(client, command.spec());
     let flushes =
         || queue.iter().map(|queued| queued.command).chain([*command]).any(|id| flush::drops_all_keys(id.spec()));
-    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() || transactions::needs_barrier(core, queue)
-    {
-        true => Verdict::Wait(Awaited::Barrier),
-        false => verdict,
-    }
+    let needs_barrier = core.facts.cores_count > 1
+        && !core.pause.is_at_barrier
+        && (command.spec().flags.has(Flags::AT_BARRIER)
+            || flush::have_several_cores_keys(core) && !client.is_on_core_port && flushes()
+            || is_exec(command.spec()) && transactions::needs_barrier(core, queue, &client.watch_cores));
+    if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
 
 /// Whether a transaction queues this command. The others run or are refused at once.

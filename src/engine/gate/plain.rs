@@ -19,12 +19,7 @@ use crate::keyspace::Key;
 use crate::resp::Args;
 
 /// Commands with one of these flags may be refused, or may wait, although the client and the node are ordinary.
-const SPECIAL: Flags = Flags::PROTECTED
-    .and(Flags::ABOUT_OWN_WRITES)
-    .and(Flags::BLOCKING)
-    .and(Flags::LATE)
-    .and(Flags::SLICED)
-    .and(Flags::COMPLETES_FIRST);
+const SPECIAL: Flags = Flags::PROTECTED.and(Flags::BLOCKING).and(Flags::LATE).and(Flags::SLICED);
 
 /// Lets the data commands of one client through. It is valid until anything else runs on this core, effects included.
 pub struct Pass<'a> {
@@ -48,6 +43,7 @@ impl<'a> Pass<'a> {
             && client.migration.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.asking
+            && !client.runs_keyless_scripts
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
             && core.cluster.ok

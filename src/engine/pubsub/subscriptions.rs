@@ -174,6 +174,18 @@ pub enum Delivery {
 }
 
 impl Delivery {
+    /// The bytes of the channel and the message, or of the keys.
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Delivery::Message { channel, payload, .. } | Delivery::ShardMessage { channel, payload } => {
+                channel.len() + payload.len()
+            }
+            Delivery::Invalidate { keys, .. } => keys.iter().map(|(key, _)| key.len()).sum(),
+            Delivery::Redirected { keys, .. } => keys.iter().flatten().map(Bytes::len).sum(),
+            Delivery::InvalidateAll { .. } | Delivery::RedirectBroken { .. } => 0,
+        }
+    }
+
     /// Whether it is for clients that keep copies of keys: what each is told depends on what it has set.
     pub fn is_about_copies(&self) -> bool {
         !matches!(self, Delivery::Message { .. } | Delivery::ShardMessage { .. })

@@ -29,6 +29,7 @@ use parked::Parked;
 
 use super::client::Client;
 use super::error::CommandError;
+use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
 use crate::resp::{Args, ArgsBuf};
@@ -58,6 +59,8 @@ pub struct Scripting {
     busy_elsewhere: Vec<(CoreId, CommandError)>,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
+    /// What the running script has published since it began or was resumed.
+    pub published: Tally,
 }
 
 /// A script that EVAL or SCRIPT LOAD has brought.

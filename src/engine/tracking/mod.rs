@@ -16,6 +16,7 @@ use super::keys;
 use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::keyspace::{Key, NotesWanted, ReadKey};
 use crate::resp::RespVersion;
 
@@ -40,8 +41,6 @@ pub struct Tracking {
     pub caching: bool,
     /// It may have read something since it was told that all keys have gone.
     pub has_read: bool,
-    /// Its last request drops all keys, and no other is under way.
-    pub flushes_alone: bool,
     pub prefixes: Vec<Vec<u8>>,
 }
 
@@ -92,22 +91,35 @@ pub fn broadcast(core: &mut Core) {
     }
 }
 
-/// Databases of this core are about to be flushed: its clients forget all they have. So do those of other cores that have read keys here:
-/// their cores may have flushed before, and told them before they read. Nobody knows what those have read who listen to prefixes.
+/// Tells tracking clients that databases of this core are about to be flushed. Each must be told after its last read.
 pub fn flushed(core: &mut Core) {
     let mut readers = core.keyspace.take_all_readers();
     core.keyspace.free_readers(FREED_AT_ONCE);
+    if !core.config.cluster_enabled {
+        // Core 0 has all keys, and flushes alone in a script or a transaction. So it speaks for all cores.
+        core.effects.extend((core.id == CoreId::FIRST).then_some(Effect::InvalidateAll));
+        return;
+    }
+    invalidate_all_here(core);
+    if core.pause.is_at_barrier {
+        return;
+    }
+    // Another core may have flushed earlier, and its clients may have read keys here since it told them.
     readers.extend(core.tracking.listeners());
-    let id = core.id;
-    readers.retain(|reader| reader.core != id);
+    readers.retain(|reader| reader.core != core.id);
     readers.sort_unstable_by_key(|reader| reader.id);
     readers.dedup();
+    if !readers.is_empty() {
+        core.effects.push(Effect::Deliver { to: readers, delivery: Delivery::InvalidateAll { is_again: true } });
+    }
+}
+
+/// Tells the tracking clients of this core that all keys have gone.
+pub fn invalidate_all_here(core: &mut Core) {
     let tracking = core.clients.iter().filter(|(_, client)| client.tracking.is_some());
-    let own: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(id).client).collect();
-    for (to, is_again) in [(own, false), (readers, true)] {
-        if !to.is_empty() {
-            core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again } });
-        }
+    let to: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(core.id).client).collect();
+    if !to.is_empty() {
+        core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again: false } });
     }
 }
 

@@ -29,8 +29,6 @@ const PATIENCE_US: u64 = 20_000;
 pub struct Report {
     /// Messages between cores may be in flight.
     pub has_messages: bool,
-    /// MIGRATE or RESTORE has locked keys.
-    pub has_locked_keys: bool,
     /// The core that runs a request next: the highest one that has a request for the barrier.
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
@@ -43,12 +41,7 @@ impl Report {
     fn plus(self, other: Report) -> Report {
         let (is_mid_request, wanted_by) =
             (self.is_mid_request, self.wanted_by).max((other.is_mid_request, other.wanted_by));
-        Report {
-            has_messages: self.has_messages || other.has_messages,
-            has_locked_keys: self.has_locked_keys || other.has_locked_keys,
-            wanted_by,
-            is_mid_request,
-        }
+        Report { has_messages: self.has_messages || other.has_messages, wanted_by, is_mid_request }
     }
 
     /// Whether a meeting with this result is the last one of its call.
@@ -58,16 +51,12 @@ impl Report {
 
     fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.is_mid_request) << 10
-            | wanted_by << 2
-            | u64::from(self.has_locked_keys) << 1
-            | u64::from(self.has_messages)
+        u64::from(self.is_mid_request) << 10 | wanted_by << 2 | u64::from(self.has_messages)
     }
 
     fn unpack(bits: u64) -> Report {
         Report {
             has_messages: bits & 1 != 0,
-            has_locked_keys: bits & 2 != 0,
             wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
             is_mid_request: bits >> 10 & 1 != 0,
         }
@@ -275,8 +264,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    const GOES_ON: Report =
-        Report { has_messages: true, has_locked_keys: false, wanted_by: None, is_mid_request: false };
+    const GOES_ON: Report = Report { has_messages: true, wanted_by: None, is_mid_request: false };
 
     fn ends(count: usize) -> Vec<Barrier> {
         Barrier::build(count, &Bells::new(count).unwrap())
@@ -285,7 +273,7 @@ mod tests {
     #[test]
     fn a_state_fits_its_word() {
         let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let all = Report { has_messages: true, has_locked_keys: true, wanted_by, is_mid_request: true };
+        let all = Report { has_messages: true, wanted_by, is_mid_request: true };
         let count = CoreId::COUNT_MAX as u8;
         let full =
             State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };
@@ -314,9 +302,9 @@ mod tests {
             };
             for meeting in 0..200 {
                 let wanted_by = (core <= meeting % CORES).then(|| CoreId::new(core));
-                let own = Report { has_locked_keys: core == meeting % 8, wanted_by, ..Report::default() };
+                let own = Report { wanted_by, ..Report::default() };
                 let wanted_by = Some(CoreId::new(meeting % CORES));
-                let all = Report { has_locked_keys: meeting % 8 < CORES, wanted_by, ..Report::default() };
+                let all = Report { wanted_by, ..Report::default() };
                 assert_eq!(meet(own), Meeting::Complete(all));
             }
             assert_eq!(meet(Report::default()), Meeting::Complete(Report::default()));

@@ -62,9 +62,9 @@ impl RequestBatch {
         self.decree
     }
 
-    /// Appends a request: small arguments are copied, large ones shared.
-    pub fn push(&mut self, call: &Call<'_>, sequence: u32) {
-        let large_before = self.large.len();
+    /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.
+    pub fn push(&mut self, call: &Call<'_>, sequence: u32) -> usize {
+        let (data_before, large_before) = (self.data.len(), self.large.len());
         call.args.copy_into(&mut self.data, &mut self.spans, &mut self.large, large_before);
         self.heads.push(RequestHead {
             command: call.command,
@@ -74,6 +74,8 @@ impl RequestBatch {
             spans_end: self.spans.len() as u32,
             large_end: self.large.len() as u32,
         });
+        let large_bytes: usize = self.large[large_before..].iter().map(Bytes::len).sum();
+        size_of::<RequestHead>() + self.data.len() - data_before + large_bytes
     }
 
     pub fn len(&self) -> usize {
@@ -91,7 +93,7 @@ impl RequestBatch {
     }
 
     /// Whether one more request may be appended: places in the data are numbered with 32 bits, and a request is bounded by
-    /// client-query-buffer-limit. What a core does not take for long goes on in another batch.
+    /// client-query-buffer-limit.
     pub fn has_room(&self) -> bool {
         self.data.len() < DATA_BYTES_MAX
     }
@@ -135,20 +137,23 @@ impl ReplyBatch {
         counted_list(&self.heads) + self.buffer.allocations().map(counted).sum::<i64>()
     }
 
-    /// Lets `write` append one reply.
-    pub fn push(&mut self, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) {
+    /// Lets `write` append one reply. Returns about how many bytes it takes.
+    #[inline]
+    pub fn push(&mut self, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> usize {
         if self.heads.capacity() == 0 {
             self.heads.reserve_exact(FIRST_ROOM_COUNT);
             self.buffer.append(|bytes| bytes.reserve(FIRST_ROOM_BYTES));
         }
         let before = self.buffer.len_bytes();
         write(&mut self.buffer);
+        let length = self.buffer.len_bytes() - before;
         self.heads.push(ReplyHead {
             client_index: target.client.index,
             sequence: target.sequence,
             client_id: target.client.id,
-            length: self.buffer.len_bytes() - before,
+            length,
         });
+        size_of::<ReplyHead>() + length
     }
 
     /// Hands each reply to `deliver`, which must take exactly `length` bytes out of the buffer, to wherever.

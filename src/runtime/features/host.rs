@@ -14,7 +14,6 @@ use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, Publication};
 use crate::engine::execute::{Call, Share};
-use crate::engine::relocation::Relocation;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::persistence::state::DiskView;
@@ -138,7 +137,7 @@ pub trait Clients {
     /// Closes a client at the end of the turn.
     fn close(&mut self, index: u32, reason: CloseReason);
 
-    /// A client's connection. `None` also while its input is being run.
+    /// A client's connection.
     fn connection(&self, index: u32) -> Option<&Connection>;
 
     fn connection_mut(&mut self, index: u32) -> Option<&mut Connection>;
@@ -214,7 +213,7 @@ pub trait Requests {
     /// Whether such work is under way or waits on this core.
     fn has_pending(&self, work: Pending<'_>) -> bool;
 
-    /// Runs the requests that have waited for keys of MIGRATE or RESTORE, as far as these are free now.
+    /// Checks the requests that wait for keys of MIGRATE or RESTORE again in this turn.
     fn resume_key_waiters(&mut self);
 
     /// Checks the paused clients again in this turn, because a reason for their pause has ended.
@@ -245,8 +244,6 @@ pub enum Pending<'a> {
     ForAllSlots,
     /// Waiting work that concerns one of these slots.
     ForSlots(&'a SlotSet),
-    /// A transaction of a client of this core that will still send the giver or the taker something about the slots.
-    Transaction(&'a Relocation),
 }
 
 /// The output of this core's connections.

@@ -1,5 +1,5 @@
-//! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary, and
-//! transactions with commands for several cores (`pieces`).
+//! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary,
+//! CLIENT PAUSE, and transactions whose commands or watched keys concern several cores (`exec`).
 //!
 //! ```text
 //! one core    has such a request, and calls the barrier
@@ -15,12 +15,13 @@
 //! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
 //! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
 
-use std::collections::VecDeque;
-
 use super::CoreServer;
+use super::exec::Pieces;
 use super::message::Message;
-use super::pieces::Pieces;
+use super::waits::Until;
+use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, TurnClock};
+use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::aof::recording;
 use crate::runtime::features::{bus, replication};
@@ -31,12 +32,8 @@ const SPINS_MAX: u32 = 50;
 /// One core's requests for the barrier, and its part in the current call.
 #[derive(Default)]
 pub struct AtBarrier {
-    /// Clients whose next request waits for the barrier.
-    clients: VecDeque<u32>,
     /// The request that this core is in the middle of.
     pub amid: Option<Amid>,
-    /// Clients that try again at the next tick, because their transaction needs keys that MIGRATE has locked.
-    obstructed: Vec<u32>,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
     /// How often this core has polled the current meeting.
@@ -56,30 +53,9 @@ pub enum BarrierStep {
 
 /// A request that continues when no more messages are in flight.
 pub enum Amid {
-    /// The cores have been asked whether the transaction of the client at `index` writes keys that MIGRATE has locked.
-    Asking {
-        index: u32,
-        is_locked: bool,
-    },
+    /// The cores have been asked for their objections to this client's transaction.
+    Checking(ClientRef),
     Pieces(Pieces),
-}
-
-impl AtBarrier {
-    /// Lets the client's first postponed request wait for the barrier.
-    pub fn add_client(&mut self, index: u32) {
-        if !self.clients.contains(&index) {
-            self.clients.push_back(index);
-        }
-    }
-
-    pub fn forget_client(&mut self, index: u32) {
-        self.clients.retain(|other| *other != index);
-        self.obstructed.retain(|other| *other != index);
-    }
-
-    pub fn tick(&mut self) {
-        std::mem::take(&mut self.obstructed).into_iter().for_each(|index| self.add_client(index));
-    }
 }
 
 impl CoreServer {
@@ -92,7 +68,9 @@ impl CoreServer {
 
     #[inline]
     fn wants_barrier(&self) -> bool {
-        !self.at_barrier.clients.is_empty() || self.at_barrier.amid.is_some() || replication::stream::is_flush_due(self)
+        self.waits.first(Until::Barrier).is_some()
+            || self.at_barrier.amid.is_some()
+            || replication::stream::is_flush_due(self)
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -112,8 +90,6 @@ impl CoreServer {
         self.core.show_life(stopped_at);
         match self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier) {
             Meeting::Waiting => {
-                // An envelope may have found its queue full.
-                self.mesh.flush();
                 self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
                 if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
             }
@@ -138,19 +114,17 @@ impl CoreServer {
         }
         self.core.pause.is_at_barrier = true;
         if all.wanted_by == Some(self.core.id) {
-            self.run_alone(all.has_locked_keys);
+            self.run_alone();
         }
     }
 
     /// Handles the messages that have come, and arrives at the next meeting. `has_served` is true if the core comes
     /// from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
-        self.settle_execs();
         self.take_messages();
         replication::log::feed(self);
         let report = Report {
             has_messages: has_served || self.mesh.has_outgoing(),
-            has_locked_keys: self.core.key_moves.is_active(),
             wanted_by: self.wants_barrier().then_some(self.core.id),
             is_mid_request: self.at_barrier.amid.is_some(),
         };
@@ -170,35 +144,43 @@ impl CoreServer {
     }
 
     /// Runs the next request that has waited for the barrier, or its next step.
-    fn run_alone(&mut self, has_locked_keys: bool) {
+    fn run_alone(&mut self) {
         match self.at_barrier.amid.take() {
-            Some(Amid::Pieces(pieces)) => return self.go_on_with_pieces(pieces),
-            Some(Amid::Asking { index, is_locked: true }) => return self.at_barrier.obstructed.push(index),
-            Some(Amid::Asking { index, is_locked: false }) => return self.run_first_postponed(index),
+            Some(Amid::Pieces(pieces)) => return self.send_pieces(pieces),
+            Some(Amid::Checking(client)) => {
+                let transaction = self.core.clients[client.index as usize].transaction.as_mut();
+                let is_locked = |objection: &mut Objection| matches!(objection, Objection::KeysLocked);
+                if transaction.and_then(|checked| checked.objection.take_if(is_locked)).is_none() {
+                    return self.run_first_parsed(client);
+                }
+                self.stop_waiting(client);
+                return self.wait(client, Until::NextTick);
+            }
             None => {}
         }
         // The wait may have been longer than this core may go without core 0.
         bus::look_for_standstill(self);
-        let Some(index) = self.at_barrier.clients.pop_front() else {
+        let Some(client) = self.waits.first(Until::Barrier) else {
             return replication::stream::apply_with_flush(self);
         };
-        let client = &self.core.clients[index as usize];
-        match &client.transaction {
-            _ if client.closing.is_some() => {}
-            Some(transaction) if has_locked_keys => {
-                let queue = transaction.queue.clone();
-                let is_locked = self.core.key_moves.obstructs(&queue);
-                self.at_barrier.amid = Some(Amid::Asking { index, is_locked });
-                self.send_to_others(|| Message::AreKeysLocked(queue.clone()));
-            }
-            _ => self.run_first_postponed(index),
+        let own = &mut self.core.clients[client.index as usize];
+        let caller = own.caller(self.core.id);
+        let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
+        transaction.objection = None;
+        let check = Box::new((caller, transaction.queue.clone()));
+        self.at_barrier.amid = Some(Amid::Checking(client));
+        self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));
+        if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {
+            self.on_objection(objection);
         }
     }
 
-    /// Notes that the transaction about which this core has asked writes keys that another core has locked.
-    pub fn keys_are_locked(&mut self) {
-        if let Some(Amid::Asking { is_locked, .. }) = &mut self.at_barrier.amid {
-            *is_locked = true;
+    /// Notes the objection of a core to the transaction that this core is checking.
+    pub(super) fn on_objection(&mut self, objection: Objection) {
+        if let Some(Amid::Checking(client)) = self.at_barrier.amid
+            && let Some(transaction) = &mut self.core.clients[client.index as usize].transaction
+        {
+            transaction.object(objection);
         }
     }
 }

@@ -4,7 +4,8 @@
 
 use super::CoreServer;
 use super::tick;
-use super::upkeep::SLICE_NS;
+use super::upkeep::{SLICE_NS, Upkeep};
+use crate::keyspace::ExpireRound;
 use crate::runtime::process::allocator;
 
 /// Allocations freed between two looks at the clock: some microseconds.
@@ -12,11 +13,20 @@ const FREED_PER_LOOK: usize = 64;
 /// Names told of keys that have left, the same.
 const TOLD_PER_LOOK: usize = 32;
 
+/// One core's state of this work.
+#[derive(Default)]
+pub struct Debts {
+    /// The pass through the keys with an expiry that is under way.
+    expiring: Option<ExpireRound>,
+    expiry_upkeep: Upkeep,
+    garbage_upkeep: Upkeep,
+}
+
 impl CoreServer {
     /// Whether there is something to work off: the core does not sleep then.
     #[inline]
     pub fn has_debts(&self) -> bool {
-        self.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
+        self.debts.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
     }
 
     /// Whether there is memory to free.
@@ -35,14 +45,14 @@ impl CoreServer {
 
     fn pay(&mut self, is_asked: bool) {
         let turn_ns = self.core.nanos.now_ns().saturating_sub(self.core.stats.turn_begun_ns);
-        if self.expiring.is_some() {
-            let allowed_ns = self.expiry_upkeep.allowance_ns(turn_ns, is_asked);
+        if self.debts.expiring.is_some() {
+            let allowed_ns = self.debts.expiry_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 {
                 self.expire_for(allowed_ns);
             }
         }
         if self.has_waste() {
-            let allowed_ns = self.garbage_upkeep.allowance_ns(turn_ns, is_asked);
+            let allowed_ns = self.debts.garbage_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 {
                 self.free_for(allowed_ns);
             }
@@ -60,19 +70,19 @@ impl CoreServer {
 
     /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.
     pub fn begin_expiring(&mut self) {
-        if self.expiring.is_some() {
+        if self.debts.expiring.is_some() {
             self.core.stats.expire_budget_reached += 1;
         } else {
-            self.expiring = Some(self.core.keyspace.begin_expire_round());
+            self.debts.expiring = Some(self.core.keyspace.begin_expire_round());
         }
         self.expire_for(SLICE_NS);
     }
 
     fn expire_for(&mut self, time_ns: u64) {
-        let Some(mut round) = self.expiring.take() else { return };
+        let Some(mut round) = self.debts.expiring.take() else { return };
         let begun_ns = self.core.nanos.now_ns();
         if tick::expire(&mut self.core, &mut round, time_ns) {
-            self.expiring = Some(round);
+            self.debts.expiring = Some(round);
         }
         self.core.settle();
         self.carry_out_effects();
@@ -80,7 +90,7 @@ impl CoreServer {
         // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
         let keyspace = &self.core.keyspace;
         let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db)).sum();
-        self.expiry_upkeep.worked(spent_ns, if self.expiring.is_some() { keys } else { 0 });
+        self.debts.expiry_upkeep.worked(spent_ns, if self.debts.expiring.is_some() { keys } else { 0 });
     }
 
     fn free_for(&mut self, time_ns: u64) {
@@ -95,6 +105,6 @@ impl CoreServer {
                 break spent_ns;
             }
         };
-        self.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
+        self.debts.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
     }
 }

@@ -54,7 +54,7 @@ impl CoreServer {
     /// Like `publish`, with a reply that has recorded nothing. It is sent also if there are no other cores.
     pub fn publish_and_answer(&mut self, publications: Vec<Publication>, to: ReplyTarget, reply: Box<ReplyBuffer>) {
         if self.mesh.others().next().is_some() {
-            return self.publish(publications, Some((self.scope(KeyScope::None), to, reply)));
+            return self.publish(publications, Some((ReplyScope::new(&self.core, KeyScope::None), to, reply)));
         }
         self.publish(publications, None);
         self.answer(to, reply);
@@ -77,9 +77,9 @@ impl CoreServer {
         if let Publication::Replication(view) = &publication {
             if view.role.is_replica() != self.core.replication.role.is_replica() {
                 if view.role.is_replica() {
-                    self.forbid_writes_of_script();
+                    self.busy_script.forbid_writes(&mut self.core);
                 }
-                self.do_put_off();
+                self.run_deferred();
             }
             // What this core has recorded in its old role belongs in the log, which may end for this core now.
             replication::log::feed(self);
@@ -95,7 +95,7 @@ impl CoreServer {
         if waiting.missing == 0
             && let Some((scope, target, reply)) = self.publishing.remove(ticket as usize).answer
         {
-            self.finish(scope, target, reply, None);
+            self.finish(scope, target, reply);
         }
     }
 }

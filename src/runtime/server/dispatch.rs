@@ -1,28 +1,33 @@
-//! Passes requests through the gate and to the cores that run them.
+//! Passes requests through the gate and to the cores that run them, and does the step that follows every request.
 
-use super::message::Message;
-use super::{CoreServer, PREFETCH_MIN};
+use super::input::InputRun;
+use super::message::{Message, Progress};
+use super::replies::{replies_at_once, scope_of_call};
+use super::waits::Until;
+use super::work::{Work, awaits_keys};
+use super::{CoreServer, PREFETCH_MIN, tick};
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
-use crate::engine::client::{Caller, CloseReason, ReplyMode};
-use crate::engine::core::Effect;
+use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::execute::{self, Call};
+use crate::engine::gate::order::{self, Order};
 use crate::engine::gate::plain::{self, Pass};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::monitor;
-use crate::engine::spec::{Flags, Group, Run};
+use crate::engine::spec::{Flags, Group};
 use crate::keyspace::Key;
-use crate::resp::{Args, ArgsBuf, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
-use crate::runtime::cores::batch::ReplyTarget;
+use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::aof::recording;
-use crate::runtime::features::{migration, replication};
-use crate::runtime::net::connection::Connection;
+use crate::runtime::features::migration;
 
 impl CoreServer {
-    /// Runs the requests that were read ahead, until the client is closed.
+    /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
     #[inline(never)]
-    pub fn run_ahead(&mut self, index: u32, connection: &mut Connection, ahead: &Lookahead, data: &[u8]) {
+    pub(super) fn run_ahead(&mut self, run: InputRun, ahead: &Lookahead, data: &[u8]) -> usize {
+        let index = run.client.index;
         let mut keys = [None; LOOKAHEAD_MAX];
         let keys = &mut keys[..ahead.len()];
         if keys.len() >= PREFETCH_MIN {
@@ -32,338 +37,267 @@ impl CoreServer {
             self.core.prefetch_keys(self.core.clients[index as usize].db as usize, keys.iter().flatten().copied());
         }
         let mut place = 0;
-        while place < keys.len() && self.core.clients[index as usize].closing.is_none() {
+        while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
-            // A pass cannot make a reply wait for the disk.
+            // The fast path cannot make a reply wait for the disk.
             let holds_replies = recording::holds_replies(self);
-            if !(connection.is_held() || holds_replies && recording::holds_reads(self))
+            if !(holds_replies && recording::holds_reads(self))
                 && let Some(pass) = &mut Pass::of(&self.core, index, !holds_replies)
             {
+                let (core, connection) = (&mut self.core, self.connections.at(index));
                 while let Some(key) = keys.get(place)
-                    && let Some((call, owner)) = pass.admit(&self.core, ahead.request(place, data), *key)
+                    && let Some((call, owner)) = pass.admit(core, ahead.request(place, data), *key)
                 {
-                    self.run_plain(connection, call, owner);
+                    debug_assert!(plain::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
+                    debug_assert!(!awaits_keys(core, call) && !call.may_wait());
+                    note_begun(&mut self.begun_requests, run.client);
+                    let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
+                    client.last_command = Some(spec);
+                    client.has_written |= spec.flags.has_any(Flags::REPLICATES);
                     place += 1;
-                    if self.has_effects() {
-                        self.follow_effects(index, connection);
+                    let has_more_to_do = if owner == core.id {
+                        connection.reply(|out| execute::run(core, call, out));
+                        core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
+                    } else {
+                        core.stats.requests_forwarded += 1;
+                        self.mesh.forward(owner, call, connection.pending.reserve(true))
+                    };
+                    if has_more_to_do {
+                        self.after_own_request(run, &call.caller);
                         break;
                     }
                 }
             }
             if place == first {
-                self.request(index, connection, &ahead.request(place, data));
+                if !self.request(run, &ahead.request(place, data)) {
+                    break;
+                }
                 place += 1;
             }
         }
+        place
     }
 
-    /// Runs a request that a [`Pass`] has accepted, or sends it to the core that owns its slot.
-    #[inline(always)]
-    fn run_plain(&mut self, connection: &mut Connection, call: &Call<'_>, owner: CoreId) {
-        debug_assert!(plain::gate_agrees(&mut self.core, call, owner), "a pass has accepted {:?}", call.command);
-        debug_assert!(!self.awaits_keys(call) && !call.may_wait() && self.replies_at_once(call));
-        self.note_begun(call.caller.client.index);
-        let (client, spec) = (&mut self.core.clients[call.caller.client.index as usize], call.command.spec());
-        client.last_command = Some(spec);
-        client.has_written |= spec.flags.has_any(Flags::REPLICATES);
-        match owner == self.core.id {
-            true => connection.reply_here(|out| execute::run(&mut self.core, call, out)),
-            false => self.forward(owner, call, connection.await_reply(true)),
-        }
-    }
-
-    /// Tells a simulation that the client's next request begins: it has left the gate, and will not come back there.
-    #[inline(always)]
-    fn note_begun(&mut self, index: u32) {
-        if let Some(begun) = &mut self.begun_requests {
-            std::hint::cold_path();
-            begun.push(self.core.clients[index as usize].id);
-        }
-    }
-
-    /// Sends a request to the core that runs it. Its reply has the place `sequence`.
-    fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
-        self.core.stats.requests_forwarded += 1;
-        self.mesh.requests_to(core).push(call, sequence);
-    }
-
-    /// Whether a request has left anything to do.
-    #[inline(always)]
-    fn has_effects(&self) -> bool {
-        !self.core.effects.is_empty() || self.core.has_waiters_to_serve()
-    }
-
-    fn follow_effects(&mut self, index: u32, connection: &mut Connection) {
-        self.serve_own_effects(index, connection);
+    /// The step after every request, on the core that has run it: serves blocked clients and carries out the effects,
+    /// such as messages, invalidations and lines for monitors. If that has filled a queue to another core, the client's
+    /// next request here waits for room.
+    #[inline]
+    pub(super) fn after_request(&mut self, caller: &Caller) {
         self.carry_out_effects();
-        self.give_late_pushes(index, connection);
+        if let Some(full) = self.mesh.take_filled()
+            && !self.core.pause.is_at_barrier
+            // The steps of a migration count on its writes having run. Its source is slowed down instead.
+            && (caller.client.core == self.core.id || !caller.is_import)
+        {
+            self.wait(caller.client, Until::QueueHasRoom(full));
+        }
     }
 
-    /// Passes any request through the whole gate, and does what that says.
-    #[inline(never)]
-    pub fn request(&mut self, index: u32, connection: &mut Connection, args: &Args<'_>) {
-        if connection.is_held() {
-            connection.postponed.push(ArgsBuf::from(args)); // an earlier request waits
-            return;
+    /// Like `after_request`, on the client's core. Also ends a run that has made much output.
+    fn after_own_request(&mut self, run: InputRun, caller: &Caller) {
+        self.after_request(caller);
+        if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
+            self.wait(run.client, Until::NextTurn);
         }
-        let is_migration = self.core.clients[index as usize].migration.is_some();
-        let verdict = match is_migration {
+    }
+
+    /// Passes a request through the whole gate, and does what that says. Returns false if the request has not begun
+    /// and the client waits. It must be passed again then.
+    #[inline(never)]
+    pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
+        let (client, index) = (run.client, run.client.index);
+        if let Some(until) = self.earlier_requests(index, args) {
+            self.wait(client, until);
+            return false;
+        }
+        let is_import = self.core.clients[index as usize].migration.is_some();
+        let verdict = match is_import {
             false => gate::check(&mut self.core, index, args),
             true => migration::judge(self, index, args),
         };
-        if connection.elsewhere_count() > 0 && is_about_own_writes(&verdict) && connection.hold_until_answered() {
-            connection.postponed.push(ArgsBuf::from(args));
-            return;
-        }
         if let Verdict::Wait(awaited) = verdict {
-            connection.postponed.push(ArgsBuf::from(args));
-            return self.postpone(index, awaited);
+            self.wait(client, if awaited == Awaited::Barrier { Until::Barrier } else { Until::PauseEnds });
+            return false;
         }
-        self.note_begun(index);
-        let wanted = self.step_reply_mode(index);
+        note_begun(&mut self.begun_requests, client);
+        let own = &mut self.core.clients[index as usize];
+        let (is_wanted, caller) = (own.reply_mode.advance(), own.caller(self.core.id));
         match verdict {
             Verdict::Run { command, place, slot, is_slot_open } => {
-                let client = &mut self.core.clients[index as usize];
                 // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
-                let wanted = wanted || command.spec().is_subscription();
-                let caller = client.caller(self.core.id);
-                let must_not_wait = is_migration || caller.must_not_wait;
-                let caller =
-                    Caller { wants_reply: wanted, is_slot_open, is_import: is_migration, must_not_wait, ..caller };
-                client.last_command = Some(command.spec());
-                client.asking = false;
-                client.has_written |= command.spec().flags.has_any(Flags::REPLICATES);
-                if client.tracking.is_some() {
-                    client.note_request(command.spec(), connection.elsewhere_count() == 0);
-                }
-                let call = Call { command, caller, slot, args: *args };
-                if !self.core.monitors.is_empty() && place != Place::Transaction {
-                    monitor::feed_script(&mut self.core, &call);
-                }
-                self.dispatch(connection, &call, place, wanted);
-                // The core that runs a transaction reports it to the monitors: first its commands, then EXEC.
-                if !self.core.monitors.is_empty() && place != Place::Transaction {
-                    monitor::feed(&mut self.core, &call);
-                }
+                let wants_reply = is_wanted || command.spec().is_subscription();
+                let caller = Caller { wants_reply, is_slot_open, is_import, must_not_wait: is_import, ..caller };
+                self.begin(&Call { command, caller, slot, args: *args }, place);
+            }
+            Verdict::Refused { error, command } if is_wanted => {
+                self.connections.at(index).reply(|out| execute::refuse(&mut self.core, command, &error, out));
             }
             Verdict::Refused { error, command } => {
-                let core = &mut self.core;
-                if wanted {
-                    connection.reply_here(|out| execute::refuse(core, command, &error, out));
-                } else {
-                    execute::refuse(core, command, &error, &mut ReplyBuffer::new());
-                }
+                execute::refuse(&mut self.core, command, &error, &mut ReplyBuffer::new());
             }
-            Verdict::Queued if wanted => connection.reply_here(|out| Reply::new(out, RespVersion::V2).simple("QUEUED")),
-            Verdict::Queued | Verdict::Dropped => {}
-            Verdict::Wait(_) => unreachable!("answered above"),
+            Verdict::Queued if is_wanted => {
+                self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
+            }
+            Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
         }
-        if self.has_effects() {
-            self.follow_effects(index, connection);
-        }
+        self.after_own_request(run, &caller);
+        true
     }
 
-    /// The client's next request passes the gate again when what it waits for has come.
-    #[cold]
-    fn postpone(&mut self, index: u32, awaited: Awaited) {
-        match awaited {
-            Awaited::EndOfPause => {
-                self.postponed.push(index);
-                self.core.clients[index as usize].postponed = true;
-            }
-            Awaited::Barrier => self.at_barrier.add_client(index),
-        }
-    }
-
-    /// Carries out the effects that concern the client whose request has run. Its connection is available only here.
-    #[cold]
-    pub fn serve_own_effects(&mut self, index: u32, connection: &mut Connection) {
-        let client = &self.core.clients[index as usize];
-        let (own, is_monitor, version) = (client.caller(self.core.id).client, client.monitor, client.resp);
-        for effect in std::mem::take(&mut self.core.effects) {
-            match effect {
-                Effect::Push { to, bytes } if to == own => connection.push(&bytes),
-                Effect::Deliver { mut to, delivery } if to.contains(&own) && !delivery.is_about_copies() => {
-                    connection.push(&delivery.encoded(version));
-                    to.retain(|client| *client != own);
-                    self.core.effects.push(Effect::Deliver { to, delivery });
-                }
-                Effect::MonitorLine { to, line } if to == own && is_monitor => connection.push(&line),
-                Effect::Sync { client, request } => {
-                    let sequence = connection.await_reply(true);
-                    connection.hold_until(sequence);
-                    replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
-                }
-                other => self.core.effects.push(other),
-            }
-        }
-    }
-
-    /// Returns whether the client wants the reply to this request, and advances the state of CLIENT REPLY.
+    /// What a request must wait for because earlier requests of its client are under way.
     #[inline]
-    pub fn step_reply_mode(&mut self, index: u32) -> bool {
-        let mode = &mut self.core.clients[index as usize].reply_mode;
-        match *mode {
-            ReplyMode::On => true,
-            ReplyMode::SkipNext => {
-                *mode = ReplyMode::Skip;
-                false
-            }
-            ReplyMode::Skip => {
-                *mode = ReplyMode::On;
-                true
-            }
-            ReplyMode::Off => false,
+    fn earlier_requests(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
+        let pending = &self.connections.at(index).pending;
+        if pending.is_empty() {
+            return None;
+        }
+        match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
+            Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
+            _ => pending.has_running().then_some(Until::RequestsHaveRun),
         }
     }
 
+    /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
     #[inline]
-    fn dispatch(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
-        let is_here = matches!(place, Place::Core(core) if core == self.core.id);
-        if is_here && self.awaits_keys(call) {
-            return self.hold_back(connection, call, wanted);
+    fn begin(&mut self, call: &Call<'_>, place: Place) {
+        let (client, spec) = (call.caller.client, call.command.spec());
+        let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
+        let own = &mut self.core.clients[client.index as usize];
+        (own.last_command, own.asking) = (Some(spec), false);
+        own.has_written |= spec.flags.has_any(Flags::REPLICATES);
+        if order != Order::Unordered {
+            own.runs_keyless_scripts = order == Order::KeylessScript;
         }
-        if call.may_wait() {
-            return self.dispatch_blocking(connection, call, place, wanted);
+        if own.tracking.is_some() {
+            own.note_request(spec);
         }
-        self.send_to_place(connection, call, place, wanted);
+        let (is_here, may_wait) = (place == Place::Connection || place == Place::Core(self.core.id), call.may_wait());
+        if is_here && !may_wait && replies_at_once(self, call) && !awaits_keys(&self.core, call) {
+            return self.run_in_place(call);
+        }
+        let connection = self.connections.at(client.index);
+        if may_wait {
+            if connection.is_broken && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
+                // Nobody would get the element that it takes.
+                return self.close(client.index, CloseReason::Peer);
+            }
+            // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because
+            // Redis serves no other client meanwhile.
+            let own = &mut self.core.clients[client.index as usize];
+            own.has_footprint = true;
+            own.wait = match () {
+                () if spec.flags.has(Flags::BLOCKING) => WaitState::MayBlock,
+                () if spec.name == "shutdown" => WaitState::Blocked,
+                () => WaitState::None,
+            };
+        }
+        let sequence = connection.pending.reserve(call.caller.wants_reply);
+        self.send_to(place, call, sequence);
+        let pending = &self.connections.at(client.index).pending;
+        if order.is_fence() && pending.has_running() || may_wait && pending.is_running(sequence) {
+            self.wait(client, Until::RequestsHaveRun);
+        } else if may_wait {
+            self.core.clients[client.index as usize].wait = WaitState::None;
+        }
     }
 
-    /// Runs a request that need not wait, or sends it to the core that runs it.
+    /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`.
     #[inline]
-    pub fn send_to_place(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
+    pub(super) fn send_to(&mut self, place: Place, call: &Call<'_>, sequence: u32) {
         match place {
-            Place::Transaction => self.begin_exec(connection, call, wanted),
-            Place::Every => self.gather(connection, call, wanted),
-            Place::Core(core) if core != self.core.id => self.forward(core, call, connection.await_reply(wanted)),
-            Place::Core(_) | Place::Connection => self.run_here(connection, call, wanted),
-        }
-    }
-
-    /// Starts a command that may have to wait. No later request of the client runs before the reply.
-    #[cold]
-    fn dispatch_blocking(&mut self, connection: &mut Connection, call: &Call<'_>, place: Place, wanted: bool) {
-        let spec = call.command.spec();
-        if connection.is_broken && spec.flags.has(Flags::BLOCKING) && spec.flags.has(Flags::WRITE) {
-            // Nobody would get the element that it takes.
-            return self.close(call.caller.client.index, CloseReason::Peer);
-        }
-        let sequence = connection.await_reply(wanted);
-        match place {
+            Place::Transaction => self.begin_exec(call, sequence),
+            Place::Every => self.begin_gather(call, sequence),
             Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
-            _ => {
-                let has_run = self.run_call(call, sequence, Some(connection));
-                if has_run && (!spec.run.is_for_first_core() || connection.has_arrived(sequence)) {
-                    return;
-                }
+            _ if awaits_keys(&self.core, call) => self.admit(Work::call(call, sequence), false),
+            Place::Core(_) => self.run_call(call, sequence, None),
+            Place::Connection => {
+                self.report_buffers(call);
+                self.run_call(call, sequence, None);
             }
         }
-        connection.hold_until(sequence);
-        let client = &mut self.core.clients[call.caller.client.index as usize];
-        // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because Redis
-        // serves no other client meanwhile.
-        (client.blocked, client.has_footprint) = (spec.flags.has(Flags::BLOCKING) || spec.name == "shutdown", true);
-        client.is_wait_ahead =
-            spec.flags.has(Flags::BLOCKING) && matches!(place, Place::Core(core) if core != self.core.id);
     }
 
-    /// A request has begun to wait, here or on the core that says so. Its client shows as blocked from now on, so that
-    /// whoever sees that can end the wait, or queue up behind it.
-    #[cold]
-    pub fn wait_begun(&mut self, target: ReplyTarget) {
-        if target.client.core != self.core.id {
-            return self.mesh.send(target.client.core, Message::WaitBegun(target));
-        }
-        // The reply may have overtaken this, and the client may have sent its next request.
-        let awaited = self.connection(target.client.index).and_then(|connection| connection.awaited_sequence());
-        if let Some(client) = self.core.own_client(target.client).filter(|_| awaited == Some(target.sequence)) {
-            client.is_wait_ahead = false;
+    fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
+        self.core.stats.requests_forwarded += 1;
+        if self.core.monitors.is_empty() {
+            self.mesh.forward(core, call, sequence);
+        } else {
+            let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
+            self.mesh.send(core, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));
         }
     }
 
+    /// Updates what CLIENT INFO and similar commands show of the client's buffers.
     #[inline]
-    fn run_here(&mut self, connection: &mut Connection, call: &Call<'_>, wanted: bool) {
-        let spec = call.command.spec();
+    fn report_buffers(&mut self, call: &Call<'_>) {
+        let (spec, index) = (call.command.spec(), call.caller.client.index);
         if spec.group == Group::Connection && !spec.flags.has(Flags::FAST) {
-            crate::runtime::server::tick::report(&mut self.core.clients[call.caller.client.index as usize], connection);
+            tick::report(&mut self.core.clients[index as usize], self.connections.at(index));
         }
-        if !self.replies_at_once(call) {
-            let sequence = connection.await_reply(wanted);
-            self.run_call(call, sequence, Some(connection));
-            return;
-        }
-        let core = &mut self.core;
-        if wanted {
-            connection.reply_here(|out| execute::run(core, call, out));
+    }
+
+    /// Runs a request of a client of this core, and writes its reply straight to the connection.
+    #[inline]
+    fn run_in_place(&mut self, call: &Call<'_>) {
+        self.report_buffers(call);
+        let index = call.caller.client.index;
+        let (core, connection) = (&mut self.core, self.connections.at(index));
+        if call.caller.wants_reply {
+            connection.reply(|out| execute::run(core, call, out));
         } else {
             let mut scratch = ReplyBuffer::new();
             execute::run(core, call, &mut scratch);
             // CLIENT REPLY ON gets a reply although replies were off.
-            if self.core.clients.get(call.caller.client.index as usize).is_some_and(|c| c.reply_mode == ReplyMode::On) {
+            if core.clients[index as usize].reply_mode == ReplyMode::On {
                 let length = scratch.len_bytes();
-                connection.reply_here(|out| scratch.drain_into(out, length));
+                connection.reply(|out| scratch.drain_into(out, length));
             }
+        }
+        if !core.monitors.is_empty() {
+            monitor::feed(core, call, None);
         }
     }
 
-    /// Runs an admitted request whose reply has its place, `sequence`. `connection` is the client's, if its input is
-    /// being run. Returns false if the request has begun to wait, or is a script that takes too long.
-    pub fn run_call(&mut self, call: &Call<'_>, sequence: u32, connection: Option<&mut Connection>) -> bool {
+    /// Runs an admitted request whose reply has the place `sequence`. `peer` is the address of its client for monitors,
+    /// if that is on another core.
+    pub(super) fn run_call(&mut self, call: &Call<'_>, sequence: u32, peer: Option<&Endpoint>) {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        // Without an address, the request began before MONITOR had reached its client's core.
+        let is_monitored = !self.core.monitors.is_empty() && (peer.is_some() || target.client.core == self.core.id);
         if spec.run.is_for_first_core() {
-            self.run_on_first(call, target, connection);
-            return true;
-        }
-        let scope = self.scope_of_call(call);
-        let mut reply = Box::new(ReplyBuffer::new());
-        if spec.runs_script() {
-            // Within a transaction that is run in pieces, the next piece would overtake a script that stands still.
-            self.core.scripting.may_park = !call.caller.must_not_wait;
-            execute::run(&mut self.core, call, &mut reply);
-            self.core.scripting.may_park = false;
-            if self.core.is_busy() {
-                self.script_stands(target, connection);
-                return false;
-            }
-        } else if !call.may_wait() {
-            execute::run(&mut self.core, call, &mut reply);
-        } else if !blocking::run(&mut self.core, call, sequence, &mut reply) {
-            self.wait_begun(target);
-            return false;
-        }
-        self.finish(scope, target, reply, connection);
-        true
-    }
-
-    /// Runs a command of core 0. If it concerns all cores, they do their shares first.
-    fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget, connection: Option<&mut Connection>) {
-        let scope = self.scope_of_call(call);
-        let mut reply = Box::new(ReplyBuffer::new());
-        if let Run::OnFirstCoreAfterAll { prepare, .. } = call.command.spec().run {
-            let has_others = self.mesh.others().next().is_some();
-            if has_others {
-                prepare(&mut self.core, &call.args);
-                let publications = self.take_publications();
-                self.publish(publications, None);
-            }
-            let own = self.run_part(call);
-            if has_others {
-                return self.gather_shares(call, target, own, scope);
-            }
-            execute::merge(&mut self.core, call, vec![own], &mut reply);
+            self.run_on_first(call, target);
         } else {
-            execute::run(&mut self.core, call, &mut reply);
+            let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
+            let has_ended = if spec.runs_script() {
+                is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
+                // In a transaction that runs in pieces, the next piece would overtake a suspended script.
+                self.core.scripting.may_park = !call.caller.must_not_wait;
+                execute::run(&mut self.core, call, &mut reply);
+                self.core.scripting.may_park = false;
+                !self.core.is_busy()
+            } else if call.may_wait() {
+                blocking::run(&mut self.core, call, sequence, &mut reply)
+            } else {
+                execute::run(&mut self.core, call, &mut reply);
+                true
+            };
+            match has_ended {
+                true => self.finish(scope, target, reply),
+                false if spec.runs_script() => self.on_script_suspended(target),
+                false => self.report(target, Progress::Blocked),
+            }
         }
-        self.finish_for_node(scope, target, reply, connection);
+        if is_monitored {
+            monitor::feed(&mut self.core, call, peer);
+        }
     }
 }
 
-/// Whether earlier requests of the client must have run first. WAIT asks which replicas have these writes, and SAVE
-/// must include them in the file.
-fn is_about_own_writes(verdict: &Verdict) -> bool {
-    match verdict {
-        Verdict::Run { command, .. } => command.spec().flags.has(Flags::ABOUT_OWN_WRITES),
-        Verdict::Wait(awaited) => *awaited == Awaited::Barrier,
-        _ => false,
+/// Tells a simulation that the client's next request begins: it has left the gate, and will not come back there.
+#[inline(always)]
+fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
+    if let Some(begun) = begun_requests {
+        std::hint::cold_path();
+        begun.push(client.id);
     }
 }

@@ -1,9 +1,8 @@
 //! What handlers leave behind to be done beyond their core's data.
 
-use bytes::Bytes;
-
 use super::CoreServer;
-use super::message::Message;
+use super::message::{Departure, Message};
+use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::commands::acl::log::client_line;
@@ -11,31 +10,33 @@ use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Effect;
-use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
-use crate::engine::tracking::{self, Told};
+use crate::engine::tracking;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
-use crate::resp::RespVersion;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::aof::{files, recording};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
-use crate::runtime::net::connection::Connection;
 
 impl CoreServer {
-    /// Carries out what handlers have asked for.
-    pub fn carry_out_effects(&mut self) {
-        while !self.core.effects.is_empty() || self.core.has_waiters_to_serve() {
+    /// Serves the blocked clients whose keys have changed, and carries out what handlers have asked for.
+    #[inline]
+    pub(super) fn carry_out_effects(&mut self) {
+        if self.core.has_effects() {
+            self.drain_effects();
+        }
+    }
+
+    #[inline(never)]
+    fn drain_effects(&mut self) {
+        while self.core.has_effects() {
             if self.core.has_waiters_to_serve() {
                 // A client that was killed earlier in the same transaction must not be served.
-                let closes: Vec<Effect> = self
-                    .core
-                    .effects
-                    .extract_if(.., |effect| matches!(effect, Effect::Close { reason: CloseReason::Killed, .. }))
-                    .collect();
-                closes.into_iter().for_each(|effect| self.carry_out(effect));
+                let is_kill = |effect: &mut Effect| matches!(effect, Effect::Close { reason: CloseReason::Killed, .. });
+                let kills: Vec<Effect> = self.core.effects.extract_if(.., is_kill).collect();
+                kills.into_iter().for_each(|effect| self.carry_out(effect));
                 blocking::serve(&mut self.core);
             }
             for effect in std::mem::take(&mut self.core.effects) {
@@ -44,47 +45,39 @@ impl CoreServer {
         }
     }
 
-    /// Serves the clients that wait for keys which have changed, also at the barrier.
-    pub fn serve_waiters(&mut self) {
-        blocking::serve(&mut self.core);
-        self.carry_out_effects();
-    }
-
-    pub fn carry_out(&mut self, effect: Effect) {
+    pub(super) fn carry_out(&mut self, effect: Effect) {
         match effect {
-            Effect::Push { to, bytes } if to.core == self.core.id => self.push(to, &bytes),
-            Effect::Push { to, bytes } => self.mesh.send(to.core, Message::Push { to, bytes }),
-            Effect::Overran(client) if client.core == self.core.id => self.overran(client),
+            Effect::Push { to, bytes } => self.pushes().push(to, bytes),
+            Effect::Deliver { to, delivery } => self.pushes().deliver(&to, &delivery),
+            Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
+            Effect::InvalidateAll => {
+                self.mesh.send_to_others(|| Message::InvalidateAll);
+                tracking::invalidate_all_here(&mut self.core);
+            }
+            Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
-            Effect::Deliver { to, delivery } => self.deliver_to_all(&to, &delivery),
-            Effect::Gone(client) => self.end_wait(client),
+            Effect::Gone(client) => self.on_departure(client, Departure::InputEnded),
             Effect::Answer { to, sequence, reply, has_run } => {
                 let scope = match has_run {
                     true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
-                    false => self.scope(KeyScope::None),
+                    false => ReplyScope::new(&self.core, KeyScope::None),
                 };
-                self.finish(scope, ReplyTarget { client: to, sequence }, reply, None);
+                self.finish(scope, ReplyTarget { client: to, sequence }, reply);
             }
             Effect::Unwatch { client, cores } => self.unwatch(client.id, &cores),
             Effect::Untrack { client, prefixes } => {
                 self.core.untrack(client, &prefixes);
-                let others: Vec<CoreId> = self.mesh.others().collect();
-                for core in others {
-                    self.mesh.send(core, Message::Untrack { client, prefixes: prefixes.clone() });
-                }
+                self.mesh.send_to_others(|| Message::Untrack { client, prefixes: prefixes.clone() });
             }
-            Effect::Left(client) => self.client_left(client),
-            Effect::MonitorLine { to, line } if to.core == self.core.id => self.monitor_line(to, &line),
-            Effect::MonitorLine { to, line } => self.mesh.send(to.core, Message::MonitorLine { to, line }),
+            Effect::Left(client) => self.announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.monitor_left(client),
             Effect::Script { digest, code } => {
-                self.send_to_others(|| Message::Script { digest, code: code.clone() });
+                self.mesh.send_to_others(|| Message::Script { digest, code: code.clone() });
             }
             Effect::Close { index, reason } => self.close(index, reason),
-            Effect::Slow { client, entry } if client.core == self.core.id => self.slow(client, *entry),
-            Effect::Slow { client, entry } => self.mesh.send(client.core, Message::Slow { client, entry }),
+            Effect::Slow { client, entry } => self.log_slow(client, entry),
             Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),
-            Effect::PauseChanged => self.pause_changed = true, // looked at when the turn settles
+            Effect::PauseChanged => self.has_pause_changed = true,
             Effect::Shutdown(options) => shutdown::begin(self, options, None),
             Effect::CallShutdownOff => {
                 tracing::info!("Shutdown manually aborted.");
@@ -95,12 +88,22 @@ impl CoreServer {
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
             Effect::Flushed => replication::log::core_flushed(self),
             Effect::Rewrite => files::begin_rewrite(self),
-            Effect::Sync { .. } => unreachable!("taken up where the client's connection is at hand"),
+            Effect::Sync { client, request } => {
+                // The client's later requests wait for the answer to PSYNC.
+                let sequence = self.connections.at(client.index).pending.reserve(true);
+                self.wait(client, Until::RepliesHaveArrived);
+                replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
+            }
             Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
             Effect::AskReplicas(question) => replication::replicas::ask(self, question),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
             Effect::CallFailoverOff => replication::holds::call_failover_off(self),
-            Effect::ForReplicas(bytes) => replication::log::feed_beside(self, bytes),
+            Effect::ForReplicas(bytes) => {
+                if self.core.id != CoreId::FIRST {
+                    self.mesh.count(CoreId::FIRST, bytes.len() + Message::OVERHEAD_BYTES);
+                }
+                replication::log::feed_beside(self, bytes);
+            }
             Effect::AwaitDurable(client) => recording::await_durable(self, Waiter::Client(client.id)),
             Effect::DiskFault(fault) => recording::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::process::allocator::purge(),
@@ -118,112 +121,10 @@ impl CoreServer {
         }
     }
 
-    pub fn push(&mut self, to: ClientRef, bytes: &Bytes) {
-        if self.core.own_client(to).is_none_or(|client| client.closing.is_some()) {
-            return;
-        }
-        let Some(connection) = self.connection(to.index) else {
-            // Its input is being run: it gets them once that is done.
-            self.late_pushes.push((to.index, bytes.clone()));
-            return;
-        };
-        connection.push_shared(bytes);
-        if !connection.is_dirty && !connection.output.is_empty() {
-            connection.is_dirty = true;
-            self.dirty.push(to.index);
-        }
-    }
-
-    /// Sends a message to clients of this core and of others.
-    fn deliver_to_all(&mut self, to: &[ClientRef], delivery: &Delivery) {
-        for core in self.mesh.others() {
-            let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
-            if !theirs.is_empty() {
-                self.mesh.send(core, Message::Deliver { to: theirs, delivery: delivery.clone() });
-            }
-        }
-        self.deliver_here(to, delivery);
-    }
-
-    /// Delivers a message from another core, unless the end of the subscription has been confirmed meanwhile. A client
-    /// would take the message for the reply to its next request.
-    pub fn deliver_late(&mut self, to: &mut Vec<ClientRef>, delivery: &Delivery) {
-        if !delivery.is_about_copies() {
-            let is_subscribed = self.core.subscriptions.test_for(delivery);
-            let connection = |client: &ClientRef| self.connections.get(client.index as usize)?.as_deref();
-            to.retain(|client| {
-                is_subscribed(client.id) || connection(client).is_some_and(Connection::is_unsubscribing)
-            });
-        }
-        self.deliver_here(to, delivery);
-    }
-
-    /// A message for those of the clients that are on this core. It is written once for each version of the protocol.
-    fn deliver_here(&mut self, to: &[ClientRef], delivery: &Delivery) {
-        let (mut old, mut new) = (None, None);
-        let me = self.core.id;
-        for client in to.iter().filter(|client| client.core == me) {
-            if delivery.is_about_copies() {
-                self.tell_of_change(*client, delivery);
-                continue;
-            }
-            let Some(version) = self.core.own_client(*client).map(|client| client.resp) else { continue };
-            let encoded = if version == RespVersion::V2 { &mut old } else { &mut new };
-            let bytes = encoded.get_or_insert_with(|| delivery.encoded(version)).clone();
-            self.push(*client, &bytes);
-        }
-    }
-
-    /// What clients with copies are told depends on what each has set.
-    fn tell_of_change(&mut self, to: ClientRef, delivery: &Delivery) {
-        let awaits_replies = self.may_still_read(to);
-        let client = self.core.own_client(to).filter(|client| client.closing.is_none());
-        let told = match (client, delivery) {
-            (Some(client), Delivery::Redirected { .. }) => tracking::redirected(client, delivery),
-            (None, Delivery::Redirected { from, .. }) => {
-                Told::Redirected(*from, Delivery::RedirectBroken { to: to.id })
-            }
-            (Some(client), Delivery::RedirectBroken { .. }) => tracking::redirect_broken(client, delivery),
-            (Some(client), _) => tracking::receive(client, to, delivery, awaits_replies),
-            (None, _) => Told::Nothing,
-        };
-        match told {
-            Told::Nothing => {}
-            Told::Here(bytes) => self.push(to, &bytes),
-            Told::Redirected(to, delivery) => self.deliver_to_all(&[to], &delivery),
-        }
-    }
-
-    /// Whether requests of this client are under way, besides a flush of its own.
-    fn may_still_read(&self, client: ClientRef) -> bool {
-        let tracking = self.core.clients.get(client.index as usize).and_then(|client| client.tracking.as_ref());
-        let flushes_alone = tracking.is_some_and(|tracking| tracking.flushes_alone);
-        let connection = self.connections.get(client.index as usize).and_then(Option::as_deref);
-        // It is not at hand while its input is being run.
-        !flushes_alone && connection.is_none_or(|connection| connection.elsewhere_count() > 0)
-    }
-
-    /// Every core forgets a client.
-    pub fn client_left(&mut self, client: ClientRef) {
-        relocation::tell_again_that_it_left(self, client);
-        self.forget_held(client);
-        self.core.client_left(client);
-        let others: Vec<CoreId> = self.mesh.others().collect();
-        others.into_iter().for_each(|core| self.mesh.send(core, Message::ClientLeft(client)));
-    }
-
-    /// A line for a client that still is a monitor.
-    pub fn monitor_line(&mut self, to: ClientRef, line: &Bytes) {
-        if self.core.own_client(to).is_some_and(|client| client.monitor) {
-            self.push(to, line);
-        }
-    }
-
     /// Tells every core that a client of this one is no monitor any more.
     pub fn monitor_left(&mut self, client: ClientRef) {
         self.core.monitors.retain(|monitor| *monitor != client);
-        let others: Vec<CoreId> = self.mesh.others().collect();
-        others.into_iter().for_each(|core| self.mesh.send(core, Message::MonitorLeft(client)));
+        self.mesh.send_to_others(|| Message::MonitorLeft(client));
     }
 
     /// Takes a refusal to the core of its client, which describes the client, and from there to core 0, which keeps it.
@@ -239,12 +140,16 @@ impl CoreServer {
         }
     }
 
-    pub fn slow(&mut self, client: ClientRef, mut entry: SlowEntry) {
+    /// Takes an entry of the slow log to the core of its client, which completes and keeps it.
+    pub fn log_slow(&mut self, client: ClientRef, mut entry: Box<SlowEntry>) {
+        if client.core != self.core.id {
+            return self.mesh.send(client.core, Message::Slow { client, entry });
+        }
         if let Some(client) = self.core.own_client(client) {
             entry.client_address = client.peer.to_string();
             entry.client_name = client.name.clone();
         }
         let (core, cores_count) = (self.core.id.index(), self.core.facts.cores_count);
-        self.core.slowlog.add(entry, core, cores_count);
+        self.core.slowlog.add(*entry, core, cores_count);
     }
 }

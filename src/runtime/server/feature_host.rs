@@ -5,15 +5,18 @@ use std::io;
 use bytes::Bytes;
 
 use super::CoreServer;
-use super::door::Work;
-use super::message::Message;
+use super::connections::Connections;
+use super::message::{Departure, Message};
+use super::replies::scope_of_call;
+use super::waits::Until;
+use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::{Core, Effect, Publication};
 use crate::engine::execute::{Call, Share};
-use crate::engine::flush;
+use crate::engine::{blocking, flush};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
@@ -91,7 +94,7 @@ impl Cores for CoreServer {
     }
 
     fn stop_node(&mut self, options: ShutdownOptions) {
-        self.send_to_others(|| Message::Stop);
+        self.mesh.send_to_others(|| Message::Stop);
         self.stopped = Some(Some(options));
     }
 
@@ -106,7 +109,7 @@ impl Clients for CoreServer {
     }
 
     fn push(&mut self, to: ClientRef, bytes: &Bytes) {
-        CoreServer::push(self, to, bytes);
+        self.pushes().push(to, bytes.clone());
     }
 
     fn close(&mut self, index: u32, reason: CloseReason) {
@@ -114,19 +117,19 @@ impl Clients for CoreServer {
     }
 
     fn connection(&self, index: u32) -> Option<&Connection> {
-        self.connections.get(index as usize)?.as_deref()
+        self.connections.get(index)
     }
 
     fn connection_mut(&mut self, index: u32) -> Option<&mut Connection> {
-        self.connections.get_mut(index as usize)?.as_deref_mut()
+        self.connections.get_mut(index)
     }
 
     fn schedule_send(&mut self, index: u32) {
-        self.mark_dirty(index);
+        self.connections.mark_dirty(index);
     }
 
     fn outputs(&mut self) -> (&mut Core, impl ClientOutputs) {
-        (&mut self.core, Outputs { connections: &mut self.connections, dirty: &mut self.dirty })
+        (&mut self.core, &mut self.connections)
     }
 
     fn handle_input(&mut self, index: u32, bytes: &[u8]) {
@@ -134,19 +137,19 @@ impl Clients for CoreServer {
     }
 
     fn pause_receiving(&mut self, index: u32) {
-        self.held.push(index);
+        self.connections.paused.push(index);
     }
 
     fn resume_receiving(&mut self, index: u32) {
-        self.resumed.push(index);
+        self.connections.resumed.push(index);
     }
 
     fn hold_output(&mut self, is_held: bool) {
-        self.output_held = is_held;
+        self.connections.is_output_held = is_held;
     }
 
     fn is_output_held(&self) -> bool {
-        self.output_held
+        self.connections.is_output_held
     }
 
     fn add_link(
@@ -159,37 +162,30 @@ impl Clients for CoreServer {
     }
 
     fn detach(&mut self, leaving: ClientRef) -> Option<DetachedClient> {
-        let is_idle =
-            |c: &mut Box<Connection>| !c.receiving && !c.is_sending && !c.has_output() && c.elsewhere_count() <= 1;
-        let connection = self.connections[leaving.index as usize].take_if(is_idle)?;
-        let client = self.core.clients.remove(leaving.index as usize);
-        self.account_gone(&client);
-        if client.has_footprint {
-            self.client_left(leaving);
-        }
+        let is_idle = |c: &Connection| !c.receiving && !c.is_sending && !c.has_output() && c.pending.len() <= 1;
+        let (client, connection) = self.remove_client(leaving.index, is_idle)?;
         self.census.move_to_first(self.core.id);
         Some(DetachedClient { client, connection: connection.take_apart() })
     }
 
     fn attach(&mut self, DetachedClient { client, connection }: DetachedClient) -> ReplyTarget {
         let mut connection = connection.assemble();
-        let sequence = connection.await_reply(true);
-        connection.hold_until(sequence);
+        let sequence = connection.pending.reserve(true);
         let client = self.add_client(connection, |index, _| Client {
             index,
             has_footprint: false,
             accounted_bytes: 0,
             ..client
         });
+        self.wait(client, Until::RepliesHaveArrived);
         ReplyTarget { client, sequence }
     }
 
     fn repeat_disconnect(&mut self, client: ClientRef, core: CoreId) {
-        match (self.core.own_client(client).is_some(), core == self.core.id) {
-            (true, true) => self.end_wait(client),
-            (true, false) => self.mesh.send(core, Message::PeerEnded(client)),
-            (false, true) => self.core.client_left(client),
-            (false, false) => self.mesh.send(core, Message::ClientLeft(client)),
+        let departure = if self.core.own_client(client).is_some() { Departure::InputEnded } else { Departure::Gone };
+        match core == self.core.id {
+            true => self.on_departure(client, departure),
+            false => self.mesh.send(core, Message::Departure(client, departure)),
         }
     }
 }
@@ -205,15 +201,16 @@ impl Requests for CoreServer {
     }
 
     fn serve_blocked_clients(&mut self) {
-        self.serve_waiters();
+        blocking::serve(&mut self.core);
+        CoreServer::carry_out_effects(self);
     }
 
     fn run_call(&mut self, call: &Call<'_>, sequence: u32) {
-        self.enter_without_waiting(Work::call(call, sequence));
+        self.run_at_once(Work::call(call, sequence));
     }
 
     fn run_share(&mut self, call: &Call<'_>) -> Share {
-        self.run_part(call)
+        CoreServer::run_share(self, call)
     }
 
     fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
@@ -221,68 +218,59 @@ impl Requests for CoreServer {
     }
 
     fn scope_of(&self, call: &Call<'_>) -> ReplyScope {
-        self.scope_of_call(call)
+        scope_of_call(&self.core, call)
     }
 
     fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>) {
-        self.finish(scope, to, reply, None);
+        self.finish(scope, to, reply);
     }
 
     fn has_pending(&self, work: Pending<'_>) -> bool {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
-            Pending::ForAllSlots => self.holds_shares(),
-            Pending::ForSlots(slots) => self.holds_requests_for(slots),
-            Pending::Transaction(relocation) => {
-                self.execs.iter().any(|(_, exec)| exec.concerns(relocation, self.core.id))
+            Pending::ForAllSlots => {
+                self.waits.with_work().any(|wait| matches!(wait.work.front(), Some(Work::Share { .. })))
             }
+            Pending::ForSlots(slots) => self.has_work_for(slots),
         }
     }
 
     fn resume_key_waiters(&mut self) {
-        self.run_held(false);
+        self.waits.end_all(|until| until == Until::KeysAreUnlocked);
     }
 
     fn resume_paused_clients(&mut self) {
-        self.pause_changed = true;
+        self.has_pause_changed = true;
     }
 
     fn cancel_imports(&mut self, slots: &SlotSet) {
-        self.drop_held_imports(slots);
+        self.drop_imports(slots);
     }
 
     fn resume_script(&mut self) -> bool {
-        self.attend_script()
+        CoreServer::resume_script(self)
     }
 
     fn abort_script(&mut self) {
-        self.give_script_up();
+        CoreServer::abort_script(self);
     }
 
     fn run_deferred(&mut self) {
-        self.do_put_off();
+        CoreServer::run_deferred(self);
     }
 
     fn run_deferred_on_other_cores(&mut self) {
-        self.send_to_others(|| Message::DoPutOff);
+        self.mesh.send_to_others(|| Message::RunDeferred);
     }
 }
 
-struct Outputs<'a> {
-    connections: &'a mut [Option<Box<Connection>>],
-    dirty: &'a mut Vec<u32>,
-}
-
-impl ClientOutputs for Outputs<'_> {
+impl ClientOutputs for &mut Connections {
     fn unsent_bytes(&self, index: u32) -> Option<usize> {
-        Some(self.connections.get(index as usize)?.as_ref()?.output_bytes())
+        Some(self.get(index)?.output_bytes())
     }
 
     fn write(&mut self, index: u32, bytes: &[u8]) {
-        let Some(Some(connection)) = self.connections.get_mut(index as usize) else { return };
-        connection.push(bytes);
-        if !std::mem::replace(&mut connection.is_dirty, true) {
-            self.dirty.push(index);
-        }
+        self.get_mut(index).into_iter().for_each(|connection| connection.push(bytes));
+        self.mark_dirty(index);
     }
 }

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 
-use super::exec_state::SharedState;
+use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::core::Publication;
@@ -12,7 +11,7 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
-use crate::engine::transactions::{Exec, Queued};
+use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::Mail;
@@ -20,15 +19,36 @@ use crate::runtime::features::FeatureMessage;
 use crate::runtime::net::listen::Accepted;
 use crate::runtime::process::allocator::{counted, counted_list};
 
-/// Everything except replies, in order.
+/// What has become of a request whose reply is not ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It waits before or while it runs.
+    Delayed,
+    /// It has run and waits for something that may never come, as BLPOP does.
+    Blocked,
+    /// It has run. Its reply waits for the disk.
+    HasRun,
+}
+
+/// How a client leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// It sends nothing more, but may still read replies.
+    InputEnded,
+    /// The node closes it. `Gone` follows.
+    Killed,
+    /// It has sent RESET, and stays as a new client would.
+    Reset,
+    Gone,
+}
+
+/// Everything except batches of replies, in order.
 pub enum Message {
     /// Requests to run. The receiver sends the replies.
     Requests(Box<RequestBatch>),
-    /// A command that runs on every core. The receiver does its share and sends it as `Share`.
-    Part {
-        gather: u32,
-        call: Box<OwnedCall>,
-    },
+    /// A request, a transaction or a share to run.
+    Work(Work),
+    /// The sender's share of a command that the receiver gathers under this number.
     Share {
         gather: u32,
         share: Share,
@@ -65,61 +85,28 @@ pub enum Message {
         digest: crate::script::Digest,
         code: Bytes,
     },
-    /// A request of a client of the receiver has begun to wait on the sender.
-    WaitBegun(ReplyTarget),
-    /// The peer of this client has closed its stream. If the client waits on the receiver, its wait must end.
-    PeerEnded(ClientRef),
-    /// This client of the receiver no longer waits on the sender, because its peer has gone.
-    WaitedInVain(ClientRef),
-    /// A reply to this client of the receiver was cut off (`Effect::Overran`).
+    /// About a request of a client of the receiver.
+    Progress(ReplyTarget, Progress),
+    /// A client of the sender is leaving.
+    Departure(ClientRef, Departure),
+    /// The sender has cancelled the blocking command of this client of the receiver, whose input has ended.
+    Abandoned(ClientRef),
+    /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
     Overran(ClientRef),
+    /// The receiver tells its tracking clients that all keys have gone.
+    InvalidateAll,
     /// A message for clients of the receiver: of Pub/Sub or of client-side caching.
     Deliver {
         to: Vec<ClientRef>,
         delivery: Delivery,
     },
-    /// A transaction to run. The receiver sends the reply.
-    Exec {
-        target: ReplyTarget,
-        exec: Box<Exec>,
-    },
     /// The new state of a client of the receiver, whose transaction has run on the sender.
     ClientChanged(Box<Client>),
-    /// The sender lets its clients wait, for CLIENT PAUSE. `asker` gathers the shares, under this number.
-    GatePaused {
-        asker: CoreId,
-        gather: u32,
-    },
     /// A script of the sender takes too long, and this is what it refuses requests with. `None`: not any more.
     Busy(Option<CommandError>),
-    /// A script that a client of the receiver has sent takes too long. The client's next requests wait for this reply.
-    ScriptStands(ReplyTarget),
-    /// A client of the sender calls EXEC, which ends its watches. The receiver sends `WatchesEnded`, which says whether
-    /// the keys are unchanged that the client watched there. If they are, it watches them on for the transaction until `LetGo`.
-    EndWatches {
-        ticket: u32,
-        client_id: u64,
-        number: u64,
-        state: Box<SharedState>,
-    },
-    WatchesEnded {
-        ticket: u32,
-        intact: bool,
-    },
-    /// The transaction with this number has run, or will not.
-    LetGo {
-        number: u64,
-    },
-    /// A client of the sender calls EXEC on a slot of the receiver that is open. The receiver sends `KeysJudged`.
-    JudgeKeys {
-        ticket: u32,
-        keys: Box<(Caller, Vec<Queued>)>,
-    },
-    /// Whether the transaction may run, considering which of its keys the sender still has, or has already.
-    KeysJudged {
-        ticket: u32,
-        verdict: Result<(), CommandError>,
-    },
+    /// At the barrier: this client is about to run this transaction. The receiver sends its `Objection`, if it has one.
+    CheckTransaction(Box<(Caller, Vec<Queued>)>),
+    Objection(Objection),
     /// A client of the sender no longer watches any keys.
     Unwatch {
         client_id: u64,
@@ -129,10 +116,6 @@ pub enum Message {
         client: ClientRef,
         prefixes: Vec<Vec<u8>>,
     },
-    /// This client has gone. The receiver forgets what it knows about it.
-    ClientLeft(ClientRef),
-    /// This client was killed. The receiver drops its requests that wait for a snapshot.
-    ClientKilled(ClientRef),
     /// An entry of the slow log, for a client of the receiver.
     Slow {
         client: ClientRef,
@@ -144,8 +127,8 @@ pub enum Message {
         refusal: Box<Refusal>,
         client_line: Option<Vec<u8>>,
     },
-    /// The node ends: the receiver does the shares of commands that it has put off, although a script stands still.
-    DoPutOff,
+    /// The receiver runs what waits for its suspended script now.
+    RunDeferred,
     /// About one of the `features`.
     Feature(Box<FeatureMessage>),
     /// A client of the sender has published this message. The receiver sends it to the other nodes.
@@ -154,15 +137,17 @@ pub enum Message {
         message: Bytes,
         is_sharded: bool,
     },
-    /// At the barrier: the receiver sends `KeysAreLocked` if this transaction would have to wait for MIGRATE there.
-    AreKeysLocked(Vec<Queued>),
-    KeysAreLocked,
     /// Wakes the receiver, which must free memory at the end of its turn.
     FreeMemory,
     /// A new connection for the receiver.
     Connection(Box<Accepted>),
     /// The receiver must stop.
     Stop,
+}
+
+impl Message {
+    /// About the memory of a message without its payload.
+    pub const OVERHEAD_BYTES: usize = size_of::<Message>() + 64;
 }
 
 impl Mail for Message {
@@ -175,17 +160,35 @@ impl Mail for Message {
         if let Message::Requests(batch) = self { Some(batch) } else { None }
     }
 
-    fn is_for_subscribers(&self) -> bool {
-        matches!(self, Message::Deliver { .. } | Message::Broadcast { .. })
+    fn queued_bytes(&self) -> usize {
+        let of_call = |call: &OwnedCall| call.args.as_args().total_bytes();
+        let payload_bytes = match self {
+            // Features limit what they have under way themselves.
+            Message::Feature(_) | Message::Publish { .. } | Message::Published { .. } => return 0,
+            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => of_call(call),
+            Message::Work(Work::Exec { exec, .. }) => {
+                exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
+            }
+            Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
+            Message::Reply { reply, .. } => reply.len_bytes(),
+            Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
+            Message::Script { code, .. } => code.len(),
+            Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),
+            Message::Broadcast { channel, message, .. } => channel.len() + message.len(),
+            _ => 0,
+        };
+        Message::OVERHEAD_BYTES + payload_bytes
     }
 
     fn counted_bytes(&self) -> i64 {
         let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
         match self {
             Message::Requests(batch) => counted(size_of::<RequestBatch>()) + batch.counted_bytes(),
-            Message::Part { call, .. } => counted(size_of::<OwnedCall>()) + of_args(&call.args),
+            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
+                counted(size_of::<OwnedCall>()) + of_args(&call.args)
+            }
             Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
-            Message::Exec { exec, .. } => {
+            Message::Work(Work::Exec { exec, .. }) => {
                 let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
                 counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
             }

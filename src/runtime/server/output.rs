@@ -1,4 +1,4 @@
-//! What clients are sent: how far it has come, and how much may wait for them.
+//! The output limits of clients.
 
 use super::CoreServer;
 use crate::base::client_ref::ClientRef;
@@ -8,54 +8,11 @@ use crate::engine::client::CloseReason;
 const UNAUTHENTICATED_BYTES_MAX: u64 = 256 << 10;
 
 impl CoreServer {
-    /// Handles a send that has moved `count` bytes.
-    pub fn sent(&mut self, index: u32, count: usize) {
-        let Some(count) = self.connection(index).map(|connection| connection.sent(count)) else { return };
-        self.core.stats.sent_bytes += count as u64;
-        self.core.stats.writes_processed += 1;
-        if let Some(client) = self.core.clients.get_mut(index as usize) {
-            client.traffic.sent_bytes += count as u64;
-            match client.is_replica {
-                true => self.core.stats.replication_sent_bytes += count as u64,
-                // Other nodes are there as long as they say something.
-                false if client.is_upstream => {}
-                false => client.last_interaction = self.core.clock.unix(),
-            }
-        }
-        self.mark_dirty(index);
-    }
-
-    /// Makes the end of the turn send the output of a connection, if it has any.
-    #[inline]
-    pub fn mark_dirty(&mut self, index: u32) {
-        if let Some(connection) = self.connection(index).filter(|found| found.has_output() && !found.is_dirty) {
-            connection.is_dirty = true;
-            self.dirty.push(index);
-        }
-    }
-
-    /// Handles a send that found the socket full. It will be repeated.
-    pub fn send_stalled(&mut self, index: u32) {
-        let Some(connection) = self.connection(index) else { return };
-        connection.send_stalled();
-        if !connection.is_dirty {
-            connection.is_dirty = true;
-            self.dirty.push(index);
-        }
-    }
-
-    pub fn send_failed(&mut self, index: u32) {
-        if let Some(connection) = self.connection(index) {
-            connection.send_failed();
-        }
-        self.connection_broke(index);
-    }
-
     /// Applies `client-output-buffer-limit`. Returns true if the output may leave, and false if the client must be
     /// closed.
     pub fn check_output(&mut self, index: u32) -> bool {
         self.account(index);
-        let Some(Some(connection)) = self.connections.get_mut(index as usize) else { return false };
+        let Some(connection) = self.connections.get_mut(index) else { return false };
         let Some(client) = self.core.clients.get_mut(index as usize) else { return false };
         if matches!(client.closing, Some(CloseReason::OutputLimit | CloseReason::Evicted)) {
             return false;
@@ -75,22 +32,19 @@ impl CoreServer {
             return true;
         }
         connection.is_dirty = false;
-        self.close_for_output(index);
+        let client = ClientRef { core: self.core.id, index, id: client.id };
+        self.close_for_output(client);
         false
     }
 
-    /// Closes a client whose reply was cut off because it exceeded the output limit. A part of a reply is of no use.
-    pub fn overran(&mut self, client: ClientRef) {
-        if self.core.own_client(client).is_some_and(|client| client.closing != Some(CloseReason::OutputLimit)) {
-            self.close_for_output(client.index);
-        }
-    }
-
-    fn close_for_output(&mut self, index: u32) {
-        let Some(client) = self.core.clients.get(index as usize) else { return };
-        tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", client.id, client.peer);
+    /// Closes a client of this core whose output has exceeded its limit. None of that output is sent.
+    pub(super) fn close_for_output(&mut self, client: ClientRef) {
+        let Some(own) = self.core.own_client(client).filter(|own| own.closing != Some(CloseReason::OutputLimit)) else {
+            return;
+        };
+        tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", own.id, own.peer);
         self.core.stats.client_output_limit_disconnections += 1;
-        self.close(index, CloseReason::OutputLimit);
-        self.account(index);
+        self.close(client.index, CloseReason::OutputLimit);
+        self.account(client.index);
     }
 }

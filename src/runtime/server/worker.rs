@@ -30,6 +30,7 @@ use crate::runtime::features::{self, host::Host};
 use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::admission;
+use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
 use crate::runtime::net::starved::Starved;
 
@@ -38,8 +39,6 @@ use crate::runtime::net::starved::Starved;
 const NAP: Duration = Duration::from_millis(1);
 /// How often a core that is stopping checks whether its append-only file can be written again.
 const STOP_NAP: Duration = Duration::from_millis(20);
-/// Longest time that a core that is stopping waits for room in the queues to other cores.
-const MESH_FLUSH_MAX_MS: u64 = 5000;
 /// If requests of a connection wait for the next turn, its replies wait too, until there are this many bytes.
 const GATHERED_BYTES: usize = 16 * 1024;
 /// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
@@ -53,26 +52,14 @@ pub enum Step {
     Stopped(Option<ShutdownOptions>),
 }
 
-/// The stages of a core's life. Those after `Serving` carry the value of `Step::Stopped`.
-#[derive(Clone, Copy)]
-enum Phase {
-    Serving,
-    /// The core waits until its append-only file has all writes.
-    FlushingFiles(Option<ShutdownOptions>),
-    /// The core waits for room in the queues to other cores, which must get the message that the node stops.
-    FlushingMesh {
-        options: Option<ShutdownOptions>,
-        deadline_ms: u64,
-    },
-}
-
 /// One core and its backend.
 pub struct Worker<B> {
     pub backend: B,
     pub server: CoreServer,
     /// Only core 0 has one.
     acceptor: Option<Rc<RefCell<dyn Acceptor>>>,
-    phase: Phase,
+    /// Set while the core only waits until its append-only file has all writes. It is the value of `Step::Stopped`.
+    stopping: Option<Option<ShutdownOptions>>,
     completions: Vec<Completion>,
     /// Received bytes that wait for the next turn, in order.
     deferred: Vec<Completion>,
@@ -108,7 +95,7 @@ impl<B: Backend> Worker<B> {
             backend,
             server,
             acceptor,
-            phase: Phase::Serving,
+            stopping: None,
             completions: Vec::with_capacity(1024),
             deferred: Vec::new(),
             starved: Starved::default(),
@@ -149,8 +136,8 @@ impl<B: Backend> Worker<B> {
             self.server.mesh.end_wait();
         }
         self.backend.reap(&mut self.completions);
-        if !matches!(self.phase, Phase::Serving) {
-            return self.continue_stop();
+        if let Some(options) = self.stopping {
+            return self.continue_stop(options);
         }
         if !self.is_at_barrier {
             self.work_between_turns();
@@ -210,7 +197,7 @@ impl<B: Backend> Worker<B> {
         worked |= features::poll(&mut self.server);
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
-        if worked || self.server.is_easing() {
+        if worked || self.server.limits.is_evicting {
             worked = true;
             self.server.keep_limits();
         }
@@ -225,8 +212,8 @@ impl<B: Backend> Worker<B> {
         if worked {
             self.server.core.stats.turn_ends();
         }
-        let has_unsent_envelopes = self.server.mesh.flush();
-        has_unsent_envelopes || !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
+        self.server.mesh.flush();
+        !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
     }
 
     fn set_clock(&mut self) {
@@ -325,7 +312,7 @@ impl<B: Backend> Worker<B> {
         if completion.more {
             return;
         }
-        let Some(connection) = self.server.connection(index) else { return };
+        let Some(connection) = self.server.connections.get_mut(index) else { return };
         connection.receiving = false;
         match -completion.result {
             libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
@@ -336,7 +323,7 @@ impl<B: Backend> Worker<B> {
             _ if completion.result > 0 => self.resume_in_order(index),
             _ => self.server.connection_broke(index),
         }
-        self.remove_if_finished(index);
+        self.server.remove_if_finished(index);
     }
 
     /// Lets the next connections that wait for buffers receive again.
@@ -350,33 +337,33 @@ impl<B: Backend> Worker<B> {
     fn resume_in_order(&mut self, index: u32) {
         if !self.starved.is_active() {
             self.resume_receiving(index);
-        } else if self.server.connection(index).is_some_and(|connection| !connection.receiving) {
+        } else if self.server.connections.get_mut(index).is_some_and(|connection| !connection.receiving) {
             self.starved.add(index);
         }
     }
 
     fn resume_receiving(&mut self, index: u32) {
-        let is_blocked = self.server.core.clients.get(index as usize).is_some_and(|client| client.blocked);
-        if let Some(connection) = self.server.connection(index)
-            && !connection.is_shut
-            && !connection.receiving
-            && !connection.is_paused
-            && (is_blocked || connection.postponed.is_empty() || !connection.is_full())
+        if self.server.connections.may_receive(&self.server.core, index)
             && !features::pauses_receiving(&self.server, index)
+            && let Some(connection) = self.server.connections.get_mut(index).filter(|c| !c.is_shut && !c.receiving)
         {
-            let Some(connection) = self.server.connection(index) else { return };
             connection.receiving = true;
             self.backend.receive(index, connection.descriptor());
         }
     }
 
+    fn on_send_failed(&mut self, index: u32) {
+        self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
+        self.server.connection_broke(index);
+    }
+
     fn on_sent(&mut self, index: u32, result: i32) {
         match usize::try_from(result) {
-            Ok(count) => self.server.sent(index, count),
-            Err(_) if result == -libc::EAGAIN => self.server.send_stalled(index),
-            Err(_) => self.server.send_failed(index),
+            Ok(count) => self.server.connections.on_sent(&mut self.server.core, index, count),
+            Err(_) if result == -libc::EAGAIN => self.server.connections.on_send_stalled(index),
+            Err(_) => self.on_send_failed(index),
         }
-        self.remove_if_finished(index);
+        self.server.remove_if_finished(index);
     }
 
     /// Accepts waiting clients and assigns each to a core.
@@ -404,17 +391,17 @@ impl<B: Backend> Worker<B> {
 
     /// Starts to receive from new connections, and resumes or stops it for others.
     fn update_receives(&mut self) {
-        while let Some((index, descriptor)) = self.server.adopted.pop() {
+        while let Some((index, descriptor)) = self.server.connections.added.pop() {
             self.backend.receive(index, descriptor);
             if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
                 self.backend.await_end(index, descriptor);
             }
         }
-        while let Some(index) = self.server.resumed.pop() {
+        while let Some(index) = self.server.connections.resumed.pop() {
             self.resume_in_order(index);
         }
-        while let Some(index) = self.server.held.pop() {
-            if self.server.connection(index).is_some_and(|connection| connection.receiving) {
+        while let Some(index) = self.server.connections.paused.pop() {
+            if self.server.connections.get_mut(index).is_some_and(|connection| connection.receiving) {
                 self.backend.cancel(Operation::Receive(index));
             }
         }
@@ -423,27 +410,31 @@ impl<B: Backend> Worker<B> {
     /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
     /// turn, its short replies wait too, because each send wakes the client.
     fn flush_connections(&mut self) {
-        if self.server.output_held {
+        if self.server.connections.is_output_held {
             return;
         }
-        let mut dirty = std::mem::take(&mut self.server.dirty);
+        let mut dirty = std::mem::take(&mut self.server.connections.dirty);
         dirty.retain(|&index| {
             // A connection that has exceeded its output limit just now is closed in the next turn.
             if !self.server.check_output(index) {
                 return false;
             }
             let waits = self.read_budgets.is_behind(index)
-                && self.server.connection(index).is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
+                && self
+                    .server
+                    .connections
+                    .get_mut(index)
+                    .is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
             if !waits {
                 self.flush_connection(index);
             }
             waits
         });
-        self.server.dirty = dirty;
+        self.server.connections.dirty = dirty;
     }
 
     fn flush_connection(&mut self, index: u32) {
-        let Some(connection) = self.server.connection(index) else { return };
+        let Some(connection) = self.server.connections.get_mut(index) else { return };
         connection.is_dirty = false;
         if connection.is_shut {
             return;
@@ -453,7 +444,7 @@ impl<B: Backend> Worker<B> {
         let outgoing = match connection.prepare_send() {
             Ok(Some(outgoing)) => outgoing,
             Ok(None) => return,
-            Err(_) => return self.server.send_failed(index),
+            Err(_) => return self.on_send_failed(index),
         };
         // SAFETY: the connection does not touch what is being sent, and it is removed only when the send has completed.
         unsafe { self.backend.send(index, descriptor, outgoing, mode) };
@@ -466,8 +457,8 @@ impl<B: Backend> Worker<B> {
     /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
     /// completed.
     fn close_connections(&mut self) {
-        for index in self.server.take_closable() {
-            let Some(connection) = self.server.connection(index) else { continue };
+        for index in self.server.connections.take_closable(&self.server.core) {
+            let Some(connection) = self.server.connections.get_mut(index) else { continue };
             connection.shut_down();
             if connection.receiving {
                 self.backend.cancel(Operation::Receive(index));
@@ -475,14 +466,7 @@ impl<B: Backend> Worker<B> {
             if connection.is_sending {
                 self.backend.cancel(Operation::Send(index));
             }
-            self.remove_if_finished(index);
-        }
-    }
-
-    /// Removes a connection if its socket is shut down and its operations have completed.
-    fn remove_if_finished(&mut self, index: u32) {
-        if self.server.forget_if_finished(index) {
-            self.server.census.leave(self.server.core.id);
+            self.server.remove_if_finished(index);
         }
     }
 
@@ -496,21 +480,15 @@ impl<B: Backend> Worker<B> {
     #[cold]
     fn begin_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
         features::begin_stop(&mut self.server, &mut self.backend);
-        self.phase = Phase::FlushingFiles(options);
+        self.stopping = Some(options);
         self.await_files(options)
     }
 
     /// Does one pass of a core that is stopping.
     #[cold]
-    fn continue_stop(&mut self) -> io::Result<Step> {
+    fn continue_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
         self.set_clock();
-        let completions = std::mem::take(&mut self.completions);
-        let options = match self.phase {
-            Phase::Serving => return Ok(Step::Running),
-            Phase::FlushingFiles(options) => options,
-            Phase::FlushingMesh { options, deadline_ms } => return self.flush_mesh(options, deadline_ms),
-        };
-        for completion in completions {
+        for completion in std::mem::take(&mut self.completions) {
             use Operation::{DiskSync, DiskWrite, Send};
             if matches!(completion.operation, DiskWrite | DiskSync | Send(_) | Operation::Timer(Timer::Nap)) {
                 self.handle(completion);
@@ -538,18 +516,7 @@ impl<B: Backend> Worker<B> {
         self.read_budgets.turn_begins();
         self.flush_connections();
         self.backend.submit(0)?;
-        self.set_clock();
-        let deadline_ms = self.server.now_ms() + MESH_FLUSH_MAX_MS;
-        self.phase = Phase::FlushingMesh { options, deadline_ms };
-        self.flush_mesh(options, deadline_ms)
-    }
-
-    /// Stops the core if its last envelopes have left or the deadline has passed. Otherwise sleeps for a moment.
-    fn flush_mesh(&mut self, options: Option<ShutdownOptions>, deadline_ms: u64) -> io::Result<Step> {
-        if !self.server.mesh.flush() || self.server.now_ms() >= deadline_ms {
-            return Ok(Step::Stopped(options));
-        }
-        self.start_nap_timer(NAP);
-        self.backend.submit(1).map(|()| Step::Running)
+        self.server.mesh.flush();
+        Ok(Step::Stopped(options))
     }
 }

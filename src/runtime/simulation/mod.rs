@@ -291,7 +291,7 @@ impl Node {
                 ("tracked prefixes", core.tracking.has_prefixes()),
                 ("a slow script", core.busy_error_of_any().is_some()),
                 ("a relocation", core.relocation.is_some()),
-                ("commands for all cores", !server.gathers.is_empty()),
+                ("waits", server.has_waits()),
                 ("a call of the barrier", server.is_barrier_due()),
             ];
             found

@@ -12,6 +12,9 @@
 //! same decrees in the same order. An envelope says how many its sender had applied, and stays closed until the
 //! receiver has applied as many. So no core acts by an older state than the core that has asked it to.
 //!
+//! Each queue has a limit in bytes. Sending never fails or waits, because that would break the order. Instead the mesh
+//! says when a queue is full, and the server lets the client wait that has filled it.
+//!
 //! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
 
 mod queue;
@@ -24,18 +27,24 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use queue::{Receiver, Sender};
 
 use super::barrier::Barrier;
-use super::batch::{ReplyBatch, RequestBatch};
+use super::batch::{ReplyBatch, ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
 use crate::base::clock::monotonic_ns;
 use crate::base::core_id::CoreId;
+use crate::engine::execute::Call;
 use crate::persistence::snapshots::cut::Cut;
+use crate::resp::ReplyBuffer;
 use crate::runtime::io::bells::{BellPull, Bells};
 use crate::runtime::process::allocator::{counted_list, measure};
 
-/// Most envelopes in one queue. A turn sends one, so this is how many turns the sender may be ahead. If the queue is
-/// full, the envelope stays with the sender and keeps growing. Its size is limited by what clients have sent. Only
-/// for messages to subscribers does the queue grow instead.
-const ENVELOPES_MAX: usize = 256;
+/// Envelopes in one ring of a queue. A queue that needs more continues in another ring.
+const RING_ENVELOPES: usize = 256;
+/// A queue is full when the receiver has not confirmed this many bytes of requests, replies and pushes.
+const QUEUE_MAX_BYTES: usize = 4 << 20;
+/// A receiver confirms the envelopes that it has opened when they add up to this many bytes.
+const CONFIRMED_AT_BYTES: usize = QUEUE_MAX_BYTES / 4;
+/// About the memory of an envelope without its content.
+const ENVELOPE_BYTES: usize = 2048;
 
 /// What the mesh must know about the messages that it carries.
 pub trait Mail {
@@ -43,8 +52,8 @@ pub trait Mail {
 
     fn as_requests(&mut self) -> Option<&mut RequestBatch>;
 
-    /// Whether subscribers would notice if the message left later than the replies to the sender's clients.
-    fn is_for_subscribers(&self) -> bool;
+    /// The bytes that the message counts against the limit of its queue.
+    fn queued_bytes(&self) -> usize;
 
     /// The memory that goes to the receiver with the message, as the allocator counts it. Rare and small parts may be missing.
     fn counted_bytes(&self) -> i64;
@@ -58,8 +67,10 @@ pub struct Envelope<M> {
     decree: u64,
     /// When it was sent (see `Mesh::now`).
     sent: Option<u64>,
-    /// One of the messages is (`Mail::is_for_subscribers`).
-    is_for_subscribers: bool,
+    /// What the envelope counts against the limit of its queue.
+    queued_bytes: usize,
+    /// The `queued_bytes` of envelopes in the other direction that the sender has opened.
+    confirmed_bytes: usize,
     /// The memory that the sender has allocated for it, and the receiver will free.
     counted_bytes: i64,
     pub replies: ReplyBatch,
@@ -73,7 +84,8 @@ impl<M> Default for Envelope<M> {
             cut,
             decree: 0,
             sent: None,
-            is_for_subscribers: false,
+            queued_bytes: 0,
+            confirmed_bytes: 0,
             counted_bytes: 0,
             replies,
             messages: Vec::new(),
@@ -83,8 +95,17 @@ impl<M> Default for Envelope<M> {
 
 impl<M> Envelope<M> {
     fn is_empty(&self) -> bool {
-        self.replies.is_empty() && self.messages.is_empty()
+        self.messages.is_empty() && self.replies.is_empty() && self.confirmed_bytes == 0
     }
+}
+
+/// The bytes that are under way between this core and another.
+#[derive(Clone, Copy, Default)]
+struct Flow {
+    /// Sent, and not confirmed yet.
+    sent_bytes: usize,
+    /// Opened here, and not confirmed yet.
+    opened_bytes: usize,
 }
 
 /// One core's end of the mesh.
@@ -99,6 +120,10 @@ pub struct Mesh<M> {
     /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
     inbox: VecDeque<(CoreId, Envelope<M>)>,
     outgoing: Vec<Envelope<M>>,
+    /// By core.
+    flows: Vec<Flow>,
+    /// The core whose queue was full when something was last added to a full one.
+    filled: Option<CoreId>,
     bells: Bells,
     pub barrier: Barrier,
     heartbeat: Heartbeat,
@@ -135,6 +160,8 @@ impl<M: Mail> Mesh<M> {
                 to: (0..count).map(|_| None).collect(),
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
+                flows: vec![Flow::default(); count],
+                filled: None,
                 bells: bells.clone(),
                 barrier,
                 heartbeat: heartbeat.clone(),
@@ -145,7 +172,7 @@ impl<M: Mail> Mesh<M> {
             .collect();
         for source in 0..count {
             for target in (0..count).filter(|target| *target != source) {
-                let (producer, consumer) = queue::new(ENVELOPES_MAX);
+                let (producer, consumer) = queue::new(RING_ENVELOPES);
                 ends[source].to[target] = Some(producer);
                 ends[target].from[source] = Some(consumer);
             }
@@ -223,26 +250,61 @@ impl<M: Mail> Mesh<M> {
         (0..self.to.len()).map(CoreId::new).filter(move |core| *core != me)
     }
 
-    /// The batch of requests for `core`, to which the caller appends.
+    /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
     #[inline]
-    pub fn requests_to(&mut self, core: CoreId) -> &mut RequestBatch {
+    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) -> bool {
         let messages = &mut self.outgoing[core.index()].messages;
         if !messages.last_mut().and_then(M::as_requests).is_some_and(|batch| batch.has_room()) {
             messages.push(M::of_requests(Box::new(RequestBatch::after_decree(self.decree))));
         }
-        messages.last_mut().and_then(M::as_requests).expect("the last message is a batch")
+        let batch = messages.last_mut().and_then(M::as_requests).expect("the last message is a batch");
+        let bytes = batch.push(call, sequence);
+        self.count(core, bytes)
     }
 
-    /// The batch of replies for the clients of `core`, to which the caller appends.
-    pub fn replies_to(&mut self, core: CoreId) -> &mut ReplyBatch {
-        &mut self.outgoing[core.index()].replies
+    /// Lets `write` add a reply to the batch for the clients of `core`.
+    #[inline]
+    pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) {
+        let bytes = self.outgoing[core.index()].replies.push(target, write);
+        self.count(core, bytes);
     }
 
+    /// # Panics
+    /// `core` is this core.
     pub fn send(&mut self, core: CoreId, message: M) {
         assert!(core != self.me, "a core does not write to itself");
-        let envelope = &mut self.outgoing[core.index()];
-        envelope.is_for_subscribers |= message.is_for_subscribers();
-        envelope.messages.push(message);
+        let bytes = message.queued_bytes();
+        self.outgoing[core.index()].messages.push(message);
+        if bytes > 0 {
+            self.count(core, bytes);
+        }
+    }
+
+    pub fn send_to_others(&mut self, message: impl Fn() -> M) {
+        self.others().for_each(|core| self.send(core, message()));
+    }
+
+    /// Counts bytes against the limit of the queue to `core`. Returns true if it is full.
+    #[inline]
+    pub fn count(&mut self, core: CoreId, bytes: usize) -> bool {
+        self.outgoing[core.index()].queued_bytes += bytes;
+        let is_full = self.is_full(core);
+        if is_full {
+            self.filled = Some(core);
+        }
+        is_full
+    }
+
+    /// Whether the queue to `core` is above its limit.
+    #[inline]
+    pub fn is_full(&self, core: CoreId) -> bool {
+        self.flows[core.index()].sent_bytes + self.outgoing[core.index()].queued_bytes > QUEUE_MAX_BYTES
+    }
+
+    /// Returns a core to whose full queue something has been added since the last call.
+    #[inline]
+    pub fn take_filled(&mut self) -> Option<CoreId> {
+        self.filled.take()
     }
 
     /// Whether anything has been collected for other cores.
@@ -250,23 +312,24 @@ impl<M: Mail> Mesh<M> {
         self.outgoing.iter().any(|envelope| !envelope.is_empty())
     }
 
-    /// Sends the collected envelopes, one to each core. Returns true if one had to stay, because its queue is full.
-    pub fn flush(&mut self) -> bool {
-        let held_back = self.has_outgoing() && self.send_envelopes();
+    /// Sends the collected envelopes, one to each core.
+    pub fn flush(&mut self) {
+        if self.has_outgoing() {
+            self.send_envelopes();
+        }
         if let Some((now_ms, has_replicas)) = self.beats.take() {
             self.send_heartbeat(now_ms, has_replicas);
         }
-        held_back
     }
 
-    fn send_envelopes(&mut self) -> bool {
+    fn send_envelopes(&mut self) {
         const _: () = assert!(CoreId::COUNT_MAX <= u128::BITS as usize);
-        let (now, mut receivers, mut held_back) = (self.now(), 0u128, false);
+        let (now, mut receivers) = (self.now(), 0u128);
         for (index, envelope) in self.outgoing.iter_mut().enumerate().filter(|(_, envelope)| !envelope.is_empty()) {
             let Some(queue) = self.to[index].as_mut() else { continue };
-            if queue.is_full() && !envelope.is_for_subscribers {
-                held_back = true;
-                continue;
+            if envelope.queued_bytes > 0 {
+                envelope.queued_bytes += ENVELOPE_BYTES;
+                self.flows[index].sent_bytes += envelope.queued_bytes;
             }
             (envelope.cut, envelope.decree, envelope.sent) = (self.cut, self.decree, now);
             let messages_bytes: i64 = envelope.messages.iter().map(M::counted_bytes).sum();
@@ -278,7 +341,6 @@ impl<M: Mail> Mesh<M> {
         }
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
         self.others().filter(|core| receivers >> core.index() & 1 == 1).for_each(|core| self.bells.ring(core));
-        held_back
     }
 
     /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
@@ -286,9 +348,8 @@ impl<M: Mail> Mesh<M> {
         (self.to.len() > 2).then(monotonic_ns)
     }
 
-    /// Not to a core whose queue is full: it does not know everything.
     fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
-        for core in self.others().filter(|core| self.outgoing[core.index()].is_empty()) {
+        for core in self.others() {
             if self.heartbeat.beat(core, now_ms, has_replicas) {
                 self.bells.ring(core);
             }
@@ -316,7 +377,15 @@ impl<M: Mail> Mesh<M> {
     /// Returns the next of the collected envelopes that may be opened.
     #[inline]
     pub fn receive(&mut self) -> Option<(CoreId, Envelope<M>)> {
-        self.inbox.remove(self.next_to_open()?).inspect(|(_, envelope)| self.gained_bytes += envelope.counted_bytes)
+        let (from, envelope) = self.inbox.remove(self.next_to_open()?)?;
+        self.gained_bytes += envelope.counted_bytes;
+        let flow = &mut self.flows[from.index()];
+        flow.sent_bytes -= envelope.confirmed_bytes;
+        flow.opened_bytes += envelope.queued_bytes;
+        if flow.opened_bytes >= CONFIRMED_AT_BYTES {
+            self.outgoing[from.index()].confirmed_bytes += std::mem::take(&mut flow.opened_bytes);
+        }
+        Some((from, envelope))
     }
 
     /// Whether an envelope waits, collected or not.
@@ -390,7 +459,7 @@ mod tests {
         for text in ["a", "b"] {
             first.send(CoreId::new(1), Message::Push { to: ClientRef::default(), bytes: Bytes::from(text) });
         }
-        assert!(!first.flush());
+        first.flush();
         let (from, envelope) = second.take().unwrap();
         assert_eq!(from, CoreId::FIRST);
         assert_eq!(pushed(envelope), ["a", "b"]);
@@ -398,26 +467,18 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_holds_the_envelope_back_and_loses_nothing() {
-        let mut ends = Mesh::build(2).unwrap();
-        let mut second = ends.pop().unwrap();
-        let mut first = ends.pop().unwrap();
-        let sent = ENVELOPES_MAX + 10;
-        let mut held = false;
-        for number in 0..sent {
-            first.send(
-                CoreId::new(1),
-                Message::Push { to: ClientRef::default(), bytes: Bytes::from(number.to_string()) },
-            );
-            held = first.flush();
-        }
-        assert!(held);
-        let mut received = Vec::new();
-        while let Some((_, envelope)) = second.take() {
-            received.extend(pushed(envelope));
+    fn a_queue_is_full_until_the_receiver_has_opened_its_envelopes() {
+        let Ok([mut first, mut second]) = <[Mesh; 2]>::try_from(Mesh::build(2).unwrap()) else { panic!() };
+        let bytes = Bytes::from(vec![0; QUEUE_MAX_BYTES / 8]);
+        for sent in 1..=10 {
+            first.send(second.me, Message::Push { to: ClientRef::default(), bytes: bytes.clone() });
             first.flush();
+            assert_eq!(first.take_filled(), (sent >= 8).then_some(second.me));
         }
-        assert_eq!(received, (0..sent).map(|n| Bytes::from(n.to_string())).collect::<Vec<_>>());
+        assert_eq!(std::iter::from_fn(|| second.take()).count(), 10);
+        assert!(first.is_full(second.me));
+        second.flush();
+        assert!(first.take().is_some() && !first.is_full(second.me) && !first.has_outgoing());
     }
 
     #[test]
@@ -441,12 +502,11 @@ mod tests {
     fn envelopes_of_several_cores_are_opened_in_the_order_in_which_they_were_sent() {
         let mut ends = Mesh::build(4).unwrap();
         let mut last = ends.pop().unwrap();
-        // More than the queues hold, because subscribers would notice an envelope that stays behind.
-        let senders: Vec<usize> = [2, 0, 1, 1, 2].into_iter().cycle().take(6 * ENVELOPES_MAX).collect();
+        let senders: Vec<usize> = [2, 0, 1, 1, 2].into_iter().cycle().take(6 * RING_ENVELOPES).collect();
         for sender in &senders {
             let (channel, message) = (Bytes::new(), Bytes::new());
             ends[*sender].send(last.me, Message::Broadcast { channel, message, is_sharded: false });
-            assert!(!ends[*sender].flush());
+            ends[*sender].flush();
             let sent = monotonic_ns();
             while monotonic_ns() == sent {}
         }

@@ -22,14 +22,8 @@ pub fn new<T>(capacity: usize) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T> Sender<T> {
-    /// Whether the next item needs a new ring.
-    #[inline]
-    pub fn is_full(&self) -> bool {
-        self.items.is_full()
-    }
-
     pub fn push(&mut self, item: T) {
-        if self.is_full() {
+        if self.items.is_full() {
             let (sender, receiver) = new(self.items.buffer().capacity());
             assert!(std::mem::replace(self, sender).next.push(receiver).is_ok(), "a ring has one successor");
         }

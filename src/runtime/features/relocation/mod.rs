@@ -171,8 +171,7 @@ fn mark_if_possible(host: &mut impl Host) -> bool {
     let Some(relocation) = core.relocation.as_deref().filter(|_| !own.part.has_marked()) else { return false };
     let Relocation { number, from, to, .. } = *relocation;
     let must_wait = [from, to].contains(&core.id) && (core.is_busy() || host.has_pending(Pending::ForAllSlots))
-        || own.orders.awaits_other_marks()
-        || host.has_pending(Pending::Transaction(relocation));
+        || own.orders.awaits_other_marks();
     if must_wait {
         return false;
     }

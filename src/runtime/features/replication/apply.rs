@@ -167,7 +167,7 @@ pub(super) fn call(host: &mut impl Host, call: &Call<'_>, scratch: &mut ReplyBuf
         recording::end_request(host, scope);
     }
     if !host.core().monitors.is_empty() && host.core().id == CoreId::FIRST {
-        monitor::feed(host.core_mut(), call);
+        monitor::feed(host.core_mut(), call, None);
     }
     failed.map_or(Ok(()), |line| Err(note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
 }

@@ -283,7 +283,7 @@ fn deal_item(
         Action::Data(Destination::Select(_)) => {
             // Monitors see it.
             if let Some(command) = table().find_recorded(b"select", None).filter(|_| !host.core().monitors.is_empty()) {
-                monitor::feed(host.core_mut(), &call(command));
+                monitor::feed(host.core_mut(), &call(command), None);
             }
         }
         Action::SlotState => cluster::follow_set_slot(host, args),

@@ -152,7 +152,7 @@ fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOpti
 pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
     let effects = &mut host.core_mut().effects;
     let holds = |effect: &Effect| matches!(effect, Effect::Save(SaveFor::Foreground) | Effect::Shutdown(_));
-    let Some(at) = effects.iter().position(holds) else { return Some((target, reply)) };
+    let Some(at) = effects.iter().position(holds) else { return snapshots::hold_until_cut(host, target, reply) };
     let held = effects.remove(at);
     // BGSAVE came before in the same batch, and is registered already.
     if let Some(earlier) = effects.iter().position(|effect| matches!(effect, Effect::Save(_))) {
@@ -160,7 +160,7 @@ pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuf
         host.carry_out(earlier);
     }
     match held {
-        // It is declined. The caller sends the error, because the client's connection may be in use.
+        // It is declined.
         Effect::Save(purpose) if is_under_way(host) => {
             snapshots::ask(host, purpose, None);
             return Some((target, snapshots::not_saved()));

@@ -25,6 +25,7 @@ use super::replies::error_reply;
 use super::{Driver, Feature, Host, retired};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
@@ -70,6 +71,8 @@ pub struct SnapshotsDriver {
     target: Option<SnapshotTarget>,
     /// What the header of the snapshot under way must say.
     front: Front,
+    /// Replies to BGSAVE, until its cut has begun.
+    starting: Vec<Waiting>,
 }
 
 impl Feature for SnapshotsDriver {
@@ -137,6 +140,9 @@ impl Feature for SnapshotsDriver {
     fn after_poll(host: &mut impl Host) {
         if has_next(host) {
             step(host, Machine::begin_next);
+        }
+        if !state(host).starting.is_empty() && !has_next(host) {
+            std::mem::take(&mut state_mut(host).starting).into_iter().for_each(|(to, reply)| host.answer(to, reply));
         }
     }
 
@@ -220,6 +226,18 @@ pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
     let now_s = host.core().clock.unix().seconds();
     host.core_mut().node().persistence.saving.begin(purpose, now_s);
     ask(host, purpose, None);
+}
+
+/// Keeps the reply to BGSAVE until the cut has begun, so that no later request of its client reaches the snapshot.
+/// Returns any other reply.
+pub fn hold_until_cut(host: &mut impl Host, to: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
+    let is_bgsave = |effect: &mut Effect| matches!(effect, Effect::Save(SaveFor::Background));
+    if host.core_mut().effects.extract_if(.., is_bgsave).next().is_none() {
+        return Some((to, reply));
+    }
+    ask(host, SaveFor::Background, None);
+    state_mut(host).starting.push((to, reply));
+    None
 }
 
 /// Takes back the snapshots with such a purpose that have not begun.

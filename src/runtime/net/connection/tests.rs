@@ -1,4 +1,4 @@
-//! The order of replies, and the limits of a connection.
+//! The sends and the limits of a connection.
 
 use super::*;
 
@@ -10,38 +10,6 @@ fn reply(text: &str) -> ReplyBuffer {
     let mut buffer = ReplyBuffer::new();
     buffer.extend(text.as_bytes());
     buffer
-}
-
-#[test]
-fn replies_leave_in_the_order_of_their_requests() {
-    let mut connection = connection();
-    connection.reply_here(|out| out.extend(b"1"));
-    let second = connection.await_reply(true);
-    connection.reply_here(|out| out.extend(b"3"));
-    let fourth = connection.await_reply(true);
-    let unwanted = connection.await_reply(false);
-    connection.reply_here(|out| out.extend(b"5"));
-    assert_eq!(connection.output.to_vec(), b"1");
-    connection.arrived(fourth, 1, &mut reply("4"));
-    connection.arrived(unwanted, 1, &mut reply("x"));
-    assert_eq!(connection.output.to_vec(), b"1");
-    connection.arrived(second, 1, &mut reply("2"));
-    assert_eq!(connection.output.to_vec(), b"12345");
-    assert_eq!(connection.elsewhere_count(), 0);
-    connection.reply_here(|out| out.extend(b"6"));
-    assert_eq!(connection.output.to_vec(), b"123456");
-}
-
-#[test]
-fn a_push_stands_behind_the_replies_to_what_was_asked_before() {
-    let mut connection = connection();
-    let first = connection.await_reply(true);
-    connection.push(b"line");
-    let second = connection.await_reply(true);
-    connection.arrived(second, 1, &mut reply("2"));
-    assert!(connection.output.is_empty());
-    connection.arrived(first, 1, &mut reply("1"));
-    assert_eq!(connection.output.to_vec(), b"1line2");
 }
 
 fn to_send(connection: &mut Connection) -> Option<usize> {
@@ -60,11 +28,11 @@ fn a_long_reply_leaves_in_bounded_sends_and_is_not_done_before_the_last() {
     for shared in [false, true] {
         let mut connection = connection();
         let long = vec![b'x'; SEND_MAX_BYTES + SEND_MAX_BYTES / 2];
-        connection.reply_here(|out| out.extend(b"+OK\r\n"));
+        connection.reply(|out| out.extend(b"+OK\r\n"));
         if shared {
-            connection.reply_here(|out| out.push_shared(long.clone().into()));
+            connection.reply(|out| out.push_shared(long.clone().into()));
         } else {
-            connection.reply_here(|out| out.extend(&long));
+            connection.reply(|out| out.extend(&long));
         }
         assert_eq!(to_send(&mut connection), Some(SEND_MAX_BYTES));
         assert_eq!(to_send(&mut connection), None, "one send at a time");
@@ -78,33 +46,18 @@ fn a_long_reply_leaves_in_bounded_sends_and_is_not_done_before_the_last() {
 }
 
 #[test]
-fn too_much_that_is_unanswered_is_overdue_and_the_last_answer_ends_the_pause() {
+fn a_client_must_wait_while_too_much_lacks_a_reply() {
     // Many requests, many bytes of requests, and many bytes of replies behind a pending one.
     for (requests, bytes, behind) in
         [(UNANSWERED_MAX + 1, 0, 0), (1, UNANSWERED_BYTES_MAX + 1, 0), (1, 0, UNANSWERED_BYTES_MAX + 1)]
     {
         let mut connection = connection();
-        connection.received(UNANSWERED_BYTES_MAX + 1);
-        assert!(!connection.is_overdue(), "all of it is answered");
-        let sequences: Vec<u32> = (0..requests).map(|_| connection.await_reply(true)).collect();
-        connection.received(bytes);
-        connection.reply_here(|out| out.extend(&vec![b'x'; behind]));
-        assert!(connection.is_overdue() && !connection.ends_pause());
-        connection.is_paused = true;
-        for sequence in sequences {
-            assert!(!connection.ends_pause(), "answers are missing");
-            connection.arrived(sequence, 1, &mut reply("1"));
-        }
-        assert!(connection.ends_pause() && !connection.ends_pause() && !connection.is_overdue());
+        assert!(!connection.has_too_many_pending(UNANSWERED_BYTES_MAX + 1), "all of it is answered");
+        let sequences: Vec<u32> = (0..requests).map(|_| connection.pending.reserve(true)).collect();
+        connection.reply(|out| out.extend(&vec![b'x'; behind]));
+        assert!(connection.has_too_many_pending(bytes));
+        sequences.into_iter().for_each(|sequence| connection.on_reply(sequence, 1, &mut reply("1")));
+        connection.pending.reserve(true);
+        assert!(!connection.has_too_many_pending(1));
     }
-}
-
-#[test]
-#[should_panic(expected = "nobody awaits")]
-fn a_second_answer_to_one_request_is_our_mistake() {
-    let mut connection = connection();
-    let first = connection.await_reply(true);
-    connection.await_reply(true);
-    connection.arrived(first, 1, &mut reply("1"));
-    connection.arrived(first, 1, &mut reply("1"));
 }

@@ -222,7 +222,7 @@ pub enum Effect {
     /// This client of this core has been reset. The other cores must forget what they know about it.
     Left(ClientRef),
     /// Give every core a new copy of a value before the reply leaves (core 0 only).
-    Publish(Publication),
+    Publish(StateUpdate),
     /// Add an entry to the slow log of the core that holds the client. That core completes the entry.
     Slow {
         client: ClientRef,
@@ -299,9 +299,9 @@ pub enum Effect {
     PurgeMemory,
 }
 
-/// A value that core 0 gives to every core: a decree (see `runtime::mesh`).
+/// A value that core 0 publishes to every core, in one order (see `runtime::cores::mesh`).
 #[derive(Clone)]
-pub enum Publication {
+pub enum StateUpdate {
     Config(Box<Config>),
     Cluster(Box<ClusterView>),
     Disk(DiskView),
@@ -334,7 +334,7 @@ impl Core {
     /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
     pub fn take_step(&mut self, step: Step) {
         if let Some(view) = step.view {
-            self.effects.push(Effect::Publish(Publication::Cluster(Box::new(view))));
+            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
         }
         if !step.actions.is_empty() {
             self.effects.push(Effect::Cluster(step.actions));
@@ -387,25 +387,25 @@ impl Core {
     }
 
     /// Takes over a value that core 0 has published.
-    pub fn apply(&mut self, publication: Publication) {
-        match publication {
-            Publication::Config(config) => {
+    pub fn apply(&mut self, update: StateUpdate) {
+        match update {
+            StateUpdate::Config(config) => {
                 self.config = config;
                 self.settings_changed();
             }
-            Publication::Cluster(view) => super::routing::follow(self, *view),
-            Publication::Disk(view) => {
+            StateUpdate::Cluster(view) => super::routing::follow(self, *view),
+            StateUpdate::Disk(view) => {
                 let has_loaded = self.disk.loading && !view.loading;
                 self.disk = view;
                 if has_loaded {
                     super::blocking::look_again(self);
                 }
             }
-            Publication::Replication(view) => self.follow_role(view),
-            Publication::Migration(view) => super::migration::follow(self, view),
-            Publication::Libraries(libraries) => self.scripting.set_libraries(libraries),
-            Publication::Tls(credentials) => self.tls = Some(credentials),
-            Publication::Users(changes, caller) => super::accounts::apply(self, changes, caller),
+            StateUpdate::Replication(view) => self.follow_role(view),
+            StateUpdate::Migration(view) => super::migration::follow(self, view),
+            StateUpdate::Libraries(libraries) => self.scripting.set_libraries(libraries),
+            StateUpdate::Tls(credentials) => self.tls = Some(credentials),
+            StateUpdate::Users(changes, caller) => super::accounts::apply(self, changes, caller),
         }
     }
 

@@ -12,7 +12,7 @@ use slab::Slab;
 use super::cores::census::Census;
 use super::cores::ledger::CoreLedger;
 use super::cores::mesh::Mesh;
-use super::features::aof::{Folder, files};
+use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
 use super::features::loading::{Inbox, KeyRules, Reading};
 use super::features::{bus, loading};
@@ -116,7 +116,7 @@ pub fn assemble_core<B: Backend>(
     let core = new_core(id, setup, node, random);
     let mut server = CoreServer::new(core, mesh, setup.census.clone());
     if let Some((folder, files)) = append_only {
-        files::start(&mut server, folder, files);
+        manager::start(&mut server, folder, files);
     }
     if let Some(bus) = bus {
         bus::join(&mut server, bus);

@@ -17,7 +17,7 @@ const ORDER: &[&str] = &[
     "bus",
     "snapshots",
     "aof",
-    "aof/files",
+    "aof/manager",
     "loading",
     "replication",
     "migration",

@@ -56,7 +56,7 @@ const UNSAFE_FILES: &[&str] = &[
     "runtime/io/epoll/mod.rs",
     "runtime/io/epoll/files.rs",
     "runtime/io/epoll/waiters.rs",
-    "runtime/features/aof/recording.rs",
+    "runtime/features/aof/writer.rs",
     "runtime/io/disk.rs",
     "runtime/process/priority.rs",
     "runtime/io/ring.rs",

@@ -1,12 +1,12 @@
 //! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
 //!
 //! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
-//! that runs later or on another core passes `late` if the node may have changed since. The one exception is `plain`: it
-//! accepts most requests with fewer steps, and leaves all others to `check`.
+//! that runs later or on another core passes `late` if the node may have changed since. The one exception is
+//! `fast_path`: it accepts most requests with fewer steps, and leaves all others to `check`.
 
+pub mod fast_path;
 pub mod late;
 pub mod order;
-pub mod plain;
 pub mod rules;
 
 use rules::Asked;

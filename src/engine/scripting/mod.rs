@@ -10,7 +10,7 @@
 //!
 //! Every core has a machine of its own, made when it first runs a script. Scripts that one core has learnt with EVAL are told to the others
 //! (`Effect::Script`), so that EVALSHA finds them everywhere. Libraries belong to core 0, which hands all of them to every core when one
-//! changes (`Publication::Libraries`); a core compiles a library when it first calls a function of it.
+//! changes (`StateUpdate::Libraries`); a core compiles a library when it first calls a function of it.
 
 pub mod cache;
 mod call;

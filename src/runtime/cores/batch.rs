@@ -37,7 +37,7 @@ const FIRST_ROOM_BYTES: usize = 1024;
 /// Requests of one core's clients that another core runs.
 #[derive(Default)]
 pub struct RequestBatch {
-    decree: u64,
+    state_version: u64,
     heads: Vec<RequestHead>,
     spans: Vec<Span>,
     data: Vec<u8>,
@@ -45,10 +45,10 @@ pub struct RequestBatch {
 }
 
 impl RequestBatch {
-    /// A batch whose sender has applied the decree with this number.
-    pub fn after_decree(decree: u64) -> RequestBatch {
+    /// A batch whose sender has this version of the node's state.
+    pub fn at_state_version(state_version: u64) -> RequestBatch {
         RequestBatch {
-            decree,
+            state_version,
             heads: Vec::with_capacity(FIRST_ROOM_COUNT),
             spans: Vec::with_capacity(FIRST_ROOM_COUNT * 4),
             data: Vec::with_capacity(FIRST_ROOM_BYTES),
@@ -56,10 +56,10 @@ impl RequestBatch {
         }
     }
 
-    /// The last decree by which the gate has judged the first request. It has judged the others by this one or a later one.
+    /// The state version by which the gate has checked the first request. The others had this version or a later one.
     #[inline]
-    pub fn decree(&self) -> u64 {
-        self.decree
+    pub fn state_version(&self) -> u64 {
+        self.state_version
     }
 
     /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.

@@ -3,7 +3,7 @@
 //! The two tables here route them. An event is handled before `emit` returns, so its place among the emitter's other
 //! steps is the order in which things happen. Handlers may call the emitter's driver again.
 
-use super::aof::{files, recording};
+use super::aof::{manager, writer};
 use super::snapshots::DueSnapshot;
 use super::{Host, loading, migration, relocation, replication, shutdown};
 use crate::base::hex::HexId;
@@ -109,7 +109,7 @@ pub enum Event<'a> {
 /// Delivers an event to the driver that handles it.
 pub fn emit(host: &mut impl Host, event: Event<'_>) {
     match event {
-        Event::JournalBoundary => replication::log::feed(host),
+        Event::JournalBoundary => replication::feed::flush_journal(host),
 
         Event::ClusterTick => replication::holds::release_if_late(host),
         Event::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
@@ -119,35 +119,35 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
         Event::SlotsLost(slots) => relocation::drop_on_arrival(host, slots),
 
-        Event::BaseDue(due) => files::begin_base(host, due),
+        Event::BaseDue(due) => manager::begin_base(host, due),
         Event::StreamDue(due) => replication::replicas::begin_stream(host, due),
         Event::CutWaits => replication::primary::pause(host),
         Event::CutMayNotWait => replication::primary::resume_if_caught_up(host),
         Event::CutWaitEnded => replication::primary::resume(host),
-        Event::CutBegun(cut) => recording::on_cut(host, cut),
-        Event::CutComplete | Event::SnapshotReleased => files::advance(host),
+        Event::CutBegun(cut) => writer::on_cut(host, cut),
+        Event::CutComplete | Event::SnapshotReleased => manager::advance(host),
         Event::ReplicaCutPlaced { delivery, offset } => replication::replicas::on_cut(host, delivery, offset),
         Event::ReplicaLost(client_id) => replication::replicas::lost_during_snapshot(host, client_id),
         Event::SnapshotEnded { purpose, outcome } => match (purpose, outcome == Outcome::Saved) {
             (SaveFor::Background | SaveFor::Foreground, _) => {}
             (SaveFor::Reload, is_saved) => loading::on_saved(host, is_saved),
-            (SaveFor::Rewrite, _) => files::on_base_saved(host, outcome.success()),
+            (SaveFor::Rewrite, _) => manager::on_base_saved(host, outcome.success()),
             (SaveFor::Replicas, is_saved) => replication::replicas::on_saved(host, Delivery::Stream, is_saved),
             (SaveFor::ReplicasFile, is_saved) => replication::replicas::on_saved(host, Delivery::File, is_saved),
             (SaveFor::Shutdown(_), _) => shutdown::on_saved(host, outcome),
         },
         Event::SnapshotAnswered => shutdown::resume(host),
 
-        Event::RecordingBegun { cut } => files::begin_at(host, cut),
-        Event::AppendDue => files::end_unwanted(host),
-        Event::FileChanged(report) => files::report(host, report),
+        Event::RecordingBegun { cut } => manager::begin_at(host, cut),
+        Event::AppendDue => manager::end_unwanted(host),
+        Event::FileChanged(report) => manager::report(host, report),
         Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
         Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),
         Event::ImportFsynced(job) => migration::import::on_fsynced(host, job),
 
         Event::FolderJobEnded => shutdown::on_folder_job_ended(host),
 
-        Event::LoadingAsPrimary => replication::log::keep_from_start(host),
+        Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
         Event::DataDiverges => replication::replicas::begin_history_anew(host),
         Event::ImportsLoaded { facts, are_primarys } => migration::import::on_loaded(host, facts, are_primarys),
         Event::HistoryLoaded(facts) => replication::on_history_loaded(host, facts),

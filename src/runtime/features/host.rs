@@ -12,7 +12,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, Share};
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -68,7 +68,7 @@ pub trait Host: Cores + Clients + Requests {
 
     /// Publishes the state of the disk to all cores (core 0).
     fn publish_disk(&mut self, view: DiskView) {
-        self.publish(vec![Publication::Disk(view)], None);
+        self.publish(vec![StateUpdate::Disk(view)], None);
     }
 
     /// Publishes whether the disk refuses writes, if that has changed (core 0).
@@ -90,7 +90,7 @@ pub trait Cores {
     fn receive_messages(&mut self);
 
     /// Sends updates of the node's state to all cores, in one order (core 0). The reply leaves when all have them.
-    fn publish(&mut self, updates: Vec<Publication>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>);
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>);
 
     /// Publishes the updates among the core's effects together, and then carries out the other effects (core 0).
     fn publish_effects(&mut self);

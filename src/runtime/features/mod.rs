@@ -29,7 +29,7 @@ pub mod snapshots;
 pub mod tls;
 mod tracking;
 
-use aof::{files, recording};
+use aof::{manager, writer};
 use host::Host;
 use tls::{certificates, encryption};
 
@@ -249,7 +249,7 @@ macro_rules! features {
         }
 
         #[inline]
-        pub fn settle(host: &mut impl Host) {
+        pub fn after_poll(host: &mut impl Host) {
             $(<$feature>::after_poll(host);)*
         }
 
@@ -319,8 +319,8 @@ features! {
     loading: loading::LoadingDriver,
     busy_script: busy_script::BusyScriptDriver,
     snapshots: snapshots::SnapshotsDriver,
-    files: files::FilesDriver,
-    recording: recording::RecordingDriver,
+    aof_manager: manager::ManagerDriver,
+    aof_writer: writer::WriterDriver,
     replication: replication::ReplicationDriver,
     shutdown: shutdown::ShutdownDriver,
     bus: bus::BusDriver,

@@ -23,8 +23,8 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, TurnClock};
 use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
-use crate::runtime::features::aof::recording;
-use crate::runtime::features::{bus, replication};
+use crate::runtime::features::aof::writer;
+use crate::runtime::features::{self, replication};
 
 /// How often a core polls a meeting before it sleeps. Most meetings take less time than a wake-up.
 const SPINS_MAX: u32 = 50;
@@ -83,7 +83,7 @@ impl CoreServer {
         }
         let Some(stopped_at) = self.at_barrier.stopped_at else {
             self.at_barrier.stopped_at = Some(self.core.clock);
-            recording::recorder(self).hold_turn();
+            writer::recorder(self).hold_turn();
             return self.arrive(true, clock);
         };
         // A transaction may have many steps, or a slow script on another core.
@@ -122,7 +122,7 @@ impl CoreServer {
     /// from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
         self.take_messages();
-        replication::log::feed(self);
+        replication::feed::flush_journal(self);
         let report = Report {
             has_messages: has_served || self.mesh.has_outgoing(),
             wanted_by: self.wants_barrier().then_some(self.core.id),
@@ -159,7 +159,7 @@ impl CoreServer {
             None => {}
         }
         // The wait may have been longer than this core may go without core 0.
-        bus::look_for_standstill(self);
+        features::begin_turn(self);
         let Some(client) = self.waits.first(Until::Barrier) else {
             return replication::stream::apply_with_flush(self);
         };

@@ -87,7 +87,7 @@ impl CoreServer {
 
     /// Runs what other cores and the primary have sent and what waits for the script, even if that has not ended.
     pub(super) fn run_deferred(&mut self) {
-        replication::apply::do_put_off(self);
+        replication::apply::run_deferred(self);
         self.run_deferred_shares();
     }
 

@@ -11,8 +11,8 @@ use crate::base::core_id::CoreId;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::execute::{self, Call};
+use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::{self, Order};
-use crate::engine::gate::plain::{self, Pass};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
 use crate::engine::monitor;
@@ -20,7 +20,7 @@ use crate::engine::spec::{Flags, Group};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
-use crate::runtime::features::aof::recording;
+use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
 
 impl CoreServer {
@@ -40,15 +40,15 @@ impl CoreServer {
         while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
             // The fast path cannot make a reply wait for the disk.
-            let holds_replies = recording::holds_replies(self);
-            if !(holds_replies && recording::holds_reads(self))
-                && let Some(pass) = &mut Pass::of(&self.core, index, !holds_replies)
+            let holds_replies = writer::holds_replies(self);
+            if !(holds_replies && writer::holds_reads(self))
+                && let Some(fast) = &mut FastPath::of(&self.core, index, !holds_replies)
             {
                 let (core, connection) = (&mut self.core, self.connections.at(index));
                 while let Some(key) = keys.get(place)
-                    && let Some((call, owner)) = pass.admit(core, ahead.request(place, data), *key)
+                    && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
                 {
-                    debug_assert!(plain::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
+                    debug_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
                     debug_assert!(!awaits_keys(core, call) && !call.may_wait());
                     note_begun(&mut self.begun_requests, run.client);
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());

@@ -16,7 +16,7 @@ use crate::persistence::aof::recorder::KeyScope;
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::state::Hold;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::aof::{files, recording};
+use crate::runtime::features::aof::{manager, writer};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
 
@@ -81,13 +81,13 @@ impl CoreServer {
             Effect::Shutdown(options) => shutdown::begin(self, options, None),
             Effect::CallShutdownOff => {
                 tracing::info!("Shutdown manually aborted.");
-                shutdown::call_off(self);
+                shutdown::cancel(self);
             }
             Effect::Save(purpose) => snapshots::ask(self, purpose, None),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
-            Effect::Flushed => replication::log::core_flushed(self),
-            Effect::Rewrite => files::begin_rewrite(self),
+            Effect::Flushed => replication::feed::core_flushed(self),
+            Effect::Rewrite => manager::begin_rewrite(self),
             Effect::Sync { client, request } => {
                 // The client's later requests wait for the answer to PSYNC.
                 let sequence = self.connections.at(client.index).pending.reserve(true);
@@ -97,15 +97,15 @@ impl CoreServer {
             Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
             Effect::AskReplicas(question) => replication::replicas::ask(self, question),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
-            Effect::CallFailoverOff => replication::holds::call_failover_off(self),
+            Effect::CallFailoverOff => replication::holds::cancel_failover(self),
             Effect::ForReplicas(bytes) => {
                 if self.core.id != CoreId::FIRST {
                     self.mesh.count(CoreId::FIRST, bytes.len() + Message::OVERHEAD_BYTES);
                 }
-                replication::log::feed_beside(self, bytes);
+                replication::feed::append(self, bytes);
             }
-            Effect::AwaitDurable(client) => recording::await_durable(self, Waiter::Client(client.id)),
-            Effect::DiskFault(fault) => recording::add_fault(self, fault),
+            Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
+            Effect::DiskFault(fault) => writer::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::process::allocator::purge(),
             Effect::Follow(order) => replication::primary::follow(self, order),
             Effect::Cluster(actions) => bus::act(self, actions),
@@ -117,7 +117,7 @@ impl CoreServer {
             Effect::Broadcast { channel, message, is_sharded } => {
                 self.mesh.send(CoreId::FIRST, Message::Broadcast { channel, message, is_sharded });
             }
-            Effect::Publish(publication) => self.publish(vec![publication], None),
+            Effect::Publish(update) => self.publish(vec![update], None),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::execute::{Call, Share};
 use crate::engine::{blocking, flush};
 use crate::persistence::snapshots::cut::Cut;
@@ -49,7 +49,7 @@ impl Cores for CoreServer {
         self.take_messages();
     }
 
-    fn publish(&mut self, updates: Vec<Publication>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
         match reply {
             Some((to, reply)) => self.publish_and_answer(updates, to, reply),
             None => CoreServer::publish(self, updates, None),

@@ -14,7 +14,7 @@ use crate::engine::spec::{Group, Run};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
-use crate::runtime::features::aof::recording::{self, Unreleased};
+use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{loading, relocation, replication};
 use crate::runtime::process::allocator;
@@ -73,8 +73,8 @@ impl CoreServer {
         match call.command.spec().run {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
                 prepare(&mut self.core, &call.args);
-                let publications = self.take_publications();
-                self.publish(publications, None);
+                let updates = self.take_state_updates();
+                self.publish(updates, None);
                 let own = self.run_share(call);
                 return self.ask_for_shares(call, target, own, scope);
             }
@@ -105,7 +105,7 @@ impl CoreServer {
                 tick::report(client, self.connections.at(index as u32));
             }
         }
-        recording::begin_share(self);
+        writer::begin_share(self);
         let (mut share, grown_bytes) = allocator::measure(|| execute::run_part(&mut self.core, call));
         // Other commands also allocate and free what stays on this core.
         if !spec.may_write() && !matches!(spec.group, Group::PubSub | Group::Scripting) {
@@ -113,15 +113,15 @@ impl CoreServer {
         }
         // The files and the replicas must learn of a flush before anything else is recorded.
         if self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed)).next().is_some() {
-            replication::log::core_flushed(self);
+            replication::feed::core_flushed(self);
         }
         share
     }
 
     /// Releases this core's share: at once, or when the append-only file has what it has changed.
     pub(super) fn finish_share(&mut self, scope: ReplyScope, to: CoreId, gather: u32, share: Share) {
-        match recording::end_share(self, scope) {
-            Some(position) => recording::hold(self, position, Unreleased::Share { to, gather, share }),
+        match writer::end_share(self, scope) {
+            Some(position) => writer::hold(self, position, Unreleased::Share { to, gather, share }),
             None => self.send_share(to, gather, share),
         }
     }

@@ -89,8 +89,8 @@ impl CoreServer {
                 bus::broadcast(self, channel.to_vec().into(), message.to_vec().into(), is_sharded);
                 self.mesh.drop_from(from, (channel, message));
             }
-            Message::Publish { ticket, publication, .. } => {
-                self.take_published(publication);
+            Message::Publish { ticket, update, .. } => {
+                self.apply_state_update(update);
                 self.mesh.send(from, Message::Published { ticket });
             }
             Message::Published { ticket } => self.published(ticket),
@@ -119,7 +119,7 @@ impl CoreServer {
                 self.core.prefetch_keys(call.caller.db as usize, keys);
             }
             // The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.
-            let needs_second_check = batch.decree() != self.mesh.decree()
+            let needs_second_check = batch.state_version() != self.mesh.state_version()
                 || late::has_own_objections(&self.core)
                 || awaits_keys(&self.core, &call)
                 || self.waits.has_foreign(call.caller.client.id);

@@ -6,7 +6,7 @@ use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
-use crate::engine::core::Publication;
+use crate::engine::core::StateUpdate;
 use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
@@ -56,7 +56,7 @@ pub enum Message {
     /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
     Publish {
         ticket: u32,
-        publication: Publication,
+        update: StateUpdate,
         /// Its memory.
         counted_bytes: i64,
     },

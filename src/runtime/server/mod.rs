@@ -7,19 +7,18 @@
 //! - `input`: parsing
 //! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
-//! - `gather`, `decrees`, `exec`, `at_barrier`: requests that concern several cores
+//! - `gather`, `state_updates`, `exec`, `at_barrier`: requests that concern several cores
 //! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`: what handlers leave to the runtime
 //! - `replies`, `output`: what clients are sent, and how much may wait for them
 //!
-//! `limits`, `debts` and `tick` work beside the requests. The drivers of features see the server in `feature_host`.
+//! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
+//! `feature_host`.
 
 pub mod at_barrier;
 mod busy_script;
 mod clients;
 mod connections;
-mod debts;
-mod decrees;
 mod dispatch;
 mod effects;
 mod exec;
@@ -29,10 +28,12 @@ pub mod host;
 mod input;
 mod limits;
 mod mail;
+mod maintenance;
 pub mod message;
 mod output;
 mod pushes;
 mod replies;
+mod state_updates;
 mod tick;
 mod upkeep;
 mod waiting;
@@ -47,11 +48,11 @@ use slab::Slab;
 use at_barrier::AtBarrier;
 use busy_script::BusyScript;
 use connections::Connections;
-use debts::Debts;
-use decrees::Publishing;
 use gather::Gather;
 use limits::Limits;
+use maintenance::Maintenance;
 use message::Message;
+use state_updates::Publishing;
 use waits::Waits;
 
 use super::cores::census::Census;
@@ -86,7 +87,7 @@ pub struct CoreServer {
     /// By core: the pushes for its clients since the queue to it has been full.
     tallies: Vec<Tally>,
     limits: Limits,
-    debts: Debts,
+    maintenance: Maintenance,
     /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
     ticked_ms: u64,
     /// Set when the core must stop. Core 0 has the options of the shutdown here.
@@ -113,7 +114,7 @@ impl CoreServer {
             at_barrier: AtBarrier::default(),
             busy_script: BusyScript::default(),
             limits: Limits::default(),
-            debts: Debts::default(),
+            maintenance: Maintenance::default(),
             ticked_ms: 0,
             stopped: None,
             begun_requests: None,
@@ -131,7 +132,7 @@ impl CoreServer {
     /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
     /// invalidations that are collected for a turn.
     pub fn settle(&mut self) {
-        features::settle(self);
+        features::after_poll(self);
         self.resume_clients();
         if self.core.tracking.has_news() {
             tracking::broadcast(&mut self.core);
@@ -161,7 +162,7 @@ impl CoreServer {
             || self.waits.has_over()
             || self.has_pause_changed
             || self.limits.is_evicting
-            || self.has_debts()
+            || self.needs_maintenance()
             || features::has_work(self)
             || self.is_barrier_due()
     }

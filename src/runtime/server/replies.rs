@@ -12,17 +12,17 @@ use crate::engine::spec::{Flags, Keys, Run};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::aof::recording::{self, Unreleased};
+use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::shutdown;
 
 impl CoreServer {
     /// Releases the reply to a request that has run: at once, or when the append-only file has what it tells about.
     pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        match recording::end_request(self, scope) {
+        match writer::end_request(self, scope) {
             Some(position) => {
                 self.report(target, Progress::HasRun);
-                recording::hold(self, position, Unreleased::Reply { target, reply });
+                writer::hold(self, position, Unreleased::Reply { target, reply });
             }
             None => self.answer(target, reply),
         }
@@ -31,15 +31,15 @@ impl CoreServer {
     /// Like [`CoreServer::finish`], for a request that may have changed the node. Its reply first waits for the snapshot
     /// or shutdown that it has asked for, or until every core has the new state.
     pub(super) fn finish_for_node(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
-        let publications = self.take_publications();
+        let updates = self.take_state_updates();
         let Some((target, reply)) = shutdown::hold_reply(self, target, reply) else {
             self.report(target, Progress::Delayed);
-            return self.publish(publications, None);
+            return self.publish(updates, None);
         };
-        if !publications.is_empty() && self.core.facts.cores_count > 1 {
-            return self.publish(publications, Some((scope, target, reply)));
+        if !updates.is_empty() && self.core.facts.cores_count > 1 {
+            return self.publish(updates, Some((scope, target, reply)));
         }
-        publications.into_iter().for_each(|publication| self.take_published(publication));
+        updates.into_iter().for_each(|update| self.apply_state_update(update));
         self.finish(scope, target, reply);
     }
 
@@ -71,13 +71,12 @@ impl CoreServer {
 #[inline]
 pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
     let spec = call.command.spec();
-    let awaits_disk = recording::holds_replies(server) && may_await_disk(server, call);
+    let awaits_disk = writer::holds_replies(server) && may_await_disk(server, call);
     !(awaits_disk || spec.run.is_for_first_core() || spec.runs_script())
 }
 
 fn may_await_disk(server: &CoreServer, call: &Call<'_>) -> bool {
-    acts_as_write(call)
-        || recording::holds_reads(server) && recording::awaited_position(server, keys_of(call)).is_some()
+    acts_as_write(call) || writer::holds_reads(server) && writer::awaited_position(server, keys_of(call)).is_some()
 }
 
 /// The scope of the reply to a call that is about to run.

@@ -1,22 +1,22 @@
 //! How much time a core gives to what it owes: memory that waits to be freed, keys whose time has come.
 //!
-//! Requests make such debts, and have taken time to do so: work that takes as long again pays them, however they come. Less will
-//! do as a rule, and each moment of it is one that requests wait. So the share of the time follows from whether the debt grows.
+//! Expiry and lazy free keep up if they get as much CPU time as requests do. They delay requests, so they start with a
+//! quarter of that. The budget doubles while the pending work grows.
 //!
 //! Pure: [`requests`](super) does the work between turns, in slices, and tells how it went.
 
 /// How long a slice is while nobody has asked for anything: what comes meanwhile waits so long at most. Half of what a
 /// request takes through a network within a building, so that no client notices.
 pub const SLICE_NS: u64 = 50_000;
-/// How long requests wait at most while debts do not grow. Clients time out after some hundred milliseconds; their percentiles are
-/// full of milliseconds that other requests take.
+/// How long requests wait at most while pending work does not grow. Clients time out after some hundred milliseconds;
+/// their percentiles are full of milliseconds that other requests take.
 pub const DELAY_NS: u64 = 1_000_000;
-/// Of the time that requests take, one part in so many, while debts do not grow.
+/// Of the time that requests take, one part in so many, while pending work does not grow.
 const SHARE: u64 = 4;
 /// Doublings of both at most. The share ends at as much time as requests take, the delay with it.
 const STEPS_MAX: u32 = 10;
 
-/// The account of one kind of debt.
+/// The account of one kind of maintenance.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Upkeep {
     /// Earned and not spent.

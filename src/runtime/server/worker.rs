@@ -157,7 +157,7 @@ impl<B: Backend> Worker<B> {
     /// Does a slice of background work. The replies of the last turn have been submitted, so it does not delay them.
     fn work_between_turns(&mut self) {
         let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
-        self.server.pay_debts(has_events);
+        self.server.run_maintenance(has_events);
         features::work_between_turns(&mut self.server, has_events);
     }
 

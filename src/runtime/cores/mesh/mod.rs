@@ -8,9 +8,9 @@
 //! clients have sent meanwhile. And a core sends its envelopes before its replies. So if a client has seen a reply, every
 //! core has heard of that request before it hears of a later one. This keeps the messages of Pub/Sub in order.
 //!
-//! What core 0 publishes to all cores is a *decree*: settings, the role, the view of the cluster. All cores apply the
-//! same decrees in the same order. An envelope says how many its sender had applied, and stays closed until the
-//! receiver has applied as many. So no core acts by an older state than the core that has asked it to.
+//! What core 0 publishes to all cores is a *state update*: settings, the role, the view of the cluster. All cores apply
+//! the same state updates in the same order. An envelope says how many its sender had applied, and stays closed until
+//! the receiver has applied as many. So no core acts by an older state than the core that has asked it to.
 //!
 //! Each queue has a limit in bytes. Sending never fails or waits, because that would break the order. Instead the mesh
 //! says when a queue is full, and the server lets the client wait that has filled it.
@@ -63,8 +63,8 @@ pub trait Mail {
 pub struct Envelope<M> {
     /// The last cut that the sender had begun when it sent the envelope.
     pub cut: Cut,
-    /// The last decree that the sender had applied by then.
-    decree: u64,
+    /// The last state update that the sender had applied by then.
+    state_version: u64,
     /// When it was sent (see `Mesh::now`).
     sent: Option<u64>,
     /// What the envelope counts against the limit of its queue.
@@ -82,7 +82,7 @@ impl<M> Default for Envelope<M> {
         let (cut, replies) = Default::default();
         Envelope {
             cut,
-            decree: 0,
+            state_version: 0,
             sent: None,
             queued_bytes: 0,
             confirmed_bytes: 0,
@@ -113,8 +113,8 @@ pub struct Mesh<M> {
     me: CoreId,
     /// The last cut that this core has begun.
     cut: Cut,
-    /// The number of the last decree that this core has applied. The first one has 1.
-    decree: u64,
+    /// The number of the last state update that this core has applied. The first one has 1.
+    state_version: u64,
     to: Vec<Option<Sender<Envelope<M>>>>,
     from: Vec<Option<Receiver<Envelope<M>>>>,
     /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
@@ -156,7 +156,7 @@ impl<M: Mail> Mesh<M> {
                 inbox: VecDeque::new(),
                 me: CoreId::new(index),
                 cut: Cut::default(),
-                decree: 0,
+                state_version: 0,
                 to: (0..count).map(|_| None).collect(),
                 from: (0..count).map(|_| None).collect(),
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
@@ -196,15 +196,15 @@ impl<M: Mail> Mesh<M> {
         self.cut = cut;
     }
 
-    /// The number of the last decree that this core has applied.
+    /// The number of the last state update that this core has applied.
     #[inline]
-    pub fn decree(&self) -> u64 {
-        self.decree
+    pub fn state_version(&self) -> u64 {
+        self.state_version
     }
 
-    /// Notes that this core has applied the next decree.
-    pub fn count_decree(&mut self) {
-        self.decree += 1;
+    /// Notes that this core has applied the next state update.
+    pub fn advance_state_version(&mut self) {
+        self.state_version += 1;
     }
 
     /// The memory that has come with envelopes, minus the memory that has left with them. The allocator does not see it move.
@@ -255,7 +255,7 @@ impl<M: Mail> Mesh<M> {
     pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) -> bool {
         let messages = &mut self.outgoing[core.index()].messages;
         if !messages.last_mut().and_then(M::as_requests).is_some_and(|batch| batch.has_room()) {
-            messages.push(M::of_requests(Box::new(RequestBatch::after_decree(self.decree))));
+            messages.push(M::of_requests(Box::new(RequestBatch::at_state_version(self.state_version))));
         }
         let batch = messages.last_mut().and_then(M::as_requests).expect("the last message is a batch");
         let bytes = batch.push(call, sequence);
@@ -331,7 +331,7 @@ impl<M: Mail> Mesh<M> {
                 envelope.queued_bytes += ENVELOPE_BYTES;
                 self.flows[index].sent_bytes += envelope.queued_bytes;
             }
-            (envelope.cut, envelope.decree, envelope.sent) = (self.cut, self.decree, now);
+            (envelope.cut, envelope.state_version, envelope.sent) = (self.cut, self.state_version, now);
             let messages_bytes: i64 = envelope.messages.iter().map(M::counted_bytes).sum();
             envelope.counted_bytes =
                 messages_bytes + counted_list(&envelope.messages) + envelope.replies.counted_bytes();
@@ -399,10 +399,12 @@ impl<M: Mail> Mesh<M> {
         self.from.iter().flatten().any(|queue| !queue.is_empty())
     }
 
-    /// The envelopes of core 0 may always be opened, because they bring the decrees.
+    /// The envelopes of core 0 may always be opened, because they bring the state updates.
     #[inline]
     fn next_to_open(&self) -> Option<usize> {
-        self.inbox.iter().position(|(from, envelope)| *from == CoreId::FIRST || envelope.decree <= self.decree)
+        self.inbox
+            .iter()
+            .position(|(from, envelope)| *from == CoreId::FIRST || envelope.state_version <= self.state_version)
     }
 
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
@@ -482,9 +484,9 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_waits_for_the_decrees_that_its_sender_has_applied() {
+    fn an_envelope_waits_for_the_state_updates_that_its_sender_has_applied() {
         let Ok([mut first, mut second, mut third]) = <[Mesh; 3]>::try_from(Mesh::build(3).unwrap()) else { panic!() };
-        [&mut first, &mut second].into_iter().for_each(Mesh::count_decree);
+        [&mut first, &mut second].into_iter().for_each(Mesh::advance_state_version);
         second.send(third.me, Message::FreeMemory);
         second.flush();
         assert!(third.take().is_none());
@@ -494,7 +496,7 @@ mod tests {
         assert_eq!(third.bells.take_rings(third.me), 1);
         assert_eq!(third.take().map(|(from, _)| from), Some(first.me));
         assert!(third.take().is_none());
-        third.count_decree();
+        third.advance_state_version();
         assert_eq!(third.take().map(|(from, _)| from), Some(second.me));
     }
 

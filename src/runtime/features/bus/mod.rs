@@ -33,7 +33,7 @@ use crate::cluster::message::{Damage, Message};
 use crate::cluster::node::NodeIndex;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::SlotOrder;
-use crate::engine::core::Publication;
+use crate::engine::core::StateUpdate;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
@@ -212,7 +212,7 @@ pub fn apply_slot_changes(host: &mut impl Host, changes: &SlotChanges) {
 /// Carries out what the cluster's state machine has decided outside of a request.
 fn take_step(host: &mut impl Host, step: Step) {
     if let Some(view) = step.view {
-        host.publish(vec![Publication::Cluster(Box::new(view))], None);
+        host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
     }
     act(host, step.actions);
     // The new view may have ended the wait of blocked clients. This sends their replies.
@@ -222,7 +222,7 @@ fn take_step(host: &mut impl Host, step: Step) {
 /// The beginning of a turn: a core that stood still (SIGSTOP, a machine without CPUs for it) for longer than the node timeout has
 /// requests before it that were sent in the meantime, for slots that may be another node's by now.
 #[inline]
-pub fn look_for_standstill(host: &mut impl Host) {
+fn look_for_standstill(host: &mut impl Host) {
     let core = host.core();
     if !core.cluster.enabled || state(host).ticked_ms == 0 {
         return;
@@ -270,7 +270,7 @@ fn stood_still(host: &mut impl Host) {
 fn publish_view(host: &mut impl Host) {
     let Some(cluster) = host.core_mut().node.as_mut().and_then(|node| node.cluster.as_deref_mut()) else { return };
     let view = cluster.publish();
-    host.publish(vec![Publication::Cluster(Box::new(view))], None);
+    host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
 }
 
 /// The end of a turn: what has gathered becomes a step. True when there was anything.
@@ -534,7 +534,7 @@ pub fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
 /// Handles loaded keys of slots that this primary does not serve, as Redis does: it takes slots without an owner, and
 /// marks the others as IMPORTING. No key is deleted, because only the owner could tell whether it is an old copy or
 /// the only one. `slotcore cluster check` reports such slots, and `fix` compares the keys with the owner's.
-pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<Publication> {
+pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<StateUpdate> {
     let clock = host.core().clock;
     // Those that were on their way as a whole go.
     let coming = host.core_mut().node().migrations.hidden_slots();
@@ -572,7 +572,7 @@ pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<Publicat
     };
     match cluster.order(&clock, order) {
         // Nobody is told yet: the bus is not open before the data are loaded.
-        Ok(((), step)) => step.view.map(|view| Publication::Cluster(Box::new(view))),
+        Ok(((), step)) => step.view.map(|view| StateUpdate::Cluster(Box::new(view))),
         Err(error) => {
             let line = format!("Fatal: can't update cluster config file: {error}");
             tracing::error!("{line}");

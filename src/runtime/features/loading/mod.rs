@@ -16,7 +16,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use super::aof::Folder;
-use super::aof::files;
+use super::aof::manager;
 use super::events::{Condition, Event, emit};
 use super::host::Pending;
 use super::replies::{error_reply, ok_reply};
@@ -24,7 +24,7 @@ use super::{Driver, Feature, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::cluster::slot_changes::SlotChanges;
-use crate::engine::core::{Core, Publication};
+use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
 use crate::engine::tracking;
@@ -274,8 +274,8 @@ pub fn empty_all(host: &mut impl Host) {
 #[inline]
 fn is_reload_due(host: &impl Host) -> bool {
     state(host).loader.is_asked()
-        && !files::are_pending(host)
-        && files::rewrite(host).is_none()
+        && !manager::are_pending(host)
+        && manager::rewrite(host).is_none()
         && !Condition::ShutdownRequested.holds(host)
 }
 
@@ -326,7 +326,7 @@ fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
 
 fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
     let config = &host.core().config;
-    let plan = match (order.append_only, files::open_folder(host)) {
+    let plan = match (order.append_only, manager::open_folder(host)) {
         (false, _) => Plan::snapshot(config)?,
         (true, Some(folder)) => Plan::append_only(folder)?,
         (true, None) if !Path::new(&config.appenddirname).is_dir() => None,
@@ -395,7 +395,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
         LoadFor::Start => finish_start(host, &reading, slots, view),
         LoadFor::Primary => {
             if let Some((folder, files)) = shared.take_folder() {
-                files::start(host, folder, files);
+                manager::start(host, folder, files);
                 // The base is in the primary's format, and may be the same file as `dbfilename`.
                 host.core_mut().node().persistence.append_only.schedule();
             }
@@ -408,7 +408,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
         }
         LoadFor::Command(client) => {
             let reply = reload_reply(host.core_mut(), reading.source, failure);
-            host.publish(vec![Publication::Disk(view)], Some((client, reply)));
+            host.publish(vec![StateUpdate::Disk(view)], Some((client, reply)));
         }
     }
 }
@@ -417,10 +417,10 @@ fn finish_start(host: &mut impl Host, reading: &Reading, slots: &SlotSet, view: 
     let is_base = reading.source == Source::AppendOnly;
     emit(host, Event::HistoryLoaded(HistoryFacts { is_base, ..reading.shared.history() }));
     if let Some((folder, files)) = reading.shared.take_folder() {
-        files::start(host, folder, files);
+        manager::start(host, folder, files);
     }
-    let publications = [Publication::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
-    host.publish(publications.collect(), None);
+    let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
+    host.publish(updates.collect(), None);
     bus::step(host, |machine, _| machine.note_start(slots));
     emit(host, Event::Started);
     process::log_readiness(&host.core().config);

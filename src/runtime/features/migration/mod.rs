@@ -16,7 +16,7 @@ mod link;
 
 use bytes::Bytes;
 
-use super::aof::recording;
+use super::aof::writer;
 use super::{Driver, Feature, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -26,7 +26,7 @@ use crate::cluster::migration::traffic::Traffic;
 use crate::cluster::migration::{Act, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Effect, Publication};
+use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::Verdict;
 use crate::engine::migration::{MigrationMessage, MigrationView, Order};
@@ -209,7 +209,7 @@ fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
     let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
         // The source is about to delete the keys, so they must be as safe here as an acknowledged write.
         (Some(job), Some(Word::Paused)) if host.core().records_in_files() => {
-            return recording::await_written(host, Waiter::Import(job));
+            return writer::await_written(host, Waiter::Import(job));
         }
         (Some(job), Some(Word::RequestFailover)) => return export::target_asks(host, job),
         (Some(job), Some(word)) => return step(host, job, Event::Heard(word)),
@@ -305,7 +305,7 @@ fn publish(host: &mut impl Host) {
     let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
     let view = MigrationView { held: some(jobs.held_slots()), hidden: some(jobs.hidden_slots()) };
     if view != host.core().migration {
-        host.publish(vec![Publication::Migration(view)], None);
+        host.publish(vec![StateUpdate::Migration(view)], None);
     }
 }
 

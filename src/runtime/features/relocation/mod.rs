@@ -1,6 +1,6 @@
 //! The driver of relocations (`engine::relocation`): slots that move to another core.
 
-use super::aof::{files, recording};
+use super::aof::{manager, writer};
 use super::host::Pending;
 use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, bus, loading, migration, replication, shutdown, snapshots};
@@ -48,7 +48,7 @@ impl Feature for RelocationDriver {
             Said::Tables { number, moved } => step(host, |orders, cx| orders.tables_came(cx, number, moved)),
             Said::Installed(number) => step(host, |orders, cx| orders.installed(cx, number)),
             Said::Passed(number) => step(host, |orders, cx| orders.passed(cx, number)),
-            Said::Safe(number) => files::giver_is_safe(host, number),
+            Said::Safe(number) => manager::giver_is_safe(host, number),
             Said::Load(load) => load_came(host, load),
             Said::AskLoad => {
                 let load = CoreLoad::of(host.core(), host.core().nanos.now_ns(), thread_cpu_ns());
@@ -205,7 +205,7 @@ fn give(host: &mut impl Host, relocation: &Relocation) {
         tracking::broadcast(host.core_mut());
     }
     host.carry_out_effects();
-    replication::log::feed(host);
+    replication::feed::flush_journal(host);
     let moved = Box::new(relocation::take(host.core_mut(), &relocation.slots, relocation.to));
     RelocationDriver::send_to_others(host, || Said::Behind(number));
     tell_first(host, Said::Tables { number, moved });
@@ -214,7 +214,7 @@ fn give(host: &mut impl Host, relocation: &Relocation) {
     }
     let position = host.core().journal.position();
     state_mut(host).part.await_safety(position, number);
-    recording::recorder(host).sync_until(position);
+    writer::recorder(host).sync_until(position);
 }
 
 fn obstacle_of_giver(host: &impl Host, slots: &SlotSet) -> Option<&'static str> {
@@ -231,7 +231,7 @@ fn obstacle_of_giver(host: &impl Host, slots: &SlotSet) -> Option<&'static str> 
 
 fn take(host: &mut impl Host, relocation: &Relocation, moved: Moved, lost: &SlotSet) {
     if host.core().journal.is_for(JournalReader::File) {
-        recording::switch_file(host, SwitchKind::HandOver(relocation.number));
+        writer::switch_file(host, SwitchKind::HandOver(relocation.number));
     }
     relocation::put(host.core_mut(), &relocation.slots, moved);
     if !lost.is_empty() {
@@ -320,7 +320,7 @@ fn obstacle_of_node(host: &impl Host) -> Option<&'static str> {
         () if snapshots::has_next(host) || snapshots::is_cut_beginning(host) => Some("a snapshot begins"),
         () if rewrites => Some("a rewrite of the append-only files begins"),
         // The records of that taker wait in its memory meanwhile.
-        () if files::does_taker_wait(host) => Some("the file of the last one is made"),
+        () if manager::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,
     }
 }

@@ -15,7 +15,7 @@ use crate::persistence::aof::recorder::KeyScope;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::RequestBatch;
-use crate::runtime::features::aof::recording;
+use crate::runtime::features::aof::writer;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, Host};
 use crate::runtime::process;
@@ -104,7 +104,7 @@ pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
 }
 
 /// Applies the batches that have waited for a script, whether it has ended or not.
-pub fn do_put_off(host: &mut impl Host) {
+pub fn run_deferred(host: &mut impl Host) {
     for batch in std::mem::take(&mut state_mut(host).applier.put_off) {
         apply_batch(host, &batch);
     }
@@ -164,7 +164,7 @@ pub(super) fn call(host: &mut impl Host, call: &Call<'_>, scratch: &mut ReplyBuf
     };
     host.core_mut().keyspace.expires_nothing = host.core().disk.loading;
     if let Some(scope) = scope {
-        recording::end_request(host, scope);
+        writer::end_request(host, scope);
     }
     if !host.core().monitors.is_empty() && host.core().id == CoreId::FIRST {
         monitor::feed(host.core_mut(), call, None);
@@ -177,7 +177,7 @@ pub(super) fn end_transaction(host: &mut impl Host) {
     let scope = holds_reads_for_disk(host).then(|| ReplyScope::new(host.core(), KeyScope::Write(None)));
     host.core_mut().journal.end_transaction();
     if let Some(scope) = scope {
-        recording::end_request(host, scope);
+        writer::end_request(host, scope);
     }
 }
 

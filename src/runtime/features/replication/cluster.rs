@@ -1,6 +1,6 @@
 //! What the cluster decides about this node's role, and the open slots in the replication stream (core 0).
 
-use super::log;
+use super::feed;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::commands::cluster::{set_slot_of, set_slot_words};
 use crate::commands::replication::upstream;
@@ -45,7 +45,7 @@ pub fn report_slots(host: &mut impl Host, changes: &SlotChanges) {
     if uses_set_slot {
         changes.slots.iter().for_each(|(slot, form)| set_slot_words(*slot, *form, &mut bytes));
     }
-    log::feed_beside(host, bytes);
+    feed::append(host, bytes);
 }
 
 /// Makes this node a replica of the node at that address. With `is_heir`, that node has taken over from this one, with

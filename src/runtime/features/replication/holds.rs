@@ -1,6 +1,6 @@
 //! Writes that stop on all cores (`replication::machine::holds`), and what follows when they have.
 
-use super::{ReplicationDriver, ReplicationMessage, log, state, state_mut, step};
+use super::{ReplicationDriver, ReplicationMessage, feed, state, state_mut, step};
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::Machine;
 use crate::replication::machine::{HoldMessage, hand_over};
@@ -23,7 +23,7 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
         }
         HoldMessage::WritesStopped(number) => {
             if state_mut(host).core_holds.writes_stopped(number, cores_count) {
-                log::feed(host);
+                feed::flush_journal(host);
                 tell_first(host, HoldMessage::StandsStill(number));
             }
         }
@@ -87,7 +87,7 @@ pub fn release_if_late(host: &mut impl Host) {
 }
 
 /// FAILOVER ABORT.
-pub fn call_failover_off(host: &mut impl Host) {
+pub fn cancel_failover(host: &mut impl Host) {
     step(host, |_, cx| hand_over::call_off(cx, "Failover manually aborted"));
 }
 

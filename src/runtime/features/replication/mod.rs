@@ -1,6 +1,6 @@
 //! The driver of replication (`replication::machine`).
 //!
-//! - `log`: from the journals of the cores to the log, and from the log to the connections of replicas
+//! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
 //! - `replicas`: PSYNC, the snapshots for replicas, and WAIT. `arrivals`: a replica's connection moves to core 0
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `holds`: writes that stop for a failover or the end of the node
@@ -9,21 +9,21 @@
 pub mod apply;
 pub mod arrivals;
 pub mod cluster;
+pub mod feed;
 pub mod holds;
 mod link;
-pub mod log;
 pub mod primary;
 pub mod replicas;
 pub mod stream;
 
 use bytes::Bytes;
 
-use super::aof::recording;
+use super::aof::writer;
 use super::{Driver, Feature, Host, bus};
 use crate::base::core_id::CoreId;
 use crate::commands::replication::upstream;
 use crate::engine::client::{Client, CloseReason};
-use crate::engine::core::{Core, Publication};
+use crate::engine::core::{Core, StateUpdate};
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
@@ -95,10 +95,10 @@ impl Feature for ReplicationDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::Feed(bytes) => log::fed(host, from, &bytes),
-            ReplicationMessage::FlushPassed { term } => log::flush_passed(host, from, term),
+            ReplicationMessage::Feed(bytes) => feed::fed(host, from, &bytes),
+            ReplicationMessage::FlushPassed { term } => feed::flush_passed(host, from, term),
             ReplicationMessage::MarkLog(mark) => {
-                log::feed(host);
+                feed::flush_journal(host);
                 Self::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark));
             }
             ReplicationMessage::LogMarked(mark) => step(host, |machines, cx| machines.waits.marked(cx, mark)),
@@ -133,8 +133,8 @@ impl Feature for ReplicationDriver {
 
     #[inline]
     fn end_turn(host: &mut impl Host) {
-        log::feed(host);
-        log::feed_replicas(host);
+        feed::flush_journal(host);
+        feed::send_to_replicas(host);
     }
 
     fn client_left(host: &mut impl Host, client: &Client) {
@@ -212,7 +212,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
         Action::CancelAttempt => primary::cancel_attempt(host),
         Action::DiscardData => primary::discard_data(host),
         Action::CutStreamOff => state_mut(host).dealer.cut_off(),
-        Action::AwaitDurable => recording::await_durable(host, Waiter::Primary),
+        Action::AwaitDurable => writer::await_durable(host, Waiter::Primary),
         Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
         Action::MovesEnded(hold) => holds::stop_writes(host, hold),
         Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),
@@ -238,6 +238,6 @@ fn publish_role(host: &mut impl Host) {
     let now = host.core().clock.unix();
     let view = host.core_mut().node().replication_view(now);
     if view != host.core().replication {
-        host.publish(vec![Publication::Replication(view)], None);
+        host.publish(vec![StateUpdate::Replication(view)], None);
     }
 }

@@ -18,7 +18,7 @@ use crate::replication::handshake::Introduction;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{Following, FullSync};
 use crate::replication::upstream::{FollowOrder, Transfer};
-use crate::runtime::features::aof::files;
+use crate::runtime::features::aof::manager;
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::loading::Plan;
 use crate::runtime::features::{Host, loading, retired, snapshots};
@@ -242,8 +242,8 @@ fn load_received(host: &mut impl Host) {
     if let Err(line) = check_libraries(host) {
         return step(host, |machines, cx| machines.following.refuse_data(cx, &line));
     }
-    files::give_up_rewrite(host);
-    snapshots::give_up(host, Outcome::GivenUp);
+    manager::cancel_rewrite(host);
+    snapshots::cancel(host, Outcome::GivenUp);
     snapshots::take_back(host, |purpose| matches!(purpose, SaveFor::Background | SaveFor::Foreground));
     if !snapshots::is_idle(host) {
         return;
@@ -257,7 +257,7 @@ fn load_received(host: &mut impl Host) {
         let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..host.core().disk.clone() };
         return host.publish_disk(view);
     }
-    let is_ready = !host.is_publishing() && files::are_closed(host);
+    let is_ready = !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.path.clone(), received.bytes, received.memory.is_none(), &host.core().config);
     step(host, |machines, cx| machines.following.begin_loading(cx));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{ReplicationDriver, ReplicationMessage, lead, log, state_mut, step};
+use super::{ReplicationDriver, ReplicationMessage, feed, lead, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
@@ -109,7 +109,7 @@ pub(super) fn tick(host: &mut impl Host) {
     if host.core().disk.loading {
         return;
     }
-    log::feed(host);
+    feed::flush_journal(host);
     step(host, |_, cx| hand_over::go_on(cx));
     begin_snapshot_if_due(host);
     let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };

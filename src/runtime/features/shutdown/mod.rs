@@ -13,7 +13,7 @@
 
 use std::convert::Infallible;
 
-use super::aof::files;
+use super::aof::manager;
 use super::replies::error_reply;
 use super::snapshots::Waiting;
 use super::{Feature, Host, loading, replication, snapshots};
@@ -133,7 +133,7 @@ pub fn on_folder_job_ended(host: &mut impl Host) {
 /// The node does not end before it has its first append-only files. A signal that comes while their base is being named
 /// waits for that, because the operator may have seen the manifest already.
 fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOptions) {
-    if files::is_naming_base(host) && !options.force && host.core().awaits_base() {
+    if manager::is_naming_base(host) && !options.force && host.core().awaits_base() {
         state_mut(host).signalled = Some((name, options));
     } else if shutdown::may_end(host.core_mut(), options) {
         begin(host, options, None);
@@ -146,7 +146,7 @@ fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOpti
     }
 }
 
-// ---- beginning and calling off ---------------------------------------------------------------------------------------
+// ---- beginning and cancelling ----------------------------------------------------------------------------------------
 
 /// Keeps the reply to a command that has asked for a snapshot or for the end of the node. Returns it if it need not wait.
 pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
@@ -189,8 +189,8 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
     }
 }
 
-/// SHUTDOWN ABORT, or the data could not be saved: the node goes on.
-pub fn call_off(host: &mut impl Host) {
+/// Cancels the shutdown, for SHUTDOWN ABORT or because the data could not be saved. Clients that wait get an error.
+pub fn cancel(host: &mut impl Host) {
     if let Some(leaving) = state_mut(host).leaving.take() {
         let node = host.core_mut().node();
         node.persistence.saving.set_shutting_down(false);
@@ -200,10 +200,10 @@ pub fn call_off(host: &mut impl Host) {
     }
     let Some(ending) = state_mut(host).ending.take() else { return };
     host.core_mut().node().persistence.saving.set_shutting_down(false);
-    files::release_node(host);
+    manager::release_node(host);
     let is_last = |purpose| matches!(purpose, SaveFor::Shutdown(_));
     if snapshots::current(host).is_some_and(is_last) {
-        snapshots::give_up(host, Outcome::GivenUp);
+        snapshots::cancel(host, Outcome::GivenUp);
     }
     snapshots::take_back(host, is_last);
     if ending.waiting.is_empty() {
@@ -281,7 +281,7 @@ pub fn leave_if_replicas_follow(host: &mut impl Host) {
     }
     // Append-only files may have been switched on meanwhile.
     if !shutdown::may_end(host.core_mut(), options) {
-        return call_off(host);
+        return cancel(host);
     }
     let Some(leaving) = &mut state_mut(host).leaving else { return };
     leaving.is_over = true;
@@ -293,8 +293,8 @@ pub fn leave_if_replicas_follow(host: &mut impl Host) {
 // ---- the wait for files ----------------------------------------------------------------------------------------------
 
 fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
-    if files::rewrite(host).is_some() {
-        files::give_up_rewrite(host);
+    if manager::rewrite(host).is_some() {
+        manager::cancel_rewrite(host);
         // In case the node goes on after all.
         host.core_mut().node().persistence.append_only.schedule();
     }
@@ -307,7 +307,7 @@ fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<
     state_mut(host).ending =
         Some(Ending { options, saves, waiting: waiting.into_iter().collect(), awaits_files: false });
     match saves && snapshots::current(host).is_some() {
-        true => snapshots::give_up(host, Outcome::GivenUp),
+        true => snapshots::cancel(host, Outcome::GivenUp),
         false => resume(host),
     }
 }
@@ -337,7 +337,7 @@ pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
         Outcome::Failed if !options.force => {
             shutdown::log_failure();
             supervisor::cannot_stop();
-            call_off(host);
+            cancel(host);
         }
         Outcome::Saved | Outcome::Failed => await_files(host),
     }
@@ -346,26 +346,26 @@ pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
 fn await_files(host: &mut impl Host) {
     let Some(ending) = &mut state_mut(host).ending else { return };
     ending.awaits_files = true;
-    files::end_with_node(host);
+    manager::end_with_node(host);
     stop_if_files_are_done(host);
 }
 
 /// Stops every core after its turn, if none waits for a file any more.
 fn stop_if_files_are_done(host: &mut impl Host) {
     let Some(Ending { options, awaits_files: true, .. }) = state_mut(host).ending else { return };
-    if host.is_stopping() || !files::lets_node_end(host) {
+    if host.is_stopping() || !manager::lets_node_end(host) {
         return;
     }
     // Append-only files may have been switched on meanwhile.
     if !options.force && host.core().awaits_base() && !shutdown::may_end(host.core_mut(), options) {
         supervisor::cannot_stop();
-        return call_off(host);
+        return cancel(host);
     }
     assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
     // It cannot be called off any more.
     supervisor::stopping();
     host.core_mut().node().persistence.saving.set_shutting_down(false);
-    files::release_node(host);
+    manager::release_node(host);
     snapshots::remove_unfinished_file(host);
     if let Ok(cluster) = host.core_mut().node().cluster() {
         cluster.end();

@@ -245,8 +245,8 @@ pub fn take_back(host: &mut impl Host, is_meant: impl Fn(SaveFor) -> bool) {
     step(host, |machine, cx| machine.take_back(cx, is_meant));
 }
 
-/// Gives up the snapshot under way.
-pub fn give_up(host: &mut impl Host, outcome: Outcome) {
+/// Cancels the snapshot under way.
+pub fn cancel(host: &mut impl Host, outcome: Outcome) {
     step(host, |machine, cx| machine.give_up(cx, outcome));
 }
 

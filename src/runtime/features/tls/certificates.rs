@@ -4,7 +4,7 @@
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use crate::config::Config;
-use crate::engine::core::Publication;
+use crate::engine::core::StateUpdate;
 use crate::runtime::features::retired::{self, Retired};
 use crate::runtime::features::{Feature, Host};
 use crate::runtime::process::allocator;
@@ -78,7 +78,7 @@ fn finish(host: &mut impl Host) {
         _ if reading.config != host.core().config || !reading.old.has_same_files(host.core().credentials()) => {}
         Ok(Ok(new)) if reading.old.has_same_files(&new) => {}
         Ok(Ok(new)) => {
-            host.publish(vec![Publication::Tls(new)], None);
+            host.publish(vec![StateUpdate::Tls(new)], None);
             tracing::info!("TLS certificates and keys reloaded");
         }
         Ok(Err(error)) => tracing::warn!("TLS certificates and keys not reloaded: {error}"),

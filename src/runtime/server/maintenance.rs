@@ -1,6 +1,6 @@
-//! What a core owes, worked off between turns: keys whose time has come, memory of what was removed, and compaction.
+//! Maintenance between turns: active expiry, lazy free and compaction.
 //!
-//! Called after the replies of a turn have left. How long it may take is judged by [`Upkeep`](crate::runtime::server::upkeep::Upkeep).
+//! It runs after the replies of a turn have left. [`Upkeep`] decides how long it may take.
 
 use super::CoreServer;
 use super::tick;
@@ -15,7 +15,7 @@ const TOLD_PER_LOOK: usize = 32;
 
 /// One core's state of this work.
 #[derive(Default)]
-pub struct Debts {
+pub struct Maintenance {
     /// The pass through the keys with an expiry that is under way.
     expiring: Option<ExpireRound>,
     expiry_upkeep: Upkeep,
@@ -25,8 +25,8 @@ pub struct Debts {
 impl CoreServer {
     /// Whether there is something to work off: the core does not sleep then.
     #[inline]
-    pub fn has_debts(&self) -> bool {
-        self.debts.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
+    pub fn needs_maintenance(&self) -> bool {
+        self.maintenance.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
     }
 
     /// Whether there is memory to free.
@@ -37,22 +37,22 @@ impl CoreServer {
 
     /// Works off what is due, for as long as requests may wait for it; `is_asked` when some do.
     #[inline]
-    pub fn pay_debts(&mut self, is_asked: bool) {
-        if self.has_debts() {
+    pub fn run_maintenance(&mut self, is_asked: bool) {
+        if self.needs_maintenance() {
             self.pay(is_asked);
         }
     }
 
     fn pay(&mut self, is_asked: bool) {
         let turn_ns = self.core.nanos.now_ns().saturating_sub(self.core.stats.turn_begun_ns);
-        if self.debts.expiring.is_some() {
-            let allowed_ns = self.debts.expiry_upkeep.allowance_ns(turn_ns, is_asked);
+        if self.maintenance.expiring.is_some() {
+            let allowed_ns = self.maintenance.expiry_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 {
                 self.expire_for(allowed_ns);
             }
         }
         if self.has_waste() {
-            let allowed_ns = self.debts.garbage_upkeep.allowance_ns(turn_ns, is_asked);
+            let allowed_ns = self.maintenance.garbage_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 {
                 self.free_for(allowed_ns);
             }
@@ -70,19 +70,19 @@ impl CoreServer {
 
     /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.
     pub fn begin_expiring(&mut self) {
-        if self.debts.expiring.is_some() {
+        if self.maintenance.expiring.is_some() {
             self.core.stats.expire_budget_reached += 1;
         } else {
-            self.debts.expiring = Some(self.core.keyspace.begin_expire_round());
+            self.maintenance.expiring = Some(self.core.keyspace.begin_expire_round());
         }
         self.expire_for(SLICE_NS);
     }
 
     fn expire_for(&mut self, time_ns: u64) {
-        let Some(mut round) = self.debts.expiring.take() else { return };
+        let Some(mut round) = self.maintenance.expiring.take() else { return };
         let begun_ns = self.core.nanos.now_ns();
         if tick::expire(&mut self.core, &mut round, time_ns) {
-            self.debts.expiring = Some(round);
+            self.maintenance.expiring = Some(round);
         }
         self.core.settle();
         self.carry_out_effects();
@@ -90,7 +90,7 @@ impl CoreServer {
         // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
         let keyspace = &self.core.keyspace;
         let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db)).sum();
-        self.debts.expiry_upkeep.worked(spent_ns, if self.debts.expiring.is_some() { keys } else { 0 });
+        self.maintenance.expiry_upkeep.worked(spent_ns, if self.maintenance.expiring.is_some() { keys } else { 0 });
     }
 
     fn free_for(&mut self, time_ns: u64) {
@@ -105,6 +105,6 @@ impl CoreServer {
                 break spent_ns;
             }
         };
-        self.debts.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
+        self.maintenance.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
     }
 }

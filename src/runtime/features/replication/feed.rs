@@ -16,20 +16,20 @@ use crate::engine::journal::JournalReader;
 use crate::persistence::aof::orders::SwitchKind;
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
-use crate::runtime::features::aof::recording;
+use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, Host, snapshots};
 use crate::runtime::process::allocator::Uncounted;
 
 /// Gives the log what this core has recorded since the last time.
 #[inline]
-pub fn feed(host: &mut impl Host) {
+pub fn flush_journal(host: &mut impl Host) {
     if host.core().journal.has_unfed() {
-        feed_now(host);
+        flush_journal_now(host);
     }
 }
 
-fn feed_now(host: &mut impl Host) {
+fn flush_journal_now(host: &mut impl Host) {
     let Core { journal, node, .. } = host.core_mut();
     match node {
         Some(node) => node.replication.intake.put(&mut node.replication.log, 0, journal.feed()),
@@ -41,9 +41,9 @@ fn feed_now(host: &mut impl Host) {
 }
 
 /// Gives the log bytes that are in no journal, behind what this core has changed before.
-pub fn feed_beside(host: &mut impl Host, bytes: Vec<u8>) {
+pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
-        feed(host);
+        flush_journal(host);
         ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(Uncounted::from(bytes)));
     }
 }
@@ -62,9 +62,9 @@ pub fn core_flushed(host: &mut impl Host) {
     // It may have been within a transaction of the primary.
     host.core_mut().journal.break_unit();
     if host.core().journal.is_for(JournalReader::File) {
-        recording::switch_file(host, SwitchKind::Flush);
+        writer::switch_file(host, SwitchKind::Flush);
     }
-    feed(host);
+    flush_journal(host);
     // The primary's stream has its flushes already.
     if !host.core().replication.role.is_replica() {
         let term = host.core().replication.term;
@@ -90,14 +90,14 @@ pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64) {
 
 /// Gives the replicas what is new in the log, as far as they take it.
 #[inline]
-pub(super) fn feed_replicas(host: &mut impl Host) {
+pub(super) fn send_to_replicas(host: &mut impl Host) {
     let Some(node) = &host.core().node else { return };
     if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() {
-        feed_replicas_now(host);
+        send_to_replicas_now(host);
     }
 }
 
-fn feed_replicas_now(host: &mut impl Host) {
+fn send_to_replicas_now(host: &mut impl Host) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let (core, connections) = host.outputs();
     let Core { node: Some(node), clients, config, clock, .. } = core else { return };

@@ -1,7 +1,7 @@
-//! The short way through the gate: for data commands of an ordinary client, while nothing unusual goes on in the node.
+//! The fast path through the gate: for data commands of an ordinary client, while nothing unusual goes on in the node.
 //!
-//! Most of what the gate checks concerns the client and the node, and a data command can change neither. So a [`Pass`]
-//! checks that once for a run of requests. It only accepts. A request that it is not sure about goes to
+//! Most of what the gate checks concerns the client and the node, and a data command can change neither. So a
+//! [`FastPath`] checks that once for a run of requests. It only accepts. A request that it is not sure about goes to
 //! [`check`](super::check), which has all reasons and error texts. Test builds assert that `check` agrees.
 
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::resp::Args;
 const SPECIAL: Flags = Flags::PROTECTED.and(Flags::BLOCKING).and(Flags::LATE).and(Flags::SLICED);
 
 /// Lets the data commands of one client through. It is valid until anything else runs on this core, effects included.
-pub struct Pass<'a> {
+pub struct FastPath<'a> {
     /// The last request that was accepted. The next one replaces all but its caller, which is costly to copy.
     call: Call<'a>,
     /// Commands with one of these flags are left to the gate.
@@ -32,10 +32,10 @@ pub struct Pass<'a> {
     commands: &'static CommandTable,
 }
 
-impl<'a> Pass<'a> {
-    /// A pass for the client at `index`, if it and the node are ordinary. Without `may_write`, it is for reads only.
+impl<'a> FastPath<'a> {
+    /// The fast path for the client at `index`, if it and the node are ordinary. Without `may_write`, only reads pass.
     #[inline(always)]
-    pub fn of(core: &Core, index: u32, may_write: bool) -> Option<Pass<'a>> {
+    pub fn of(core: &Core, index: u32, may_write: bool) -> Option<FastPath<'a>> {
         let client = &core.clients[index as usize];
         let is_client_ordinary = client.authenticated
             && client.transaction.is_none()
@@ -57,7 +57,7 @@ impl<'a> Pass<'a> {
         }
         let may_write = may_write && !rules::is_read_only(core) && !core.keyspace.is_in_snapshot();
         let (commands, args) = (table(), Args::from_parts(&[], &[], &[]));
-        Some(Pass {
+        Some(FastPath {
             call: Call { command: commands.rows().next()?.0, caller: client.caller(core.id), slot: None, args },
             left_out: if may_write { SPECIAL } else { SPECIAL.and(Flags::WRITE) },
             account: (!core.accounts.trusts(client.user)).then(|| core.accounts.get(client.user).clone()),

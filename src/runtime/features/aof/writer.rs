@@ -41,7 +41,7 @@ pub enum Unreleased {
 
 /// This core's part in the append-only files.
 #[derive(Default)]
-pub struct RecordingDriver {
+pub struct WriterDriver {
     recorder: Recorder<File, Unreleased>,
     disk: Disk,
     /// The core has had its last turn, and the recorder writes what is left.
@@ -59,7 +59,7 @@ pub struct RecordingDriver {
     await_base: Vec<Asker>,
 }
 
-impl Feature for RecordingDriver {
+impl Feature for WriterDriver {
     type Message = RecorderMessage;
 
     fn receive(host: &mut impl Host, from: CoreId, message: RecorderMessage) {
@@ -150,12 +150,12 @@ impl Feature for RecordingDriver {
 }
 
 #[inline]
-fn state(host: &impl Host) -> &RecordingDriver {
+fn state(host: &impl Host) -> &WriterDriver {
     host.state()
 }
 
 #[inline]
-fn state_mut(host: &mut impl Host) -> &mut RecordingDriver {
+fn state_mut(host: &mut impl Host) -> &mut WriterDriver {
     host.split().1
 }
 
@@ -220,7 +220,7 @@ pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
 
 /// Sends a message to the recorder of a core.
 pub fn tell(host: &mut impl Host, core: CoreId, message: RecorderMessage) {
-    RecordingDriver::send(host, core, message);
+    WriterDriver::send(host, core, message);
 }
 
 /// Switches to another file, or begins to record, if the cut says so.
@@ -255,9 +255,9 @@ fn record_for_file(host: &mut impl Host) -> u64 {
 /// This core goes on to another file, from where the journal is now.
 pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
     emit(host, Event::JournalBoundary);
-    let (core, recording) = host.split::<RecordingDriver>();
-    recording.recorder.switch(kind, &mut core.journal);
-    recording.has_flushed |= kind == SwitchKind::Flush;
+    let (core, own) = host.split::<WriterDriver>();
+    own.recorder.switch(kind, &mut core.journal);
+    own.has_flushed |= kind == SwitchKind::Flush;
     host.core_mut().journal.restart();
     act(host);
 }
@@ -267,11 +267,11 @@ pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
 /// Whether the recorder has anything to do.
 #[inline]
 fn is_active(host: &impl Host) -> bool {
-    let recording = state(host);
+    let own = state(host);
     host.core().journal.is_for(JournalReader::File)
         || host.core().append_figures.is_open
-        || recording.recorder.has_orders()
-        || !recording.faults.is_empty()
+        || own.recorder.has_orders()
+        || !own.faults.is_empty()
 }
 
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
@@ -285,7 +285,7 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
         host.core_mut().journal.discard();
     }
     emit(host, Event::AppendDue);
-    let RecordingDriver { faults, disk, .. } = state_mut(host);
+    let WriterDriver { faults, disk, .. } = state_mut(host);
     faults.drain(..).for_each(|fault| disk.inject(backend, fault));
     record_turn(host);
     use_disk(host, backend);
@@ -294,7 +294,7 @@ fn append(host: &mut impl Host, backend: &mut dyn Backend) {
 /// Gives the recorder what the journal has recorded in this turn.
 fn record_turn(host: &mut impl Host) {
     let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
-    let (core, RecordingDriver { recorder, .. }) = host.split();
+    let (core, WriterDriver { recorder, .. }) = host.split();
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
 }
@@ -302,7 +302,7 @@ fn record_turn(host: &mut impl Host) {
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
 fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
     loop {
-        let (core, RecordingDriver { recorder, disk, .. }) = host.split();
+        let (core, WriterDriver { recorder, disk, .. }) = host.split();
         let begun_ns = core.nanos.now_ns();
         let Some(operation) = recorder.next_operation() else { break };
         // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
@@ -318,7 +318,7 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
 
 /// Gives the recorder the result of a write or an fsync, for which the core has waited `blocked_ns`.
 fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
-    let (core, RecordingDriver { recorder, .. }) = host.split();
+    let (core, WriterDriver { recorder, .. }) = host.split();
     match ended {
         Ended::Write(result) => recorder.wrote(result, blocked_ns, &core.journal, &core.clock),
         Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
@@ -357,7 +357,7 @@ fn act(host: &mut impl Host) {
 pub fn await_durable(host: &mut impl Host, waiter: Waiter) {
     let cores_count = host.core().facts.cores_count;
     let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    RecordingDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket });
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket });
 }
 
 /// Asks all cores to answer when everything that they have recorded so far is as safe as an acknowledged write.
@@ -367,7 +367,7 @@ pub fn await_written(host: &mut impl Host, waiter: Waiter) {
     }
     let cores_count = host.core().facts.cores_count;
     let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    RecordingDriver::send_to_all(host, || RecorderMessage::AwaitWritten { ticket });
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitWritten { ticket });
 }
 
 fn tell_when_written(host: &mut impl Host, asker: Asker) {

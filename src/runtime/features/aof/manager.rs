@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::Folder;
 use super::folder::remove;
-use super::recording;
+use super::writer;
 use crate::base::core_id::CoreId;
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
@@ -24,7 +24,7 @@ type Done = (Folder, Result<Made, String>);
 
 /// Core 0's state.
 #[derive(Default)]
-pub struct FilesDriver {
+pub struct ManagerDriver {
     files: Files,
     /// `None` while it is closed, or a thread has it.
     folder: Option<Folder>,
@@ -33,7 +33,7 @@ pub struct FilesDriver {
     needless: Vec<PathBuf>,
 }
 
-impl Feature for FilesDriver {
+impl Feature for ManagerDriver {
     type Message = FileReport;
 
     fn receive(host: &mut impl Host, from: CoreId, report: FileReport) {
@@ -62,7 +62,7 @@ impl Feature for FilesDriver {
             delete_needless(state_mut(host));
         }
         if !host.core().awaits_base() {
-            recording::end_waits_for_base(host);
+            writer::end_waits_for_base(host);
         }
         advance(host);
         step(host, Files::begin_due_rewrite);
@@ -93,12 +93,12 @@ impl Feature for FilesDriver {
 }
 
 #[inline]
-fn state(host: &impl Host) -> &FilesDriver {
+fn state(host: &impl Host) -> &ManagerDriver {
     host.state()
 }
 
 #[inline]
-fn state_mut(host: &mut impl Host) -> &mut FilesDriver {
+fn state_mut(host: &mut impl Host) -> &mut ManagerDriver {
     host.split().1
 }
 
@@ -114,7 +114,7 @@ pub fn start(host: &mut impl Host, folder: Folder, files: Vec<AppendFile>) {
     state_mut(host).folder = Some(folder);
     step(host, |machine, cx| machine.start(cx, facts));
     for (index, file) in files.into_iter().enumerate() {
-        recording::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
+        writer::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
     }
 }
 
@@ -124,7 +124,7 @@ pub fn begin_at(host: &mut impl Host, cut: u64) {
 
 /// Tells core 0 about this core's file.
 pub fn report(host: &mut impl Host, report: FileReport) {
-    FilesDriver::send(host, CoreId::FIRST, report);
+    ManagerDriver::send(host, CoreId::FIRST, report);
 }
 
 /// Ends the files if changes must not be recorded any more. A turn ends, so no core has begun with what comes next.
@@ -161,7 +161,7 @@ pub fn on_base_saved(host: &mut impl Host, outcome: Option<bool>) {
     step(host, |files, cx| files.base_is_written(cx, outcome));
 }
 
-pub fn give_up_rewrite(host: &mut impl Host) {
+pub fn cancel_rewrite(host: &mut impl Host) {
     step(host, Files::give_up_rewrite);
 }
 
@@ -230,7 +230,7 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>
             && core.has_whole_data()
             && !Condition::FullSyncReceived.holds(host),
     };
-    let (core, own) = host.split::<FilesDriver>();
+    let (core, own) = host.split::<ManagerDriver>();
     let node = core.node.as_mut().expect("only core 0 has the folder");
     let (books, config) = (&mut node.persistence.append_only, &core.config);
     let mut cx = Context { books, config, facts, actions: Vec::new() };
@@ -242,7 +242,7 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>
 fn carry_out(host: &mut impl Host, action: Action) {
     match action {
         Action::Order { core, begun_at, order } => {
-            recording::tell(host, core, RecorderMessage::Order { begun_at, order });
+            writer::tell(host, core, RecorderMessage::Order { begun_at, order });
         }
         Action::OpenFolder(number) => open_for_rewrite(host, number),
         Action::Work(job) => begin_job(host, job),
@@ -252,9 +252,9 @@ fn carry_out(host: &mut impl Host, action: Action) {
             tracing::info!("Background append only file rewriting started by pid {}", host.core().facts.process_id);
             snapshots::ask(host, SaveFor::Rewrite, None);
         }
-        Action::GiveUpSnapshot => snapshots::give_up(host, Outcome::GivenUp),
+        Action::GiveUpSnapshot => snapshots::cancel(host, Outcome::GivenUp),
         Action::TakeSnapshotBack => snapshots::take_back(host, |purpose| purpose == SaveFor::Rewrite),
-        Action::BaseIsNamed => recording::end_waits_for_base(host),
+        Action::BaseIsNamed => writer::end_waits_for_base(host),
         Action::PublishRefusal => host.publish_refusal(),
     }
 }
@@ -301,7 +301,7 @@ fn end_job(host: &mut impl Host, (folder, result): Done) {
 }
 
 /// A thread deletes them, because they may be large. Without a thread they stay until the next time.
-fn delete_needless(state: &mut FilesDriver) {
+fn delete_needless(state: &mut ManagerDriver) {
     if state.needless.is_empty() {
         return;
     }

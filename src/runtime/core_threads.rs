@@ -9,10 +9,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::io::backend::Backend;
-use super::io::bells::{BellPull, Bells};
 use super::io::epoll::Epoll;
 use super::io::preflight;
 use super::io::ring::Ring;
+use super::io::wake::{Waker, Wakers};
 use super::process::placement;
 use crate::base::core_id::CoreId;
 use crate::config::IoBackend;
@@ -55,13 +55,13 @@ struct CoreThread {
 }
 
 impl CoreThreads {
-    /// Starts a thread for each core that has a bell. They are pinned to `cpus` in turn, unless that is empty. Must be
+    /// Starts a thread for each core of `wakers`. They are pinned to `cpus` in turn, unless that is empty. Must be
     /// called before any other thread is started, because it may fork.
     ///
     /// # Errors
     /// One line: what the first core that cannot work lacks, and the remedy.
-    pub fn start(choice: IoBackend, bells: &Bells, cpus: &[usize]) -> Result<CoreThreads, String> {
-        let start_with = |backend| CoreThreads::start_with(backend, bells, cpus);
+    pub fn start(choice: IoBackend, wakers: &Wakers, cpus: &[usize]) -> Result<CoreThreads, String> {
+        let start_with = |backend| CoreThreads::start_with(backend, wakers, cpus);
         let with_ring = || preflight::check().map_err(StartError::NoRing).and_then(|()| start_with(IoBackend::IoUring));
         let started = match choice {
             IoBackend::IoUring => with_ring(),
@@ -76,15 +76,15 @@ impl CoreThreads {
         started.map_err(|(StartError::NoRing(line) | StartError::Other(line))| line)
     }
 
-    fn start_with(backend: IoBackend, bells: &Bells, cpus: &[usize]) -> Result<CoreThreads, StartError> {
-        let cores_count = bells.cores_count();
+    fn start_with(backend: IoBackend, wakers: &Wakers, cpus: &[usize]) -> Result<CoreThreads, StartError> {
+        let cores_count = wakers.cores_count();
         let ((report_ready, readiness), (report_outcome, outcomes)) = (channel(), channel());
         let mut threads = Vec::with_capacity(cores_count);
         for index in 0..cores_count {
             let cpu = (!cpus.is_empty()).then(|| cpus[index % cpus.len()]);
             let (work, next_work) = channel::<Work>();
             let (report_ready, report_outcome) = (report_ready.clone(), report_outcome.clone());
-            let waker = bells.pull(CoreId::new(index));
+            let waker = wakers.waker(CoreId::new(index));
             let builder = std::thread::Builder::new().name(format!("core-{index}")).stack_size(STACK_BYTES);
             // If the start fails elsewhere, nobody takes the reports and no work comes.
             let handle = builder.spawn(move || match prepare(index, cpu, backend, waker, cores_count) {
@@ -131,7 +131,7 @@ fn prepare(
     index: usize,
     cpu: Option<usize>,
     backend: IoBackend,
-    waker: BellPull,
+    waker: Waker,
     cores_count: usize,
 ) -> Result<CoreBackend, StartError> {
     if let Some(cpu) = cpu
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn a_core_that_fails_ends_the_work_of_all() {
-        let threads = CoreThreads::start(IoBackend::Epoll, &Bells::new(2).unwrap(), &[]).unwrap();
+        let threads = CoreThreads::start(IoBackend::Epoll, &Wakers::new(2).unwrap(), &[]).unwrap();
         let (_never, waits) = channel::<()>();
         let work: Vec<Work> = vec![
             Box::new(move |_| waits.recv().map_err(|_| "nobody is left".to_owned())),

@@ -36,9 +36,9 @@ use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
 use io::backend::Backend;
-use io::bells::Bells;
 use io::preflight;
 use io::socket::KERNEL_SOCKETS;
+use io::wake::Wakers;
 use net::acceptor::KernelAcceptor;
 use net::listen;
 use process::{open_files, placement, priority, supervisor, threads};
@@ -88,8 +88,8 @@ pub fn start(
     }
     let signals = take_signals()?;
     config.maxclients = open_files::fit(&config, cores_count)?;
-    let bells = Bells::new(cores_count).map_err(|error| format!("Can't connect the cores: {error}"))?;
-    let core_threads = CoreThreads::start(config.io_backend, &bells, &cpus)?;
+    let wakers = Wakers::new(cores_count).map_err(|error| format!("Can't connect the cores: {error}"))?;
+    let core_threads = CoreThreads::start(config.io_backend, &wakers, &cpus)?;
     let mut random = Random::from_entropy();
     let mut facts = assembly::node_facts(&mut random, cores_count, config_file, &KERNEL_SOCKETS);
     facts.io_backend = core_threads.backend.as_str();
@@ -121,7 +121,7 @@ pub fn start(
     }
     let acceptor = KernelAcceptor::new(listeners, signals).map_err(cannot_watch)?;
     let first = FirstCore { membership, bus, ..FirstCore::new(acceptor) };
-    let result = run(setup, first, bells, core_threads, prepared);
+    let result = run(setup, first, wakers, core_threads, prepared);
     for path in unix_paths {
         let _ = std::fs::remove_file(path);
     }
@@ -132,7 +132,7 @@ pub fn start(
 fn run(
     mut setup: NodeSetup,
     mut first: FirstCore<KernelAcceptor>,
-    bells: Bells,
+    wakers: Wakers,
     core_threads: CoreThreads,
     prepared: impl FnOnce(),
 ) -> Result<(), String> {
@@ -146,7 +146,7 @@ fn run(
     setup.loads = plan.is_some();
     first.append_only = append_only;
     prepared();
-    run_cores(&setup, first, plan.map(|plan| (plan, folder)), bells, core_threads)
+    run_cores(&setup, first, plan.map(|plan| (plan, folder)), wakers, core_threads)
 }
 
 /// Makes a panic on any thread end the process. If a core panics, the data of its slots are lost, and the node must not
@@ -191,19 +191,19 @@ fn run_cores(
     setup: &NodeSetup,
     mut first: FirstCore<KernelAcceptor>,
     load: Option<(Plan, Option<(Folder, usize)>)>,
-    bells: Bells,
+    wakers: Wakers,
     core_threads: CoreThreads,
 ) -> Result<(), String> {
     let cores_count = setup.facts.cores_count;
     let mut load = load.map(|(plan, folder)| {
         let owners = assembly::slot_owners(&setup.config, cores_count);
-        Prepared::new(plan, folder, &setup.config, owners, bells.clone(), cores_count)
+        Prepared::new(plan, folder, &setup.config, owners, wakers.clone(), cores_count)
     });
     first.reading = load.as_ref().map(Prepared::reading);
     let mut parts = load.as_mut().map(Prepared::take_parts).into_iter().flatten();
     let mut first = Some(first);
     let mut work: Vec<Work> = Vec::with_capacity(cores_count);
-    for (index, mesh) in Mesh::with_bells(bells).into_iter().enumerate() {
+    for (index, mesh) in Mesh::with_wakers(wakers).into_iter().enumerate() {
         let (setup, first, part) = (setup.clone(), first.take(), parts.next());
         let id = CoreId::new(index);
         work.push(Box::new(move |backend| match backend {

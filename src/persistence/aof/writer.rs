@@ -10,7 +10,7 @@
 //!
 //! - A *direct* write is a `write(2)` of the core at the end of a turn, before that turn's replies are sent. It takes a
 //!   few microseconds, and no reply has to be held for it.
-//! - Otherwise the ring hands the write to a kernel thread, and the recorder holds replies to writes until it has ended.
+//! - Otherwise the backend hands the write to another thread, and the recorder holds replies to writes until it has ended.
 //!   This costs more CPU time, but the core serves reads meanwhile. It is used whenever the file system may block: during
 //!   an fsync, after a slow write, and while files change.
 //!

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
-use crate::runtime::io::bells::Bells;
+use crate::runtime::io::wake::Wakers;
 
 /// How long a core waits at a meeting before it may leave. A core that takes longer to arrive is late.
 const PATIENCE_US: u64 = 20_000;
@@ -152,7 +152,7 @@ struct Stay {
 /// One core's end of the barrier.
 pub struct Barrier {
     shared: Arc<Shared>,
-    bells: Bells,
+    wakers: Wakers,
     me: CoreId,
     cores_count: u8,
     stay: Option<Stay>,
@@ -164,11 +164,11 @@ pub struct Barrier {
 
 impl Barrier {
     /// Returns the ends of a barrier for 1 to `CoreId::COUNT_MAX` cores, by core.
-    pub fn build(cores_count: usize, bells: &Bells) -> Vec<Barrier> {
+    pub fn build(cores_count: usize, wakers: &Wakers) -> Vec<Barrier> {
         let shared = Arc::<Shared>::default();
         let end = |index| Barrier {
             shared: shared.clone(),
-            bells: bells.clone(),
+            wakers: wakers.clone(),
             me: CoreId::new(index),
             cores_count: cores_count as u8,
             stay: None,
@@ -219,7 +219,7 @@ impl Barrier {
         if !old.is_open || new.round != old.round {
             self.shared.round_began_us.store(now_us, Ordering::Relaxed);
             let cores = (0..usize::from(self.cores_count)).map(CoreId::new);
-            cores.filter(|core| *core != self.me).for_each(|core| self.bells.ring(core));
+            cores.filter(|core| *core != self.me).for_each(|core| self.wakers.wake(core));
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
     const GOES_ON: Report = Report { has_messages: true, wanted_by: None, is_mid_request: false };
 
     fn ends(count: usize) -> Vec<Barrier> {
-        Barrier::build(count, &Bells::new(count).unwrap())
+        Barrier::build(count, &Wakers::new(count).unwrap())
     }
 
     #[test]

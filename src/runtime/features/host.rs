@@ -19,7 +19,7 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::io::bells::{BellPull, Bells};
+use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::{Connection, ConnectionParts};
 use crate::runtime::net::transport::Transport;
 
@@ -114,10 +114,10 @@ pub trait Cores {
     fn is_heartbeat_fresh(&self) -> bool;
 
     /// Lets a thread wake this core.
-    fn waker(&self) -> BellPull;
+    fn waker(&self) -> Waker;
 
     /// Lets a thread wake any core.
-    fn wakers(&self) -> Bells;
+    fn wakers(&self) -> Wakers;
 
     /// Stops every core after its turn (core 0).
     fn stop_node(&mut self, options: ShutdownOptions);

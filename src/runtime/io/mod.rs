@@ -3,7 +3,6 @@
 //! `backend` is the trait. `ring` implements it with io_uring, and `epoll` for machines that forbid io_uring.
 
 pub mod backend;
-pub mod bells;
 pub mod disk;
 pub mod epoll;
 pub mod preflight;
@@ -11,3 +10,4 @@ pub mod ring;
 pub mod socket;
 #[cfg(test)]
 mod tests;
+pub mod wake;

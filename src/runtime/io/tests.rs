@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use super::backend::{
     Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
 };
-use super::bells::{BellPull, Bells};
 use super::epoll::Epoll;
 use super::ring::Ring;
+use super::wake::{Waker, Wakers};
 use crate::base::core_id::CoreId;
 
 /// A backend, and its completions that no test has asked for yet.
 struct Fixture {
     backend: Box<dyn Backend>,
-    waker: BellPull,
+    waker: Waker,
     seen: Vec<Completion>,
 }
 
@@ -54,13 +54,13 @@ impl Fixture {
 fn on_each_backend(test: impl Fn(&mut Fixture)) {
     for name in ["io_uring", "epoll"] {
         println!("on {name}");
-        let bells = Bells::new(1).unwrap();
-        let waker = bells.pull(CoreId::FIRST);
+        let wakers = Wakers::new(1).unwrap();
+        let waker = wakers.waker(CoreId::FIRST);
         let mut backend: Box<dyn Backend> = match name {
             "epoll" => Box::new(Epoll::new(waker.clone()).unwrap()),
             _ => Box::new(Ring::new().unwrap()),
         };
-        backend.watch(Operation::Wake, bells.descriptor(CoreId::FIRST));
+        backend.watch(Operation::Wake, wakers.descriptor(CoreId::FIRST));
         backend.start_timer(Timer::Deadline, Duration::from_secs(60));
         test(&mut Fixture { backend, waker, seen: Vec::new() });
     }
@@ -163,7 +163,7 @@ fn readiness_is_reported_once_and_each_wake_up_is_reported() {
         theirs.write_all(b"1").unwrap();
         fixture.next(Operation::BusRead(0));
         for _ in 0..3 {
-            fixture.waker.ring();
+            fixture.waker.wake();
             fixture.next(Operation::Wake);
         }
         let begun = Instant::now();

@@ -1,6 +1,6 @@
-//! Tells a core's ring that somebody wants to connect.
+//! Tells a core's backend that somebody wants to connect.
 //!
-//! The ring watches an epoll, and the epoll watches the listening sockets: the ring holds open what it watches, and the kernel takes the ring of a
+//! The backend watches an epoll, and that watches the listening sockets: io_uring holds open what it watches, and the kernel takes the ring of a
 //! process that has ended apart in the background (up to 13 ms after the exit, measured). A listening socket in it would go on accepting
 //! clients, and reset them; from an epoll it is gone when its owner is.
 

@@ -1,6 +1,6 @@
 //! A connection to another node, for the cluster bus or for MIGRATE. It never waits.
 //!
-//! The ring is asked whether the socket is ready, not to move its bytes. What the ring is to do is added to a list of
+//! The backend is asked whether the socket is ready, not to move its bytes. What the backend is to do is added to a list of
 //! orders, which the turn loop hands over.
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,7 +14,7 @@ use super::transport::Transport;
 use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::tls::Session;
 
-/// The operations by which the ring says that a socket can be read from, and written to.
+/// The operations by which the backend says that a socket can be read from, and written to.
 #[derive(Clone, Copy)]
 pub struct Polls {
     pub read: Operation,
@@ -26,7 +26,7 @@ pub struct PeerSocket {
     stream: Transport,
     polls: Polls,
     is_open: bool,
-    /// The ring is to say when there is room.
+    /// The backend is to say when there is room.
     awaits_room: bool,
     pub queue: SendQueue,
 }
@@ -42,17 +42,17 @@ impl PeerSocket {
         keepalive_s: u32,
         session: Option<Session>,
         polls: Polls,
-        orders: &mut Vec<RingOrder>,
+        orders: &mut Vec<IoOrder>,
     ) -> io::Result<PeerSocket> {
         let stream = tcp::begin_connect(address, source)?;
         tcp::set_options(&stream, keepalive_s)?;
         let stream = Transport::new(stream, session);
-        orders.push(RingOrder::AwaitRoom(polls.write, stream.socket().as_raw_fd()));
+        orders.push(IoOrder::AwaitRoom(polls.write, stream.socket().as_raw_fd()));
         Ok(PeerSocket { stream, polls, is_open: false, awaits_room: true, queue: SendQueue::default() })
     }
 
     /// Takes a connection that is open and does not block.
-    pub fn adopt(stream: Transport, polls: Polls, orders: &mut Vec<RingOrder>) -> PeerSocket {
+    pub fn adopt(stream: Transport, polls: Polls, orders: &mut Vec<IoOrder>) -> PeerSocket {
         let mut socket = PeerSocket { stream, polls, is_open: true, awaits_room: false, queue: SendQueue::default() };
         socket.await_input(orders);
         socket
@@ -70,8 +70,8 @@ impl PeerSocket {
         self.is_open
     }
 
-    /// The ring says that the socket can be written to. If it was connecting, returns the outcome of that.
-    pub fn writable(&mut self, orders: &mut Vec<RingOrder>) -> Option<io::Result<()>> {
+    /// The backend says that the socket can be written to. If it was connecting, returns the outcome of that.
+    pub fn writable(&mut self, orders: &mut Vec<IoOrder>) -> Option<io::Result<()>> {
         self.awaits_room = false;
         if self.is_open {
             // If the connection is broken, the next read says so.
@@ -89,10 +89,10 @@ impl PeerSocket {
         Some(outcome)
     }
 
-    /// Makes the ring say once when there is something to read. With TLS, what was read may have completed the handshake
-    /// or may need an answer. Then the ring also says when there is room.
-    pub fn await_input(&mut self, orders: &mut Vec<RingOrder>) {
-        orders.push(RingOrder::AwaitInput(self.polls.read, self.stream().as_raw_fd()));
+    /// Makes the backend say once when there is something to read. With TLS, what was read may have completed the handshake
+    /// or may need an answer. Then the backend also says when there is room.
+    pub fn await_input(&mut self, orders: &mut Vec<IoOrder>) {
+        orders.push(IoOrder::AwaitInput(self.polls.read, self.stream().as_raw_fd()));
         if self.is_tls() && self.has_something_to_send() {
             self.await_room(orders);
         }
@@ -102,9 +102,9 @@ impl PeerSocket {
         self.stream.has_unsent() || self.stream.is_established() && !self.queue.is_empty()
     }
 
-    fn await_room(&mut self, orders: &mut Vec<RingOrder>) {
+    fn await_room(&mut self, orders: &mut Vec<IoOrder>) {
         if !std::mem::replace(&mut self.awaits_room, true) {
-            orders.push(RingOrder::AwaitRoom(self.polls.write, self.stream().as_raw_fd()));
+            orders.push(IoOrder::AwaitRoom(self.polls.write, self.stream().as_raw_fd()));
         }
     }
 
@@ -116,34 +116,34 @@ impl PeerSocket {
     ///
     /// # Errors
     /// The connection is broken.
-    pub fn flush(&mut self, orders: &mut Vec<RingOrder>) -> io::Result<usize> {
+    pub fn flush(&mut self, orders: &mut Vec<IoOrder>) -> io::Result<usize> {
         if self.awaits_room {
             return Ok(0);
         }
-        let sent = self.flush_without_ring()?;
+        let sent = self.flush_without_backend()?;
         if self.has_something_to_send() {
             self.await_room(orders);
         }
         Ok(sent)
     }
 
-    /// Like [`PeerSocket::flush`], while the core does not hear from its ring.
+    /// Like [`PeerSocket::flush`], while the core does not hear from its backend.
     ///
     /// # Errors
     /// The connection is broken.
-    pub fn flush_without_ring(&mut self) -> io::Result<usize> {
+    pub fn flush_without_backend(&mut self) -> io::Result<usize> {
         if !self.is_open {
             return Ok(0);
         }
         unless_blocked(self.stream.flush())?;
-        // A write would go on with the handshake, and might take input of which the ring then says nothing.
+        // A write would go on with the handshake, and might take input of which the backend then says nothing.
         if self.stream.is_established() { self.queue.flush(&mut self.stream) } else { Ok(0) }
     }
 
-    pub fn close(self, orders: &mut Vec<RingOrder>) {
+    pub fn close(self, orders: &mut Vec<IoOrder>) {
         // A poll under way holds the socket open, so the other side is told now.
         _ = self.stream().shutdown(Shutdown::Both);
-        orders.extend([self.polls.read, self.polls.write].map(RingOrder::Cancel));
+        orders.extend([self.polls.read, self.polls.write].map(IoOrder::Cancel));
     }
 }
 
@@ -152,8 +152,8 @@ fn unless_blocked(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == ErrorKind::WouldBlock { Ok(()) } else { Err(error) })
 }
 
-/// What the ring is to do.
-pub enum RingOrder {
+/// What the backend is to do.
+pub enum IoOrder {
     /// Say once when this can be read from.
     AwaitInput(Operation, RawFd),
     /// Say once when this can be written to.
@@ -164,13 +164,13 @@ pub enum RingOrder {
     Tick(Duration),
 }
 
-impl RingOrder {
+impl IoOrder {
     pub fn give_to(self, backend: &mut dyn Backend) {
         match self {
-            RingOrder::AwaitInput(operation, descriptor) => backend.await_input(operation, descriptor),
-            RingOrder::AwaitRoom(operation, descriptor) => backend.await_room(operation, descriptor),
-            RingOrder::Cancel(operation) => backend.cancel(operation),
-            RingOrder::Tick(delay) => backend.start_timer(Timer::BusTick, delay),
+            IoOrder::AwaitInput(operation, descriptor) => backend.await_input(operation, descriptor),
+            IoOrder::AwaitRoom(operation, descriptor) => backend.await_room(operation, descriptor),
+            IoOrder::Cancel(operation) => backend.cancel(operation),
+            IoOrder::Tick(delay) => backend.start_timer(Timer::BusTick, delay),
         }
     }
 }

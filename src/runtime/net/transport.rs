@@ -53,7 +53,7 @@ impl Transport {
         matches!(self, Transport::Tls(stream) if stream.has_unsent())
     }
 
-    /// Makes a connection for the ring of it. Also returns what was decrypted and not read.
+    /// Makes a connection for the backend of it. Also returns what was decrypted and not read.
     pub fn into_connection(self) -> (Connection, Vec<u8>) {
         match self {
             Transport::Plain(socket) => (Connection::new(OwnedFd::from(socket).into()), Vec::new()),

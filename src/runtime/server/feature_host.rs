@@ -24,7 +24,7 @@ use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::host::{ClientOutputs, Clients, Cores, DetachedClient, Host, Pending, Requests};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{FeatureMessage, Features};
-use crate::runtime::io::bells::{BellPull, Bells};
+use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::net::connection::Connection;
 use crate::runtime::net::transport::Transport;
 
@@ -85,12 +85,12 @@ impl Cores for CoreServer {
         self.mesh.hears_first(self.now_ms())
     }
 
-    fn waker(&self) -> BellPull {
-        self.mesh.bell_pull()
+    fn waker(&self) -> Waker {
+        self.mesh.waker()
     }
 
-    fn wakers(&self) -> Bells {
-        self.mesh.bells()
+    fn wakers(&self) -> Wakers {
+        self.mesh.wakers()
     }
 
     fn stop_node(&mut self, options: ShutdownOptions) {

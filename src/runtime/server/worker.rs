@@ -52,6 +52,14 @@ pub enum Step {
     Stopped(Option<ShutdownOptions>),
 }
 
+/// The non-blocking sends of one turn. Each completes during the call that submits it.
+#[derive(Default)]
+struct TurnSends {
+    count: usize,
+    /// Whether one of them leaves output behind, which can be sent as soon as the send has completed.
+    has_more: bool,
+}
+
 /// One core and its backend.
 pub struct Worker<B> {
     pub backend: B,
@@ -67,10 +75,7 @@ pub struct Worker<B> {
     read_budgets: ReadBudgets,
     /// Accepting clients has failed. The next tick tries again.
     accept_is_stuck: bool,
-    /// The non-blocking sends of this turn. Each completes during the call that submits it.
-    sends_count: usize,
-    /// Whether one of these sends leaves output behind, which can be sent as soon as the send has completed.
-    has_more_to_send: bool,
+    sends: TurnSends,
     turn_clock: TurnClock,
     /// Whether the nap timer is running.
     is_napping: bool,
@@ -85,7 +90,7 @@ pub struct Worker<B> {
 impl<B: Backend> Worker<B> {
     /// Registers everything that can wake the core. `backend` must have been created on the calling thread.
     pub fn new(mut backend: B, server: CoreServer, acceptor: Option<Rc<RefCell<dyn Acceptor>>>) -> Worker<B> {
-        backend.watch(Operation::Wake, server.mesh.bell_descriptor());
+        backend.watch(Operation::Wake, server.mesh.wake_descriptor());
         if let Some(acceptor) = &acceptor {
             let acceptor = acceptor.borrow();
             backend.watch(Operation::Signal, acceptor.signal_descriptor());
@@ -101,8 +106,7 @@ impl<B: Backend> Worker<B> {
             starved: Starved::default(),
             read_budgets: ReadBudgets::default(),
             accept_is_stuck: false,
-            sends_count: 0,
-            has_more_to_send: false,
+            sends: TurnSends::default(),
             turn_clock: TurnClock::read(),
             is_napping: false,
             is_waiting: false,
@@ -223,13 +227,13 @@ impl<B: Backend> Worker<B> {
     /// Submits all operations, and sleeps if the core has nothing else to do.
     fn submit(&mut self, is_busy: bool) -> io::Result<()> {
         self.start_deadline_timer();
-        let sends_count = std::mem::take(&mut self.sends_count);
-        if !self.is_napping && (sends_count > 0 || features::needs_short_timer(&self.server)) {
+        let sends = std::mem::take(&mut self.sends);
+        if !self.is_napping && (sends.count > 0 || features::needs_short_timer(&self.server)) {
             self.start_nap_timer(NAP);
         }
         // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
         // socket was full, that event may be the end of the nap.
-        let want = sends_count + usize::from(!std::mem::take(&mut self.has_more_to_send));
+        let want = sends.count + usize::from(!sends.has_more);
         self.is_waiting = !is_busy && self.server.begin_wait();
         self.backend.submit(if self.is_waiting { want } else { 0 })
     }
@@ -449,8 +453,8 @@ impl<B: Backend> Worker<B> {
         // SAFETY: the connection does not touch what is being sent, and it is removed only when the send has completed.
         unsafe { self.backend.send(index, descriptor, outgoing, mode) };
         if mode == SendMode::NonBlocking {
-            self.sends_count += 1;
-            self.has_more_to_send |= connection.has_more_than_is_sent();
+            self.sends.count += 1;
+            self.sends.has_more |= connection.has_more_than_is_sent();
         }
     }
 

@@ -17,7 +17,7 @@ use crate::base::clock::monotonic_ns;
 use crate::runtime::io::backend::{
     Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
 };
-use crate::runtime::io::bells::WakeFd;
+use crate::runtime::io::wake::WakeFd;
 
 /// Whether a core has been woken.
 #[derive(Clone, Default)]

@@ -22,8 +22,8 @@ use sockets::MEMORY_SOCKETS;
 use super::assembly::{self, FirstCore, NodeSetup};
 use super::cores::mesh::Mesh;
 use super::features::bus::links::Bus;
-use super::io::bells::Bells;
 use super::io::socket::Socket;
+use super::io::wake::Wakers;
 use super::net::acceptor::{AcceptBatch, Acceptor};
 use super::net::listen::Accepted;
 use super::process::allocator;
@@ -112,7 +112,7 @@ impl Node {
             config.cluster_enabled.then(|| Bus::new(Vec::new())).transpose().map_err(|error| error.to_string())?;
         let setup = NodeSetup::new(config, users, None, facts, cluster, &mut random);
         let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(|_| SimulatedBackend::default()).collect();
-        let meshes = Mesh::with_bells(Bells::of(backends.iter().map(|backend| backend.wake_flag.clone())));
+        let meshes = Mesh::with_wakers(Wakers::of(backends.iter().map(|backend| backend.wake_flag.clone())));
         let mut first = Some(FirstCore { membership, bus, ..FirstCore::new(NoListeners) });
         let assemble = |(index, (backend, mesh))| {
             let (id, mut allocated_bytes) = (CoreId::new(index), 0);
@@ -159,7 +159,7 @@ impl Node {
         };
         let core = worker.server.census.place(Some(CoreId::new(core)));
         counted_in(allocated_bytes, || worker.server.assign(core, accepted));
-        worker.server.mesh.bell_pull().ring();
+        worker.server.mesh.waker().wake();
         self.clients.push(client);
         client
     }

@@ -15,7 +15,7 @@
 //! Each queue has a limit in bytes. Sending never fails or waits, because that would break the order. Instead the mesh
 //! says when a queue is full, and the server lets the client wait that has filled it.
 //!
-//! A core that sends to a sleeping one wakes it with its bell ([`Bells`]).
+//! A core that sends to a sleeping one wakes it ([`Wakers`]).
 
 mod queue;
 
@@ -34,7 +34,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::execute::Call;
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
-use crate::runtime::io::bells::{BellPull, Bells};
+use crate::runtime::io::wake::{Waker, Wakers};
 use crate::runtime::process::allocator::{counted_list, measure};
 
 /// Envelopes in one ring of a queue. A queue that needs more continues in another ring.
@@ -124,7 +124,7 @@ pub struct Mesh<M> {
     flows: Vec<Flow>,
     /// The core whose queue was full when something was last added to a full one.
     filled: Option<CoreId>,
-    bells: Bells,
+    wakers: Wakers,
     pub barrier: Barrier,
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
@@ -141,15 +141,15 @@ impl<M: Mail> Mesh<M> {
     /// The process has no descriptors left.
     #[cfg(test)]
     pub fn build(count: usize) -> std::io::Result<Vec<Self>> {
-        Bells::new(count).map(Self::with_bells)
+        Wakers::new(count).map(Self::with_wakers)
     }
 
-    /// Connects the cores that have these bells. Returns their ends of the mesh, by core.
-    pub fn with_bells(bells: Bells) -> Vec<Self> {
-        let count = bells.cores_count();
+    /// Connects the cores that `wakers` can wake. Returns their ends of the mesh, by core.
+    pub fn with_wakers(wakers: Wakers) -> Vec<Self> {
+        let count = wakers.cores_count();
         let heartbeat = Heartbeat::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let mut ends: Vec<Self> = Barrier::build(count, &bells)
+        let mut ends: Vec<Self> = Barrier::build(count, &wakers)
             .into_iter()
             .enumerate()
             .map(|(index, barrier)| Mesh {
@@ -162,7 +162,7 @@ impl<M: Mail> Mesh<M> {
                 outgoing: (0..count).map(|_| Envelope::default()).collect(),
                 flows: vec![Flow::default(); count],
                 filled: None,
-                bells: bells.clone(),
+                wakers: wakers.clone(),
                 barrier,
                 heartbeat: heartbeat.clone(),
                 beats: None,
@@ -180,8 +180,8 @@ impl<M: Mail> Mesh<M> {
         ends
     }
 
-    pub fn bells(&self) -> Bells {
-        self.bells.clone()
+    pub fn wakers(&self) -> Wakers {
+        self.wakers.clone()
     }
 
     /// The last cut that this core has begun.
@@ -236,13 +236,13 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// Returns a way to wake this core, for a thread that works for it.
-    pub fn bell_pull(&self) -> BellPull {
-        self.bells.pull(self.me)
+    pub fn waker(&self) -> Waker {
+        self.wakers.waker(self.me)
     }
 
-    /// The descriptor of this core's bell. The core's ring must watch it.
-    pub fn bell_descriptor(&self) -> RawFd {
-        self.bells.descriptor(self.me)
+    /// The descriptor by which this core is woken. Its backend must watch it.
+    pub fn wake_descriptor(&self) -> RawFd {
+        self.wakers.descriptor(self.me)
     }
 
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<M> {
@@ -340,7 +340,7 @@ impl<M: Mail> Mesh<M> {
             receivers |= 1 << index;
         }
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
-        self.others().filter(|core| receivers >> core.index() & 1 == 1).for_each(|core| self.bells.ring(core));
+        self.others().filter(|core| receivers >> core.index() & 1 == 1).for_each(|core| self.wakers.wake(core));
     }
 
     /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
@@ -351,7 +351,7 @@ impl<M: Mail> Mesh<M> {
     fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
         for core in self.others() {
             if self.heartbeat.beat(core, now_ms, has_replicas) {
-                self.bells.ring(core);
+                self.wakers.wake(core);
             }
         }
     }
@@ -410,7 +410,7 @@ impl<M: Mail> Mesh<M> {
     /// Announces that this core is about to sleep. Returns false if an envelope has arrived meanwhile, or the barrier
     /// needs the core. It must not sleep then. At a meeting of the barrier, only the end of that meeting counts.
     pub fn begin_wait(&mut self) -> bool {
-        self.bells.begin_wait(self.me);
+        self.wakers.begin_wait(self.me);
         let quiet = match self.barrier.is_at_meeting() {
             true => !self.barrier.has_result(),
             false => !self.has_mail() && self.next_to_open().is_none() && !self.barrier.is_called(),
@@ -423,7 +423,7 @@ impl<M: Mail> Mesh<M> {
 
     /// Notes that this core is awake and looks into its queues by itself.
     pub fn end_wait(&mut self) {
-        self.bells.end_wait(self.me);
+        self.wakers.end_wait(self.me);
     }
 }
 
@@ -493,7 +493,7 @@ mod tests {
         assert!(third.begin_wait(), "core 0 wakes it");
         first.send(third.me, Message::FreeMemory);
         first.flush();
-        assert_eq!(third.bells.take_rings(third.me), 1);
+        assert_eq!(third.wakers.take_wake_ups(third.me), 1);
         assert_eq!(third.take().map(|(from, _)| from), Some(first.me));
         assert!(third.take().is_none());
         third.advance_state_version();
@@ -524,7 +524,7 @@ mod tests {
         assert!(second.begin_wait());
         first.send(CoreId::new(1), Message::Stop);
         first.flush();
-        assert_eq!(second.bells.take_rings(second.me), 1);
+        assert_eq!(second.wakers.take_wake_ups(second.me), 1);
         assert!(!second.begin_wait());
     }
 }

@@ -272,13 +272,13 @@ fn open_for_rewrite(host: &mut impl Host, number: u64) {
 fn begin_job(host: &mut impl Host, job: FolderJob) {
     let folder = state_mut(host).folder.take().expect("a job begins when the folder is open and free");
     let ((give, given), (report, done)) = (channel::<Folder>(), channel());
-    let (report_failure, bell) = (report.clone(), host.waker());
+    let (report_failure, waker) = (report.clone(), host.waker());
     let started = threads::spawn("append-only", move || {
         let Ok(mut folder) = given.recv() else { return };
         let result = folder.work(&job).map(|files| Made { files, base_bytes: folder.base_bytes() });
         let remains = folder.take_remains();
         let _ = report.send((folder, result));
-        bell.ring();
+        waker.wake();
         // Cores wait for their files and for the folder, but not for this.
         remove(remains);
     });

@@ -38,7 +38,7 @@ use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
 use crate::runtime::io::backend::{Backend, Operation, Timer};
-use crate::runtime::net::peer_socket::RingOrder;
+use crate::runtime::net::peer_socket::IoOrder;
 use crate::runtime::process::log;
 use links::{Bus, Flow};
 
@@ -324,7 +324,7 @@ pub fn beat(host: &mut impl Host) {
 fn tick(host: &mut impl Host) {
     beat(host);
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
-    on_bus.sockets().orders.push(RingOrder::Tick(Duration::from_millis(TICK_MS)));
+    on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
     if core.paused_tick {
         return;
     }
@@ -433,7 +433,7 @@ fn writable(host: &mut impl Host, number: u32) {
     }
 }
 
-/// The link that has this number in the ring, and whether somebody known is at its other end.
+/// The link that has this number in the backend, and whether somebody known is at its other end.
 fn find_link(host: &impl Host, number: u32) -> Option<(LinkId, bool)> {
     let id = state(host).on_bus.as_ref()?.sockets().find(number)?;
     let machine = host.core().node.as_ref()?.cluster.as_deref()?.machine();
@@ -466,7 +466,7 @@ fn note_link(host: &mut impl Host, id: LinkId) {
     host.core_mut().node().links.insert(id, buffers);
 }
 
-/// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the ring's next
+/// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the backend's next
 /// enter, and with the mesh.
 #[inline]
 fn flush(host: &mut impl Host) {

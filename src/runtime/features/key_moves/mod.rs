@@ -115,8 +115,8 @@ fn link_event(host: &mut impl Host, link: u32, event: fn(&mut Links, u32) -> Opt
 
 /// Begins new jobs, and goes on with the others. Returns true if some have ended.
 fn go_on_moving(host: &mut impl Host) -> bool {
-    if state(host).links.bell.is_none() {
-        state_mut(host).links.bell = Some(host.waker());
+    if state(host).links.waker.is_none() {
+        state_mut(host).links.waker = Some(host.waker());
     }
     let (core, KeyMovesDriver { mover, links, pace }) = host.split();
     links.tls = core.config.tls_cluster.then(|| core.credentials().clone());

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::engine::replay::Routes;
 use crate::persistence::loading::Progress;
 use crate::runtime::features::aof::{Folder, Loaded};
-use crate::runtime::io::bells::Bells;
+use crate::runtime::io::wake::Wakers;
 use crate::runtime::process;
 use crate::runtime::process::log;
 use crate::runtime::process::threads;
@@ -40,11 +40,11 @@ impl Prepared {
         folder: Option<(Folder, usize)>,
         config: &Config,
         owners: SlotOwners,
-        bells: Bells,
+        wakers: Wakers,
         cores_count: usize,
     ) -> Prepared {
         let shared = Arc::new(Shared::new(plan.total_bytes, config.key_load_delay));
-        let (dealer, inboxes) = parcel::connect(cores_count, &shared, bells);
+        let (dealer, inboxes) = parcel::connect(cores_count, &shared, wakers);
         let routes = Routes { owners, in_cluster: config.cluster_enabled, databases: u64::from(config.databases) };
         let settings = ReaderSettings { checksum: config.rdbchecksum, takes_truncated: config.aof_load_truncated };
         let source = plan.source;

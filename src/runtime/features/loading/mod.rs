@@ -338,9 +338,9 @@ fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
 /// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
 /// replaced. The error is a line for the log.
 fn prepare(host: &impl Host, plan: Plan, folder: Option<Folder>, replaces: bool) -> Result<Started, String> {
-    let (core, bells) = (host.core(), host.wakers());
+    let (core, wakers) = (host.core(), host.wakers());
     let folder = folder.map(|folder| (folder, core.writers_count()));
-    let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), bells, core.facts.cores_count);
+    let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count);
     prepared.rules.replaces = replaces;
     let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;

@@ -22,7 +22,7 @@ use crate::persistence::aof::orders::AppendFile;
 use crate::replication::history::HistoryFacts;
 use crate::resp::Span;
 use crate::runtime::features::aof::Folder;
-use crate::runtime::io::bells::Bells;
+use crate::runtime::io::wake::Wakers;
 
 /// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.
 const PARCELS_MAX: usize = 16;
@@ -220,7 +220,7 @@ impl Inbox {
 pub struct Dealer {
     to: Vec<Producer<Parcel>>,
     back: Vec<Consumer<Parcel>>,
-    bells: Bells,
+    wakers: Wakers,
     pub shared: Arc<Shared>,
     /// By core, what is being gathered.
     gathering: Vec<Parcel>,
@@ -234,7 +234,7 @@ pub struct Dealer {
 pub struct Ended;
 
 /// The ends of the queues of one loading.
-pub fn connect(cores_count: usize, shared: &Arc<Shared>, bells: Bells) -> (Dealer, Vec<Inbox>) {
+pub fn connect(cores_count: usize, shared: &Arc<Shared>, wakers: Wakers) -> (Dealer, Vec<Inbox>) {
     let (mut producers, mut consumers, mut inboxes) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..cores_count {
         let (producer, to) = RingBuffer::new(PARCELS_MAX);
@@ -246,7 +246,7 @@ pub fn connect(cores_count: usize, shared: &Arc<Shared>, bells: Bells) -> (Deale
     let dealer = Dealer {
         to: producers,
         back: consumers,
-        bells,
+        wakers,
         shared: shared.clone(),
         gathering: (0..cores_count).map(|_| Parcel::default()).collect(),
         spare: Vec::new(),
@@ -333,7 +333,7 @@ impl Dealer {
             self.wait()?;
         }
         self.under_way[index] += 1;
-        self.bells.ring(CoreId::new(index));
+        self.wakers.wake(CoreId::new(index));
         Ok(())
     }
 
@@ -363,13 +363,13 @@ impl Dealer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::io::bells::Bells;
+    use crate::runtime::io::wake::Wakers;
 
     /// A core may give much back before the reader looks.
     #[test]
     fn every_parcel_comes_back() {
-        let bells = Bells::new(1).unwrap();
-        let (mut dealer, mut inboxes) = connect(1, &Arc::new(Shared::new(0, 0)), bells);
+        let wakers = Wakers::new(1).unwrap();
+        let (mut dealer, mut inboxes) = connect(1, &Arc::new(Shared::new(0, 0)), wakers);
         for _ in 0..3 {
             for _ in 0..PARCELS_MAX {
                 assert!(dealer.push(0, Parcel::default()).is_ok());

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use crate::engine::core::MemoryFigures;
 use crate::runtime::features::retired::Retired;
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::{allocator, threads};
@@ -67,10 +67,10 @@ impl TargetAttempt {
     ///
     /// # Errors
     /// There is no thread for it.
-    pub fn begin(settings: Settings, bell: BellPull) -> Result<TargetAttempt, String> {
+    pub fn begin(settings: Settings, waker: Waker) -> Result<TargetAttempt, String> {
         let held = Arc::<Mutex<SocketHandle>>::default();
         let (report, reports) = channel();
-        let attempt = Attempt { settings, held: held.clone(), report, bell };
+        let attempt = Attempt { settings, held: held.clone(), report, waker };
         let thread = threads::spawn_with_stack("migration", STACK_BYTES, move || {
             attempt.run();
             allocator::figures()
@@ -104,7 +104,7 @@ struct Attempt {
     settings: Settings,
     held: Arc<Mutex<SocketHandle>>,
     report: Sender<Report>,
-    bell: BellPull,
+    waker: Waker,
 }
 
 impl Attempt {
@@ -119,7 +119,7 @@ impl Attempt {
 
     fn say(&self, report: Report) {
         let _ = self.report.send(report);
-        self.bell.ring();
+        self.waker.wake();
     }
 
     fn make(&self) -> Result<Report, String> {

@@ -2,7 +2,7 @@
 //! receives the primary's data into a file, on the disk or in memory (`repl-diskless-load`). Then the socket goes to core 0, where the
 //! stream is received as a client's requests are.
 //!
-//! One thread for each attempt, begun by core 0. It reports by a channel and rings core 0's bell. An attempt that nobody wants any
+//! One thread for each attempt, begun by core 0. It reports by a channel and wakes core 0. An attempt that nobody wants any
 //! more is cancelled by shutting its socket down; the thread clears away what it has begun.
 
 use std::fs::{self, File};
@@ -24,7 +24,7 @@ use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::runtime::features::retired::Retired;
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
 use crate::runtime::process::{allocator, threads};
@@ -138,14 +138,14 @@ impl PrimaryAttempt {
     ///
     /// # Errors
     /// A line for the log, when a thread cannot be had.
-    pub fn begin(settings: LinkSettings, bell: BellPull) -> Result<PrimaryAttempt, String> {
+    pub fn begin(settings: LinkSettings, waker: Waker) -> Result<PrimaryAttempt, String> {
         let shared = Arc::new(Shared::default());
         let (report, reports) = channel();
         // One that was called off may still be there when the next one begins.
         let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
         let name = format!("temp-{}.{number}.{}.{}", unix_ms() / 1000, std::process::id(), settings.file_name);
         let temporary = settings.folder.join(name);
-        let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, bell };
+        let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, waker };
         let started = threads::spawn_with_stack("link", STACK_BYTES, move || {
             attempt.run();
             allocator::figures()
@@ -193,7 +193,7 @@ struct Attempt {
     shared: Arc<Shared>,
     temporary: PathBuf,
     report: Sender<Report>,
-    bell: BellPull,
+    waker: Waker,
 }
 
 impl Attempt {
@@ -210,7 +210,7 @@ impl Attempt {
 
     fn say(&self, report: Report) {
         let _ = self.report.send(report);
-        self.bell.ring();
+        self.waker.wake();
     }
 
     fn make(&self) -> Result<Report, String> {

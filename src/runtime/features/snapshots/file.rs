@@ -2,7 +2,7 @@
 //!
 //! Core 0 opens the temporary file, starts the writer with it, and hands over bytes in the order of the file. The writer keeps the
 //! checksum, has the disk take what was written in steps (`rdb-save-incremental-fsync`), and in the end puts the file in the place
-//! of the old one, which stays as it is until then. It reports by a channel and rings core 0's bell.
+//! of the old one, which stays as it is until then. It reports by a channel and wakes core 0.
 //!
 //! Core 0 can give a file up until the writer puts it in its place ([`Fate`]). Whatever is put there afterwards is so for good: nothing of what
 //! was given up takes its place.
@@ -20,7 +20,7 @@ use crate::base::folder;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
 use crate::runtime::features::retired::Retired;
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 use crate::runtime::process::allocator::{self, Uncounted};
 use crate::runtime::process::priority;
 use crate::runtime::process::threads;
@@ -93,7 +93,7 @@ impl SnapshotFile {
     ///
     /// # Errors
     /// A line for the log.
-    pub fn begin(settings: FileSettings, bell: BellPull) -> Result<SnapshotFile, String> {
+    pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotFile, String> {
         let path = settings.temporary();
         let temporary = path.clone();
         let target = File::create(&path).map_err(|error| {
@@ -110,8 +110,8 @@ impl SnapshotFile {
             Writer { file: target, path, settings, fate: fate.clone(), checksum: Checksum::new(), unsynced_bytes: 0 };
         let started = threads::spawn("snapshot", move || {
             priority::lower();
-            writer.run(&jobs_taken, &report, &bell);
-            drop((jobs_taken, report, bell));
+            writer.run(&jobs_taken, &report, &waker);
+            drop((jobs_taken, report, waker));
             allocator::figures()
         });
         let thread =
@@ -171,7 +171,7 @@ struct Writer {
 
 impl Writer {
     /// Works until the file is in its place, something fails, or nobody wants it any more.
-    fn run(mut self, jobs: &Receiver<Job>, reports: &Sender<Written>, bell: &BellPull) {
+    fn run(mut self, jobs: &Receiver<Job>, reports: &Sender<Written>, waker: &Waker) {
         let outcome = loop {
             match jobs.recv().ok().filter(|_| self.fate.get().is_none()) {
                 Some(Job::Write(core, bytes)) => {
@@ -183,7 +183,7 @@ impl Writer {
                         ));
                     }
                     let _ = reports.send(Written::Bytes(core, bytes));
-                    bell.ring();
+                    waker.wake();
                 }
                 Some(Job::Finish) => break self.put_in_place(),
                 None => {
@@ -196,7 +196,7 @@ impl Writer {
             let _ = fs::remove_file(&self.path);
         }
         let _ = reports.send(Written::End(outcome));
-        bell.ring();
+        waker.wake();
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -275,15 +275,15 @@ mod tests {
         }
     }
 
-    fn bell() -> BellPull {
-        crate::runtime::io::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST)
+    fn waker() -> Waker {
+        crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST)
     }
 
     #[test]
     fn bytes_come_in_order_behind_them_the_footer_and_the_old_file_goes_last() {
         let folder = fresh_folder("file");
         fs::write(folder.join("dump.rdb"), b"old").unwrap();
-        let file = SnapshotFile::begin(settings(&folder), bell()).unwrap();
+        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
         file.write(CoreId::FIRST, b"one".to_vec());
         file.write(CoreId::new(1), vec![b'x'; SYNC_STEP_BYTES]);
         assert_eq!(fs::read(folder.join("dump.rdb")).unwrap(), b"old");
@@ -310,7 +310,7 @@ mod tests {
         let settings = settings(&folder);
         let fate = Arc::default();
         let writer = Writer { file: full, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 };
-        writer.run(&jobs_taken, &report, &bell());
+        writer.run(&jobs_taken, &report, &waker());
         drop(report);
         let all: Vec<Written> = reports.iter().collect();
         let [Written::End(Err(line))] = &all[..] else { panic!("{all:?}") };
@@ -325,7 +325,7 @@ mod tests {
         fs::write(folder.join("dump.rdb"), b"newer").unwrap();
         // The writer is told to finish before it hears that nobody wants the file: it may be at the disk just now.
         for chunks in 0..40 {
-            let file = SnapshotFile::begin(settings(&folder), bell()).unwrap();
+            let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
             (0..chunks).for_each(|_| file.write(CoreId::FIRST, vec![b'x'; 1000]));
             file.finish();
             match file.give_up() {
@@ -346,7 +346,7 @@ mod tests {
     #[test]
     fn a_file_that_nobody_wants_any_more_goes() {
         let folder = fresh_folder("unwanted");
-        let file = SnapshotFile::begin(settings(&folder), bell()).unwrap();
+        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
         file.write(CoreId::FIRST, b"one".to_vec());
         let SnapshotFile { jobs, reports, .. } = file;
         drop(jobs);

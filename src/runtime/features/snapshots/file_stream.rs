@@ -17,7 +17,7 @@ use super::sink::Sink;
 use super::stream::{LOOK_EVERY, spawn};
 use crate::engine::core::MemoryFigures;
 use crate::runtime::features::retired::Retired;
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 
 /// Bytes of the file that are read at once, for one replica.
 const READ_BYTES: usize = 256 << 10;
@@ -44,11 +44,11 @@ impl FileStream {
     ///
     /// # Errors
     /// A line for the log.
-    pub fn begin(source: File, patience: Duration, sinks: Vec<Sink>, bell: BellPull) -> Result<FileStream, String> {
+    pub fn begin(source: File, patience: Duration, sinks: Vec<Sink>, waker: Waker) -> Result<FileStream, String> {
         let (reports, taken) = channel();
         let now = Instant::now();
         let readers = sinks.into_iter().map(|sink| ReplicaProgress { sink, taken: 0, moved: now }).collect();
-        let sender = FileSender { source, patience, reports, bell };
+        let sender = FileSender { source, patience, reports, waker };
         let thread = spawn(move || sender.run(readers))?;
         Ok(FileStream { reports: taken, thread })
     }
@@ -68,7 +68,7 @@ struct FileSender {
     source: File,
     patience: Duration,
     reports: Sender<Sent>,
-    bell: BellPull,
+    waker: Waker,
 }
 
 /// A replica, and how many bytes it has taken.
@@ -111,7 +111,7 @@ impl FileSender {
 
     fn tell(&self, report: Sent) {
         let _ = self.reports.send(report);
-        self.bell.ring();
+        self.waker.wake();
     }
 }
 
@@ -157,8 +157,8 @@ mod tests {
             (Sink { client_id, socket: ours.into(), sent_bytes: Arc::default(), loan: None }, theirs)
         });
         let (sinks, readers) = pairs.unzip();
-        let bell = crate::runtime::io::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST);
-        (FileStream::begin(source, patience, sinks, bell).unwrap(), readers)
+        let waker = crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST);
+        (FileStream::begin(source, patience, sinks, waker).unwrap(), readers)
     }
 
     fn read(reader: &mut UnixStream) -> Vec<u8> {

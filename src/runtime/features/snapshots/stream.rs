@@ -19,7 +19,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{Checksum, file};
 use crate::runtime::features::retired::Retired;
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 use crate::runtime::process::allocator::{self, Uncounted};
 use crate::runtime::process::priority;
 use crate::runtime::process::threads;
@@ -57,9 +57,9 @@ impl SnapshotStream {
     ///
     /// # Errors
     /// A line for the log.
-    pub fn begin(settings: StreamSettings, sinks: Vec<Sink>, bell: BellPull) -> Result<SnapshotStream, String> {
+    pub fn begin(settings: StreamSettings, sinks: Vec<Sink>, waker: Waker) -> Result<SnapshotStream, String> {
         let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
-        let fan = Fan { targets: targets(sinks), patience: settings.patience, report, bell };
+        let fan = Fan { targets: targets(sinks), patience: settings.patience, report, waker };
         let (checksum, is_at_end) = (settings.checksum.then(Checksum::new), Arc::<AtomicBool>::default());
         let sender = StreamSender { fan, checksum, mark: settings.mark, is_at_end: is_at_end.clone() };
         let thread = spawn(move || sender.run(&jobs_taken))?;
@@ -125,7 +125,7 @@ struct Fan {
     targets: Vec<Target>,
     patience: Duration,
     report: Sender<Written>,
-    bell: BellPull,
+    waker: Waker,
 }
 
 /// Nobody is left who wants anything.
@@ -170,7 +170,7 @@ impl Fan {
 
     fn tell(&self, report: Written) {
         let _ = self.report.send(report);
-        self.bell.ring();
+        self.waker.wake();
     }
 
     fn end(&self, outcome: Result<(), Deserted>) {
@@ -240,8 +240,8 @@ mod tests {
     use std::io::Read;
     use std::os::unix::net::UnixStream;
 
-    fn bell() -> BellPull {
-        crate::runtime::io::bells::Bells::new(1).unwrap().pull(crate::base::core_id::CoreId::FIRST)
+    fn waker() -> Waker {
+        crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST)
     }
 
     fn settings(patience_ms: u64) -> StreamSettings {
@@ -260,7 +260,7 @@ mod tests {
     #[test]
     fn all_receive_the_same_between_preface_and_mark() {
         let (sinks, readers) = pairs(2);
-        let stream = SnapshotStream::begin(settings(60_000), sinks, bell()).unwrap();
+        let stream = SnapshotStream::begin(settings(60_000), sinks, waker()).unwrap();
         let readers = readers.into_iter().map(|mut reader| {
             std::thread::spawn(move || {
                 let mut all = Vec::new();
@@ -291,7 +291,7 @@ mod tests {
         let (sinks, mut readers) = pairs(2);
         let slow = readers.pop().unwrap();
         let mut quick = readers.pop().unwrap();
-        let stream = SnapshotStream::begin(settings(1500), sinks, bell()).unwrap();
+        let stream = SnapshotStream::begin(settings(1500), sinks, waker()).unwrap();
         let reader = std::thread::spawn(move || {
             let mut all = Vec::new();
             quick.read_to_end(&mut all).unwrap();
@@ -310,7 +310,7 @@ mod tests {
     fn when_all_are_gone_it_ends() {
         let (sinks, readers) = pairs(1);
         drop(readers);
-        let stream = SnapshotStream::begin(settings(60_000), sinks, bell()).unwrap();
+        let stream = SnapshotStream::begin(settings(60_000), sinks, waker()).unwrap();
         stream.write(CoreId::FIRST, vec![1u8; 100]);
         assert!(matches!(stream.reports.recv().unwrap(), Written::Gone(1)));
         assert!(matches!(stream.reports.recv().unwrap(), Written::End(Err(_))));

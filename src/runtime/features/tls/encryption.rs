@@ -201,11 +201,11 @@ fn fail(host: &mut impl Host, index: u32, fault: &Fault, was_established: bool) 
 /// must be drained. What it sends meanwhile waits.
 pub fn lend(host: &mut impl Host, replica: ClientRef) -> Option<Loan> {
     let session = encryption(host, replica.index)?.lend()?;
-    let ((sender, receiver), bell) = (channel(), host.waker());
+    let ((sender, receiver), waker) = (channel(), host.waker());
     state_mut(host).loans.push((replica, receiver));
     let give_back = move |session| {
         _ = sender.send(session);
-        bell.ring();
+        waker.wake();
     };
     Some(Loan::new(session, Box::new(give_back)))
 }

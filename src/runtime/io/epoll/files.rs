@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 use super::result_of;
 use crate::runtime::io::backend::{Completion, Operation};
-use crate::runtime::io::bells::BellPull;
+use crate::runtime::io::wake::Waker;
 use crate::runtime::process::threads;
 
 /// The threads only make system calls.
@@ -47,13 +47,13 @@ struct FileThread {
 }
 
 impl FileThread {
-    fn start(name: &str, waker: BellPull) -> io::Result<FileThread> {
+    fn start(name: &str, waker: Waker) -> io::Result<FileThread> {
         let ((jobs, next_jobs), (report, results)) = (sync_channel::<Job>(1), sync_channel(1));
         let thread = threads::spawn_with_stack(name, STACK_BYTES, move || {
             for job in next_jobs {
                 // Nobody takes the result if the backend is being dropped.
                 _ = report.send(job.run());
-                waker.ring();
+                waker.wake();
             }
         })?;
         Ok(FileThread { jobs, results, thread })
@@ -62,7 +62,7 @@ impl FileThread {
 
 /// The helper threads of one core.
 pub(super) struct FileThreads {
-    waker: BellPull,
+    waker: Waker,
     writer: Option<FileThread>,
     syncer: Option<FileThread>,
     /// Jobs whose results have not been reaped.
@@ -71,7 +71,7 @@ pub(super) struct FileThreads {
 
 impl FileThreads {
     /// `waker` wakes the core when a job has ended.
-    pub fn new(waker: BellPull) -> FileThreads {
+    pub fn new(waker: Waker) -> FileThreads {
         FileThreads { waker, writer: None, syncer: None, running_count: 0 }
     }
 

@@ -25,7 +25,7 @@ use waiters::{Waiters, Wanted};
 use super::backend::{
     Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
 };
-use super::bells::BellPull;
+use super::wake::Waker;
 
 /// Most descriptors of one wait: each can get a receive buffer. The kernel reports the others first in the next wait.
 const EVENTS_MAX: usize = RECEIVE_BUFFERS_COUNT as usize;
@@ -86,7 +86,7 @@ impl Epoll {
     ///
     /// # Errors
     /// The process has no descriptor or memory left, or epoll is forbidden.
-    pub fn new(waker: BellPull) -> io::Result<Epoll> {
+    pub fn new(waker: Waker) -> io::Result<Epoll> {
         Ok(Epoll {
             waiters: Waiters::new()?,
             events: vec![EpollEvent::empty(); EVENTS_MAX].into(),

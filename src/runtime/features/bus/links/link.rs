@@ -204,7 +204,7 @@ mod tests {
             link.socket.queue.push(Bytes::from(packet));
         }
         assert_eq!(link.buffers().queued_bytes, 8_000_000);
-        assert!(link.socket.flush_without_ring().unwrap() < 8_000_000, "a socket takes no 8 MB");
+        assert!(link.socket.flush_without_backend().unwrap() < 8_000_000, "a socket takes no 8 MB");
         assert!(link.buffers().queued_bytes < 8_000_000);
         let reader = std::thread::spawn(move || {
             let mut received = vec![0; 8_000_000];
@@ -212,7 +212,7 @@ mod tests {
             received
         });
         while !link.socket.queue.is_empty() {
-            link.socket.flush_without_ring().unwrap();
+            link.socket.flush_without_backend().unwrap();
             std::thread::yield_now();
         }
         assert_eq!(reader.join().unwrap(), sent);

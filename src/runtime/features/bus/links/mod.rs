@@ -4,11 +4,11 @@
 //! in    ring: readable -> `receive`: read(2) into one buffer that serves all links -> whole packets, decoded where they lie
 //!       -> `features::bus`: a step of the state machine, whose actions come back here
 //! out   Action::Send -> `send`: into the link's queue -> end of the turn, `flush`: writev(2); what the socket does not take
-//!       goes on when the ring says that it can be written to
+//!       goes on when the backend says that it can be written to
 //! ```
 //!
-//! The ring is asked whether a socket is ready, not to move its bytes: most links are silent most of the time, and none keeps a
-//! buffer while it is. What the ring is to do is left in `orders`, which the turn loop hands over. Knows no node and judges no message:
+//! The backend is asked whether a socket is ready, not to move its bytes: most links are silent most of the time, and none keeps a
+//! buffer while it is. What the backend is to do is left in `orders`, which the turn loop hands over. Knows no node and judges no message:
 //! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only.
 
 mod link;
@@ -30,7 +30,7 @@ use crate::engine::node::LinkBuffers;
 use crate::runtime::io::backend::Operation;
 use crate::runtime::net::arrivals::Arrivals;
 use crate::runtime::net::listen::Listener;
-use crate::runtime::net::peer_socket::{PeerSocket, Polls, RingOrder};
+use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
 use crate::runtime::net::tcp;
 use crate::runtime::net::transport::Transport;
 use crate::tls::Peer;
@@ -53,12 +53,12 @@ pub enum Flow {
 /// All sockets of the bus.
 pub struct Bus {
     listeners: Vec<TcpListener>,
-    /// By their numbers in the ring.
+    /// By their numbers in the backend.
     links: HashMap<u32, BusSocket>,
     /// Accepted links on which no valid message has arrived yet, such as those of port scanners.
     silent: HashSet<u32>,
     /// In their order.
-    pub orders: Vec<RingOrder>,
+    pub orders: Vec<IoOrder>,
     /// Links with something to send.
     dirty: Vec<LinkId>,
     arrivals: Arrivals,
@@ -91,7 +91,7 @@ impl Bus {
 
     /// Lets other nodes in.
     pub fn accept_from_now_on(&mut self) {
-        self.orders.push(RingOrder::AwaitInput(Operation::BusAccept, self.arrivals.as_raw_fd()));
+        self.orders.push(IoOrder::AwaitInput(Operation::BusAccept, self.arrivals.as_raw_fd()));
     }
 
     /// Tries again what failed for want of descriptors: once in a while, not each turn.
@@ -142,7 +142,7 @@ impl Bus {
         self.silent.insert(number_of(id));
     }
 
-    /// Begins to connect; [`Bus::writable`] tells the outcome once the ring has said that there is one.
+    /// Begins to connect; [`Bus::writable`] tells the outcome once the backend has said that there is one.
     ///
     /// # Errors
     /// When that is known already: it cannot be reached.
@@ -208,9 +208,9 @@ impl Bus {
         broken
     }
 
-    /// Sends what the sockets take, without the ring. The next `flush` or read finds the links that are broken.
+    /// Sends what the sockets take, without the backend. The next `flush` or read finds the links that are broken.
     pub fn flush_all(&mut self) {
-        self.links.values_mut().filter(|link| !link.is_broken).for_each(|link| _ = link.socket.flush_without_ring());
+        self.links.values_mut().filter(|link| !link.is_broken).for_each(|link| _ = link.socket.flush_without_backend());
     }
 
     /// Reads what has come over a link, and puts the messages into `into`, those that cannot be read among them. A stranger, who is
@@ -256,7 +256,7 @@ impl Bus {
         self.links.get(&number_of(id)).map(BusSocket::buffers)
     }
 
-    /// The link that the ring speaks of, if it is still there.
+    /// The link that the backend speaks of, if it is still there.
     pub fn find(&self, number: u32) -> Option<LinkId> {
         self.links.get(&number).map(|link| link.id)
     }
@@ -275,7 +275,7 @@ impl Bus {
     }
 }
 
-/// The number of a link in the ring: they begin anew after 2^32 links, and by then the first ones are long gone.
+/// The number of a link in the backend: they begin anew after 2^32 links, and by then the first ones are long gone.
 fn number_of(id: LinkId) -> u32 {
     id.0 as u32
 }

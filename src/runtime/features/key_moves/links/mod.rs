@@ -1,7 +1,7 @@
 //! Connections of one core to the targets of MIGRATE: how they are made, what has still to leave over them, which lines come back. And those
 //! that are kept for a while, since the next MIGRATE mostly goes to the same node.
 //!
-//! Nothing here waits. The ring is asked whether a socket is ready, as for the bus; what it is to do is left in `orders`. Names of hosts are
+//! Nothing here waits. The backend is asked whether a socket is ready, as for the bus; what it is to do is left in `orders`. Names of hosts are
 //! looked up by a thread for each (`name`), for the resolver has no other way. This is the `Network` of `engine::key_moves`,
 //! which knows what the bytes mean.
 
@@ -19,8 +19,8 @@ use name::Search;
 
 use crate::engine::key_moves::{LinkEvent, Network, Target};
 use crate::runtime::io::backend::Operation;
-use crate::runtime::io::bells::BellPull;
-use crate::runtime::net::peer_socket::{PeerSocket, Polls, RingOrder};
+use crate::runtime::io::wake::Waker;
+use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
 use crate::tls::Credentials;
 
 /// A connection that nobody has used for longer is closed, as in Redis.
@@ -37,10 +37,10 @@ const READ_BYTES: usize = 16 << 10;
 pub struct Links {
     links: HashMap<u32, TargetSocket>,
     next_number: u32,
-    /// What the ring is to do, in this order.
-    pub orders: Vec<RingOrder>,
-    /// The core's bell, which a thread rings when it has looked up a name.
-    pub bell: Option<BellPull>,
+    /// What the backend is to do, in this order.
+    pub orders: Vec<IoOrder>,
+    /// A thread wakes the core with this when it has looked up a name.
+    pub waker: Option<Waker>,
     /// What new connections use, with `tls-cluster`.
     pub tls: Option<Credentials>,
     scratch: Box<[u8]>,
@@ -59,7 +59,7 @@ impl Links {
         old.into_iter().for_each(|number| self.close(number));
     }
 
-    /// The ring says that a connection can be written to, or has come about, or not. `None`: it is one no more.
+    /// The backend says that a connection can be written to, or has come about, or not. `None`: it is one no more.
     pub fn writable(&mut self, number: u32) -> Option<LinkEvent> {
         Some(match self.links.get_mut(&number)?.socket.writable(&mut self.orders) {
             None => LinkEvent::Room,
@@ -68,7 +68,7 @@ impl Links {
         })
     }
 
-    /// The ring says that a connection can be read from. `None`: it is one no more, or nothing is complete.
+    /// The backend says that a connection can be read from. `None`: it is one no more, or nothing is complete.
     pub fn readable(&mut self, number: u32) -> Option<LinkEvent> {
         if self.scratch.is_empty() {
             self.scratch = vec![0; READ_BYTES].into_boxed_slice();
@@ -98,7 +98,7 @@ impl Network for Links {
     type Search = Search;
 
     fn search(&mut self, target: &Target) -> Option<Search> {
-        Search::begin(target, self.bell.clone()?)
+        Search::begin(target, self.waker.clone()?)
     }
 
     fn found(&self, search: &Search) -> Option<Vec<SocketAddr>> {

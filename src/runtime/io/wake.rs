@@ -1,7 +1,7 @@
-//! Bells wake sleeping cores.
+//! Wakes sleeping cores.
 //!
-//! Before a core sleeps in its ring, it says so in its bell. A core or thread that has left something for it then rings
-//! the bell. A busy core looks into its queues in each turn and needs no bell.
+//! Before a core sleeps in its backend, it sets a flag. A core that has left something for it signals its [`WakeFd`]
+//! only if that flag is set. A busy core looks into its queues in each turn, so it costs no system call.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
@@ -31,31 +31,31 @@ impl WakeFd for EventFd {
     }
 }
 
-/// The bell of one core.
-struct Bell {
+/// What is needed to wake one core.
+struct Sleeper {
     wake_fd: Box<dyn WakeFd>,
-    /// Whether the core sleeps, or is about to, and nobody has rung the bell yet.
+    /// Whether the core sleeps, or is about to, and nobody has signalled it yet.
     is_waiting: AtomicBool,
 }
 
-/// The bells of all cores.
+/// Wakes any core of a node.
 #[derive(Clone)]
-pub struct Bells(Arc<[Bell]>);
+pub struct Wakers(Arc<[Sleeper]>);
 
-impl Bells {
-    /// Makes a bell for each of `count` cores.
+impl Wakers {
+    /// Opens an eventfd for each of `count` cores.
     ///
     /// # Errors
     /// The process has no descriptors left.
-    pub fn new(count: usize) -> std::io::Result<Bells> {
+    pub fn new(count: usize) -> std::io::Result<Wakers> {
         let open = |_| EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-        Ok(Bells::of((0..count).map(open).collect::<Result<Vec<_>, _>>()?))
+        Ok(Wakers::of((0..count).map(open).collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// Makes a bell of each of `wake_fds`, in the order of the cores.
-    pub fn of(wake_fds: impl IntoIterator<Item = impl WakeFd + 'static>) -> Bells {
-        let bell = |wake_fd| Bell { wake_fd: Box::new(wake_fd), is_waiting: AtomicBool::new(false) };
-        Bells(wake_fds.into_iter().map(bell).collect())
+    /// Uses `wake_fds`, which are in the order of the cores.
+    pub fn of(wake_fds: impl IntoIterator<Item = impl WakeFd + 'static>) -> Wakers {
+        let sleeper = |wake_fd| Sleeper { wake_fd: Box::new(wake_fd), is_waiting: AtomicBool::new(false) };
+        Wakers(wake_fds.into_iter().map(sleeper).collect())
     }
 
     pub fn cores_count(&self) -> usize {
@@ -63,12 +63,12 @@ impl Bells {
     }
 
     /// Wakes a core if it sleeps, so that it finds what was left for it before this call.
-    pub fn ring(&self, core: CoreId) {
-        let bell = &self.0[core.index()];
+    pub fn wake(&self, core: CoreId) {
+        let sleeper = &self.0[core.index()];
         // Pairs with the fence in `begin_wait`: either the caller sees the flag, or the core sees what was left.
         fence(Ordering::SeqCst);
-        if bell.is_waiting.load(Ordering::Relaxed) && bell.is_waiting.swap(false, Ordering::Relaxed) {
-            bell.wake_fd.signal();
+        if sleeper.is_waiting.load(Ordering::Relaxed) && sleeper.is_waiting.swap(false, Ordering::Relaxed) {
+            sleeper.wake_fd.signal();
         }
     }
 
@@ -83,40 +83,40 @@ impl Bells {
         self.0[core.index()].is_waiting.store(false, Ordering::Relaxed);
     }
 
-    /// The descriptor of a core's bell. The core's ring must watch it.
+    /// The descriptor by which a core is woken. The core's backend must watch it.
     pub fn descriptor(&self, core: CoreId) -> RawFd {
         self.0[core.index()].wake_fd.descriptor()
     }
 
     /// Returns a way to wake a core, for a thread that works for it.
-    pub fn pull(&self, core: CoreId) -> BellPull {
-        BellPull { bells: self.clone(), core }
+    pub fn waker(&self, core: CoreId) -> Waker {
+        Waker { wakers: self.clone(), core }
     }
 
-    /// How often a core's bell was rung since the last call.
+    /// How often a core was signalled since the last call.
     #[cfg(test)]
-    pub fn take_rings(&self, core: CoreId) -> u64 {
+    pub fn take_wake_ups(&self, core: CoreId) -> u64 {
         let mut count = [0; 8];
-        // SAFETY: the bell keeps the descriptor open.
+        // SAFETY: `self` keeps the descriptor open.
         let eventfd = unsafe { std::os::fd::BorrowedFd::borrow_raw(self.descriptor(core)) };
         nix::unistd::read(eventfd, &mut count).map_or(0, |_| u64::from_ne_bytes(count))
     }
 }
 
-/// Rings the bell of one core from a thread that is not a core.
+/// Wakes one core from a thread that is not a core.
 #[derive(Clone)]
-pub struct BellPull {
-    bells: Bells,
+pub struct Waker {
+    wakers: Wakers,
     core: CoreId,
 }
 
-impl BellPull {
+impl Waker {
     /// Wakes the core. If it does not sleep yet, its next sleep ends at once.
-    pub fn ring(&self) {
+    pub fn wake(&self) {
         fence(Ordering::SeqCst);
-        self.bells.end_wait(self.core);
-        // Before it sleeps, a core looks into the mesh, but not into the queue of this thread. So the bell must ring
-        // even if the core is awake.
-        self.bells.0[self.core.index()].wake_fd.signal();
+        self.wakers.end_wait(self.core);
+        // Before it sleeps, a core looks into the mesh, but not into the queue of this thread. So it must be signalled
+        // even if it is awake.
+        self.wakers.0[self.core.index()].wake_fd.signal();
     }
 }

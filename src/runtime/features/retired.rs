@@ -14,6 +14,12 @@ impl Retired {
     pub fn new(thread: JoinHandle<MemoryFigures>) -> Retired {
         Retired(thread)
     }
+
+    /// Waits for the end of the thread.
+    #[cfg(test)]
+    pub fn join(self) {
+        self.0.join().expect("the thread does not panic");
+    }
 }
 
 /// One core's state.

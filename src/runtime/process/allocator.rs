@@ -225,7 +225,7 @@ mod tests {
         // The other thread has freed some of what this one allocated to start it.
         let before = figures().allocated_bytes;
         let bytes = Uncounted::from(vec![7u8; 1000]).into_counted();
-        assert_eq!((bytes.len(), figures().allocated_bytes), (1000, before + crate::runtime::counted(1000)));
+        assert_eq!((bytes.len(), figures().allocated_bytes), (1000, before + super::counted(1000)));
     }
 
     #[test]

@@ -231,6 +231,6 @@ mod tests {
         assert_eq!(waits.begin(client(1), Until::NextTurn).until, Until::PauseEnds);
         waits.end(1);
         assert_eq!(waits.begin(client(1), Until::Barrier).until, Until::Barrier);
-        assert_eq!(resumed(&mut waits), []);
+        assert!(resumed(&mut waits).is_empty());
     }
 }

@@ -436,7 +436,7 @@ mod tests {
     use crate::runtime::server::message::Message;
 
     type Mesh = crate::runtime::Mesh<Message>;
-    type Envelope = crate::runtime::Envelope<Message>;
+    type Envelope = super::Envelope<Message>;
 
     impl Mesh {
         fn take(&mut self) -> Option<(CoreId, Envelope)> {

@@ -36,7 +36,7 @@ fn state(folder: &Folder) -> (u64, Vec<u64>, Option<usize>) {
 
 fn snapshot(folder: &Folder) -> PathBuf {
     let written = folder.path.join("snapshot");
-    fs::write(&written, aof::EMPTY_BASE).unwrap();
+    fs::write(&written, format::EMPTY_BASE).unwrap();
     written
 }
 
@@ -56,7 +56,7 @@ fn every_file_that_a_core_writes_to_may_be_cut() {
     let (written, first) = (snapshot(&folder), folder.next_increment());
     folder.work(&FolderJob::Rebase { written, first, cores: cores(&[0, 1]) }).unwrap();
     assert_eq!(state(&folder), (3, vec![6, 7], Some(2)));
-    folder.work(&FolderJob::Replace { base: aof::EMPTY_BASE.to_vec(), cores: cores(&[0, 1]) }).unwrap();
+    folder.work(&FolderJob::Replace { base: format::EMPTY_BASE.to_vec(), cores: cores(&[0, 1]) }).unwrap();
     assert_eq!(state(&folder), (4, vec![8, 9], Some(2)));
     fs::remove_dir_all(&folder.path).unwrap();
 }
@@ -66,7 +66,7 @@ fn what_remains_of_old_files_is_freed_by_whoever_has_time() {
     let mut folder = folder("remains", 2);
     let old = [folder.manifest.base.clone().into_iter().collect(), folder.manifest.increments.clone()].concat();
     let old: Vec<u64> = old.iter().map(|entry| fs::metadata(folder.path_of(entry)).unwrap().len()).collect();
-    folder.work(&FolderJob::Replace { base: aof::EMPTY_BASE.to_vec(), cores: cores(&[0, 1]) }).unwrap();
+    folder.work(&FolderJob::Replace { base: format::EMPTY_BASE.to_vec(), cores: cores(&[0, 1]) }).unwrap();
     assert_eq!(state(&folder), (2, vec![3, 4], Some(2)));
     let remains = folder.take_remains();
     let sizes: Vec<u64> = remains.iter().map(|path| fs::metadata(path).unwrap().len()).collect();
@@ -107,7 +107,7 @@ fn work_that_fails_leaves_nothing_and_its_numbers_are_not_used_again() {
     folder.work(&FolderJob::Add { cores: cores(&[0]), is_named: true }).unwrap_err();
     fs::remove_dir(&in_the_way).unwrap();
     assert_eq!(state(&folder), (1, vec![1], Some(1)));
-    folder.work(&FolderJob::Replace { base: aof::EMPTY_BASE.to_vec(), cores: cores(&[0]) }).unwrap();
+    folder.work(&FolderJob::Replace { base: format::EMPTY_BASE.to_vec(), cores: cores(&[0]) }).unwrap();
     assert_eq!(state(&folder), (3, vec![3], Some(1)));
     fs::remove_dir_all(&folder.path).unwrap();
 }

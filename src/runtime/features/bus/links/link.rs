@@ -134,10 +134,7 @@ mod tests {
         let (peer, _) = listener.accept().unwrap();
         stream.set_nonblocking(true).unwrap();
         let stream = crate::runtime::net::transport::Transport::Plain(stream);
-        (
-            BusSocket::new(LinkId(1), PeerSocket::adopt(stream, crate::runtime::polls_of(LinkId(1)), &mut Vec::new())),
-            peer,
-        )
+        (BusSocket::new(LinkId(1), PeerSocket::adopt(stream, super::super::polls_of(LinkId(1)), &mut Vec::new())), peer)
     }
 
     fn bodies(messages: &[Result<Message, Damage>]) -> Vec<Bytes> {

@@ -276,20 +276,3 @@ fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) -> usize {
     core.journal.close_unit();
     count
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn order() -> Order {
-        Order {
-            host: b"h".to_vec(),
-            port: b"1".to_vec(),
-            db: 0,
-            timeout_ms: 1,
-            copies: false,
-            replaces: false,
-            login: None,
-        }
-    }
-}

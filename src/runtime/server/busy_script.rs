@@ -12,7 +12,7 @@ use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::engine::gate::late;
-use crate::engine::transactions::{self, Ran};
+use crate::engine::transactions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;
@@ -129,7 +129,7 @@ impl CoreServer {
                 exec.queue.clear();
             }
         }
-        let ran: Ran = transactions::go_on(core, exec, reply);
+        let ran = transactions::go_on(core, exec, reply);
         self.after_exec_step(running, ran);
     }
 }

@@ -9,6 +9,8 @@ use crate::runtime::net::connection::Connection;
 
 /// The core receives no more from a client that waits and has this much input.
 const WAITING_INPUT_MAX_BYTES: usize = 1 << 20;
+/// Up to this much output that waits for an earlier reply is checked against the limits only at the tick.
+const UNCHECKED_PENDING_BYTES: usize = 64 * 1024;
 
 /// Each client in `Core::clients` has a connection here, under the same index.
 #[derive(Default)]
@@ -72,10 +74,11 @@ impl Connections {
         self.table.get_mut(index as usize)?.take_if(|connection| is_done(connection))
     }
 
-    /// Makes the end of the turn send the output of a connection, if it has any.
+    /// Makes the end of the turn apply the output limits to a connection and send its output, if it has any.
     #[inline]
     pub fn mark_dirty(&mut self, index: u32) {
-        if let Some(connection) = self.get_mut(index).filter(|found| !found.is_dirty && found.has_output()) {
+        let is_due = |found: &Connection| found.has_output() || found.pending.len_bytes() > UNCHECKED_PENDING_BYTES;
+        if let Some(connection) = self.get_mut(index).filter(|found| !found.is_dirty && is_due(found)) {
             connection.is_dirty = true;
             self.dirty.push(index);
         }

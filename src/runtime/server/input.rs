@@ -228,7 +228,11 @@ impl CoreServer {
         encryption::peer_ended(self, index);
         let Some(own) = self.core.clients.get(index as usize) else { return };
         let connection = self.connections.at(index);
-        if own.closing.is_none() && own.wait == WaitState::None && connection.is_waiting {
+        if own.closing.is_none()
+            && own.wait == WaitState::None
+            && connection.is_waiting
+            && connection.input.has_requests()
+        {
             connection.is_broken = true;
             self.peer_ended(index);
         } else {

@@ -38,6 +38,9 @@ impl CoreServer {
         if envelope.cut.number > self.mesh.cut().number {
             snapshots::begin_cut(self, envelope.cut);
         }
+        if envelope.confirms_envelopes() {
+            self.tallies[from.index()].clear();
+        }
         let core = self.core.id;
         envelope.replies.drain(|index, id, sequence, length, buffer| {
             self.on_reply(ReplyTarget { client: ClientRef { core, index, id }, sequence }, length, buffer);

@@ -84,7 +84,7 @@ pub struct CoreServer {
     publishing: Slab<Publishing>,
     at_barrier: AtBarrier,
     busy_script: BusyScript,
-    /// By core: the pushes for its clients since the queue to it has been full.
+    /// By core: the pushes for its clients that have gone into a full queue since it last confirmed envelopes.
     tallies: Vec<Tally>,
     limits: Limits,
     maintenance: Maintenance,
@@ -173,7 +173,7 @@ impl CoreServer {
         self.mesh.begin_wait() && self.stays_waiting()
     }
 
-    /// A thread that loads files rings the bell after it has left data for this core. So either the thread sees that
+    /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
     /// the core sleeps, or the core sees the data here.
     fn stays_waiting(&mut self) -> bool {
         let stays = !loading::has_more_to_load(self);

@@ -18,7 +18,7 @@ pub struct Pushes<'a> {
     core: &'a mut Core,
     mesh: &'a mut Mesh<Message>,
     connections: &'a mut Connections,
-    /// By core: what has been sent to its clients since the queue to it has been full.
+    /// By core: what has been sent to its clients through a full queue since it last confirmed envelopes.
     tallies: &'a mut [Tally],
 }
 
@@ -86,12 +86,10 @@ impl Pushes<'_> {
     /// A client that fills the queue to a slow core is slowed down. But many clients, the bus, a primary or expiry can
     /// still send to it. So while the queue is full, what it gets counts against the output limit of each receiver.
     fn within_limit(&mut self, core: CoreId, mut to: Vec<ClientRef>, bytes: usize, limit_bytes: u64) -> Vec<ClientRef> {
-        let tally = &mut self.tallies[core.index()];
         if !self.mesh.is_full(core) {
-            tally.clear();
             return to;
         }
-        for client in tally.add(&mut to, bytes + Message::OVERHEAD_BYTES, limit_bytes) {
+        for client in self.tallies[core.index()].add(&mut to, bytes + Message::OVERHEAD_BYTES, limit_bytes) {
             self.mesh.send(core, Message::Overran(client));
         }
         to

@@ -94,6 +94,11 @@ impl<M> Default for Envelope<M> {
 }
 
 impl<M> Envelope<M> {
+    /// Whether the sender says that it has opened envelopes of the receiver.
+    pub fn confirms_envelopes(&self) -> bool {
+        self.confirmed_bytes > 0
+    }
+
     fn is_empty(&self) -> bool {
         self.messages.is_empty() && self.replies.is_empty() && self.confirmed_bytes == 0
     }

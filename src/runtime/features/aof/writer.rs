@@ -402,7 +402,7 @@ pub fn end_waits_for_base(host: &mut impl Host) {
 
 fn tell_durable(host: &mut impl Host, Asker { core, ticket }: Asker, has_files: bool) {
     match core == host.core().id {
-        // The connection of the client that asks may be in use now.
+        // The driver that asks may be in the middle of a step.
         true => state_mut(host).own_answers.push((ticket, has_files)),
         false => tell(host, core, RecorderMessage::Durable { ticket, has_files }),
     }

@@ -37,7 +37,7 @@ impl Feature for RelocationDriver {
 
     fn receive(host: &mut impl Host, _: CoreId, message: Said) {
         match message {
-            // Its connection may be in use, so the order begins when the requests of the turn have run.
+            // The order begins when the requests of the turn have run.
             Said::Ask { slots, to, client } => want(host, slots, to, Some(client)),
             Said::Ready(number) => step(host, |orders, cx| orders.giver_is_ready(cx, number)),
             Said::Marked(number) => {

@@ -48,7 +48,7 @@ pub(super) struct Transfers {
     files: Vec<FileStream>,
     /// What threads have sent to replicas, and the statistics do not have yet.
     sent_bytes: Arc<AtomicU64>,
-    /// Counts for clients of core 0. Their connections may have been in use.
+    /// Counts for clients of core 0. They are answered after the machine's actions, like those of other cores.
     own_counts: Vec<Count>,
 }
 

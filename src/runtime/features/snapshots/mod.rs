@@ -29,7 +29,7 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
-use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots};
+use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::Delivery;
 use crate::resp::ReplyBuffer;
@@ -141,7 +141,8 @@ impl Feature for SnapshotsDriver {
         if has_next(host) {
             step(host, Machine::begin_next);
         }
-        if !state(host).starting.is_empty() && !has_next(host) {
+        // On a replica the cut may wait for a script without end. The reply must not, so that its client can kill it.
+        if !state(host).starting.is_empty() && (!has_next(host) || is_held_up_by_script(facts(host))) {
             std::mem::take(&mut state_mut(host).starting).into_iter().for_each(|(to, reply)| host.answer(to, reply));
         }
     }

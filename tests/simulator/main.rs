@@ -29,7 +29,12 @@ use chaos::Plan;
 use slotcore::base::slot::Slot;
 use slotcore::cluster::machine::{FailoverKind, Grant};
 use slotcore::cluster::state::Health;
+use slotcore::runtime::process::allocator::CountingAllocator;
 use world::{FAIR, Order, Weather, World};
+
+/// Lets a simulated node count its memory.
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const SEEDS_DEFAULT: u64 = 120;
 

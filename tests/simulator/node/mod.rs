@@ -3,7 +3,10 @@
 //! `oracle` compares random runs with a node that has one core. The other tests are scripts for single orders of events.
 
 mod barrier;
+mod order;
+mod queues;
 #[expect(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../../blackbox/support/reply.rs"]
 mod reply;
 mod script;
+mod waits;

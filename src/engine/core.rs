@@ -28,7 +28,7 @@ use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
 use super::slowlog::{SlowEntry, SlowLog};
 use super::stats::CoreStats;
-use super::tracking::Prefixes;
+use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, NanoClock, UnixMillis};
@@ -138,6 +138,8 @@ pub struct Core {
     pub allows_all_in_scripts: bool,
     /// Which clients cache which keys (client-side caching).
     pub tracking: Prefixes,
+    /// Which of these clients have their invalidations sent to others.
+    pub redirects: Redirects,
     /// The id of the client whose command runs. 0 in background work.
     pub running_client: u64,
     /// The channels to which the clients of all cores have subscribed.
@@ -218,6 +220,11 @@ pub enum Effect {
     Untrack {
         client: ClientRef,
         prefixes: Vec<Vec<u8>>,
+    },
+    /// A client of this core redirects its invalidations in this way from now on, or no longer.
+    Redirect {
+        client_id: u64,
+        redirect: Option<Box<Redirect>>,
     },
     /// This client of this core has been reset. The other cores must forget what they know about it.
     Left(ClientRef),
@@ -549,6 +556,7 @@ impl Core {
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);
         self.tracking.remove_client(client.id);
+        self.redirects.set(client.id, None);
         super::tracking::prefixes_changed(self);
     }
 

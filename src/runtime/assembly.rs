@@ -231,6 +231,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         in_script: false,
         allows_all_in_scripts: false,
         tracking: Default::default(),
+        redirects: Default::default(),
         running_client: 0,
         subscriptions: Default::default(),
         monitors: Vec::new(),

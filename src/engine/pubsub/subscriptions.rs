@@ -164,7 +164,6 @@ pub enum Delivery {
     /// Keys that have changed (None: all) for a client to which another, `from`, has what it is told redirected.
     Redirected {
         keys: Option<Vec<Bytes>>,
-        version: RespVersion,
         from: ClientRef,
     },
     /// The client that was told in the receiver's place has gone.

@@ -122,6 +122,7 @@ impl CoreServer {
     /// from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
         self.take_messages();
+        self.send_collected_invalidations();
         replication::feed::flush_journal(self);
         let report = Report {
             has_messages: has_served || self.mesh.has_outgoing(),

@@ -90,7 +90,7 @@ impl CoreServer {
         // What another node has sent counts as received, so it must run.
         if reason != CloseReason::Peer && !own.is_node() {
             let client = ClientRef { core: self.core.id, index, id: own.id };
-            match self.connections.at(index).pending.has_running() {
+            match own.has_footprint || self.connections.at(index).pending.has_running() {
                 true => self.announce(client, Departure::Killed),
                 false => self.on_departure(client, Departure::Killed),
             }

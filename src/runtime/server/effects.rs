@@ -51,8 +51,13 @@ impl CoreServer {
             Effect::Deliver { to, delivery } => self.pushes().deliver(&to, &delivery),
             Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
             Effect::InvalidateAll => {
-                self.mesh.send_to_others(|| Message::InvalidateAll);
-                tracking::invalidate_all_here(&mut self.core);
+                let told = tracking::invalidate_all_redirected(&mut self.core);
+                self.mesh.send_to_others(|| Message::InvalidateAll { told: told.clone() });
+                tracking::invalidate_all_here(&mut self.core, &told);
+            }
+            Effect::Redirect { client_id, redirect } => {
+                self.core.redirects.set(client_id, redirect.as_deref().copied());
+                self.mesh.send_to_others(|| Message::Redirect { client_id, redirect: redirect.clone() });
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),

@@ -86,7 +86,10 @@ impl CoreServer {
                 self.pushes().deliver_late(&mut to, &delivery);
                 self.mesh.drop_from(from, (to, delivery));
             }
-            Message::InvalidateAll => tracking::invalidate_all_here(&mut self.core),
+            Message::InvalidateAll { told } => tracking::invalidate_all_here(&mut self.core, &told),
+            Message::Redirect { client_id, redirect } => {
+                self.core.redirects.set(client_id, redirect.as_deref().copied())
+            }
             Message::Broadcast { channel, message, is_sharded } => {
                 // The bus keeps them until the turn ends, so it gets copies of this core.
                 bus::broadcast(self, channel.to_vec().into(), message.to_vec().into(), is_sharded);

@@ -11,6 +11,7 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::slowlog::SlowEntry;
+use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget, RequestBatch};
@@ -93,8 +94,10 @@ pub enum Message {
     Abandoned(ClientRef),
     /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
     Overran(ClientRef),
-    /// The receiver tells its tracking clients that all keys have gone.
-    InvalidateAll,
+    /// The receiver tells its tracking clients that all keys have gone, except those that the sender has told.
+    InvalidateAll {
+        told: Vec<u64>,
+    },
     /// A message for clients of the receiver: of Pub/Sub or of client-side caching.
     Deliver {
         to: Vec<ClientRef>,
@@ -115,6 +118,11 @@ pub enum Message {
     Untrack {
         client: ClientRef,
         prefixes: Vec<Vec<u8>>,
+    },
+    /// A client of the sender redirects its invalidations in this way from now on, or no longer.
+    Redirect {
+        client_id: u64,
+        redirect: Option<Box<Redirect>>,
     },
     /// An entry of the slow log, for a client of the receiver.
     Slow {

@@ -134,6 +134,13 @@ impl CoreServer {
     pub fn settle(&mut self) {
         features::after_poll(self);
         self.resume_clients();
+        self.send_collected_invalidations();
+    }
+
+    /// Tells the clients that track prefixes which keys have changed. This must come before the mesh is flushed, so that
+    /// the invalidations leave no later than the replies to the writes.
+    #[inline]
+    fn send_collected_invalidations(&mut self) {
         if self.core.tracking.has_news() {
             tracking::broadcast(&mut self.core);
             self.carry_out_effects();

@@ -72,7 +72,9 @@ impl Pushes<'_> {
         if !delivery.is_about_copies() {
             let is_subscribed = self.core.subscriptions.test_for(delivery);
             let is_unsubscribing = |client: &ClientRef| {
-                let command = self.core.clients.get(client.index as usize).and_then(|own| own.last_command);
+                // After RESET, a client no longer listens, whatever it sends next.
+                let own = self.core.clients.get(client.index as usize).filter(|own| own.is_listening());
+                let command = own.and_then(|own| own.last_command);
                 command.is_some_and(|spec| spec.is_subscription())
                     && self.connections.get(client.index).is_some_and(|connection| connection.pending.is_last_passed())
             };

@@ -198,10 +198,18 @@ impl CoreServer {
         }
         match departure {
             Departure::InputEnded if has_cancelled => self.abandon(client),
-            Departure::InputEnded | Departure::Killed => {}
+            Departure::InputEnded => {}
+            // The client is removed some turns later. Requests that follow CLIENT KILL must not count it as a receiver.
+            Departure::Killed => {
+                self.core.subscriptions.remove_client(client.id);
+                self.core.redirects.on_receiver_gone(client.id);
+            }
             Departure::Reset | Departure::Gone => {
                 self.busy_script.on_client_gone(client);
                 self.core.client_left(client);
+                if departure == Departure::Gone {
+                    self.core.redirects.on_receiver_gone(client.id);
+                }
             }
         }
     }

@@ -141,7 +141,9 @@ impl Work {
         let Work::Share { call, .. } = self else { return has_waited || core.is_busy_with(self.client().id) };
         // A share cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
-        (spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting) && !spec.flags.has(Flags::ALLOW_BUSY)
+        let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
+        // A new monitor would see only the second half of the script.
+        (changes_script || spec.name == "monitor") && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 
     /// What else the work must wait for, if the gate's rules accept it.

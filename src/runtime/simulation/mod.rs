@@ -289,6 +289,7 @@ impl Node {
                 ("monitors", !core.monitors.is_empty()),
                 ("subscriptions", core.subscriptions.is_anyone_listening()),
                 ("tracked prefixes", core.tracking.has_prefixes()),
+                ("redirects", !core.redirects.is_empty()),
                 ("a slow script", core.busy_error_of_any().is_some()),
                 ("a relocation", core.relocation.is_some()),
                 ("waits", server.has_waits()),

@@ -3,7 +3,9 @@
 //! `oracle` compares random runs with a node that has one core. The other tests are scripts for single orders of events.
 
 mod barrier;
+mod oracle;
 mod order;
+mod pushes;
 mod queues;
 #[expect(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../../blackbox/support/reply.rs"]

@@ -272,7 +272,7 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 /// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
 /// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
 #[inline]
-pub(super) fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
+pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,

@@ -318,6 +318,11 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
     core.journal.begin_transaction();
     let stands_at = exec.queue.iter().position(|queued| {
         run_queued(core, exec, queued, output);
+        if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
+            // The transaction runs to its end, but its client is closed.
+            output.clear();
+            core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
+        }
         core.is_busy()
     });
     core.journal.end_transaction();

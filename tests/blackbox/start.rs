@@ -220,7 +220,7 @@ fn an_old_kernel_is_refused_with_its_version() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
-    refuses_machine(pretend_old_kernel, "is too old: slotcore needs 6.1 or newer");
+    refuses_machine(pretend_old_kernel, "is too old: io_uring needs 6.1 or newer");
 }
 
 /// Starts slotcore with two cores and this `io-backend` on a machine that `confine` has changed. The node must serve on

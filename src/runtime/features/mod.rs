@@ -48,6 +48,11 @@ pub trait Feature: Default {
         0
     }
 
+    /// The bytes that a message counts against the limit of its queue, if clients can cause such messages without end.
+    fn queued_bytes(_: &Self::Message) -> usize {
+        0
+    }
+
     /// Handles a message of a core, which may be this one.
     fn receive(_: &mut impl Host, _from: CoreId, _: Self::Message) {}
 
@@ -181,6 +186,12 @@ macro_rules! features {
         }
 
         impl FeatureMessage {
+            pub fn queued_bytes(&self) -> usize {
+                match self {
+                    $(FeatureMessage::$name(message) => <$feature>::queued_bytes(message),)*
+                }
+            }
+
             pub fn counted_bytes(&self) -> i64 {
                 match self {
                     $(FeatureMessage::$name(message) => <$feature>::counted_bytes(message),)*

@@ -38,7 +38,7 @@ fn judge_kernel(release: &str) -> Result<(), String> {
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     if version < KERNEL_FLOOR {
         return Err(format!(
-            "Linux {release} is too old: slotcore needs {}.{} or newer (io_uring with DEFER_TASKRUN and multishot receive). Upgrade the kernel.",
+            "Linux {release} is too old: io_uring needs {}.{} or newer here (DEFER_TASKRUN and multishot receive). Upgrade the kernel.",
             KERNEL_FLOOR.0, KERNEL_FLOOR.1
         ));
     }
@@ -65,7 +65,7 @@ pub fn switch_huge_pages_off() {
 pub fn explain(error: &io::Error, cores_count: usize) -> String {
     match error.raw_os_error() {
         Some(libc::EPERM | libc::EACCES) => FORBIDDEN.to_owned(),
-        Some(libc::ENOSYS) => "This kernel has no io_uring: use Linux 6.1 or newer built with CONFIG_IO_URING.".to_owned(),
+        Some(libc::ENOSYS) => "This kernel has no io_uring: use Linux 6.1 or newer built with CONFIG_IO_URING. A seccomp profile that forbids io_uring, such as Podman's, can give the same error.".to_owned(),
         Some(libc::EINVAL) => "This kernel's io_uring lacks a feature (SINGLE_ISSUER, DEFER_TASKRUN or provided buffer rings): use Linux 6.1 or newer.".to_owned(),
         Some(libc::ENOMEM) => {
             let needed = cores_count * RING_BYTES / 1024;
@@ -94,7 +94,7 @@ mod tests {
         }
         for release in ["6.0.19", "5.15.0-91-generic", "2.6.78", "4.19", "6", "", "x"] {
             let line = judge_kernel(release).unwrap_err();
-            assert!(line.starts_with(&format!("Linux {release} is too old: slotcore needs 6.1 ")), "{line}");
+            assert!(line.starts_with(&format!("Linux {release} is too old: io_uring needs 6.1 ")), "{line}");
         }
     }
 

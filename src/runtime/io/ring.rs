@@ -60,10 +60,10 @@ impl Ring {
         Ok(Ring { ring, waiting: VecDeque::new(), buffers, watched: Vec::new(), delays: Box::default() })
     }
 
+    /// Queues an entry. Nothing is submitted before `submit`: replies must not leave before the turn's envelopes.
     fn push(&mut self, entry: squeue::Entry) {
         if !(self.waiting.is_empty() && self.try_push(&entry)) {
             self.waiting.push_back(entry);
-            self.push_waiting();
         }
     }
 

@@ -110,6 +110,8 @@ fn a_send_leaves_with_the_next_submit() {
         let (ours, mut theirs) = UnixStream::pair().unwrap();
         theirs.set_nonblocking(true).unwrap();
         fixture.send(&ours, b"+OK", SendMode::NonBlocking);
+        // More operations than the submission queue of io_uring has room for.
+        (1..3000).for_each(|index| fixture.backend.cancel(Operation::Receive(index)));
         assert!(theirs.read(&mut [0; 8]).is_err());
         assert_eq!(fixture.next(Operation::Send(0)).result, 3);
         assert_eq!(theirs.read(&mut [0; 8]).unwrap(), 3);

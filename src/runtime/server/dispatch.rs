@@ -39,10 +39,11 @@ impl CoreServer {
         let mut place = 0;
         while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
-            // The fast path cannot make a reply wait for the disk.
+            // The fast path cannot make a reply wait for the disk, or a writer wait for room in the queue to core 0.
             let holds_replies = writer::holds_replies(self);
+            let may_write = !(holds_replies || self.core.journal.is_fed() && self.mesh.is_full(CoreId::FIRST));
             if !(holds_replies && writer::holds_reads(self))
-                && let Some(fast) = &mut FastPath::of(&self.core, index, !holds_replies)
+                && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
             {
                 let (core, connection) = (&mut self.core, self.connections.at(index));
                 while let Some(key) = keys.get(place)
@@ -63,7 +64,7 @@ impl CoreServer {
                         self.mesh.forward(owner, call, connection.pending.reserve(true))
                     };
                     if has_more_to_do {
-                        self.after_own_request(run, &call.caller);
+                        self.after_own_request(run, &call.caller, false);
                         break;
                     }
                 }
@@ -82,8 +83,12 @@ impl CoreServer {
     /// such as messages, invalidations and lines for monitors. If that has filled a queue to another core, the client's
     /// next request here waits for room.
     #[inline]
-    pub(super) fn after_request(&mut self, caller: &Caller) {
+    pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
+        if may_write && self.core.journal.is_fed() {
+            // The journal goes to core 0 only at the end of the turn.
+            self.mesh.count(CoreId::FIRST, 0);
+        }
         if let Some(full) = self.mesh.take_filled()
             && !self.core.pause.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
@@ -94,8 +99,8 @@ impl CoreServer {
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.
-    fn after_own_request(&mut self, run: InputRun, caller: &Caller) {
-        self.after_request(caller);
+    fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
+        self.after_request(caller, may_write);
         if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
             self.wait(run.client, Until::NextTurn);
         }
@@ -120,6 +125,8 @@ impl CoreServer {
             return false;
         }
         note_begun(&mut self.begun_requests, client);
+        let may_write =
+            matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
         let own = &mut self.core.clients[index as usize];
         let (is_wanted, caller) = (own.reply_mode.advance(), own.caller(self.core.id));
         match verdict {
@@ -140,7 +147,7 @@ impl CoreServer {
             }
             Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
         }
-        self.after_own_request(run, &caller);
+        self.after_own_request(run, &caller, may_write);
         true
     }
 
@@ -177,9 +184,9 @@ impl CoreServer {
         }
         let connection = self.connections.at(client.index);
         if may_wait {
-            if connection.is_broken && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
-                // Nobody would get the element that it takes.
-                return self.close(client.index, CloseReason::Peer);
+            if connection.may_have_gone && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
+                // Nobody may get the element that it takes.
+                return self.close(client.index, CloseReason::AfterReply);
             }
             // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because
             // Redis serves no other client meanwhile.

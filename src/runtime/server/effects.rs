@@ -103,12 +103,7 @@ impl CoreServer {
             Effect::AskReplicas(question) => replication::replicas::ask(self, question),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
-            Effect::ForReplicas(bytes) => {
-                if self.core.id != CoreId::FIRST {
-                    self.mesh.count(CoreId::FIRST, bytes.len() + Message::OVERHEAD_BYTES);
-                }
-                replication::feed::append(self, bytes);
-            }
+            Effect::ForReplicas(bytes) => replication::feed::append(self, bytes),
             Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
             Effect::DiskFault(fault) => writer::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::process::allocator::purge(),

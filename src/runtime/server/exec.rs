@@ -152,7 +152,14 @@ impl CoreServer {
     /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
     pub(super) fn send_pieces(&mut self, mut pieces: Pieces) {
         let Caller { client, asking, lacks_memory, wants_reply, .. } = pieces.exec.caller;
+        let max_bytes = execute::reply_bytes_max(&self.core, &pieces.exec.caller);
         while let Some(queued) = pieces.queue.next() {
+            let connection = self.connections.at(client.index);
+            if max_bytes.is_some_and(|max_bytes| connection.unsent_bytes() > max_bytes) {
+                // The transaction runs to its end, but its client is closed.
+                connection.output.clear();
+                self.close_for_output(client);
+            }
             let now = self.core.clients[client.index as usize].caller(self.core.id);
             let caller = Caller { must_not_wait: true, asking, lacks_memory, wants_reply, ..now };
             let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
@@ -166,10 +173,11 @@ impl CoreServer {
                     self.answer(ReplyTarget { client, sequence }, reply);
                 }
             }
-            self.after_request(&caller);
+            self.after_request(&caller, false);
             let follows_at_once = |next: &Queued| {
                 let are_for_owner = [next, &queued].iter().all(|piece| piece.command.spec().run.is_for_owner());
-                are_for_owner && place_of(&self.core, next) == place
+                // With an output limit, each reply is counted before the next piece runs.
+                max_bytes.is_none() && are_for_owner && place_of(&self.core, next) == place
             };
             // Monitors see EXEC after the last piece.
             let is_done = pieces.queue.as_slice().first().map_or(self.core.monitors.is_empty(), follows_at_once);

@@ -229,7 +229,7 @@ impl Requests for CoreServer {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
             Pending::ForAllSlots => {
-                self.waits.with_work().any(|wait| matches!(wait.work.front(), Some(Work::Share { .. })))
+                self.waits.with_work().flat_map(|wait| &wait.work).any(|work| matches!(work, Work::Share { .. }))
             }
             Pending::ForSlots(slots) => self.has_work_for(slots),
         }

@@ -15,6 +15,10 @@ use crate::runtime::features::tls::encryption;
 /// limits and `maxmemory-clients` apply before a pipeline can exceed them by far.
 const OUTPUT_PER_RUN_BYTES: usize = 1 << 20;
 
+/// A client that has closed its socket looks like one that has only ended its input. If it waits this long after that,
+/// others may have pushed elements meanwhile that it would take and never get.
+const GONE_AFTER_MS: u64 = 100;
+
 /// One run of a client's requests.
 #[derive(Clone, Copy)]
 pub struct InputRun {
@@ -61,6 +65,10 @@ impl CoreServer {
 
     /// Runs the requests that a client has sent while it had to wait.
     pub(super) fn resume_input(&mut self, client: ClientRef) {
+        let (now_ms, connection) = (self.core.clock.monotonic_us() / 1000, self.connections.at(client.index));
+        if let Some(ended_ms) = connection.input_ended_ms.take() {
+            connection.may_have_gone |= now_ms - ended_ms > GONE_AFTER_MS;
+        }
         let run = self.begin_run(client);
         while self.run_parsed(run) {}
         if self.may_run(client.index) {
@@ -219,6 +227,8 @@ impl CoreServer {
             self.close(index, CloseReason::AfterReply);
         } else if own.may_be_blocked() {
             self.announce(client, Departure::InputEnded);
+        } else {
+            self.connections.at(index).input_ended_ms.get_or_insert(self.core.clock.monotonic_us() / 1000);
         }
     }
 
@@ -233,7 +243,7 @@ impl CoreServer {
             && connection.is_waiting
             && connection.input.has_requests()
         {
-            connection.is_broken = true;
+            connection.may_have_gone = true;
             self.peer_ended(index);
         } else {
             self.close(index, CloseReason::Peer);

@@ -9,6 +9,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::execute;
 use crate::engine::gate::late;
 use crate::engine::keys::likely_key;
+use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
 use crate::keyspace::Key;
 use crate::resp::LOOKAHEAD_MAX;
@@ -139,7 +140,7 @@ impl CoreServer {
             } else {
                 self.run_call(&call, sequence, None);
             }
-            self.after_request(&call.caller);
+            self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
         }
     }
 }

@@ -27,8 +27,8 @@ pub enum Progress {
     Delayed,
     /// It has run and waits for something that may never come, as BLPOP does.
     Blocked,
-    /// It has run. Its reply waits for the disk.
-    HasRun,
+    /// It has run. Its reply, of this many bytes, waits for the disk.
+    HasRun(usize),
 }
 
 /// How a client leaves.
@@ -171,14 +171,16 @@ impl Mail for Message {
     fn queued_bytes(&self) -> usize {
         let of_call = |call: &OwnedCall| call.args.as_args().total_bytes();
         let payload_bytes = match self {
-            // Features limit what they have under way themselves.
-            Message::Feature(_) | Message::Publish { .. } | Message::Published { .. } => return 0,
+            Message::Feature(message) => return message.queued_bytes(),
+            Message::Publish { .. } | Message::Published { .. } => return 0,
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => of_call(call),
             Message::Work(Work::Exec { exec, .. }) => {
                 exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
             }
             Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
             Message::Reply { reply, .. } => reply.len_bytes(),
+            // So the client's core applies the output limit before much more is made.
+            Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
             Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
             Message::Script { code, .. } => code.len(),
             Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),

@@ -21,7 +21,7 @@ impl CoreServer {
     pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
         match writer::end_request(self, scope) {
             Some(position) => {
-                self.report(target, Progress::HasRun);
+                self.report(target, Progress::HasRun(reply.len_bytes()));
                 writer::hold(self, position, Unreleased::Reply { target, reply });
             }
             None => self.answer(target, reply),

@@ -115,6 +115,16 @@ impl Work {
         }
     }
 
+    /// Whether the work concerns only keys of this core. Other work involves all cores, which count on it to begin in
+    /// the order in which it was sent: a relocation would otherwise hide its slots from the shares.
+    fn is_for_keys(&self) -> bool {
+        match self {
+            Work::Call { call, .. } => call.command.spec().run.is_for_owner(),
+            Work::Exec { .. } => true,
+            Work::Share { .. } => false,
+        }
+    }
+
     fn may_write(&self) -> bool {
         match self {
             Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
@@ -186,8 +196,8 @@ impl CoreServer {
     pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
         let caller = *work.caller();
         if let Some(wait) = self.waits.get(caller.client.id) {
-            // Other cores wait for a share, and all wait for work at the barrier.
-            let may_slow_down = work.target().is_some() && !self.core.pause.is_at_barrier;
+            // All cores wait for work at the barrier.
+            let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier;
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
                 let until = wait.until;
                 return self.hold(work, until);
@@ -201,8 +211,9 @@ impl CoreServer {
             return self.hold(work, until);
         }
         self.mesh.take_filled();
+        let may_write = work.may_write();
         self.run_work(work, verdict);
-        self.after_request(&caller);
+        self.after_request(&caller, may_write);
     }
 
     /// Runs or refuses work that must not wait. The caller carries out the effects.

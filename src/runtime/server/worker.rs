@@ -415,6 +415,10 @@ impl<B: Backend> Worker<B> {
     /// turn, its short replies wait too, because each send wakes the client.
     fn flush_connections(&mut self) {
         if self.server.connections.is_output_held {
+            // The output grows meanwhile, so its limits still apply.
+            for place in 0..self.server.connections.dirty.len() {
+                self.server.check_output(self.server.connections.dirty[place]);
+            }
             return;
         }
         let mut dirty = std::mem::take(&mut self.server.connections.dirty);

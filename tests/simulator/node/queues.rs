@@ -104,3 +104,37 @@ fn replies_that_wait_for_a_slow_core_count_against_the_output_limit() {
     node.settle();
     assert!(node.is_closed(client));
 }
+
+#[test]
+fn a_transaction_stops_replying_at_the_output_limit_and_runs_to_its_end() {
+    for (owner, first) in [(0, "PING"), (1, "PING"), (1, "DBSIZE")] {
+        let mut node = TestNode::new(2, "client-output-buffer-limit normal 1mb 0 0");
+        let (client, admin, key) = (node.client(0), node.client(0), node.key(owner, "k"));
+        node.send_bytes(admin, &encode(&["RPUSH", &key, &"x".repeat(MESSAGE_BYTES)]));
+        node.reply(admin);
+        let (reads, before_bytes) = (format!("LRANGE {key} 0 -1\n").repeat(300), node.allocated_bytes());
+        node.send(client, &format!("MULTI\n{first}\n{reads}DEL {key}\nEXEC"));
+        let mut peak_bytes = 0;
+        while node.step_all() {
+            peak_bytes = peak_bytes.max(node.allocated_bytes() - before_bytes);
+        }
+        assert!(peak_bytes < 10 << 20 && node.is_closed(client), "{peak_bytes} bytes on core {owner}, {first}");
+        node.expect(admin, &format!("EXISTS {key}"), &[":0"]);
+    }
+}
+
+/// A relocation counts on core 0 to ask for the shares of such a command before the slot leaves its core.
+#[test]
+fn a_command_of_core_0_does_not_wait_for_room() {
+    let mut node = TestNode::new(3, "");
+    let (client, subscriber, admin) = (node.client(1), node.client(2), node.client(0));
+    let key = node.key(0, "k");
+    node.call(subscriber, "SUBSCRIBE news");
+    let script = "for i = 1, 50 do redis.call('PUBLISH', 'news', string.rep('x', 100000)) end";
+    node.call(admin, &format!("SCRIPT LOAD \"{script}\""));
+    node.hold(2);
+    node.expect(client, &format!("EVAL \"{script}\" 1 {key}\nCONFIG GET hz"), &["nil", "['hz', '10']"]);
+    node.send(client, &format!("GET {key}"));
+    node.settle();
+    assert!(node.frames(client).is_empty(), "its requests for keys wait");
+}

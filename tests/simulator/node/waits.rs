@@ -93,3 +93,18 @@ fn a_reset_during_a_relocation_does_not_end_a_later_wait() {
     node.expect(admin, &format!("RPUSH {awaited} x"), &["+OK", ":1"]);
     assert_eq!(node.reply(client).to_string(), format!("['{awaited}', 'x']"));
 }
+
+#[test]
+fn a_client_that_has_closed_during_a_long_wait_takes_no_element() {
+    let mut node = TestNode::new(2, "");
+    let (client, producer, key) = (node.client(0), node.client(0), node.key(0, "k"));
+    node.hold(1);
+    node.send(client, &format!("DBSIZE\nBLPOP {key} 0"));
+    node.end_input(client);
+    node.advance(Duration::from_millis(200));
+    node.expect(producer, &format!("RPUSH {key} job"), &[":1"]);
+    node.release(1);
+    node.advance(Duration::from_millis(2));
+    node.expect(producer, &format!("LLEN {key}"), &[":1"]);
+    assert!(node.is_closed(client));
+}

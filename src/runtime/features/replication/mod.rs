@@ -89,6 +89,10 @@ pub struct ReplicationDriver {
 impl Feature for ReplicationDriver {
     type Message = ReplicationMessage;
 
+    fn queued_bytes(message: &ReplicationMessage) -> usize {
+        if let ReplicationMessage::Feed(bytes) = message { bytes.len() } else { 0 }
+    }
+
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
         if let ReplicationMessage::Apply(batch) = message { batch.counted_bytes() } else { 0 }
     }

@@ -56,8 +56,11 @@ pub struct Connection {
     pub is_dirty: bool,
     /// The socket has been shut down. The connection is removed when its operations have completed.
     pub is_shut: bool,
-    /// The socket has failed, so no reply reaches the client. Requests that it has sent before still run.
-    pub is_broken: bool,
+    /// When the end of the input was seen during the current wait, in monotonic milliseconds.
+    pub input_ended_ms: Option<u64>,
+    /// The socket has failed, or the input ended long ago. The client's requests still run, but take no element that a
+    /// blocking command would return.
+    pub may_have_gone: bool,
 }
 
 /// A connection on its way from one core to another.
@@ -94,7 +97,8 @@ impl Connection {
             is_stalled: false,
             is_dirty: false,
             is_shut: false,
-            is_broken: false,
+            input_ended_ms: None,
+            may_have_gone: false,
         }
     }
 

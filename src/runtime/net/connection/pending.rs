@@ -12,8 +12,8 @@ enum Stage {
     Running,
     /// The request waits, so that pushes may pass its reply.
     Waiting,
-    /// The request has run. Its reply waits for the disk.
-    HasRun,
+    /// The request has run. Its reply, of this many bytes, waits for the disk.
+    HasRun(usize),
     /// The reply has arrived before an earlier one.
     Arrived(Box<ReplyBuffer>),
 }
@@ -38,8 +38,8 @@ pub struct PendingReplies {
     /// How many places are `Running` or `Waiting`.
     running_count: usize,
     queued: ReplyBuffer,
-    /// The bytes in all places that are `Arrived`.
-    arrived_bytes: usize,
+    /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
+    made_bytes: usize,
 }
 
 impl PendingReplies {
@@ -54,15 +54,15 @@ impl PendingReplies {
         self.places.len()
     }
 
-    /// The bytes of replies and pushes that wait for an earlier reply.
+    /// The bytes of replies and pushes that wait for the disk or for an earlier reply.
     #[inline]
     pub fn len_bytes(&self) -> usize {
-        self.queued.len_bytes() + self.arrived_bytes
+        self.queued.len_bytes() + self.made_bytes
     }
 
     /// The memory of these bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.queued.memory_bytes() + self.arrived_bytes
+        self.queued.memory_bytes() + self.made_bytes
     }
 
     /// Whether some request has not run to its end.
@@ -138,11 +138,13 @@ impl PendingReplies {
         }
     }
 
-    /// Notes that a request has run, although its reply has not arrived.
-    pub fn mark_run(&mut self, sequence: u32) {
+    /// Notes that a request has run, although its reply of `reply_bytes` has not arrived.
+    pub fn mark_run(&mut self, sequence: u32, reply_bytes: usize) {
         let position = self.position(sequence);
         if let Some(place) = self.places.get_mut(position).filter(|place| place.is_running()) {
-            place.stage = Stage::HasRun;
+            let kept = if place.is_wanted { reply_bytes } else { 0 };
+            place.stage = Stage::HasRun(kept);
+            self.made_bytes += kept;
             self.running_count -= 1;
         }
     }
@@ -156,7 +158,10 @@ impl PendingReplies {
         let position = self.position(sequence);
         let place = self.places.get_mut(position).filter(|place| !matches!(place.stage, Stage::Arrived(_)));
         let place = place.expect("a reply that nobody awaits");
-        self.running_count -= usize::from(place.is_running());
+        match place.stage {
+            Stage::HasRun(bytes) => self.made_bytes -= bytes,
+            _ => self.running_count -= 1,
+        }
         let kept = if place.is_wanted { length } else { 0 };
         if position == 0 {
             from.drain_into(output, kept);
@@ -165,7 +170,7 @@ impl PendingReplies {
             let mut reply = Box::new(ReplyBuffer::new());
             from.drain_into(&mut reply, kept);
             place.stage = Stage::Arrived(reply);
-            self.arrived_bytes += kept;
+            self.made_bytes += kept;
         }
         if kept < length {
             from.advance(length);
@@ -183,7 +188,7 @@ impl PendingReplies {
             let Some(Place { stage: Stage::Arrived(reply), .. }) = self.places.front_mut() else { return };
             let length = reply.len_bytes();
             reply.drain_into(output, length);
-            self.arrived_bytes -= length;
+            self.made_bytes -= length;
         }
     }
 
@@ -261,7 +266,8 @@ mod tests {
         line.push("b");
         assert_eq!(line.fill(first, "1"), "1ab");
         line.push("c");
-        line.pending.mark_run(last);
+        line.pending.mark_run(last, 1);
+        assert_eq!(line.pending.len_bytes(), 1);
         line.push("d");
         assert!(!line.pending.has_running());
         assert_eq!(line.fill(last, "2"), "1abc2d");

@@ -519,6 +519,11 @@ pub fn role_changed(core: &mut Core) {
     core.effects.extend(own.into_iter().map(|index| Effect::Close { index, reason: CloseReason::AfterReply }));
 }
 
+/// Whether a client waits only to learn a count of which it asks for none, as in `WAIT 0 0`. That wait ends by itself.
+pub fn is_satisfied(core: &Core, client_id: u64) -> bool {
+    core.blocked.by_client.get(&client_id).is_some_and(|index| core.blocked.waiters[*index].wait.nothing.suffices())
+}
+
 /// The client has gone: nobody waits for the answer. True when it was waiting here.
 pub fn forget(core: &mut Core, client_id: u64) -> bool {
     let waiting = core.blocked.by_client.get(&client_id).copied();

@@ -326,7 +326,7 @@ impl Flags {
     pub const UNORDERED: Flags = Flags(1 << 31);
 
     /// The command begins only when no request is under way between the cores, and none of them runs a slow script
-    /// (CLIENT PAUSE).
+    /// (CLIENT PAUSE, SCRIPT FLUSH).
     pub const AT_BARRIER: Flags = Flags(1 << 32);
 
     /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads a small snapshot.

@@ -3,7 +3,7 @@
 //! Every core knows all of them. So the core that changes a key sends the invalidation straight to its receiver, and it
 //! arrives before anything that follows the reply to the write. By way of the tracking client's core it could be later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -49,33 +49,43 @@ impl Redirect {
     }
 }
 
-/// One core's copy of all redirects, by the id of the tracking client.
+/// One core's copy of all redirects.
 #[derive(Default)]
-pub struct Redirects(BTreeMap<u64, Redirect>);
+pub struct Redirects {
+    /// By the id of the tracking client.
+    by_client: BTreeMap<u64, Redirect>,
+    /// The ids of the receiver and of the tracking client of each.
+    receivers: BTreeSet<(u64, u64)>,
+}
 
 impl Redirects {
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_client.is_empty()
     }
 
     pub fn get(&self, client_id: u64) -> Option<&Redirect> {
-        self.0.get(&client_id)
+        self.by_client.get(&client_id)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Redirect> {
-        self.0.values()
+        self.by_client.values()
     }
 
     /// Replaces or removes the redirect of a tracking client.
     pub fn set(&mut self, client_id: u64, redirect: Option<Redirect>) {
-        match redirect {
-            Some(redirect) => self.0.insert(client_id, redirect),
-            None => self.0.remove(&client_id),
-        };
+        if let Some(old) = self.by_client.remove(&client_id) {
+            self.receivers.remove(&(old.to.id, client_id));
+        }
+        if let Some(new) = redirect {
+            self.by_client.insert(client_id, new);
+            self.receivers.insert((new.to.id, client_id));
+        }
     }
 
     /// Notes that a client has gone which may have been the receiver of redirects.
     pub fn on_receiver_gone(&mut self, client_id: u64) {
-        self.0.values_mut().for_each(|redirect| redirect.is_broken |= redirect.to.id == client_id);
+        for (_, from) in self.receivers.range((client_id, 0)..=(client_id, u64::MAX)) {
+            self.by_client.entry(*from).and_modify(|redirect| redirect.is_broken = true);
+        }
     }
 }

@@ -29,6 +29,8 @@ const PATIENCE_US: u64 = 20_000;
 pub struct Report {
     /// Messages between cores may be in flight.
     pub has_messages: bool,
+    /// A core has a checked transaction to run before the next request begins.
+    pub has_transaction: bool,
     /// The core that runs a request next: the highest one that has a request for the barrier.
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
@@ -41,7 +43,12 @@ impl Report {
     fn plus(self, other: Report) -> Report {
         let (is_mid_request, wanted_by) =
             (self.is_mid_request, self.wanted_by).max((other.is_mid_request, other.wanted_by));
-        Report { has_messages: self.has_messages || other.has_messages, wanted_by, is_mid_request }
+        Report {
+            has_messages: self.has_messages || other.has_messages,
+            has_transaction: self.has_transaction || other.has_transaction,
+            wanted_by,
+            is_mid_request,
+        }
     }
 
     /// Whether a meeting with this result is the last one of its call.
@@ -51,12 +58,16 @@ impl Report {
 
     fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.is_mid_request) << 10 | wanted_by << 2 | u64::from(self.has_messages)
+        u64::from(self.is_mid_request) << 10
+            | wanted_by << 2
+            | u64::from(self.has_transaction) << 1
+            | u64::from(self.has_messages)
     }
 
     fn unpack(bits: u64) -> Report {
         Report {
             has_messages: bits & 1 != 0,
+            has_transaction: bits & 2 != 0,
             wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
             is_mid_request: bits >> 10 & 1 != 0,
         }
@@ -207,8 +218,12 @@ impl Barrier {
     /// A core that comes from serving clients must report `has_messages`, because earlier reports may be outdated.
     pub fn arrive(&mut self, report: Report, now_us: u64) {
         assert!(self.stay.is_none() && (!self.has_left() || self.is_called()), "a core arrives once in a round");
-        let began_us = self.shared.round_began_us.load(Ordering::Relaxed);
+        if !self.state().is_open {
+            // Before the call opens, so that no core takes the time of the last call for that of this one.
+            self.shared.round_began_us.store(now_us, Ordering::Relaxed);
+        }
         let (old, new) = self.update(|old| old.with_arrival(report, self.cores_count));
+        let began_us = self.shared.round_began_us.load(Ordering::Relaxed);
         let late_us = if old.is_open { now_us.saturating_sub(began_us) } else { 0 };
         let mut until_us = now_us + PATIENCE_US;
         if late_us > PATIENCE_US {
@@ -264,7 +279,8 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    const GOES_ON: Report = Report { has_messages: true, wanted_by: None, is_mid_request: false };
+    const GOES_ON: Report =
+        Report { has_messages: true, has_transaction: false, wanted_by: None, is_mid_request: false };
 
     fn ends(count: usize) -> Vec<Barrier> {
         Barrier::build(count, &Wakers::new(count).unwrap())
@@ -273,7 +289,7 @@ mod tests {
     #[test]
     fn a_state_fits_its_word() {
         let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let all = Report { has_messages: true, wanted_by, is_mid_request: true };
+        let all = Report { has_messages: true, has_transaction: true, wanted_by, is_mid_request: true };
         let count = CoreId::COUNT_MAX as u8;
         let full =
             State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };

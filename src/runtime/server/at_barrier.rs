@@ -1,5 +1,5 @@
 //! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary,
-//! CLIENT PAUSE, and transactions whose commands or watched keys concern several cores (`exec`).
+//! CLIENT PAUSE, SCRIPT FLUSH, and transactions whose commands or watched keys concern several cores (`exec`).
 //!
 //! ```text
 //! one core    has such a request, and calls the barrier
@@ -10,7 +10,8 @@
 //! ```
 //!
 //! A transaction takes several such steps. Between them no key expires, and no blocked client is served. So no client
-//! and no snapshot sees the request done on only some cores.
+//! and no snapshot sees the request done on only some cores. A transaction for one core is only checked here. That core
+//! runs it first thing afterwards, and the others do not wait for it.
 //!
 //! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
 //! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
@@ -19,6 +20,7 @@ use super::CoreServer;
 use super::exec::Pieces;
 use super::message::Message;
 use super::waits::Until;
+use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, TurnClock};
 use crate::engine::transactions::{self, Objection};
@@ -34,6 +36,8 @@ const SPINS_MAX: u32 = 50;
 pub struct AtBarrier {
     /// The request that this core is in the middle of.
     pub amid: Option<Amid>,
+    /// A transaction to which no core has objected, and that this core runs as a whole before it does anything else.
+    pub checked: Option<Work>,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
     /// How often this core has polled the current meeting.
@@ -112,6 +116,10 @@ impl CoreServer {
         if !all.is_mid_request {
             self.end_moment();
         }
+        if all.has_transaction {
+            // The others may leave if it takes long, which they could not in the middle of the next request.
+            return;
+        }
         self.core.pause.is_at_barrier = true;
         if all.wanted_by == Some(self.core.id) {
             self.run_alone();
@@ -126,6 +134,7 @@ impl CoreServer {
         replication::feed::flush_journal(self);
         let report = Report {
             has_messages: has_served || self.mesh.has_outgoing(),
+            has_transaction: self.at_barrier.checked.is_some(),
             wanted_by: self.wants_barrier().then_some(self.core.id),
             is_mid_request: self.at_barrier.amid.is_some(),
         };
@@ -139,6 +148,9 @@ impl CoreServer {
 
     /// A request has ended on all cores. Keys expire again, and blocked clients are served.
     fn end_moment(&mut self) {
+        if let Some(transaction) = self.at_barrier.checked.take() {
+            self.admit(transaction, false);
+        }
         self.core.pause.is_at_barrier = false;
         self.core.set_time_of_keys(self.core.clock.unix());
         self.carry_out_effects();

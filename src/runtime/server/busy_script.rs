@@ -59,7 +59,13 @@ impl CoreServer {
         }
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running),
-            None => self.core.go_on_with_script(),
+            None => {
+                self.core.go_on_with_script();
+                if !self.core.is_busy() {
+                    // The reply is the last effect. It must precede the invalidations of keys that the script has read.
+                    self.core.effects.rotate_right(1);
+                }
+            }
         }
         self.core.set_time_of_keys(self.core.clock.unix());
         let has_ended = !self.core.is_busy();

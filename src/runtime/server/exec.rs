@@ -91,7 +91,7 @@ impl CoreServer {
     fn send_exec(&mut self, runs_on: CoreId, mut exec: Box<Exec>, sequence: u32) {
         let index = exec.caller.client.index as usize;
         if runs_on == self.core.id {
-            self.admit(Work::Exec { exec, sequence }, false);
+            self.take_work(Work::Exec { exec, sequence });
         } else {
             // Monitors are shown where a command came from.
             if Exec::needs_client(&exec.queue) || !self.core.monitors.is_empty() {

@@ -57,7 +57,7 @@ impl CoreServer {
             Message::Requests(batch) => self.run_batch(from, &batch),
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some());
-                self.admit(work, false);
+                self.take_work(work);
             }
             Message::Reply { target, reply } => self.answer(target, reply),
             Message::Progress(target, progress) => self.report(target, progress),

@@ -192,6 +192,14 @@ pub fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
 }
 
 impl CoreServer {
+    /// Takes work that has just left the gate of its client's core.
+    pub(super) fn take_work(&mut self, work: Work) {
+        match work {
+            Work::Exec { .. } if self.core.pause.is_at_barrier => self.at_barrier.checked = Some(work),
+            _ => self.admit(work, false),
+        }
+    }
+
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
     pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
         let caller = *work.caller();

@@ -8,6 +8,8 @@ use super::script::TestNode;
 /// Runs for ARGV[1] milliseconds of virtual time.
 pub const SPIN: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
                         local last = now() + ARGV[1] while now() < last do end";
+/// The digest of the script `return 1`.
+const RETURN_1: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 #[test]
 fn only_commands_about_the_connection_opt_out_of_the_order() {
@@ -37,8 +39,7 @@ fn later_requests_wait_for_a_command_without_keys() {
         let (client, key) = (node.client(home), node.key(owner, "k"));
         let library = r##""#!lua name=lib\nredis.register_function('seven', function() return 7 end)""##;
         node.expect(client, &format!("FUNCTION LOAD {library}\nFCALL seven 1 {key}"), &["'lib'", ":7"]);
-        // The digest of "return 1".
-        let by_digest = format!("EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 {key}");
+        let by_digest = format!("EVALSHA {RETURN_1} 1 {key}");
         let other = node.key((owner + 1) % 3, "k");
         node.expect(client, &format!("EVAL 'return 1' 1 {other}\n{by_digest}"), &[":1", ":1"]);
     }
@@ -138,4 +139,45 @@ fn a_pause_is_refused_while_a_script_may_still_write() {
     node.advance(std::time::Duration::from_millis(500));
     let is_refused = paused.starts_with("-BUSY");
     assert!(is_refused || node.call(admin, &format!("EXISTS {key}")).to_string() == written, "{paused}");
+}
+
+#[test]
+fn the_invalidation_of_a_slow_script_follows_its_reply() {
+    let mut node = TestNode::new(2, "busy-reply-threshold 5");
+    let (client, key) = (node.client(0), node.key(1, "k"));
+    node.call(client, "HELLO 3");
+    node.expect(client, &format!("SET {key} old\nCLIENT TRACKING ON"), &["+OK", "+OK"]);
+    let script = format!("local old = redis.call('GET', KEYS[1]) {SPIN} redis.call('SET', KEYS[1], 'new') return old");
+    node.expect(client, &format!("EVAL \"{script}\" 1 {key} 20"), &["'old'", &format!(">['invalidate', ['{key}']]")]);
+}
+
+#[test]
+fn all_cores_forget_a_script_that_one_learns_during_a_flush() {
+    let mut node = TestNode::new(2, "");
+    let (admin, client, keys) = (node.client(0), node.client(1), [0, 1].map(|core| node.key(core, "k")));
+    node.send(client, &format!("EVAL 'return 1' 1 {}", keys[1]));
+    node.send(admin, "SCRIPT FLUSH");
+    // Core 1 reads the script when the flush has reached core 0.
+    [1, 0].into_iter().for_each(|core| _ = node.step(core));
+    assert_eq!([client, admin].map(|client| node.reply(client).to_string()), [":1", "+OK"]);
+    let [near, far] = keys.map(|key| node.call(admin, &format!("EVALSHA {RETURN_1} 1 {key}")).to_string());
+    assert_eq!(near, far);
+}
+
+#[test]
+fn a_transaction_with_a_watch_on_another_core_runs_when_the_others_may_go_on() {
+    let mut node = TestNode::new(3, "");
+    let (client, reader) = (node.client(0), node.client(2));
+    let [watched, written, read] = [0, 1, 2].map(|core| node.key(core, "k"));
+    node.expect(client, &format!("WATCH {watched}\nMULTI\nINCR {written}"), &["+OK", "+OK", "+QUEUED"]);
+    let changes_count = node.changes_count();
+    node.send(client, "EXEC");
+    while node.changes_count() == changes_count {
+        [0, 2, 1].into_iter().for_each(|core| _ = node.step(core));
+    }
+    // Core 1 has run the transaction. If that had taken long, it would not be back for some time.
+    node.hold(1);
+    node.expect(reader, &format!("GET {read}"), &["nil"]);
+    node.release(1);
+    assert_eq!(node.reply(client).to_string(), "[:1]");
 }

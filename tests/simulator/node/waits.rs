@@ -108,3 +108,15 @@ fn a_client_that_has_closed_during_a_long_wait_takes_no_element() {
     node.expect(producer, &format!("LLEN {key}"), &[":1"]);
     assert!(node.is_closed(client));
 }
+
+#[test]
+fn a_wait_for_no_replica_is_answered_after_the_end_of_the_input() {
+    let mut node = TestNode::new(2, "");
+    let (client, key) = (node.client(1), node.key(1, "k"));
+    node.hold(0);
+    node.send(client, &format!("SET {key} 1\nWAIT 0 0\nINCR {key}"));
+    node.end_input(client);
+    node.settle();
+    node.release(0);
+    node.expect(client, "", &["+OK", ":0", ":2"]);
+}

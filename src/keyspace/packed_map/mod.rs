@@ -36,7 +36,7 @@ const RANDOM_DRAWS_MAX: usize = 256;
 const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
 
 /// Keys and values, both any bytes; a set has empty values.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PackedMap {
     /// All but the last are full. None as long as nothing was inserted.
     segments: Vec<Vec<Bucket>>,
@@ -49,20 +49,6 @@ pub struct PackedMap {
     fullest_lately: usize,
     large: LargeFigures,
     hasher: SeededState,
-}
-
-impl Default for PackedMap {
-    fn default() -> PackedMap {
-        PackedMap {
-            segments: Vec::new(),
-            buckets_count: 0,
-            len: 0,
-            fullest: 0,
-            fullest_lately: 0,
-            large: LargeFigures::default(),
-            hasher: SeededState::default(),
-        }
-    }
 }
 
 impl PackedMap {

@@ -16,12 +16,13 @@ x-image: &image
   cap_drop: [ALL]
   security_opt:
     - no-new-privileges:true
-    - seccomp:conf/seccomp-io_uring.json
+    # Docker 25 and newer forbid io_uring, so the nodes use epoll. This profile allows it, which saves CPU time:
+    # - seccomp:conf/seccomp-io_uring.json
 
 x-node: &node
   <<: *image
   restart: unless-stopped
-  # Since Linux 6.14 the cores of all containers of one user count together against lockable memory, 256 KiB a core: this is enough for
+  # io_uring needs 256 KiB of lockable memory per core. Since Linux 6.14 all containers of one user count together: this is enough for
   # 32 cores. Every client and every peer is an open file.
   ulimits:
     memlock: 8388608

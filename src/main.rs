@@ -16,7 +16,7 @@ use slotcore::runtime;
 use slotcore::tls::{self, Credentials};
 
 #[global_allocator]
-static ALLOCATOR: runtime::allocator::CountingAllocator = runtime::allocator::CountingAllocator;
+static ALLOCATOR: runtime::process::allocator::CountingAllocator = runtime::process::allocator::CountingAllocator;
 
 const USAGE: &str = "\
 Usage: slotcore [/path/to/redis.conf] [options] [-]
@@ -90,10 +90,10 @@ fn main() -> ExitCode {
     {
         return fail(&line);
     }
-    if let Err(line) = runtime::log::open(&config) {
+    if let Err(line) = runtime::process::log::open(&config) {
         return fail(&line);
     }
-    let is_supervised = runtime::supervisor::meet(config.supervised);
+    let is_supervised = runtime::process::supervisor::meet(config.supervised);
     if config.daemonize
         && !is_supervised
         && let Err(line) = runtime::process::detach(&mut config)
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
         Ok(()) => runtime::process::exit(0),
         Err(line) => {
             tracing::error!("{line}");
-            runtime::log::complain(&line);
+            runtime::process::log::complain(&line);
             runtime::process::exit(1)
         }
     }
@@ -188,7 +188,7 @@ fn check_rdb(arguments: &[Vec<u8>]) -> ExitCode {
 }
 
 fn fail(line: &str) -> ExitCode {
-    runtime::log::complain(line);
+    runtime::process::log::complain(line);
     ExitCode::FAILURE
 }
 

@@ -31,7 +31,8 @@ class Failure:
     said: list
 
     def settings(self):
-        return {"SLOTCORE_TEST_CORES": self.cores, **self.seeds}
+        cores, _, backend = self.cores.partition(":")
+        return {"SLOTCORE_TEST_CORES": cores, **({"SLOTCORE_TEST_IO_BACKEND": backend} if backend else {}), **self.seeds}
 
     def __str__(self):
         settings = " ".join(f"{key}={value}" for key, value in self.settings().items())

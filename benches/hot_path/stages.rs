@@ -14,12 +14,12 @@ use slotcore::config::Config;
 use slotcore::engine::client::{Client, Endpoint, NO_DESCRIPTOR};
 use slotcore::engine::core::Core;
 use slotcore::engine::execute::{self, Call};
-use slotcore::engine::gate::{self, late, plain::Pass};
+use slotcore::engine::gate::{self, fast_path::FastPath, late};
 use slotcore::engine::table::{self, table};
 use slotcore::keyspace::Key;
 use slotcore::resp::{ArgsBuf, Lookahead, Reply, ReplyBuffer, RequestParser, RespVersion, write_request};
-use slotcore::runtime::allocator::CountingAllocator;
 use slotcore::runtime::detached_core;
+use slotcore::runtime::process::allocator::CountingAllocator;
 
 use super::LIMITS;
 
@@ -129,8 +129,8 @@ pub fn all(criterion: &mut Criterion) {
     write_request(&mut bytes, get.as_args().iter());
     measure(criterion, "request/parse", || ahead.fill(&mut parser, black_box(&bytes), &mut 0, &LIMITS, 1));
     measure(criterion, "request/gate", || gate::check(core, 0, black_box(&get.as_args())));
-    let mut pass = Pass::of(core, 0, true).expect("an ordinary client");
-    measure(criterion, "request/pass", || pass.admit(core, black_box(get.as_args()), None).is_some());
+    let mut fast = FastPath::of(core, 0, true).expect("an ordinary client");
+    measure(criterion, "request/pass", || fast.admit(core, black_box(get.as_args()), None).is_some());
     let call = call_of(core, &get);
     measure(criterion, "request/door", || late::judge_call(core, black_box(&call)));
     measure(criterion, "request/look_up", || core.keyspace.read(0, Key::new(black_box(KEY.as_bytes()))).is_some());

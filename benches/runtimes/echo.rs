@@ -3,7 +3,10 @@
 //! `cargo bench --manifest-path benches/runtimes/Cargo.toml` starts both servers, lets redis-benchmark send `ECHO` to one
 //! after the other, and prints their CPU time per request. Raise glommio's version in Cargo.toml to measure a newer release.
 
-#[path = "../../src/runtime/ring.rs"]
+#[path = "../../src/runtime/io/backend.rs"]
+#[allow(dead_code, reason = "an echo needs few of the operations")]
+mod backend;
+#[path = "../../src/runtime/io/ring.rs"]
 #[allow(dead_code, unused_imports, reason = "an echo needs few of the ring's operations, and none of its tests")]
 mod ring;
 
@@ -15,7 +18,8 @@ use std::{env, fs, mem};
 
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 
-use ring::{ClientRing, Operation, Patience, RECEIVE_BUFFER_BYTES};
+use backend::{Backend, Operation, Outgoing, RECEIVE_BUFFER_BYTES, SendMode};
+use ring::Ring;
 
 const ROUNDS: usize = 5;
 const CLIENTS: usize = 50;
@@ -91,14 +95,14 @@ struct Connection {
 }
 
 fn serve_with_ring() -> io::Result<()> {
-    let (listener, mut ring) = (TcpListener::bind(ANY_PORT)?, ClientRing::new()?);
+    let (listener, mut ring) = (TcpListener::bind(ANY_PORT)?, Ring::new()?);
     println!("{}", listener.local_addr()?.port());
     ring.await_input(Operation::Accept, listener.as_raw_fd());
     // Connections are never removed: a comparison makes some hundred.
     let (mut connections, mut completions, mut sends) = (Vec::new(), Vec::new(), 0);
     loop {
         // As in the turn loop: the sends complete within the call, which then waits for one event more.
-        ring.enter(mem::take(&mut sends) + 1)?;
+        ring.submit(mem::take(&mut sends) + 1)?;
         ring.reap(&mut completions);
         for completion in completions.drain(..) {
             let index = match completion.operation {
@@ -128,7 +132,7 @@ fn serve_with_ring() -> io::Result<()> {
             if sending.is_empty() && !output.is_empty() {
                 mem::swap(sending, output);
                 // SAFETY: the bytes of `sending` stay as they are until the send has completed.
-                unsafe { ring.send(index, socket.as_raw_fd(), sending, Patience::Waits) };
+                unsafe { ring.send(index, socket.as_raw_fd(), Outgoing::One(sending), SendMode::WaitForRoom) };
                 sends += 1;
             }
         }

@@ -18,7 +18,8 @@ x-image: &image
   cap_drop: [ALL]
   security_opt:
     - no-new-privileges:true
-    - seccomp:../seccomp-io_uring.json
+    # Docker 25 and newer forbid io_uring, so the nodes use epoll. This profile allows it, which saves CPU time:
+    # - seccomp:../seccomp-io_uring.json
 
 services:
   node:

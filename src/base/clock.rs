@@ -3,9 +3,15 @@
 //! A core refreshes its `Clock` once per turn of its loop and hands the value down; handlers do not read a clock
 //! themselves, but for TIME. LRU and LFU fields have stock Redis's widths and meanings, because OBJECT IDLETIME, OBJECT FREQ, RESTORE
 //! and RDB files show them.
+//!
+//! In a simulation, every clock here shows virtual time ([`simulated`]). So the code of a core uses no other clock.
+
+use std::time::Duration;
 
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, clock_gettime};
+
+use super::simulated;
 
 /// Milliseconds since the unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +53,10 @@ pub struct Clock {
 impl Clock {
     /// Reads both clocks (two calls into the vDSO, some 40 ns).
     pub fn read() -> Clock {
-        Clock { unix_us: microseconds(ClockId::CLOCK_REALTIME), monotonic_us: monotonic_us() }
+        match simulated::read_ns() {
+            Some(now_ns) => Clock { unix_us: simulated::unix_us(now_ns), monotonic_us: now_ns / 1000 },
+            None => Clock { unix_us: microseconds(ClockId::CLOCK_REALTIME), monotonic_us: monotonic_us() },
+        }
     }
 
     /// A made-up reading, for tests and simulations.
@@ -82,7 +91,20 @@ impl Clock {
 
 /// Reads only the clock of [`Clock::monotonic_us`].
 pub fn monotonic_us() -> u64 {
-    microseconds(ClockId::CLOCK_MONOTONIC).cast_unsigned()
+    monotonic_ns() / 1000
+}
+
+/// The same clock in nanoseconds. Unlike a [`NanoClock`], it orders events of different threads.
+pub fn monotonic_ns() -> u64 {
+    simulated::read_ns().unwrap_or_else(|| nanoseconds(ClockId::CLOCK_MONOTONIC))
+}
+
+/// Blocks the thread. In a simulation, it lets the time pass instead.
+pub fn sleep(duration: Duration) {
+    match simulated::is_active() {
+        true => _ = simulated::pass(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)),
+        false => std::thread::sleep(duration),
+    }
 }
 
 /// One clock in microseconds. Linux has always had both clocks: not being able to read one is no state to go on in.
@@ -92,9 +114,14 @@ fn microseconds(clock: ClockId) -> i64 {
 }
 
 /// Processor time that the calling thread has used, in nanoseconds: its own and the kernel's for it, without what it slept.
+/// Always 0 in a simulation.
 pub fn thread_cpu_ns() -> u64 {
-    let used: TimeSpec = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("the clock can be read");
-    (used.tv_sec() * 1_000_000_000 + used.tv_nsec()).cast_unsigned()
+    if simulated::is_active() { 0 } else { nanoseconds(ClockId::CLOCK_THREAD_CPUTIME_ID) }
+}
+
+fn nanoseconds(clock: ClockId) -> u64 {
+    let time: TimeSpec = clock_gettime(clock).expect("the clock can be read");
+    (time.tv_sec() * 1_000_000_000 + time.tv_nsec()).cast_unsigned()
 }
 
 /// Monotonic nanoseconds for timing calls. Reads the processor's time stamp counter where that runs at a constant rate: a
@@ -104,7 +131,8 @@ pub fn thread_cpu_ns() -> u64 {
 /// [`TurnClock`] keeps it near the system's monotonic clock.
 #[derive(Clone, Debug)]
 pub struct NanoClock {
-    counter: quanta::Clock,
+    /// `None` in a simulation.
+    counter: Option<quanta::Clock>,
     offset_ns: i64,
 }
 
@@ -121,7 +149,7 @@ impl NanoClock {
     /// The first one in a process calibrates, which takes some milliseconds.
     #[must_use]
     pub fn new() -> NanoClock {
-        let mut clock = NanoClock { counter: quanta::Clock::new(), offset_ns: 0 };
+        let mut clock = NanoClock { counter: (!simulated::is_active()).then(quanta::Clock::new), offset_ns: 0 };
         clock.follow(&Clock::read());
         clock
     }
@@ -140,7 +168,10 @@ impl NanoClock {
 
     #[inline]
     fn counted_ns(&self) -> u64 {
-        self.counter.delta_as_nanos(0, self.counter.raw())
+        match &self.counter {
+            Some(counter) => counter.delta_as_nanos(0, counter.raw()),
+            None => monotonic_ns(),
+        }
     }
 
     /// Undoes a jump. `system` must have just been read. Returns the time.

@@ -6,12 +6,14 @@ use std::fs::File;
 use std::hash::{BuildHasher, Hasher};
 use std::io::Read;
 
-/// Fills `bytes` from the kernel's generator.
+use super::simulated;
+
+/// Fills `bytes` from the kernel's generator, or from the seed of the simulation that this thread runs.
 ///
 /// # Errors
 /// `/dev/urandom` cannot be read.
 pub fn fill_secret(bytes: &mut [u8]) -> std::io::Result<()> {
-    File::open("/dev/urandom")?.read_exact(bytes)
+    if simulated::fill(bytes) { Ok(()) } else { File::open("/dev/urandom")?.read_exact(bytes) }
 }
 
 /// A generator of uniform random numbers.
@@ -38,7 +40,7 @@ impl Random {
     /// A generator seeded by the operating system, so that no two nodes draw the same ids.
     pub fn from_entropy() -> Random {
         let mut bytes = [0u8; 32];
-        if File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes)).is_err() {
+        if fill_secret(&mut bytes).is_err() {
             // No /dev in this container: the standard library's hash keys come from the system's generator too.
             for chunk in bytes.as_chunks_mut::<8>().0 {
                 *chunk = std::hash::RandomState::new().build_hasher().finish().to_le_bytes();

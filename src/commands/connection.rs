@@ -38,7 +38,7 @@ const CONNECTION: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "ping",
-        flags: Flags::FAST,
+        flags: Flags::FAST.and(Flags::UNORDERED),
         summary: "Answers PONG, or the message.",
         syntax: "[message]",
         ..CONNECTION
@@ -46,7 +46,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "echo",
         arity: Arity::Exactly(2),
-        flags: ANY_TIME,
+        flags: ANY_TIME.and(Flags::UNORDERED),
         summary: "Answers the message.",
         syntax: "message",
         run: Run::OnConnection(echo),
@@ -55,7 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "select",
         arity: Arity::Exactly(2),
-        flags: ANY_TIME,
+        flags: ANY_TIME.and(Flags::UNORDERED),
         summary: "Moves the connection to another database.",
         syntax: "index",
         run: Run::OnConnection(select),
@@ -87,8 +87,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "reset",
         arity: Arity::Exactly(1),
-        // All cores forget the client, with the requests that still wait there.
-        flags: CONNECTION.flags.and(Flags::ABOUT_OWN_WRITES),
         since: "6.2.0",
         summary: "Puts the connection back into the state of a new one.",
         run: Run::OnConnection(reset),

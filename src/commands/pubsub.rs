@@ -192,7 +192,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "unsubscribe",
         arity: Arity::AtLeast(1),
-        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         summary: "Stops listening to channels.",
         syntax: "[channel [channel ...]]",
         run: Run::OnEveryCore {
@@ -214,7 +213,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "punsubscribe",
         arity: Arity::AtLeast(1),
-        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         summary: "Stops listening to patterns.",
         syntax: "[pattern [pattern ...]]",
         run: Run::OnEveryCore {
@@ -238,7 +236,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "sunsubscribe",
         arity: Arity::AtLeast(1),
-        flags: LISTENING.flags.and(Flags::COMPLETES_FIRST),
         keys: SHARD_CHANNELS,
         since: "7.0.0",
         summary: "Stops listening to shard channels.",

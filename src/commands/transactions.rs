@@ -96,6 +96,7 @@ const TRANSACTION: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "multi",
+        flags: TRANSACTION.flags.and(Flags::UNORDERED),
         summary: "Begins a transaction: what follows is queued.",
         run: Run::OnConnection(multi),
         ..TRANSACTION

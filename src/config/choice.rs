@@ -64,6 +64,13 @@ choices! {
         Auto = "auto",
         No = "no",
     }
+    /// `io-backend`: how the cores use the kernel.
+    IoBackend {
+        /// io_uring where it works, else epoll.
+        Auto = "auto",
+        IoUring = "io_uring",
+        Epoll = "epoll",
+    }
     /// `appendfsync`: when the AOF is forced to disk.
     AppendFsync {
         EverySecond = "everysec",

@@ -7,6 +7,7 @@
 use super::line::quoted;
 use super::number::{bytes_of, strtoll, with_unit};
 use super::value::{Kind, Line, Origin, Rewrite, single, text};
+use crate::base::clock::UnixMillis;
 use crate::base::number::parse_f64;
 use crate::base::words::is_bare;
 use std::path::{Path, PathBuf};
@@ -106,6 +107,20 @@ pub struct OutputLimit {
     /// Closed after `soft_seconds` above this.
     pub soft_bytes: u64,
     pub soft_seconds: u64,
+}
+
+impl OutputLimit {
+    /// Whether `waiting` bytes are above the hard limit, or have been above the soft limit for too long. `soft_since`
+    /// keeps the time since which they are above the soft limit.
+    pub fn is_exceeded(&self, waiting: u64, now: UnixMillis, soft_since: &mut Option<UnixMillis>) -> bool {
+        let above_soft = self.soft_bytes > 0 && waiting > self.soft_bytes;
+        let since = *soft_since.get_or_insert(now);
+        if !above_soft {
+            *soft_since = None;
+        }
+        let soft_ms = i64::try_from(self.soft_seconds).unwrap_or(i64::MAX).saturating_mul(1000);
+        self.hard_bytes > 0 && waiting > self.hard_bytes || above_soft && now.since(since) > soft_ms
+    }
 }
 
 /// `client-output-buffer-limit`, by class of client.

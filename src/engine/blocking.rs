@@ -15,7 +15,7 @@ use hashbrown::HashMap;
 use slab::Slab;
 
 use super::accounts;
-use super::client::{Caller, Client, CloseReason};
+use super::client::{Caller, CloseReason};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
@@ -514,13 +514,14 @@ fn refuse(core: &mut Core, index: usize, error: &CommandError) {
 pub fn role_changed(core: &mut Core) {
     let waiting: Vec<usize> = core.blocked.waiters.iter().map(|(index, _)| index).collect();
     waiting.into_iter().for_each(|index| refuse(core, index, &CommandError::STATE_CHANGED));
-    // The client of a slow script is not blocked in Redis, and neither is that of a transaction with one.
-    let runs_script =
-        |client: &Client| client.last_command.is_some_and(|spec| spec.runs_script() || spec.name == "exec");
-    let is_blocked = |client: &Client| client.blocked && !client.is_replica && !runs_script(client);
-    let own = core.clients.iter().filter(|(_, client)| is_blocked(client));
+    let own = core.clients.iter().filter(|(_, client)| client.may_be_blocked() && !client.is_replica);
     let own: Vec<u32> = own.map(|(index, _)| index as u32).collect();
     core.effects.extend(own.into_iter().map(|index| Effect::Close { index, reason: CloseReason::AfterReply }));
+}
+
+/// Whether a client waits only to learn a count of which it asks for none, as in `WAIT 0 0`. That wait ends by itself.
+pub fn is_satisfied(core: &Core, client_id: u64) -> bool {
+    core.blocked.by_client.get(&client_id).is_some_and(|index| core.blocked.waiters[*index].wait.nothing.suffices())
 }
 
 /// The client has gone: nobody waits for the answer. True when it was waiting here.

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
-use super::flush;
 use super::spec::{CommandSpec, Keys};
 use super::tracking::Tracking;
 use super::transactions::Transaction;
@@ -130,6 +129,32 @@ pub enum ReplyMode {
     Skip,
 }
 
+impl ReplyMode {
+    /// Returns whether the client wants the reply to its next request, and advances to the request after it.
+    #[inline]
+    pub fn advance(&mut self) -> bool {
+        let is_wanted = matches!(self, ReplyMode::On | ReplyMode::Skip);
+        *self = match *self {
+            ReplyMode::SkipNext => ReplyMode::Skip,
+            ReplyMode::Skip => ReplyMode::On,
+            same => same,
+        };
+        is_wanted
+    }
+}
+
+/// What other clients can see of a client's wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitState {
+    None,
+    /// A pause holds its next request.
+    Paused,
+    /// It has sent a blocking command, which has not run yet.
+    MayBlock,
+    /// Its last request has run, and waits.
+    Blocked,
+}
+
 /// Why a connection ends, for the log and INFO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
@@ -179,8 +204,6 @@ pub struct Client {
     pub no_evict: bool,
     pub no_touch: bool,
     pub monitor: bool,
-    /// CLIENT PAUSE holds its next request.
-    pub postponed: bool,
     pub reply_mode: ReplyMode,
     /// What was queued since MULTI.
     pub transaction: Option<Box<Transaction>>,
@@ -191,10 +214,9 @@ pub struct Client {
     pub watched_count: usize,
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
-    /// A blocking command of it has not been answered.
-    pub blocked: bool,
-    /// That command has not begun to wait: it is on its way to another core, or held there. It may never wait.
-    pub is_wait_ahead: bool,
+    pub wait: WaitState,
+    /// Its requests that are under way, if any, are scripts without declared keys (`gate::order`).
+    pub runs_keyless_scripts: bool,
     /// It has sent a command that writes, or a script that may.
     pub has_written: bool,
     /// What it has said with REPLCONF.
@@ -264,15 +286,14 @@ impl Client {
             no_evict: false,
             no_touch: false,
             monitor: false,
-            postponed: false,
             reply_mode: ReplyMode::On,
             transaction: None,
             tracking: None,
             watch_cores: Vec::new(),
             watched_count: 0,
             subscriptions: [0; 3],
-            blocked: false,
-            is_wait_ahead: false,
+            wait: WaitState::None,
+            runs_keyless_scripts: false,
             has_written: false,
             replica_facts: None,
             is_upstream: false,
@@ -347,13 +368,11 @@ impl Client {
         self.tracking.as_ref().is_some_and(|tracking| tracking.remembers())
     }
 
-    /// A request of a client that keeps copies is about to run; `is_alone`: no other one of it is under way. CLIENT CACHING is for one command, or
-    /// one transaction.
+    /// A request of a client that keeps copies is about to run. CLIENT CACHING is for one command, or one transaction.
     #[cold]
-    pub fn note_request(&mut self, spec: &CommandSpec, is_alone: bool) {
+    pub fn note_request(&mut self, spec: &CommandSpec) {
         let is_client_command = spec.name.starts_with("client|");
         if let Some(tracking) = &mut self.tracking {
-            tracking.flushes_alone = is_alone && flush::drops_all_keys(spec);
             tracking.has_read |= !matches!(spec.keys, Keys::None) || spec.name == "exec";
             if self.transaction.is_none() && !is_client_command && spec.name != "multi" {
                 tracking.caching = false;
@@ -390,7 +409,12 @@ impl Client {
 
     /// Whether INFO and CLIENT LIST count it as blocked.
     pub fn shows_as_blocked(&self) -> bool {
-        self.postponed || self.blocked && !self.is_wait_ahead
+        matches!(self.wait, WaitState::Paused | WaitState::Blocked)
+    }
+
+    /// Whether its last request may wait for ever.
+    pub fn may_be_blocked(&self) -> bool {
+        matches!(self.wait, WaitState::MayBlock | WaitState::Blocked)
     }
 
     /// The flags column of CLIENT LIST.

@@ -17,7 +17,7 @@ use crate::base::random::Random;
 use crate::base::slot::Slot;
 use crate::config::Config;
 use crate::keyspace::{Happening, Key, Keyspace};
-use crate::persistence::aof::values::UNLINK_MOVED;
+use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::{Args, Reply};
 
 /// One call of a command that may use the whole core.

@@ -28,7 +28,7 @@ use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
 use super::slowlog::{SlowEntry, SlowLog};
 use super::stats::CoreStats;
-use super::tracking::Prefixes;
+use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, NanoClock, UnixMillis};
@@ -42,8 +42,8 @@ use crate::cluster::membership::Step;
 use crate::cluster::view::{ClusterView, SlotOwners};
 use crate::config::Config;
 use crate::keyspace::{Key, Keyspace};
-use crate::persistence::append_only::books::AppendFigures;
-use crate::persistence::append_only::fault::DiskFault;
+use crate::persistence::aof::books::AppendFigures;
+use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::persistence::state::DiskView;
@@ -68,8 +68,12 @@ pub struct NodeFacts {
     pub config_file: String,
     /// Kernel name, release and machine, as in INFO's `os`.
     pub operating_system: String,
+    /// `io_uring` or `epoll`, as in INFO's `io_backend`. `none` for cores that do not use the kernel.
+    pub io_backend: &'static str,
     /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
     pub has_gone: fn(i32) -> bool,
+    /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.
+    pub end_input: fn(i32),
 }
 
 /// The allocator's counters for one thread or for the whole process.
@@ -134,6 +138,8 @@ pub struct Core {
     pub allows_all_in_scripts: bool,
     /// Which clients cache which keys (client-side caching).
     pub tracking: Prefixes,
+    /// Which of these clients have their invalidations sent to others.
+    pub redirects: Redirects,
     /// The id of the client whose command runs. 0 in background work.
     pub running_client: u64,
     /// The channels to which the clients of all cores have subscribed.
@@ -187,13 +193,15 @@ pub enum Effect {
         index: u32,
         reason: CloseReason,
     },
-    /// Close this client of any core. A single reply to it was larger than its output limit, and was cut off.
+    /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
     Overran(ClientRef),
     /// Send a message to clients of any core.
     Deliver {
         to: Vec<ClientRef>,
         delivery: Delivery,
     },
+    /// Tell the tracking clients of all cores that all keys have gone.
+    InvalidateAll,
     /// A client has gone while its request waited here. Its core may not know that yet.
     Gone(ClientRef),
     /// Send the reply to a request that had to wait. With `has_run`, the reply may show keys or their changes.
@@ -213,10 +221,15 @@ pub enum Effect {
         client: ClientRef,
         prefixes: Vec<Vec<u8>>,
     },
+    /// A client of this core redirects its invalidations in this way from now on, or no longer.
+    Redirect {
+        client_id: u64,
+        redirect: Option<Box<Redirect>>,
+    },
     /// This client of this core has been reset. The other cores must forget what they know about it.
     Left(ClientRef),
     /// Give every core a new copy of a value before the reply leaves (core 0 only).
-    Publish(Publication),
+    Publish(StateUpdate),
     /// Add an entry to the slow log of the core that holds the client. That core completes the entry.
     Slow {
         client: ClientRef,
@@ -293,9 +306,9 @@ pub enum Effect {
     PurgeMemory,
 }
 
-/// A value that core 0 gives to every core: a decree (see `runtime::mesh`).
+/// A value that core 0 publishes to every core, in one order (see `runtime::cores::mesh`).
 #[derive(Clone)]
-pub enum Publication {
+pub enum StateUpdate {
     Config(Box<Config>),
     Cluster(Box<ClusterView>),
     Disk(DiskView),
@@ -328,7 +341,7 @@ impl Core {
     /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
     pub fn take_step(&mut self, step: Step) {
         if let Some(view) = step.view {
-            self.effects.push(Effect::Publish(Publication::Cluster(Box::new(view))));
+            self.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
         }
         if !step.actions.is_empty() {
             self.effects.push(Effect::Cluster(step.actions));
@@ -349,6 +362,23 @@ impl Core {
         self.pause.holds_late(true, self.clock.unix()) || self.migration.held.is_some() || self.is_busy()
     }
 
+    /// Whether any pause or hold makes requests wait at the gate.
+    pub fn has_pause_or_hold(&self) -> bool {
+        self.pause.until(self.clock.unix()).is_some() || self.migration.held.is_some() || self.relocation.is_some()
+    }
+
+    /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
+    pub fn has_only_client_pause(&self) -> bool {
+        let is_held = self.pause.is_of_node() || self.migration.held.is_some() || self.relocation.is_some();
+        self.pause.until(self.clock.unix()).is_some() && !is_held
+    }
+
+    /// Whether a request has left anything for the runtime to do.
+    #[inline]
+    pub fn has_effects(&self) -> bool {
+        !self.effects.is_empty() || self.has_waiters_to_serve()
+    }
+
     /// Whether keys have changed that clients wait for. At the barrier they are served when the request has ended on all
     /// cores.
     #[inline]
@@ -364,25 +394,25 @@ impl Core {
     }
 
     /// Takes over a value that core 0 has published.
-    pub fn apply(&mut self, publication: Publication) {
-        match publication {
-            Publication::Config(config) => {
+    pub fn apply(&mut self, update: StateUpdate) {
+        match update {
+            StateUpdate::Config(config) => {
                 self.config = config;
                 self.settings_changed();
             }
-            Publication::Cluster(view) => super::routing::follow(self, *view),
-            Publication::Disk(view) => {
+            StateUpdate::Cluster(view) => super::routing::follow(self, *view),
+            StateUpdate::Disk(view) => {
                 let has_loaded = self.disk.loading && !view.loading;
                 self.disk = view;
                 if has_loaded {
                     super::blocking::look_again(self);
                 }
             }
-            Publication::Replication(view) => self.follow_role(view),
-            Publication::Migration(view) => super::migration::follow(self, view),
-            Publication::Libraries(libraries) => self.scripting.set_libraries(libraries),
-            Publication::Tls(credentials) => self.tls = Some(credentials),
-            Publication::Users(changes, caller) => super::accounts::apply(self, changes, caller),
+            StateUpdate::Replication(view) => self.follow_role(view),
+            StateUpdate::Migration(view) => super::migration::follow(self, view),
+            StateUpdate::Libraries(libraries) => self.scripting.set_libraries(libraries),
+            StateUpdate::Tls(credentials) => self.tls = Some(credentials),
+            StateUpdate::Users(changes, caller) => super::accounts::apply(self, changes, caller),
         }
     }
 
@@ -526,6 +556,7 @@ impl Core {
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);
         self.tracking.remove_client(client.id);
+        self.redirects.set(client.id, None);
         super::tracking::prefixes_changed(self);
     }
 

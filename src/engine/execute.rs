@@ -1,6 +1,7 @@
 //! Runs the handler of a request that has passed the gate, on the core that the gate has chosen. Also updates the
 //! statistics: calls, time, errors, the slow log and the latency monitor.
 
+use super::arguments::is_word;
 use super::attention;
 use super::client::Caller;
 use super::context::Context;
@@ -14,7 +15,7 @@ use super::redact::redacted;
 use super::routing;
 use super::slot_usage::SlotCost;
 use super::slowlog::SlowEntry;
-use super::spec::{CommandResult, Flags, Part, Run};
+use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
 use super::tracking;
 use crate::base::slot::Slot;
@@ -32,11 +33,17 @@ impl Call<'_> {
     /// Whether the reply may come later. Until then, no later request of the client runs.
     #[inline]
     pub fn may_wait(&self) -> bool {
-        const ANY: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED).and(Flags::COMPLETES_FIRST);
+        const ANY: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
         let spec = self.command.spec();
         spec.flags.has_any(ANY)
             && (!spec.flags.has(Flags::SLICED) || key_moves::is_sliced(self))
-            && (!spec.flags.has(Flags::COMPLETES_FIRST) || spec.run.is_for_first_core())
+            && (spec.group != Group::Stream || self.args.iter().any(|word| is_word(word, "BLOCK")))
+    }
+
+    /// Whether the command may wait for ever, as BLPOP and WAIT do.
+    #[inline]
+    pub fn may_block(&self) -> bool {
+        self.command.spec().flags.has(Flags::BLOCKING) && self.may_wait()
     }
 
     /// Whether the command concerns only the keys of the core whose own port the client has connected to.
@@ -265,7 +272,7 @@ pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, fai
 /// that uses RESP3 may be a subscriber, which has another limit. Only the client's core knows, so the higher limit
 /// counts here. A script may get a larger reply, up to `proto-max-bulk-len`.
 #[inline]
-pub(super) fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
+pub fn reply_bytes_max(core: &Core, caller: &Caller) -> Option<usize> {
     let limits = &core.config.client_output_buffer_limit;
     let bytes = match (limits.normal.hard_bytes, limits.pubsub.hard_bytes) {
         (0, _) => return None,

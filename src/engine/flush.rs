@@ -5,7 +5,7 @@ use super::spec::CommandSpec;
 use super::tracking;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::keyspace::Disposal;
-use crate::persistence::aof::values::UNLINK_MOVED;
+use crate::persistence::aof::format::values::UNLINK_MOVED;
 
 /// Whether this is FLUSHALL or FLUSHDB.
 pub fn drops_all_keys(spec: &CommandSpec) -> bool {

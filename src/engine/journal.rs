@@ -28,7 +28,7 @@ use super::spec::Keys;
 use super::table::table;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet, key_slot};
-use crate::persistence::append_only::recorder::Source;
+use crate::persistence::aof::recorder::Source;
 use crate::resp::{ArgsBuf, write_request};
 
 /// Bytes of a buffer that is kept when what it held was taken.

@@ -13,39 +13,35 @@ use crate::resp::Args;
 /// What stands in place of an address for commands that a script has called.
 pub(super) const SCRIPT_SOURCE: &str = "lua";
 
-/// Feeds one request, which the gate has let pass, to all monitors. Called after the request was run or sent on its
-/// way, so that SELECT shows the database that it has chosen.
-pub fn feed(core: &mut Core, call: &Call<'_>) {
-    let flags = call.command.spec().flags;
-    if flags.has(Flags::SKIP_MONITOR) || flags.has(Flags::ADMIN) {
-        return;
+/// Feeds a request to all monitors after it has run, so that SELECT shows the database that it has chosen. `peer` is
+/// the address of the client, if that is on another core.
+pub fn feed(core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {
+    let spec = call.command.spec();
+    if !spec.flags.has_any(Flags::SKIP_MONITOR.and(Flags::ADMIN)) {
+        let shown = redacted(spec, &call.args);
+        send_line(core, &call.caller, &shown.as_ref().map_or(call.args, |args| args.as_args()), peer);
     }
-    let line = Bytes::from(line(core, call));
+}
+
+/// Feeds a request that runs a script, before it runs: its line precedes those of the commands that the script calls.
+/// Does nothing for other requests.
+pub fn feed_script(core: &mut Core, call: &Call<'_>, peer: Option<&Endpoint>) {
+    if call.command.spec().runs_script() {
+        send_line(core, &call.caller, &call.args, peer);
+    }
+}
+
+fn send_line(core: &mut Core, caller: &Caller, shown: &Args<'_>, peer: Option<&Endpoint>) {
+    let line = Bytes::from(line_of(core, caller, shown, peer));
     let lines = core.monitors.iter().map(|to| Effect::MonitorLine { to: *to, line: line.clone() });
     core.effects.extend(lines);
 }
 
-/// Feeds the request of a script, and no other: before the commands that the script calls.
-pub fn feed_script(core: &mut Core, call: &Call<'_>) {
-    if !call.command.spec().runs_script() {
-        return;
-    }
-    let line = Bytes::from(line_of(core, &call.caller, &call.args));
-    let lines = core.monitors.iter().map(|to| Effect::MonitorLine { to: *to, line: line.clone() });
-    core.effects.extend(lines);
-}
-
-fn line(core: &mut Core, call: &Call<'_>) -> Vec<u8> {
-    let shown = redacted(call.command.spec(), &call.args);
-    let shown = shown.as_ref().map_or(call.args, |args| args.as_args());
-    line_of(core, &call.caller, &shown)
-}
-
-fn line_of(core: &mut Core, caller: &Caller, shown: &Args<'_>) -> Vec<u8> {
+fn line_of(core: &mut Core, caller: &Caller, shown: &Args<'_>, peer: Option<&Endpoint>) -> Vec<u8> {
     let now_us = core.clock.unix_us();
     let (db, peer) = match core.own_client(caller.client) {
         Some(client) => (client.db, source(&client.peer)),
-        None => (caller.db, String::new()),
+        None => (caller.db, peer.map(source).unwrap_or_default()),
     };
     let mut line = format!("+{}.{:06} [{db} {peer}]", now_us / 1_000_000, now_us % 1_000_000).into_bytes();
     for argument in shown.iter() {

@@ -12,7 +12,7 @@ use super::replay::{Destination, Routes};
 use super::table::{CommandId, table};
 use crate::base::slot::Slot;
 use crate::cluster::slot_changes::SlotChanges;
-use crate::persistence::aof::{CommandReader, Step};
+use crate::persistence::aof::format::{CommandReader, Step};
 use crate::resp::{Args, Span};
 
 /// Items of one group, if its last unit is not longer.

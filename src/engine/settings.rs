@@ -4,7 +4,7 @@
 //! anew whatever has changed. Whoever keeps something new that depends on a setting adds it to one of the two; the rest of the code reads
 //! the settings when it needs them.
 
-use super::core::{Core, Effect, Publication};
+use super::core::{Core, Effect, StateUpdate};
 use super::memory_limit;
 use super::slot_usage;
 use crate::config::{Config, MaxmemoryPolicy};
@@ -14,7 +14,7 @@ impl Core {
     /// Gives every core the settings that core 0 has now, and what it makes of them for all (core 0). `changed`: the directives that have
     /// another value.
     pub fn publish_settings(&mut self, changed: &[&'static str]) {
-        let config = Publication::Config(Box::new(self.node().config.clone()));
+        let config = StateUpdate::Config(Box::new(self.node().config.clone()));
         // At once here, so that the slow log judges this very call by the new threshold.
         self.apply(config.clone());
         self.effects.push(Effect::Publish(config));
@@ -33,10 +33,10 @@ impl Core {
         let replication = node.replication_view(clock.unix());
         let step = node.follow_settings(&clock);
         if disk != old {
-            self.effects.push(Effect::Publish(Publication::Disk(disk)));
+            self.effects.push(Effect::Publish(StateUpdate::Disk(disk)));
         }
         if replication != self.replication {
-            self.effects.push(Effect::Publish(Publication::Replication(replication)));
+            self.effects.push(Effect::Publish(StateUpdate::Replication(replication)));
         }
         if let Some(step) = step {
             self.take_step(step);

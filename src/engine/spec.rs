@@ -321,13 +321,13 @@ impl Flags {
     /// The command concerns all keys (DBSIZE, SCAN). On a core's own port, it concerns only the keys of that core.
     pub const BY_CORE: Flags = Flags(1 << 30);
 
-    /// All earlier requests of the client must have run on every core before the command begins. It reports on them
-    /// (WAIT, SAVE), or would change what they do if they still waited (SWAPDB, FUNCTION DELETE).
-    pub const ABOUT_OWN_WRITES: Flags = Flags(1 << 31);
+    /// The command has no keys, and yet is no fence on its connection (`gate::order`). It must use only settings of the
+    /// connection that each request carries with it, or nothing at all (SELECT, PING).
+    pub const UNORDERED: Flags = Flags(1 << 31);
 
-    /// The command changes on every core what later requests depend on (CLIENT TRACKING, ACL SETUSER). The client's next
-    /// request begins when all cores are done.
-    pub const COMPLETES_FIRST: Flags = Flags(1 << 32);
+    /// The command begins only when no request is under way between the cores, and none of them runs a slow script
+    /// (CLIENT PAUSE, SCRIPT FLUSH).
+    pub const AT_BARRIER: Flags = Flags(1 << 32);
 
     /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads a small snapshot.
     pub const TOPOLOGY: Flags = Flags(1 << 33);

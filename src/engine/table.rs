@@ -358,6 +358,11 @@ pub fn build(families: Families, config: &Config) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// Builds the table without `rename-command`, unless it exists. For simulations, of which a process runs many.
+pub fn build_once(families: Families) {
+    TABLE.get_or_init(|| CommandTable::new(families));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,8 @@
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
 //!   outside of a transaction. All cores stand at the barrier meanwhile.
 //!
-//! What the client watches decides first: every core on which it watches something is asked.
+//! A transaction whose client watches keys of another core than the one that runs it begins at the barrier, too. There
+//! every core can object ([`objection`]), and no key changes between that check and the run.
 
 use super::accounts;
 use super::accounts::log::Place as LogPlace;
@@ -16,12 +17,10 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::{self, Place, Placed};
-use super::keys;
 use super::monitor;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::CommandId;
-use super::watch::ExecState;
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
@@ -47,6 +46,8 @@ pub struct Transaction {
     pub is_slot_open: bool,
     /// The database of the next command, if SELECT has been queued.
     pub selected_db: Option<u16>,
+    /// The strongest objection of any core, at the barrier.
+    pub objection: Option<Objection>,
 }
 
 impl Transaction {
@@ -73,7 +74,8 @@ impl Transaction {
 
 /// Where a transaction runs.
 pub enum Plan {
-    Core(CoreId),
+    /// On the core that [`running_core`] names.
+    OneCore,
     /// One request after the other, each where it belongs.
     Pieces,
 }
@@ -84,14 +86,10 @@ pub enum Plan {
 /// What the gate says of one of them, or that their keys are of different slots.
 pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Result<Plan, CommandError> {
     let standing = Standing::of_transaction(caller, &transaction.queue);
-    // A node without cluster mode has all keys on its first core.
-    let first_has_all = !core.cluster.enabled;
-    let (mut owner, mut has_several_owners) = (None, false);
-    let (mut concerns_others, mut concerns_first) = (false, false);
     let mut common = None;
     for queued in &mut transaction.queue {
         let spec = queued.command.spec();
-        let Placed { place, slot, is_slot_open } = gate::place(core, spec, &queued.args.as_args(), standing)?;
+        let Placed { slot, is_slot_open, .. } = gate::place(core, spec, &queued.args.as_args(), standing)?;
         queued.slot = slot;
         transaction.is_slot_open |= is_slot_open;
         if let Some(slot) = slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_))) {
@@ -100,26 +98,30 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
             }
             common = Some(slot);
         }
-        match (spec.run, place) {
-            // A slot's number may be of another core than the keys. One without a slot has an error for its client, anywhere.
-            (Run::OnKeys(_) | Run::OnOwner(_), Place::Core(core)) if slot.is_some() || first_has_all => {
-                has_several_owners |= owner.is_some_and(|owner| owner != core);
-                owner = Some(core);
-            }
-            (_, Place::Connection) | (Run::OnKeys(_) | Run::OnOwner(_), _) => {}
-            _ if concerns_other_cores(core, spec) => concerns_others = true,
-            _ => concerns_first = true,
-        }
     }
-    if core.facts.cores_count == 1 {
-        Ok(Plan::Core(core.id))
-    } else if concerns_others || has_several_owners {
-        Ok(Plan::Pieces)
-    } else if first_has_all && (owner.is_some() || concerns_first) {
-        Ok(Plan::Core(CoreId::FIRST))
-    } else {
-        Ok(Plan::Core(owner.unwrap_or(core.id)))
-    }
+    Ok(if core.facts.cores_count > 1 && has_pieces(core, &transaction.queue) { Plan::Pieces } else { Plan::OneCore })
+}
+
+/// Whether the commands of a transaction must run on several cores.
+fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
+    // A command that names a slot by its number may ask another core than that of the keys.
+    let mut owners = owners(core, queue);
+    owners.next().is_some_and(|first| owners.any(|owner| owner != first))
+        || queue.iter().any(|queued| concerns_other_cores(core, queued.command.spec()))
+}
+
+/// The cores of the slots that the commands of a transaction name.
+fn owners(core: &Core, queue: &[Queued]) -> impl Iterator<Item = CoreId> {
+    let for_owners = queue.iter().filter(|queued| queued.command.spec().run.is_for_owner());
+    for_owners.filter_map(|queued| queued.slot).map(|slot| core.owners.owner(slot))
+}
+
+/// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
+/// can run the others, so one is chosen on which the client watches keys.
+pub fn running_core(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> CoreId {
+    let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != Place::Connection;
+    let needed = owners(core, queue).next().or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
+    needed.or(watch_cores.first().copied()).unwrap_or(core.id)
 }
 
 /// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, that is core 0.
@@ -129,15 +131,60 @@ fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
             core.cluster.enabled || spec.group != Group::Generic && !spec.flags.has(Flags::KEYSPACE)
         }
         Run::OnFirstCore(_) => core.cluster.enabled,
-        _ => matches!(spec.keys, Keys::SlotNumber(_)),
+        _ => false,
     }
 }
 
-/// Whether a transaction must wait for the barrier, because it has commands for several cores.
-pub fn needs_barrier(core: &Core, queue: &[Queued]) -> bool {
-    core.facts.cores_count > 1
-        && !core.pause.is_at_barrier
-        && queue.iter().any(|queued| concerns_other_cores(core, queued.command.spec()))
+/// Whether a transaction must run at the barrier: its commands, or the keys that its client watches, concern several
+/// cores.
+pub fn needs_barrier(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> bool {
+    has_pieces(core, queue) || watch_cores.iter().any(|other| *other != running_core(core, queue, watch_cores))
+}
+
+/// Why a core does not let a transaction run at the barrier. Later variants are stronger.
+#[derive(Clone)]
+pub enum Objection {
+    /// EXEC replies nil.
+    WatchedKeyChanged,
+    /// EXEC replies with this error.
+    Refused(CommandError),
+    /// MIGRATE or RESTORE has locked keys that the transaction writes. It must try again later.
+    KeysLocked,
+}
+
+impl Transaction {
+    /// Keeps an objection, unless there is a stronger one.
+    pub fn object(&mut self, objection: Objection) {
+        match (&self.objection, &objection) {
+            (Some(Objection::KeysLocked), _) | (Some(_), Objection::WatchedKeyChanged) => {}
+            _ => self.objection = Some(objection),
+        }
+    }
+}
+
+/// What this core has against a transaction that is about to run at the barrier.
+pub fn objection(core: &Core, caller: &Caller, queue: &[Queued]) -> Option<Objection> {
+    if core.key_moves.obstructs(queue) {
+        return Some(Objection::KeysLocked);
+    }
+    // Only the owner of an open slot knows which keys have left.
+    let is_open = |slot| matches!(routing::serve(core, slot, Standing::of_transaction(caller, queue)), Ok(true));
+    if slot_of(queue).is_some_and(|slot| core.owners.owner(slot) == core.id && is_open(slot))
+        && let Err(redirection) = routing::judge_transaction(core, caller, queue)
+    {
+        return Some(Objection::Refused(redirection));
+    }
+    let are_intact = core.watches.are_intact(&core.keyspace, caller.client.id)?;
+    if core.may_write_after_script() {
+        // The script has begun earlier, and may still change a watched key.
+        return Some(Objection::Refused(discarded(&core.busy_error())));
+    }
+    (!are_intact).then_some(Objection::WatchedKeyChanged)
+}
+
+/// The slot of the keys. A command that names a slot by its number may ask about any slot.
+fn slot_of(queue: &[Queued]) -> Option<Slot> {
+    queue.iter().find_map(|queued| queued.slot.filter(|_| !matches!(queued.command.spec().keys, Keys::SlotNumber(_))))
 }
 
 /// EXEC of a transaction that needs memory while there is none left.
@@ -158,11 +205,6 @@ pub struct Exec {
     pub guest: Option<Box<Client>>,
     /// The client watches keys of the core that runs it.
     pub watches: bool,
-    /// The other cores on which the client has watched keys, and the transaction's number there.
-    pub watch_cores: Vec<CoreId>,
-    pub number: u64,
-    /// What it shares with these cores.
-    pub state: Option<Box<dyn ExecState>>,
     /// The core's count of changes when the transaction began to run.
     pub dirty_before: u64,
 }
@@ -173,11 +215,23 @@ impl Exec {
         queue.iter().any(|queued| is_about_connection(queued.command.spec()))
     }
 
-    /// The slot of the keys. A command that names a slot by its number may ask about any slot.
+    /// Takes a copy of the client along, if that is on this core.
+    pub fn copy_client(&mut self, core: &mut Core) {
+        if let Some(client) = core.own_client(self.caller.client) {
+            self.guest = Some(Box::new(client.clone()));
+        }
+    }
+
+    /// Drops the copy if the client itself is on this core.
+    pub fn drop_needless_copy(&mut self, core: &mut Core) {
+        if core.own_client(self.caller.client).is_some() {
+            self.guest = None;
+        }
+    }
+
+    /// The slot of the keys, in cluster mode.
     pub fn slot(&self) -> Option<Slot> {
-        self.queue
-            .iter()
-            .find_map(|queued| queued.slot.filter(|_| !matches!(queued.command.spec().keys, Keys::SlotNumber(_))))
+        slot_of(&self.queue)
     }
 
     /// Whether a command that is left writes, or may.
@@ -199,43 +253,26 @@ fn is_about_connection(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
 }
 
-/// Whether what a client watches on this core is untouched; it watches nothing here after.
+/// Ends the watches of a client on this core. Returns true if the keys are unchanged.
 pub fn end_watches(core: &mut Core, client_id: u64) -> bool {
-    core.watches.refresh(&core.keyspace, client_id);
-    core.watches.end(&mut core.keyspace, client_id)
+    let are_intact = core.watches.are_intact(&core.keyspace, client_id);
+    core.watches.end(&mut core.keyspace, client_id);
+    are_intact.unwrap_or(true)
 }
 
-/// As [`end_watches`], for a transaction that is about to run on another core (`Watches::leave_to`).
-pub fn leave_watches(core: &mut Core, client_id: u64, number: u64, state: Box<dyn ExecState>) -> bool {
-    core.watches.refresh(&core.keyspace, client_id);
-    if core.may_write_after_script() {
-        // What stands still here has begun before.
-        end_watches(core, client_id);
-        return false;
+/// Writes the reply to EXEC when a watched key has changed.
+pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
+    Reply::new(output, exec.caller.resp).null_array();
+    feed_exec(core, exec);
+}
+
+/// Shows EXEC itself to the monitors, after the commands of its transaction.
+pub fn feed_exec(core: &mut Core, exec: &Exec) {
+    if !core.monitors.is_empty() {
+        let args: ArgsBuf = [exec.command.spec().name].into_iter().collect();
+        let call = Call { command: exec.command, caller: exec.caller, slot: None, args: args.as_args() };
+        monitor::feed(core, &call, exec.guest.as_ref().map(|guest| &guest.peer));
     }
-    core.watches.leave_to(&mut core.keyspace, client_id, number, state)
-}
-
-/// Begins a transaction whose client watches keys on other cores, too. False if one of them has changed.
-///
-/// Before, it aborts those that watch what it is about to write, if they run on cores where its client has watched keys. They do the same. So of
-/// two that watch each other's keys, one at most begins.
-fn begin(core: &Core, exec: &Exec) -> bool {
-    let Some(state) = &exec.state else { return true };
-    if core.watches.has_transactions() {
-        for queued in exec.queue.iter().filter(|queued| queued.command.spec().may_write()) {
-            let args = queued.args.as_args();
-            let places = keys::key_indexes(queued.command.spec(), &args).unwrap_or_default();
-            let is_written = |key: &[u8]| places.iter().any(|place| args.get(*place) == Some(key));
-            core.watches.abort_transactions(&exec.watch_cores, is_written);
-        }
-    }
-    state.begin()
-}
-
-/// The reply to EXEC when a watched key was touched.
-pub fn write_aborted(caller: &Caller, output: &mut ReplyBuffer) {
-    Reply::new(output, caller.resp).null_array();
 }
 
 /// Refuses a transaction that has waited on the core that runs it.
@@ -265,9 +302,8 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
         execute::refuse(core, Some(exec.command), &error, output);
         return Ran::ToItsEnd;
     }
-    let is_intact = !exec.watches || end_watches(core, exec.caller.client.id);
-    if !is_intact || !begin(core, exec) {
-        write_aborted(&exec.caller, output);
+    if exec.watches && !end_watches(core, exec.caller.client.id) {
+        write_aborted(core, exec, output);
         return Ran::ToItsEnd;
     }
     exec.caller.is_slot_open = false;
@@ -282,16 +318,19 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
     core.journal.begin_transaction();
     let stands_at = exec.queue.iter().position(|queued| {
         run_queued(core, exec, queued, output);
+        if execute::reply_bytes_max(core, &exec.caller).is_some_and(|max_bytes| output.len_bytes() > max_bytes) {
+            // The transaction runs to its end, but its client is closed.
+            output.clear();
+            core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
+        }
         core.is_busy()
     });
-    if stands_at.is_none() && !core.monitors.is_empty() {
-        let args: ArgsBuf = [exec.command.spec().name].into_iter().collect();
-        let call = Call { command: exec.command, caller: exec.caller, slot: None, args: args.as_args() };
-        monitor::feed(core, &call);
-    }
     core.journal.end_transaction();
     exec.guest = core.guest.take();
-    let Some(place) = stands_at else { return Ran::ToItsEnd };
+    let Some(place) = stands_at else {
+        feed_exec(core, exec);
+        return Ran::ToItsEnd;
+    };
     exec.queue.drain(..=place);
     Ran::UpToScript
 }
@@ -309,7 +348,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
         return execute::refuse(core, Some(call.command), &error, output);
     }
     if !core.monitors.is_empty() {
-        monitor::feed_script(core, &call);
+        monitor::feed_script(core, &call, None);
     }
     match call.command.spec().run {
         Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
@@ -324,7 +363,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
         }
     }
     if !core.monitors.is_empty() {
-        monitor::feed(core, &call);
+        monitor::feed(core, &call, None);
     }
 }
 

@@ -1,14 +1,13 @@
 //! Snapshots and append-only files, without I/O: their rules and their formats.
 //!
-//! - `snapshots`, `append_only`, `loading`: the state machines of these three features
+//! - `snapshots`, `aof`, `loading`: the state machines of these three features
 //! - `state`: what commands see of them, and what every core must know
 //! - `rdb`: the format of snapshots, full synchronisations and single values (DUMP)
-//! - `aof`: the format of append-only files
+//! - `aof::format`: the format of append-only files
 //!
-//! `commands::persistence` has the commands. `runtime::persistence` reads and writes the files.
+//! `commands::persistence` has the commands. `runtime::features` reads and writes the files.
 
 pub mod aof;
-pub mod append_only;
 pub mod loading;
 pub mod rdb;
 pub mod snapshots;

@@ -1,9 +1,9 @@
 //! The state of persistence that core 0 keeps, and the view of it that every core has.
 
-use super::append_only::books::AppendOnly;
 use super::loading::Loading;
 use super::snapshots::saving::Saving;
 use crate::config::Config;
+use crate::persistence::aof::books::AppendOnly;
 
 /// The node's state of persistence, owned by core 0.
 #[derive(Default)]

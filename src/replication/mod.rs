@@ -8,7 +8,7 @@
 //! - `log`: the last bytes of it, from which replicas read on
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
 //!
-//! `commands::replication` has the commands. `runtime::requests::features::replication` serves the connections.
+//! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
 
 pub mod failover;
 pub mod figures;

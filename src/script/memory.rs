@@ -200,7 +200,7 @@ pub(super) fn collect_some(lua: &Lua) -> mlua::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::allocator;
+    use crate::runtime::process::allocator;
 
     #[test]
     fn what_a_machine_takes_is_counted_neither_while_it_lives_nor_after() {

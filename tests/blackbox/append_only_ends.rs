@@ -53,7 +53,9 @@ fn files_that_are_turned_off_have_what_was_acknowledged_before() {
 
 #[test]
 fn a_node_that_ends_bears_a_disk_that_fails_for_a_moment() {
-    let (mut server, mut client) = start("everysec", &[]);
+    // One core runs the whole pipeline below in one turn, before the disk fails.
+    let mut server = server("everysec", &["--cores", "1"]);
+    let mut client = server.connect();
     check(&mut client, &[("SET a 1", "+OK"), ("WAITAOF 1 0 0", "[:1, :0]"), ("DEBUG DISK-FAULT FSYNC 5 2", "+OK")]);
     send_all(&mut client, &["SET b 1", "BGREWRITEAOF", "SET c 1"]);
     let mut client = starts_again(&mut server);

@@ -1,4 +1,4 @@
-//! How a start fails, and what an idle node costs.
+//! How a start fails, which backend it chooses, and what an idle node costs.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -7,10 +7,18 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::confine::{deny_ipv6, deny_system_call, limit_lockable_memory, pretend_old_kernel};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::support::confine::{
+    deny_ipv6, deny_system_call, end_at_system_calls, limit_lockable_memory, pretend_old_kernel,
+};
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, holds_within, kinds, number_from_env};
+
+const IO_URING_CALLS: [libc::c_long; 3] =
+    [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
 
 /// Starts a server that must not start; its output within 10 seconds.
 fn refused(kind: Kind, file: Option<&std::path::Path>, port: u16, args: &[&str]) -> Output {
@@ -171,11 +179,11 @@ fn the_configuration_file_that_debian_ships_is_accepted() {
     fs::remove_dir_all(&dir).expect("the folder can be removed");
 }
 
-/// Starts slotcore on a machine that `confine` has made unfit: it says so in one line on stderr and ends, and never
-/// listened. Redis knows none of this.
+/// Starts slotcore with `io-backend io_uring` on a machine that `confine` has made unfit: it says so in one line on
+/// stderr and ends, and never listened. Redis knows none of this.
 fn refuses_machine(confine: impl FnOnce(&mut Command), expected: &str) {
-    let dir = fresh_dir();
-    let mut command = Server::command(Kind::Slotcore, None, free_port(), &dir, &["--cores".to_owned(), "1".to_owned()]);
+    let (dir, args) = (fresh_dir(), ["--cores", "1", "--io-backend", "io_uring"].map(str::to_owned));
+    let mut command = Server::command(Kind::Slotcore, None, free_port(), &dir, &args);
     confine(&mut command);
     let output = ended(&mut command);
     fs::remove_dir_all(&dir).expect("the folder can be removed");
@@ -203,6 +211,7 @@ fn a_machine_without_io_uring_is_refused_with_the_reason() {
     // A profile that lets rings be made and not be used.
     for number in [libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
         refuses_machine(|command| deny_system_call(command, number, libc::EPERM), "io_uring is forbidden here");
+        refuses_machine(|command| end_at_system_calls(command, &[number]), "io_uring is forbidden here");
     }
 }
 
@@ -211,7 +220,78 @@ fn an_old_kernel_is_refused_with_its_version() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
-    refuses_machine(pretend_old_kernel, "is too old: slotcore needs 6.1 or newer");
+    refuses_machine(pretend_old_kernel, "is too old: io_uring needs 6.1 or newer");
+}
+
+/// Starts slotcore with two cores and this `io-backend` on a machine that `confine` has changed. The node must serve on
+/// epoll, with an append-only file, and end on SIGTERM. Returns the lines of its log that name io_uring.
+fn serves_on_epoll(backend: &str, confine: impl FnOnce(&mut Command)) -> Vec<String> {
+    let (dir, port) = (fresh_dir(), free_port());
+    let args = ["--cores", "2", "--io-backend", backend, "--appendonly", "yes", "--appendfsync", "always"];
+    let mut command = Server::command(Kind::Slotcore, None, port, &dir, &args.map(str::to_owned));
+    confine(&mut command);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts");
+    let mut replies = String::new();
+    holds_within(Duration::from_secs(20), || {
+        let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
+            return child.try_wait().expect("a status").is_some();
+        };
+        _ = stream.set_read_timeout(Some(Duration::from_secs(20)));
+        _ = stream.write_all(b"INCR counter\r\nINFO server\r\nQUIT\r\n");
+        _ = stream.read_to_string(&mut replies);
+        true
+    });
+    if child.try_wait().expect("a status").is_none() {
+        kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM).expect("a signal");
+    }
+    holds_within(Duration::from_secs(20), || child.try_wait().expect("a status").is_some());
+    _ = child.kill();
+    let output = child.wait_with_output().expect("the program's output");
+    fs::remove_dir_all(&dir).expect("the folder can be removed");
+    let said = said(&output);
+    for expected in [":1\r\n$", "\nio_backend:epoll\r", "\nmultiplexing_api:epoll\r"] {
+        assert!(replies.contains(expected), "{expected:?} is not in {replies:?}\n{said}");
+    }
+    assert_eq!(output.status.code(), Some(0), "{said}");
+    said.lines().filter(|line| line.contains("io_uring")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_machine_without_io_uring_gets_epoll_and_one_line_with_the_remedy() {
+    if !Kind::Slotcore.is_slotcore() {
+        return;
+    }
+    let falls_back = |confine: &dyn Fn(&mut Command), remedy: &str| {
+        let lines = serves_on_epoll("auto", confine);
+        assert!(lines.len() == 1 && lines[0].contains("more CPU time") && lines[0].contains(remedy), "{lines:?}");
+    };
+    for number in IO_URING_CALLS {
+        falls_back(&|command| deny_system_call(command, number, libc::EPERM), "seccomp profile");
+        falls_back(&|command| end_at_system_calls(command, &[number]), "seccomp profile");
+    }
+    falls_back(&|command| deny_system_call(command, libc::SYS_io_uring_setup, libc::ENOSYS), "CONFIG_IO_URING");
+    falls_back(&|command| deny_system_call(command, libc::SYS_io_uring_setup, libc::ENOMEM), "512 KiB are needed");
+    falls_back(&pretend_old_kernel, "Upgrade the kernel");
+}
+
+#[test]
+fn a_node_that_is_told_to_use_epoll_neither_tries_nor_mentions_io_uring() {
+    if Kind::Slotcore.is_slotcore() {
+        assert_eq!(serves_on_epoll("epoll", |command| end_at_system_calls(command, &IO_URING_CALLS)), [""; 0]);
+    }
+}
+
+#[test]
+fn io_uring_is_chosen_where_it_works_and_the_choice_is_immutable() {
+    if !Kind::Slotcore.is_slotcore() {
+        return;
+    }
+    let server = Server::slotcore(&["--io-backend", "auto"]);
+    let mut client = server.connect();
+    for field in ["io_backend", "multiplexing_api"] {
+        assert_eq!(client.info(field).as_deref(), Some("io_uring"), "{}", server.log());
+    }
+    assert!(client.line("CONFIG SET io-backend epoll").to_string().contains("immutable"));
 }
 
 #[test]
@@ -249,7 +329,7 @@ fn nobody_is_accepted_after_the_end() {
     for kind in kinds() {
         for _ in 0..3 {
             let mut server = Server::start(kind, &[]);
-            server.signal(nix::sys::signal::Signal::SIGKILL);
+            server.signal(Signal::SIGKILL);
             server.wait_for_exit();
             let connected = TcpStream::connect(server.address());
             assert_eq!(connected.unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused, "{kind:?}");
@@ -274,6 +354,7 @@ fn lockable_memory_is_enough_or_the_node_says_what_it_needs() {
         let mut command = Command::new(&program);
         let cores = cores.to_string();
         command.args(["--port", &port.to_string(), "--cores", &cores, "--save", ""]).current_dir(&dir);
+        command.args(["--io-backend", "io_uring"]);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         limit_lockable_memory(&mut command, bytes);
         let mut child = None;

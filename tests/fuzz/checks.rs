@@ -16,7 +16,7 @@ use slotcore::cluster::nodes_conf as cluster_file;
 use slotcore::cluster::settings::ClusterSettings;
 use slotcore::config::{Config, DIRECTIVES, Sources, load, split_words};
 use slotcore::keyspace::{AccessPolicy, Key, Keyspace, KeyspaceOptions, LoadedValue, Object, StringValue, Value};
-use slotcore::persistence::aof::{CommandReader, Damage, Step, Units};
+use slotcore::persistence::aof::format::{CommandReader, Damage, Step, Units};
 use slotcore::persistence::rdb::{
     Encoder, LoadLimits, RdbError, ReaderOptions, Record, RecordReader, decode_value, payload,
 };

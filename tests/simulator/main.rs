@@ -1,5 +1,5 @@
 //! Deterministic simulation of clusters: the state machine of `cluster::machine`, many times over, under faults. And
-//! of append-only files (`append_only`) and `replication`.
+//! of append-only files (`append_only`), `replication`, and the cores of one real node (`node`).
 //!
 //! ```text
 //! cargo test --release --test simulator                                  a few hundred seeds, new ones each time
@@ -16,6 +16,7 @@ mod claims;
 mod data;
 mod granted;
 mod loss;
+mod node;
 mod replication;
 mod stale_claims;
 mod world;
@@ -28,7 +29,12 @@ use chaos::Plan;
 use slotcore::base::slot::Slot;
 use slotcore::cluster::machine::{FailoverKind, Grant};
 use slotcore::cluster::state::Health;
+use slotcore::runtime::process::allocator::CountingAllocator;
 use world::{FAIR, Order, Weather, World};
+
+/// Lets a simulated node count its memory.
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const SEEDS_DEFAULT: u64 = 120;
 

@@ -1,8 +1,9 @@
-//! Holds the shape of the source tree: which folder may import which (`imports`), how large a struct may grow (`sizes`),
-//! and what stays inside `runtime/`.
+//! Holds the shape of the source tree: which folder may import which (`imports`), what drivers may name (`drivers`),
+//! how large a struct may grow (`sizes`), and what stays inside `runtime/`.
 //!
 //! Text is read, not parsed: comments, strings and tests are cut out, then names are looked for (`source`).
 
+mod drivers;
 mod imports;
 mod sizes;
 mod source;
@@ -45,15 +46,22 @@ const RUNTIME_ONLY: &[&str] = &[
 const UNSAFE_FILES: &[&str] = &[
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
-    "runtime/allocator.rs",
-    "runtime/connection/mod.rs",
-    "runtime/forbidden.rs",
-    "runtime/listen.rs",
-    "runtime/log.rs",
-    "runtime/persistence/disk.rs",
-    "runtime/persistence/priority.rs",
-    "runtime/ring.rs",
-    "runtime/worker.rs",
+    "runtime/process/allocator.rs",
+    "runtime/net/connection/mod.rs",
+    "runtime/process/forbidden.rs",
+    "runtime/net/listen.rs",
+    "runtime/process/log.rs",
+    "runtime/io/backend.rs",
+    "runtime/io/socket.rs",
+    "runtime/io/epoll/mod.rs",
+    "runtime/io/epoll/files.rs",
+    "runtime/io/epoll/waiters.rs",
+    "runtime/features/aof/writer.rs",
+    "runtime/io/disk.rs",
+    "runtime/process/priority.rs",
+    "runtime/io/ring.rs",
+    "runtime/server/worker.rs",
+    "runtime/simulation/backend.rs",
     "script/calls.rs",
     "script/compiler.rs",
     "script/engine.rs",
@@ -86,6 +94,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "UnixStream",
         "the container engine is asked through a socket of that kind, by a process of its own",
     ),
+    ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
 ];
@@ -117,7 +126,7 @@ const MACHINES: &[&str] = &[
     "engine/key_moves/",
     "engine/migration/",
     "engine/relocation/",
-    "persistence/append_only/",
+    "persistence/aof/",
     "persistence/loading/",
     "persistence/snapshots/",
     "replication/",
@@ -142,18 +151,11 @@ fn machines_use_no_file_thread_or_clock() {
 /// A thread that is started in another way inherits the one CPU of a pinned core.
 #[test]
 fn threads_are_started_in_one_place() {
-    let may_start = |source: &Source| matches!(source.path.as_str(), "runtime/threads.rs" | "runtime/crew.rs");
+    let may_start =
+        |source: &Source| matches!(source.path.as_str(), "runtime/process/threads.rs" | "runtime/core_threads.rs");
     let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
     let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
     assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());
-}
-
-#[test]
-fn features_add_no_methods_to_requests() {
-    let sources = sources().into_iter().filter(|source| source.path.starts_with("runtime/requests/features/"));
-    let wrong: Vec<String> =
-        sources.filter(|source| source.code.contains("impl Requests")).map(|source| source.path).collect();
-    assert_none("drivers with methods of Requests", &wrong);
 }
 
 #[test]
@@ -169,7 +171,8 @@ fn unsafe_stands_in_named_files_with_its_reason() {
         } else if !lines.is_empty() {
             let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(&source.path);
             let text = fs::read_to_string(root).expect("a source file");
-            if !text.contains("SAFETY:") {
+            // A file that only declares unsafe functions states their conditions instead.
+            if !text.contains("SAFETY:") && (source.code.contains("unsafe {") || !text.contains("# Safety")) {
                 wrong.push(format!("src/{}: unsafe without a SAFETY: reason", source.path));
             }
         }

@@ -25,7 +25,7 @@ const LARGE: &[(&str, &str, &str)] = &[
     ("persistence", "AppendOnly", "what INFO shows of rewrites"),
     ("persistence", "Writer", "the timers of all three values of appendfsync"),
     ("runtime", "Connection", "the buffers of a socket, and the state of its operations in the ring"),
-    ("runtime", "Requests", "the way of a request from its connection to its reply, in one file per step"),
+    ("runtime", "CoreServer", "the way of a request from its connection to its reply, in one file per step"),
 ];
 
 /// The items at the top level of a file that begin with this word, each from behind that word.

@@ -164,3 +164,11 @@ def shards_of(views, name_of):
 def must(condition, what):
     if not condition:
         raise Failed(what)
+
+
+def must_use(backend, addresses, password):
+    """Checks the I/O backend of all these nodes."""
+    for address in addresses:
+        with connect(address, password) as client:
+            found = client.info("server")["io_backend"]
+        must(found == backend, f"{address[0]} uses {found}, not {backend}")

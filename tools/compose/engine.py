@@ -57,6 +57,18 @@ class Missing(str):
     """What a condition still lacks."""
 
 
+def seccomp_profile(allows_io_uring):
+    """The path of the repository's profile, or of a copy that forbids io_uring as Docker's default does."""
+    profile = pathlib.Path(os.environ["ROOT"]) / "conf/seccomp-io_uring.json"
+    if allows_io_uring:
+        return profile
+    text = json.loads(profile.read_text())
+    text["syscalls"] = [row for row in text["syscalls"] if "io_uring_setup" not in row["names"]]
+    copy = pathlib.Path(os.environ["WORK"]) / "seccomp-no-io_uring.json"
+    copy.write_text(json.dumps(text))
+    return copy
+
+
 class Compose:
     """One compose file, or several, as one project."""
 
@@ -68,6 +80,12 @@ class Compose:
     def __call__(self, *words, **more):
         files = [word for file in self.files for word in ("-f", file)]
         return run(*self.command, *files, *words, cwd=self.folder, env=self.environment, **more)
+
+    def confine(self, services, profile):
+        """Gives these services a seccomp profile, whatever the engine's default is."""
+        file = pathlib.Path(os.environ["WORK"]) / f"{self.project}-seccomp.yml"
+        file.write_text(json.dumps({"services": {name: {"security_opt": [f"seccomp:{profile}"]} for name in services}}))
+        self.files.append(file)
 
     def containers(self, service):
         """The ids of the service's containers, those that do not run too."""

@@ -5,8 +5,8 @@ import pathlib
 import threading
 import time
 
-from cluster import must, shards_of, views_of, wait_for_order, wait_for_state
-from engine import PATIENCE, Compose, Failed, Missing, docker, inspect, wait_for
+from cluster import must, must_use, shards_of, views_of, wait_for_order, wait_for_state
+from engine import PATIENCE, Compose, Failed, Missing, docker, inspect, seccomp_profile, wait_for
 from workload import Load, missing_of
 
 NODES = 6
@@ -35,6 +35,7 @@ class World:
                     "SLOTCORE_CLUSTER_NODE_TIMEOUT": str(TIMEOUT_MS),
                     **{f"SLOTCORE_PORT_{number}": str(port) for number, port in enumerate(ports, 1)}}
         self.compose = Compose(f"{prefix}-fixed", [self.root / "docker-compose.yml"], self.root, {**variables, **settings})
+        self.compose.confine(self.hosts, seccomp_profile(allows_io_uring=True))
         self.names, self.remembered, self.load = {}, [], None
 
     def addresses(self, without=()):
@@ -269,6 +270,7 @@ def bring_up(world):
     world.compose("up", "-d", "--build")
     world.order(60)
     seconds = time.monotonic() - begun
+    must_use("io_uring", world.addresses(), world.password)
     helper = world.compose.container("create")
     wait_for(30, "the helper ends", lambda: inspect(helper)["State"]["Status"] == "exited")
     must(inspect(helper)["State"]["ExitCode"] == 0, f"the helper failed: {docker('logs', helper)}")

@@ -1,7 +1,6 @@
 """The image alone: its size, how soon it answers, as whom and with what it runs, how it is configured, what it says when the
 engine forbids what it needs."""
 
-import json
 import pathlib
 import tempfile
 import time
@@ -9,7 +8,7 @@ import time
 import redis
 
 from cluster import connect, must
-from engine import PATIENCE, address_of, docker, inspect, wait_for
+from engine import PATIENCE, address_of, docker, inspect, seccomp_profile, wait_for
 
 SIZE_MAX_MB = 40
 START_MAX_S = 1.0
@@ -27,7 +26,7 @@ def check(image, base, profile, prefix):
 
     try:
         return [size(image, base), *start_up(start), configuration(start), as_redis_image(start),
-                refusal(image, profile, made, prefix)]
+                refusal(image, made, prefix)]
     finally:
         for name in made:
             docker("rm", "-f", "-v", name, may_fail=True)
@@ -126,17 +125,13 @@ def as_redis_image(start):
     return "as Redis's image: a folder of the host at /data, its redis.conf, its password known to the health check, redis-cli"
 
 
-def refusal(image, profile, made, prefix):
-    """Without io_uring the container ends with the one line that says what to add."""
-    text = json.loads(pathlib.Path(profile).read_text())
-    text["syscalls"] = [row for row in text["syscalls"] if "io_uring_setup" not in row["names"]]
-    with tempfile.NamedTemporaryFile("w", suffix=".json") as file:
-        json.dump(text, file)
-        file.flush()
-        made.append(f"{prefix}-refused")
-        docker("run", "--name", made[-1], "--security-opt", f"seccomp={file.name}", image, may_fail=True)
+def refusal(image, made, prefix):
+    """With `io-backend io_uring` and without io_uring, the container ends with the one line that says what to add."""
+    made.append(f"{prefix}-refused")
+    docker("run", "--name", made[-1], "--security-opt", f"seccomp={seccomp_profile(allows_io_uring=False)}",
+           "-e", "SLOTCORE_IO_BACKEND=io_uring", image, may_fail=True)
     code = inspect(made[-1])["State"]["ExitCode"]
     said = docker("logs", made[-1])
     errors = [line for line in said.splitlines() if "io_uring" in line]
     must(code == 1 and errors and "seccomp profile" in errors[-1], f"without io_uring: exit code {code}, says {said}")
-    return f"without io_uring: exit code 1, '{errors[-1].strip()[:100]}...'"
+    return f"io-backend io_uring without io_uring: exit code 1, '{errors[-1].strip()[:100]}...'"

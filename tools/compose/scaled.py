@@ -5,8 +5,8 @@ import tempfile
 import time
 
 import clients
-from cluster import must, wait_for_order
-from engine import Compose, Missing, address_of, docker, inspect, wait_for
+from cluster import must, must_use, wait_for_order
+from engine import Compose, Missing, address_of, docker, inspect, seccomp_profile, wait_for
 from workload import Load, missing_of
 
 # Long enough for a new container to have the address of a removed one before anyone has missed that.
@@ -24,7 +24,6 @@ class Scaled:
     def __init__(self, file, project, variables, password=PASSWORD):
         file = pathlib.Path(file)
         settings = {"SLOTCORE_CLUSTER_NODE_TIMEOUT": str(TIMEOUT_MS), "SLOTCORE_CORES": "1"}
-        # docker-compose looks for the seccomp profile from where it is called, docker compose from where the file is.
         self.compose = Compose(project, [file.name], file.parent, {**variables, **settings})
         self.password = password
 
@@ -87,11 +86,13 @@ def check_scale(root, prefix, base, variables, say, is_short):
 
 
 def scale(world, base, nodes, with_replica=False, more=None):
-    """Forms with so many nodes, replaces a primary, perhaps a replica, too, and grows to `more`."""
+    """With a profile that forbids io_uring: forms with so many nodes, replaces a primary, perhaps a replica, too, and grows to `more`."""
+    world.compose.confine(["node"], seccomp_profile(allows_io_uring=False))
     world.up(nodes, "--build")
     views, seconds = world.settled(nodes, FORM_MAX_S)
+    must_use("epoll", world.addresses(), world.password)
     secret = "with" if world.password else "without"
-    yield (f"up --scale node={nodes} {secret} a password: in order {seconds:.1f} s later, primaries, replicas, without a task: {roles(views)}; "
+    yield (f"up --scale node={nodes} {secret} a password, on epoll: in order {seconds:.1f} s later, primaries, replicas, without a task: {roles(views)}; "
            f"{up_again(world, nodes)}")
     entry = world.addresses()[0]
     yield clients.from_here(entry, world.password)

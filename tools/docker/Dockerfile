@@ -8,8 +8,8 @@
 #
 # The container starts as root, gives /data to user 10001, and the node runs as that user without capabilities (tools/docker/entrypoint).
 # Started as 10001:10001 it needs no capability at all. It writes to /data alone, and ends in order on SIGTERM. It is configured with
-# arguments, with SLOTCORE_<DIRECTIVE> variables, or with a file: docker run ... slotcore /etc/slotcore.conf. Its engine must
-# allow io_uring: --security-opt seccomp=conf/seccomp-io_uring.json.
+# arguments, with SLOTCORE_<DIRECTIVE> variables, or with a file: docker run ... slotcore /etc/slotcore.conf. Where the engine
+# forbids io_uring the node uses epoll. To allow io_uring, which saves CPU time: --security-opt seccomp=conf/seccomp-io_uring.json.
 ARG BUILD_IMAGE=rust:1.95-slim-bookworm
 ARG BASE_IMAGE=debian:bookworm-slim
 

@@ -171,11 +171,11 @@ fn body(kind: Kind, frame: &Frame, fields: &mut Fields<'_>) -> Result<Body, Dama
         Kind::Meet => Body::Meet(gossip(frame, fields)?),
         Kind::Fail => Body::Fail(fields.id()?),
         Kind::Publish => {
-            let (channel, message) = publication(fields)?;
+            let (channel, message) = update(fields)?;
             Body::Publish { channel, message }
         }
         Kind::PublishShard => {
-            let (channel, message) = publication(fields)?;
+            let (channel, message) = update(fields)?;
             Body::PublishShard { channel, message }
         }
         Kind::VoteRequest => Body::VoteRequest,
@@ -195,7 +195,7 @@ fn body(kind: Kind, frame: &Frame, fields: &mut Fields<'_>) -> Result<Body, Dama
     })
 }
 
-fn publication(fields: &mut Fields<'_>) -> Result<(Bytes, Bytes), Damage> {
+fn update(fields: &mut Fields<'_>) -> Result<(Bytes, Bytes), Damage> {
     let (channel_bytes, message_bytes) = (fields.length()?, fields.length()?);
     let channel = fields.bytes(channel_bytes)?;
     Ok((Bytes::copy_from_slice(channel), Bytes::copy_from_slice(fields.bytes(message_bytes)?)))

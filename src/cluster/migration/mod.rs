@@ -1,8 +1,8 @@
 //! Slots that move to another node as a whole: the jobs of a node, and what each does next (CLUSTER MIGRATESLOTS).
 //!
 //! Pure: what was heard, lost or found out goes in with the time, as an [`Event`]; what is to be done comes out as [`Act`]s.
-//! `runtime::requests::features::migration` carries them out. The words between the nodes, the names of the states and the texts are Valkey 9's
-//! (CLUSTER SYNCSLOTS), so that slots also move between a slotcore node and a Valkey node.
+//! `runtime::features::migration` carries them out. The words between the nodes, the names of the states and the texts
+//! are Valkey 9's (CLUSTER SYNCSLOTS), so that slots also move between a slotcore node and a Valkey node.
 //!
 //! The way of a migration. The source connects to the target's client port; all that follows goes over that connection, as requests
 //! in both directions.

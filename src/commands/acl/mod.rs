@@ -18,8 +18,6 @@ const PASSWORD_BITS_MAX: i64 = 4096;
 
 const ANYBODY: Flags = Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE);
 const ADMIN: Flags = ANYBODY.and(Flags::ADMIN);
-/// The client's earlier requests run with the old rights, and its later ones with the new.
-const CHANGES_USERS: Flags = ADMIN.and(Flags::ABOUT_OWN_WRITES).and(Flags::COMPLETES_FIRST);
 
 const ACL: CommandSpec = CommandSpec {
     name: "acl",
@@ -51,7 +49,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "acl|deluser",
         arity: Arity::AtLeast(3),
-        flags: CHANGES_USERS,
+        flags: ADMIN,
         summary: "Deletes users and closes their connections.",
         complexity: "O(N) where N is the number of clients",
         syntax: "username [username ...]",
@@ -93,7 +91,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "acl|load",
-        flags: CHANGES_USERS,
+        flags: ADMIN,
         summary: "Replaces all users with those of the ACL file.",
         run: Run::OnFirstCore(users::load),
         ..OF_ALL_USERS
@@ -101,7 +99,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "acl|log",
         arity: Arity::AtLeast(2),
-        flags: ADMIN.and(Flags::ABOUT_OWN_WRITES),
+        flags: ADMIN,
         summary: "Lists the latest requests and logins that were refused.",
         complexity: "O(N) where N is the number of entries returned",
         syntax: "[count | RESET]",
@@ -117,7 +115,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "acl|setuser",
         arity: Arity::AtLeast(3),
-        flags: CHANGES_USERS,
+        flags: ADMIN,
         summary: "Creates a user or changes its rules.",
         complexity: "O(N) where N is the number of rules of the user",
         syntax: "username [rule [rule ...]]",

@@ -66,7 +66,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|kill",
         arity: Arity::AtLeast(3),
-        flags: ADMIN.and(Flags::COMPLETES_FIRST),
+        flags: ADMIN,
         summary: "Closes connections.",
         complexity: "O(N) where N is the number of client connections",
         syntax: "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] \
@@ -101,6 +101,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|reply",
+        flags: SUB.flags.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
         since: "3.2.0",
         summary: "Switches replies to this connection off and on.",
@@ -111,7 +112,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|pause",
         arity: Arity::AtLeast(3),
-        flags: ADMIN.and(Flags::ABOUT_OWN_WRITES),
+        flags: ADMIN.and(Flags::AT_BARRIER),
         since: "3.0.0",
         summary: "Lets clients wait for a time, all of them or those that write.",
         syntax: "timeout [WRITE | ALL]",
@@ -120,7 +121,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|unpause",
-        flags: ADMIN.and(Flags::ABOUT_OWN_WRITES),
+        flags: ADMIN,
         since: "6.2.0",
         summary: "Ends a pause.",
         complexity: "O(N) where N is the number of clients that wait",

@@ -65,11 +65,16 @@ fn tracking_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandE
         options.tracking.prefixes.iter().for_each(|prefix| core.tracking.add_prefix(prefix, client));
     } else if !options.on {
         core.tracking.remove_client(client.id);
+        core.redirects.set(client.id, None);
     }
     prefixes_changed(core);
     let wanted = options.redirect.and_then(|id| u64::try_from(id).ok());
-    let found = core.clients.iter().find(|(_, client)| Some(client.id) == wanted);
-    Ok(Part::new(found.map(|(_, client)| client.caller(core.id).client)))
+    let found = core.clients.iter_mut().find(|(_, client)| Some(client.id) == wanted);
+    Ok(Part::new(found.map(|(_, receiver)| {
+        // All cores must hear when it goes.
+        receiver.has_footprint = true;
+        receiver.caller(core.id).client
+    })))
 }
 
 fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
@@ -88,6 +93,10 @@ fn tracking_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Co
         return Err(error);
     }
     switch_on(cx.client(), options.tracking, redirect);
+    let redirect = cx.client().tracking.as_ref().and_then(|tracking| tracking.redirect_of(own));
+    if redirect.is_some() || cx.core.redirects.get(own.id).is_some() {
+        cx.core.effects.push(Effect::Redirect { client_id: own.id, redirect: redirect.map(Box::new) });
+    }
     cx.reply.ok();
     Ok(())
 }
@@ -242,6 +251,7 @@ const SUB: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|caching",
+        flags: SUB.flags.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
         summary: "Says whether what the next command reads is kept by the client.",
         syntax: "<YES | NO>",
@@ -257,7 +267,6 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|tracking",
         arity: Arity::AtLeast(3),
-        flags: SUB.flags.and(Flags::COMPLETES_FIRST),
         summary: "Tells the client when keys that it has read change.",
         complexity: "O(1). Some options may introduce additional complexity.",
         syntax: "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",

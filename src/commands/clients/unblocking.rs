@@ -29,7 +29,7 @@ fn unblock_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> Comman
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "client|unblock",
     arity: Arity::AtLeast(3),
-    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::COMPLETES_FIRST),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::LOADING).and(Flags::STALE),
     keys: Keys::None,
     group: Group::Connection,
     since: "5.0.0",

@@ -9,7 +9,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "asking",
         arity: Arity::Exactly(1),
-        flags: Flags::FAST.and(Flags::CONNECTION),
+        flags: Flags::FAST.and(Flags::CONNECTION).and(Flags::UNORDERED),
         summary: "Lets the next command use a slot that is being imported.",
         run: Run::OnConnection(asking),
         ..ROW

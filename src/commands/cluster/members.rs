@@ -1,7 +1,7 @@
 //! CLUSTER's commands about nodes: who is a member, who copies whom, who takes over.
 
 use super::slots;
-use super::{ADMIN, CHANGES_SLOTS, ROW, membership, order, unknown_or_wrong};
+use super::{ADMIN, ROW, membership, order, unknown_or_wrong};
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::cluster::describe;
@@ -69,7 +69,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|replicate",
         arity: Arity::Exactly(3),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         summary: "Makes this node the replica of a primary.",
         syntax: "node-id",
         run: Run::OnFirstCoreAfterAll {

@@ -25,7 +25,7 @@ use crate::engine::memory_limit;
 use crate::engine::migration::Order;
 use crate::engine::node::Node;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Part, Run};
-use crate::persistence::aof;
+use crate::persistence::aof::format;
 use crate::resp::{Args, ArgsBuf};
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -305,7 +305,7 @@ fn note_known(core: &mut Core, args: &Args<'_>) -> CommandResult {
 /// Records that an import begins or ends: as a command for replicas, and as these facts for append-only files.
 pub fn record(core: &mut Core, words: &[&[u8]], facts: &[String]) {
     if core.journal.is_on() {
-        core.journal.record_for_log(words, facts.iter().map(|fact| aof::import_annotation(fact)).collect());
+        core.journal.record_for_log(words, facts.iter().map(|fact| format::import_annotation(fact)).collect());
         core.journal.close_unit();
     }
 }

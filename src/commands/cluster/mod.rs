@@ -38,8 +38,6 @@ const ROW: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 const ADMIN: Flags = Flags::NO_ASYNC_LOADING.and(Flags::ADMIN).and(Flags::STALE);
-/// Of commands that change which slots are served. They keep their place among the client's requests on every core.
-const CHANGES_SLOTS: Flags = ADMIN.and(Flags::ABOUT_OWN_WRITES).and(Flags::COMPLETES_FIRST);
 const TOPOLOGY: Flags = Flags::TOPOLOGY.and(Flags::STALE);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE);
 
@@ -55,7 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|addslots",
         arity: Arity::AtLeast(3),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         summary: "Assigns hash slots to this node.",
         complexity: "O(N) where N is the number of slots",
         syntax: "slot [slot ...]",
@@ -65,7 +63,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|addslotsrange",
         arity: Arity::AtLeast(4),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         since: "7.0.0",
         summary: "Assigns ranges of hash slots to this node.",
         complexity: "O(N) where N is the number of slots in the ranges",
@@ -92,7 +90,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|delslots",
         arity: Arity::AtLeast(3),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         summary: "Makes hash slots nobody's, from this node's view.",
         complexity: "O(N) where N is the number of slots",
         syntax: "slot [slot ...]",
@@ -102,7 +100,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|delslotsrange",
         arity: Arity::AtLeast(4),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         since: "7.0.0",
         summary: "Makes ranges of hash slots nobody's, from this node's view.",
         complexity: "O(N) where N is the number of slots in the ranges",
@@ -112,7 +110,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|flushslots",
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         summary: "Gives up all hash slots of this node, which must be empty.",
         run: Run::OnFirstCoreAfterAll {
             prepare: slots::close_all,
@@ -191,11 +189,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|reset",
         arity: Arity::AtLeast(2),
-        flags: Flags::ADMIN
-            .and(Flags::STALE)
-            .and(Flags::NOSCRIPT)
-            .and(Flags::ABOUT_OWN_WRITES)
-            .and(Flags::COMPLETES_FIRST),
+        flags: Flags::ADMIN.and(Flags::STALE).and(Flags::NOSCRIPT),
         summary: "Makes this node forget the cluster.",
         complexity: "O(N) where N is the number of nodes",
         syntax: "[HARD | SOFT]",
@@ -226,7 +220,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|setslot",
         arity: Arity::AtLeast(4),
-        flags: CHANGES_SLOTS,
+        flags: ADMIN,
         summary: "Says whose a hash slot is, or that it is on its way to another node or from one.",
         syntax: "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE>",
         run: Run::OnFirstCoreAfterAll {

@@ -8,7 +8,7 @@ use crate::cluster::machine::{SetSlot, SetSlotRefusal};
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandResult, Part};
 use crate::keyspace::Key;
@@ -100,7 +100,7 @@ pub fn open_all(core: &mut Core, _: &Args<'_>) {
 fn close(core: &mut Core, is_closed: bool) {
     if let Ok(cluster) = core.node().cluster() {
         let view = cluster.close(is_closed);
-        core.effects.push(Effect::Publish(Publication::Cluster(Box::new(view))));
+        core.effects.push(Effect::Publish(StateUpdate::Cluster(Box::new(view))));
     }
 }
 

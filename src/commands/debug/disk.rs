@@ -6,7 +6,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::Part;
-use crate::persistence::append_only::fault::{DiskFault, DiskOperation, FaultKind};
+use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
 use crate::resp::Args;
 
 /// Largest error number of the system.

@@ -262,7 +262,7 @@ fn pause_cron(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
 /// DEBUG SLEEP: the one place where a handler blocks its core, because that is what is asked for.
 fn sleep(_: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let seconds = parse_f64(&args[2]).unwrap_or(0.0);
-    std::thread::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+    crate::base::clock::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
     Ok(Part::done())
 }
 

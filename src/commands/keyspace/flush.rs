@@ -110,8 +110,7 @@ fn flush_merge(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResul
 
 /// A flush begins when its client's earlier requests have run. Otherwise one core's share could wait behind them, and
 /// remove what other clients have written there after they saw the flush on another core.
-const FLAGS: Flags =
-    Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE).and(Flags::ABOUT_OWN_WRITES);
+const FLAGS: Flags = Flags::WRITE.and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::BY_CORE);
 
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {

@@ -25,7 +25,7 @@ fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     name: "swapdb",
     arity: Arity::Exactly(3),
-    flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE).and(Flags::ABOUT_OWN_WRITES),
+    flags: Flags::WRITE.and(Flags::FAST).and(Flags::DANGEROUS).and(Flags::KEYSPACE),
     keys: Keys::None,
     group: Group::Server,
     since: "4.0.0",

@@ -16,7 +16,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "bgrewriteaof",
         arity: Arity::Exactly(1),
-        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -28,7 +28,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "waitaof",
         arity: Arity::Exactly(4),
-        flags: Flags::BLOCKING.and(Flags::CONNECTION).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::BLOCKING.and(Flags::CONNECTION),
         keys: Keys::None,
         group: Group::Generic,
         since: "7.2.0",

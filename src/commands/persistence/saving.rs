@@ -14,12 +14,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "save",
         arity: Arity::Exactly(1),
-        flags: Flags::ADMIN
-            .and(Flags::NOSCRIPT)
-            .and(Flags::NO_ASYNC_LOADING)
-            .and(Flags::NO_MULTI)
-            .and(Flags::LATE)
-            .and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::NO_MULTI).and(Flags::LATE),
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",
@@ -31,7 +26,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "bgsave",
         arity: Arity::AtLeast(1),
-        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::NO_ASYNC_LOADING),
         keys: Keys::None,
         group: Group::Server,
         since: "1.0.0",

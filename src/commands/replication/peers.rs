@@ -59,7 +59,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "wait",
         arity: Arity::Exactly(3),
-        flags: Flags::BLOCKING.and(Flags::CONNECTION).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::BLOCKING.and(Flags::CONNECTION),
         keys: Keys::None,
         group: Group::Generic,
         since: "3.0.0",

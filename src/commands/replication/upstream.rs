@@ -4,7 +4,7 @@ use crate::base::number::parse_i64;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::replication::upstream::FollowOrder;
@@ -32,8 +32,8 @@ fn role_changed(core: &mut Core, primary: Option<Primary>) {
     node.config.replicaof = primary;
     let config = Box::new(node.config.clone());
     let view = node.replication.view(0);
-    core.effects.push(Effect::Publish(Publication::Config(config)));
-    core.effects.push(Effect::Publish(Publication::Replication(view)));
+    core.effects.push(Effect::Publish(StateUpdate::Config(config)));
+    core.effects.push(Effect::Publish(StateUpdate::Replication(view)));
 }
 
 /// REPLICAOF host port | NO ONE.
@@ -103,12 +103,7 @@ fn role(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 const REPLICAOF: CommandSpec = CommandSpec {
     name: "replicaof",
     arity: Arity::Exactly(3),
-    flags: Flags::ADMIN
-        .and(Flags::NOSCRIPT)
-        .and(Flags::STALE)
-        .and(Flags::NO_ASYNC_LOADING)
-        .and(Flags::ABOUT_OWN_WRITES)
-        .and(Flags::COMPLETES_FIRST),
+    flags: Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE).and(Flags::NO_ASYNC_LOADING),
     keys: Keys::None,
     group: Group::Server,
     since: "5.0.0",

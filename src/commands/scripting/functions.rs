@@ -292,7 +292,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|load",
         arity: Arity::AtLeast(3),
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM),
         summary: "Adds a library.",
         complexity: "O(1), the compilation left aside",
         syntax: "[REPLACE] function-code",
@@ -302,7 +302,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|delete",
         arity: Arity::Exactly(3),
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::NOSCRIPT.and(Flags::WRITE),
         summary: "Removes a library and its functions.",
         complexity: "O(1)",
         syntax: "library-name",
@@ -311,7 +311,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "function|flush",
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::NOSCRIPT.and(Flags::WRITE),
         summary: "Removes all libraries.",
         complexity: "O(N) in the number of functions",
         syntax: "[ASYNC | SYNC]",
@@ -357,7 +357,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "function|restore",
         arity: Arity::AtLeast(3),
-        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM).and(Flags::ABOUT_OWN_WRITES),
+        flags: Flags::NOSCRIPT.and(Flags::WRITE).and(Flags::DENYOOM),
         summary: "Adds the libraries of a payload.",
         complexity: "O(N) in the number of functions",
         syntax: "serialized-value [FLUSH | APPEND | REPLACE]",

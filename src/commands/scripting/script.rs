@@ -131,7 +131,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "script|flush",
-        flags: Flags::NOSCRIPT,
+        // No script that a core has just learnt may be on its way to the others.
+        flags: Flags::NOSCRIPT.and(Flags::AT_BARRIER),
         summary: "Forgets all scripts.",
         complexity: "O(N) in the number of scripts",
         syntax: "[ASYNC | SYNC]",

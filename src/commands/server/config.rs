@@ -7,7 +7,7 @@ use crate::acl::DEFAULT_USER;
 use crate::config::{Change, Config, Requester, SetError};
 use crate::engine::accounts;
 use crate::engine::context::Context;
-use crate::engine::core::{Effect, Publication};
+use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
@@ -48,7 +48,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "config|set",
         arity: Arity::AtLeast(4),
-        flags: ADMIN.and(Flags::COMPLETES_FIRST).and(Flags::ABOUT_OWN_WRITES),
+        flags: ADMIN,
         keys: Keys::None,
         group: Group::Server,
         since: "2.0.0",
@@ -125,7 +125,7 @@ fn set(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     node.config = config;
     if let Some(credentials) = credentials {
         cx.core.tls = Some(credentials.clone());
-        cx.core.effects.push(Effect::Publish(Publication::Tls(credentials)));
+        cx.core.effects.push(Effect::Publish(StateUpdate::Tls(credentials)));
     }
     cx.core.publish_settings(&changed);
     if changed.contains(&"requirepass") {

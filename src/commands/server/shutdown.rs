@@ -15,8 +15,7 @@ const FLAGS: Flags = Flags::ADMIN
     .and(Flags::STALE)
     .and(Flags::NO_MULTI)
     .and(Flags::ALLOW_BUSY)
-    .and(Flags::LATE)
-    .and(Flags::ABOUT_OWN_WRITES);
+    .and(Flags::LATE);
 
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {

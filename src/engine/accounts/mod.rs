@@ -1,8 +1,8 @@
 //! The users of the node on one core: who may log in, and what each may do.
 //!
-//! Every core has all users, compiled (`rights`). Core 0 changes them by decree, so all cores have a change before its
-//! reply leaves. A request is judged by the gate, and again where it runs later: at EXEC, in a script, after a wait.
-//! Core 0 keeps the log of refusals (`log`).
+//! Every core has all users, compiled (`rights`). Core 0 changes them by a state update, so all cores have a change
+//! before its reply leaves. A request is judged by the gate, and again where it runs later: at EXEC, in a script, after
+//! a wait. Core 0 keeps the log of refusals (`log`).
 
 mod commands;
 pub mod log;
@@ -19,7 +19,7 @@ use log::{Place, Reason, Refusal};
 use rights::{Denial, Request, Rights};
 
 use super::client::{Caller, Client, CloseReason};
-use super::core::{Core, Effect, Publication};
+use super::core::{Core, Effect, StateUpdate};
 use super::error::CommandError;
 use super::execute::Call;
 use super::pubsub::Kind;
@@ -58,7 +58,7 @@ pub struct Accounts {
     deleted: Rc<Account>,
 }
 
-/// A decree about users: each is replaced or created, or deleted if it is `None`.
+/// A state update of users: each is replaced or created, or deleted if it is `None`.
 #[derive(Clone)]
 pub struct UserChanges {
     number: u64,
@@ -187,7 +187,7 @@ fn publish(
     let changes = UserChanges { number: core.accounts.changes_count + 1, users, closes_caller };
     // At once here, for the next command of a transaction.
     apply(core, changes.clone(), caller);
-    core.effects.push(Effect::Publish(Publication::Users(changes, caller)));
+    core.effects.push(Effect::Publish(StateUpdate::Users(changes, caller)));
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use crate::engine::routing::{self, Standing};
 use crate::engine::spec::{CommandSpec, Flags, Keys};
 use crate::engine::transactions::{self, Exec};
 
-/// Whether this core may refuse what another core accepts although both have applied the same decrees.
+/// Whether this core may refuse what another core accepts although both have applied the same state updates.
 #[inline]
 pub fn has_own_objections(core: &Core) -> bool {
     core.is_busy() || core.cluster.enabled && !core.cluster.ok

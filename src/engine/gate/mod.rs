@@ -1,11 +1,12 @@
 //! The gate: every check before a handler runs, in Redis's order. It also decides which core runs a request.
 //!
 //! The connection's core calls `check` once per request. No request of a client reaches a handler without it. A request
-//! that runs later or on another core passes `late` if the node may have changed since. The one exception is `plain`: it
-//! accepts most requests with fewer steps, and leaves all others to `check`.
+//! that runs later or on another core passes `late` if the node may have changed since. The one exception is
+//! `fast_path`: it accepts most requests with fewer steps, and leaves all others to `check`.
 
+pub mod fast_path;
 pub mod late;
-pub mod plain;
+pub mod order;
 pub mod rules;
 
 use rules::Asked;
@@ -141,11 +142,12 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let queue = queue_of_exec(client, command.spec());
     let flushes =
         || queue.iter().map(|queued| queued.command).chain([*command]).any(|id| flush::drops_all_keys(id.spec()));
-    match flush::needs_barrier(core) && !client.is_on_core_port && flushes() || transactions::needs_barrier(core, queue)
-    {
-        true => Verdict::Wait(Awaited::Barrier),
-        false => verdict,
-    }
+    let needs_barrier = core.facts.cores_count > 1
+        && !core.pause.is_at_barrier
+        && (command.spec().flags.has(Flags::AT_BARRIER)
+            || flush::have_several_cores_keys(core) && !client.is_on_core_port && flushes()
+            || is_exec(command.spec()) && transactions::needs_barrier(core, queue, &client.watch_cores));
+    if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
 
 /// Whether a transaction queues this command. The others run or are refused at once.

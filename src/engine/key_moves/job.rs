@@ -80,8 +80,6 @@ pub struct KeyMoves {
     made: Option<Result<LoadedValue<'static>, PayloadError>>,
     /// How often each key is on its way, in whatever database.
     keys: HashMap<Box<[u8]>, usize>,
-    /// Clients of whom requests wait on this core.
-    waiting: HashMap<u64, usize>,
     /// Connections to targets, those that are kept for later among them.
     pub sockets_count: usize,
 }
@@ -168,7 +166,7 @@ impl KeyMoves {
     /// Whether requests have to be looked at before they run.
     #[inline]
     pub fn is_active(&self) -> bool {
-        !self.keys.is_empty() || !self.waiting.is_empty()
+        !self.keys.is_empty()
     }
 
     /// Whether a key of these slots is on its way.
@@ -187,18 +185,17 @@ impl KeyMoves {
         }
     }
 
-    /// Whether a call on this core has to wait: it writes a key on its way, or comes behind one of its client that waits.
+    /// Whether a call on this core has to wait: it writes a key on its way.
     #[cold]
     pub fn holds(&self, call: &Call<'_>) -> bool {
         let spec = call.command.spec();
-        spec.run.is_for_owner() && (self.holds_client(call.caller.client.id) || self.is_written(spec, &call.args))
+        spec.run.is_for_owner() && self.is_written(spec, &call.args)
     }
 
     /// As [`KeyMoves::holds`], for a transaction.
     #[cold]
     pub fn holds_transaction(&self, exec: &Exec) -> bool {
-        self.holds_client(exec.caller.client.id)
-            || exec.queue.iter().any(|queued| self.is_written(queued.command.spec(), &queued.args.as_args()))
+        exec.queue.iter().any(|queued| self.is_written(queued.command.spec(), &queued.args.as_args()))
     }
 
     /// Whether a transaction for several cores cannot run now: it writes a key on its way, or removes all keys.
@@ -208,11 +205,6 @@ impl KeyMoves {
             flush::drops_all_keys(spec) || self.is_written(spec, &queued.args.as_args())
         };
         self.is_active() && queue.iter().any(is_obstructed)
-    }
-
-    /// Whether requests of a client wait on this core.
-    pub fn holds_client(&self, client_id: u64) -> bool {
-        self.waiting.contains_key(&client_id)
     }
 
     /// Whether a request would write a key that is on its way, or may.
@@ -226,21 +218,6 @@ impl KeyMoves {
             });
         }
         is_written
-    }
-
-    /// A request of this client waits from now on.
-    pub fn note_waiting(&mut self, client_id: u64) {
-        *self.waiting.entry(client_id).or_default() += 1;
-    }
-
-    /// One of them is about to be looked at again.
-    pub fn note_released(&mut self, client_id: u64) {
-        if let Some(count) = self.waiting.get_mut(&client_id) {
-            *count -= 1;
-            if *count == 0 {
-                self.waiting.remove(&client_id);
-            }
-        }
     }
 
     fn remove(&mut self, number: usize) -> Job {
@@ -298,36 +275,4 @@ fn remove_keys(core: &mut Core, job: &Job, moved: &[usize]) -> usize {
     }
     core.journal.close_unit();
     count
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn order() -> Order {
-        Order {
-            host: b"h".to_vec(),
-            port: b"1".to_vec(),
-            db: 0,
-            timeout_ms: 1,
-            copies: false,
-            replaces: false,
-            login: None,
-        }
-    }
-
-    #[test]
-    fn clients_wait_until_all_that_they_have_asked_for_is_looked_at() {
-        let mut key_moves = KeyMoves::default();
-        assert!(!key_moves.is_active() && !key_moves.has_begun());
-        key_moves.begin(order(), 3, vec![Box::from(&b"k"[..])]);
-        assert!(key_moves.has_begun());
-        key_moves.note_waiting(7);
-        key_moves.note_waiting(7);
-        assert!(key_moves.is_active() && key_moves.holds_client(7) && !key_moves.holds_client(8));
-        key_moves.note_released(7);
-        assert!(key_moves.holds_client(7));
-        key_moves.note_released(7);
-        assert!(!key_moves.holds_client(7) && !key_moves.is_active());
-    }
 }

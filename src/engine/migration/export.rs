@@ -10,7 +10,7 @@ use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::tally::Tally;
 use crate::engine::core::Core;
-use crate::persistence::aof::ValueWriter;
+use crate::persistence::aof::format::ValueWriter;
 
 /// A walk stops while so many bytes of its core are not sent. What is recorded does not stop.
 pub const WINDOW_BYTES: usize = 2 << 20;

@@ -14,7 +14,7 @@ use hashbrown::HashMap;
 use crate::base::slot::Slot;
 use crate::engine::followed::{Followed, ListEnd};
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
-use crate::persistence::aof::{Piece, ValueWriter};
+use crate::persistence::aof::format::{Piece, ValueWriter};
 
 /// Entries that are visited between two looks at the clock.
 const STEP_ENTRIES: usize = 16;

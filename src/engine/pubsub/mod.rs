@@ -3,11 +3,14 @@
 //! Every core keeps the whole table (`subscriptions`), so any core can publish. Messages leave as `Effect::Deliver`.
 
 pub mod subscriptions;
+mod tally;
 
 pub use subscriptions::{Delivery, Kind, Subscriptions, encoded_invalidation};
+pub use tally::Tally;
 
 use super::core::{Core, Effect};
 use super::routing;
+use crate::base::client_ref::ClientRef;
 use crate::resp::{Reply, ReplyBuffer};
 
 /// Delivers a message to whoever has subscribed; how many receivers there are.
@@ -17,7 +20,7 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     }
     let deliveries = core.subscriptions.deliveries(channel, payload);
     let receivers = deliveries.iter().map(|(to, _)| to.len()).sum();
-    core.effects.extend(deliveries.into_iter().map(|(to, delivery)| Effect::Deliver { to, delivery }));
+    deliveries.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
     receivers
 }
 
@@ -25,8 +28,21 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
 pub fn publish_in_shard(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     let delivery = core.subscriptions.shard_delivery(channel, payload);
     let receivers = delivery.as_ref().map_or(0, |(to, _)| to.len());
-    core.effects.extend(delivery.map(|(to, delivery)| Effect::Deliver { to, delivery }));
+    delivery.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
     receivers
+}
+
+/// Leaves a message as an effect. Effects wait for the end of a script, which can publish without end, so the output
+/// limit of subscribers applies to them too.
+fn deliver(core: &mut Core, mut to: Vec<ClientRef>, delivery: Delivery) {
+    if core.in_script {
+        let limit_bytes = core.config.client_output_buffer_limit.pubsub.hard_bytes;
+        let overrun = core.scripting.published.add(&mut to, delivery.payload_bytes(), limit_bytes);
+        core.effects.extend(overrun.into_iter().map(Effect::Overran));
+    }
+    if !to.is_empty() {
+        core.effects.push(Effect::Deliver { to, delivery });
+    }
 }
 
 /// Ends subscriptions to shard channels of slots whose messages do not come here any more. Every core does so; each tells its own

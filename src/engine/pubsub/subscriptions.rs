@@ -2,10 +2,10 @@
 //! number of receivers, without asking anyone; subscribing tells every core.
 
 use bytes::Bytes;
-use hashbrown::{HashMap, HashSet};
 
 use crate::base::client_ref::ClientRef;
 use crate::base::glob;
+use crate::base::hash::{HashMap, HashSet};
 use crate::base::sparse::Sparse;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
@@ -164,7 +164,6 @@ pub enum Delivery {
     /// Keys that have changed (None: all) for a client to which another, `from`, has what it is told redirected.
     Redirected {
         keys: Option<Vec<Bytes>>,
-        version: RespVersion,
         from: ClientRef,
     },
     /// The client that was told in the receiver's place has gone.
@@ -174,6 +173,18 @@ pub enum Delivery {
 }
 
 impl Delivery {
+    /// The bytes of the channel and the message, or of the keys.
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Delivery::Message { channel, payload, .. } | Delivery::ShardMessage { channel, payload } => {
+                channel.len() + payload.len()
+            }
+            Delivery::Invalidate { keys, .. } => keys.iter().map(|(key, _)| key.len()).sum(),
+            Delivery::Redirected { keys, .. } => keys.iter().flatten().map(Bytes::len).sum(),
+            Delivery::InvalidateAll { .. } | Delivery::RedirectBroken { .. } => 0,
+        }
+    }
+
     /// Whether it is for clients that keep copies of keys: what each is told depends on what it has set.
     pub fn is_about_copies(&self) -> bool {
         !matches!(self, Delivery::Message { .. } | Delivery::ShardMessage { .. })
@@ -235,7 +246,7 @@ fn bulks(reply: &mut Reply<'_>, parts: &[&[u8]]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::allocator;
+    use crate::runtime::process::allocator;
 
     fn client(id: u64) -> ClientRef {
         ClientRef { id, ..ClientRef::default() }

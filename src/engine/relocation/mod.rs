@@ -34,7 +34,7 @@
 //!
 //! What delays a relocation (the driver looks, on core 0, on the giver and on each core): a snapshot that
 //! begins, data that are loaded, a migration of the slots to another node, keys that MIGRATE or RESTORE has locked, a script that takes
-//! too long, a transaction that waits to hear of its watches. Where one turns up when requests are held back already, they are let go and
+//! too long, work that waits for the slots. Where one turns up when requests are held back already, they are let go and
 //! it is tried again; an order that has waited for ten seconds is given up. A replica does not relocate at all: it deals its primary's
 //! stream out by a table that stays.
 //!
@@ -154,10 +154,9 @@ pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Sl
     }
 }
 
-/// Whether this core has something by name of a key of these slots: it is on its way to another node, made of a large payload, or watched for
-/// a transaction that is about to run on another core.
+/// Whether MIGRATE or RESTORE has locked a key of these slots.
 pub fn has_locked_keys(core: &Core, slots: &SlotSet) -> bool {
-    core.key_moves.locks_in(slots) || core.watches.has_transactions_in(slots)
+    core.key_moves.locks_in(slots)
 }
 
 /// Takes slots out of this core, which does not own them from then on.

@@ -86,6 +86,7 @@ impl Run {
     /// The script stands still, or is done.
     pub fn leave(&mut self, core: &mut Core) {
         core.in_script = false;
+        core.scripting.published.clear();
         std::mem::swap(&mut core.guest, &mut self.other_guest);
     }
 
@@ -169,7 +170,7 @@ impl Run {
             _ => execute::run(core, &call, reply),
         }
         if !core.monitors.is_empty() {
-            monitor::feed(core, &call);
+            monitor::feed(core, &call, None);
         }
         *was_slow = core.stats.last_instant_ns.saturating_sub(begun_ns) >= SLOW_COMMAND_NS;
         Supply::Reply(called)

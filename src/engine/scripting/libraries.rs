@@ -7,7 +7,7 @@ use hashbrown::HashSet;
 
 use super::run::prepare;
 use super::{Libraries, Library};
-use crate::engine::core::{Core, Effect, Publication};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::script::{Job, Outcome, Shebang};
 
 /// Has the engine load a library, under a generation of its own.
@@ -53,7 +53,7 @@ pub fn publish(core: &mut Core, libraries: Libraries) {
     // For core 0 at once: commands that follow in a transaction find them.
     core.scripting.set_libraries(libraries.clone());
     core.keyspace.stats.dirty += 1;
-    core.effects.push(Effect::Publish(Publication::Libraries(libraries)));
+    core.effects.push(Effect::Publish(StateUpdate::Libraries(libraries)));
 }
 
 /// Adds the libraries of a file, in place of those with the same names.
@@ -66,7 +66,7 @@ pub fn load_from_file(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(),
         add(core, &mut libraries, code.as_ref(), true)?;
     }
     core.scripting.set_libraries(libraries.clone());
-    core.effects.push(Effect::Publish(Publication::Libraries(libraries)));
+    core.effects.push(Effect::Publish(StateUpdate::Libraries(libraries)));
     Ok(())
 }
 
@@ -84,5 +84,5 @@ pub fn check(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(), Vec<u8>>
 /// Data are about to be replaced, and the libraries with them.
 pub fn forget_all(core: &mut Core) {
     core.scripting.set_libraries(Libraries::new());
-    core.effects.push(Effect::Publish(Publication::Libraries(Libraries::new())));
+    core.effects.push(Effect::Publish(StateUpdate::Libraries(Libraries::new())));
 }

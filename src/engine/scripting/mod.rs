@@ -10,7 +10,7 @@
 //!
 //! Every core has a machine of its own, made when it first runs a script. Scripts that one core has learnt with EVAL are told to the others
 //! (`Effect::Script`), so that EVALSHA finds them everywhere. Libraries belong to core 0, which hands all of them to every core when one
-//! changes (`Publication::Libraries`); a core compiles a library when it first calls a function of it.
+//! changes (`StateUpdate::Libraries`); a core compiles a library when it first calls a function of it.
 
 pub mod cache;
 mod call;
@@ -29,6 +29,7 @@ use parked::Parked;
 
 use super::client::Client;
 use super::error::CommandError;
+use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
 use crate::resp::{Args, ArgsBuf};
@@ -58,6 +59,8 @@ pub struct Scripting {
     busy_elsewhere: Vec<(CoreId, CommandError)>,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
+    /// What the running script has published since it began or was resumed.
+    pub published: Tally,
 }
 
 /// A script that EVAL or SCRIPT LOAD has brought.

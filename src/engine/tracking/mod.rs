@@ -6,9 +6,11 @@
 //! whether and in which form it is told. Keys for clients in broadcasting mode are gathered until the end of the turn ([`broadcast`]).
 
 mod prefixes;
+mod redirects;
 
 use bytes::Bytes;
 
+use self::redirects::Filter;
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::execute::Call;
@@ -16,10 +18,12 @@ use super::keys;
 use super::pubsub::Delivery;
 use super::spec::{Flags, Group};
 use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
 use crate::keyspace::{Key, NotesWanted, ReadKey};
 use crate::resp::RespVersion;
 
 pub use prefixes::Prefixes;
+pub use redirects::{Redirect, Redirects};
 
 /// So many keys are forgotten at a time when there are too many: some 100 microseconds.
 const FORGOTTEN_AT_ONCE: usize = 256;
@@ -40,8 +44,6 @@ pub struct Tracking {
     pub caching: bool,
     /// It may have read something since it was told that all keys have gone.
     pub has_read: bool,
-    /// Its last request drops all keys, and no other is under way.
-    pub flushes_alone: bool,
     pub prefixes: Vec<Vec<u8>>,
 }
 
@@ -50,6 +52,15 @@ impl Tracking {
     pub fn remembers(&self) -> bool {
         let in_default_mode = !self.bcast;
         in_default_mode && if self.optin { self.caching } else { !(self.optout && self.caching) }
+    }
+
+    fn filter(&self, client_id: u64) -> Filter {
+        Filter { client_id, bcast: self.bcast, noloop: self.noloop }
+    }
+
+    /// What all cores must know if the client `from`, which has these options, redirects its invalidations.
+    pub fn redirect_of(&self, from: ClientRef) -> Option<Redirect> {
+        self.redirect.map(|to| Redirect { from, to, filter: self.filter(from.id), is_broken: false })
     }
 }
 
@@ -80,34 +91,64 @@ pub fn key_changed(core: &mut Core, db: usize, key: &[u8]) {
 
 fn invalidate(core: &mut Core, read: ReadKey, by: u64) {
     let (key, to) = read.into_parts();
-    let delivery = Delivery::Invalidate { keys: vec![(key.into(), by)], bcast: false };
-    core.effects.push(Effect::Deliver { to, delivery });
+    send(core, to, vec![(key.into(), by)], false);
+}
+
+/// Sends an invalidation to tracking clients, or to those that they redirect it to.
+fn send(core: &mut Core, mut to: Vec<ClientRef>, keys: Vec<(Bytes, u64)>, bcast: bool) {
+    to.retain(|client| {
+        let Some(redirect) = core.redirects.get(client.id) else { return true };
+        core.effects.extend(redirect.filter.keys_of(&keys, bcast).map(|keys| redirect.invalidate(Some(keys))));
+        false
+    });
+    if !to.is_empty() {
+        core.effects.push(Effect::Deliver { to, delivery: Delivery::Invalidate { keys, bcast } });
+    }
 }
 
 /// Tells those who listen to prefixes what has changed in this turn.
 pub fn broadcast(core: &mut Core) {
     for changes in core.tracking.take_news() {
-        let delivery = Delivery::Invalidate { keys: changes.keys, bcast: true };
-        core.effects.push(Effect::Deliver { to: changes.to, delivery });
+        send(core, changes.to, changes.keys, true);
     }
 }
 
-/// Databases of this core are about to be flushed: its clients forget all they have. So do those of other cores that have read keys here:
-/// their cores may have flushed before, and told them before they read. Nobody knows what those have read who listen to prefixes.
+/// Tells tracking clients that databases of this core are about to be flushed. Each must be told after its last read.
 pub fn flushed(core: &mut Core) {
     let mut readers = core.keyspace.take_all_readers();
     core.keyspace.free_readers(FREED_AT_ONCE);
+    if !core.config.cluster_enabled {
+        // Core 0 has all keys, and flushes alone in a script or a transaction. So it speaks for all cores.
+        core.effects.extend((core.id == CoreId::FIRST).then_some(Effect::InvalidateAll));
+        return;
+    }
+    invalidate_all_here(core, &[]);
+    if core.pause.is_at_barrier {
+        return;
+    }
+    // Another core may have flushed earlier, and its clients may have read keys here since it told them.
     readers.extend(core.tracking.listeners());
-    let id = core.id;
-    readers.retain(|reader| reader.core != id);
+    readers.retain(|reader| reader.core != core.id);
     readers.sort_unstable_by_key(|reader| reader.id);
     readers.dedup();
-    let tracking = core.clients.iter().filter(|(_, client)| client.tracking.is_some());
-    let own: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(id).client).collect();
-    for (to, is_again) in [(own, false), (readers, true)] {
-        if !to.is_empty() {
-            core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again } });
-        }
+    if !readers.is_empty() {
+        core.effects.push(Effect::Deliver { to: readers, delivery: Delivery::InvalidateAll { is_again: true } });
+    }
+}
+
+/// Tells the receivers of all redirects that all keys have gone. Returns the ids of the tracking clients, in order.
+pub fn invalidate_all_redirected(core: &mut Core) -> Vec<u64> {
+    core.effects.extend(core.redirects.iter().map(|redirect| redirect.invalidate(None)));
+    core.redirects.iter().map(|redirect| redirect.from.id).collect()
+}
+
+/// Tells the tracking clients of this core that all keys have gone, except those whose ids are in the sorted `told`.
+pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
+    let is_due = |client: &Client| client.tracking.is_some() && told.binary_search(&client.id).is_err();
+    let tracking = core.clients.iter().filter(|(_, client)| is_due(client));
+    let to: Vec<ClientRef> = tracking.map(|(_, client)| client.caller(core.id).client).collect();
+    if !to.is_empty() {
+        core.effects.push(Effect::Deliver { to, delivery: Delivery::InvalidateAll { is_again: false } });
     }
 }
 
@@ -154,17 +195,10 @@ pub enum Told {
 pub fn receive(client: &mut Client, me: ClientRef, delivery: &Delivery, awaits_replies: bool) -> Told {
     let Some(tracking) = &mut client.tracking else { return Told::Nothing };
     let keys = match delivery {
-        Delivery::Invalidate { keys, bcast } => {
-            if *bcast != tracking.bcast {
-                return Told::Nothing; // from before its mode changed
-            }
-            let own = |by: &u64| tracking.noloop && *by == client.id;
-            let keys: Vec<Bytes> = keys.iter().filter(|(_, by)| !own(by)).map(|(key, _)| key.clone()).collect();
-            if keys.is_empty() {
-                return Told::Nothing;
-            }
-            Some(keys)
-        }
+        Delivery::Invalidate { keys, bcast } => match tracking.filter(me.id).keys_of(keys, *bcast) {
+            None => return Told::Nothing,
+            keys => keys,
+        },
         Delivery::InvalidateAll { is_again } => {
             if !std::mem::replace(&mut tracking.has_read, awaits_replies) && *is_again {
                 return Told::Nothing;
@@ -174,7 +208,7 @@ pub fn receive(client: &mut Client, me: ClientRef, delivery: &Delivery, awaits_r
         _ => None,
     };
     match tracking.redirect {
-        Some(to) => Told::Redirected(to, Delivery::Redirected { keys, version: client.resp, from: me }),
+        Some(to) => Told::Redirected(to, Delivery::Redirected { keys, from: me }),
         None if client.resp == RespVersion::V3 => {
             Told::Here(super::pubsub::encoded_invalidation(keys.as_deref(), client.resp))
         }

@@ -1,9 +1,9 @@
 //! The prefixes of clients in broadcasting mode. Every core knows all of them, and tells of its own keys.
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
 
 /// The prefixes on one core.
 #[derive(Default)]

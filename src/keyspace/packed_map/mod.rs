@@ -19,6 +19,7 @@ mod tests;
 use std::hash::{BuildHasher, Hasher};
 
 use super::object::extrapolate;
+use crate::base::hash::SeededState;
 use crate::base::random::Random;
 use bucket::{Bucket, LargeFigures};
 
@@ -35,7 +36,7 @@ const RANDOM_DRAWS_MAX: usize = 256;
 const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
 
 /// Keys and values, both any bytes; a set has empty values.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PackedMap {
     /// All but the last are full. None as long as nothing was inserted.
     segments: Vec<Vec<Bucket>>,
@@ -47,22 +48,7 @@ pub struct PackedMap {
     /// between and looked at. Entries that come in the order of a scan of another map fill few buckets at first.
     fullest_lately: usize,
     large: LargeFigures,
-    hasher: ahash::RandomState,
-}
-
-impl Default for PackedMap {
-    fn default() -> PackedMap {
-        PackedMap {
-            segments: Vec::new(),
-            buckets_count: 0,
-            len: 0,
-            fullest: 0,
-            fullest_lately: 0,
-            large: LargeFigures::default(),
-            // The seed only tells this hash from others: the secret behind it is the process's.
-            hasher: ahash::RandomState::with_seed(0),
-        }
-    }
+    hasher: SeededState,
 }
 
 impl PackedMap {

@@ -1,90 +1,21 @@
-//! The append-only files as a folder has them: which there are, in which order they are read, and how they are called.
+//! The append-only files, without I/O.
 //!
-//! A folder of Redis 7 or later: one base file (an RDB file, or commands), then incremental files with commands, listed in a
-//! manifest. This node writes one incremental file for each core that owns slots; to others that is one sequence.
+//! Each core has a `recorder`: a state machine that takes the core's journal, says what is to be written and synced, and
+//! releases the replies that have waited for the disk. Its `writer` keeps the bytes in a `backlog` until they are safe.
+//! Core 0 has the other state machine, `files`, which gives the recorders their files (`orders`). Commands see its
+//! `books`. `waits` are those who wait for all cores, as in WAITAOF.
+//!
+//! `format` has the manifest and the contents of the files.
+//!
+//! `runtime::features::aof` has the drivers and the folder. `tests/simulator/append_only` drives a recorder without them.
 
-pub mod manifest;
-pub mod reader;
-pub mod values;
-
-pub use manifest::{FileEntry, Manifest, ManifestError};
-pub use reader::{CommandReader, Damage, Mark, Step, Units};
-pub use values::{Piece, ValueWriter};
-
-/// The RDB file of a node without keys, marked as the base of append-only files, with its checksum.
-pub const EMPTY_BASE: &[u8] = b"REDIS0010\xfa\x08aof-base\xc0\x01\xff\xfd\xbd\xc2\x76\x36\x10\x52\x05";
-
-/// The manifest's name: `appendonly.aof.manifest`.
-pub fn manifest_name(append_file_name: &str) -> String {
-    format!("{append_file_name}.manifest")
-}
-
-/// The name of a base file that is an RDB file: `appendonly.aof.1.base.rdb`.
-pub fn base_name(append_file_name: &str, sequence: u64) -> String {
-    format!("{append_file_name}.{sequence}.base.rdb")
-}
-
-/// The name of an incremental file: `appendonly.aof.1.incr.aof`.
-pub fn increment_name(append_file_name: &str, sequence: u64) -> String {
-    format!("{append_file_name}.{sequence}.incr.aof")
-}
-
-/// What the name of a base file or an incremental one says: its number, and whether it is incremental. None for a single file of a stock
-/// server before version 7, which has kept its name: `appendonly.aof`.
-pub fn number_in_name<'n>(append_file_name: &str, name: &'n str) -> Option<(&'n str, bool)> {
-    let (number, kind) = name.strip_prefix(append_file_name)?.strip_prefix('.')?.split_once('.')?;
-    match kind.split('.').next() {
-        Some("base") => Some((number, false)),
-        Some("incr") => Some((number, true)),
-        _ => None,
-    }
-}
-
-/// A line between two commands that says when what follows was written, as `aof-timestamp-enabled` has it.
-pub fn timestamp(unix_s: i64) -> String {
-    format!("#TS:{unix_s}\r\n")
-}
-
-/// An annotation about an import of slots begins so. Other servers pass over it.
-const IMPORT_MARK: &str = "#slotcore-slot-import ";
-
-/// The annotation with this fact about an import, which is one line of 1000 bytes at most.
-pub fn import_annotation(fact: &str) -> String {
-    format!("{IMPORT_MARK}{fact}\r\n")
-}
-
-/// The fact that an annotation has about an import, if any.
-pub fn import_fact(annotation: &[u8]) -> Option<&str> {
-    std::str::from_utf8(annotation).ok()?.strip_prefix(IMPORT_MARK)?.strip_suffix("\r\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::persistence::rdb::{ChecksumVerdict, ReaderOptions, Record, RecordReader};
-
-    /// Whether it is read to its end.
-    fn is_whole(bytes: &[u8]) -> bool {
-        let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(bytes.len() as u64) });
-        let mut batch = reader.batch(bytes);
-        loop {
-            match batch.next_record() {
-                Ok(Some(Record::End(verdict))) => return verdict == ChecksumVerdict::Matches,
-                Ok(Some(_)) => {}
-                Ok(None) | Err(_) => return false,
-            }
-        }
-    }
-
-    #[test]
-    fn no_byte_of_the_empty_base_can_be_another() {
-        assert!(is_whole(EMPTY_BASE));
-        for at in 0..EMPTY_BASE.len() {
-            for flip in 1..=255 {
-                let mut damaged = EMPTY_BASE.to_vec();
-                damaged[at] ^= flip;
-                assert!(!is_whole(&damaged), "byte {at} ^ {flip}");
-            }
-        }
-    }
-}
+mod backlog;
+pub mod books;
+mod changed_slots;
+pub mod fault;
+pub mod files;
+pub mod format;
+pub mod orders;
+pub mod recorder;
+pub mod waits;
+mod writer;

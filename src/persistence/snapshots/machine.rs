@@ -356,8 +356,8 @@ impl<W, B: Deref<Target = [u8]>> Current<W, B> {
     }
 }
 
-/// A replica applies nothing on a core with a slow script.
-fn is_held_up_by_script(facts: Facts) -> bool {
+/// Whether the next snapshot waits for a slow script. A replica applies nothing on the core of such a script.
+pub fn is_held_up_by_script(facts: Facts) -> bool {
     !facts.is_ending && facts.is_behind && facts.is_replica && facts.has_slow_script
 }
 

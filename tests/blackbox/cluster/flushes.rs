@@ -61,7 +61,7 @@ fn a_flush_that_waits_for_one_core_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_decree_does_not_split_a_transaction_or_its_flush() {
+fn a_state_update_does_not_split_a_transaction_or_its_flush() {
     let server = node(Kind::Slotcore, TWO_CORES);
     let mut clients = [(); 2].map(|()| server.connect());
     own_all_slots(&mut clients[0]);

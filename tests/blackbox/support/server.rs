@@ -2,7 +2,7 @@
 //!
 //! `SLOTCORE_BIN` (a command line) replaces the slotcore that cargo built: with `redis-server` there the tests test
 //! themselves. `SLOTCORE_PEER` replaces the redis-server they compare with, `SLOTCORE_VALKEY` the valkey-server. `SLOTCORE_TEST_CORES` is the number of
-//! cores (default 2).
+//! cores (default 2), and `SLOTCORE_TEST_IO_BACKEND` is the `io-backend` of every node that does not name one.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -189,6 +189,7 @@ impl Server {
         let own = std::env::vars_os().map(|(name, _)| name);
         own.filter(|name| name.as_encoded_bytes().starts_with(b"SLOTCORE_"))
             .for_each(|name| _ = command.env_remove(name));
+        command.envs(std::env::var_os("SLOTCORE_TEST_IO_BACKEND").map(|backend| ("SLOTCORE_IO_BACKEND", backend)));
         command
     }
 

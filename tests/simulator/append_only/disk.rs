@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use slotcore::base::random::Random;
-use slotcore::persistence::append_only::recorder::Operation;
+use slotcore::persistence::aof::recorder::Operation;
 
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;

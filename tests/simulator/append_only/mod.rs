@@ -12,9 +12,9 @@ use slotcore::base::core_id::CoreId;
 use slotcore::base::random::Random;
 use slotcore::config::{AppendFsync, Config};
 use slotcore::engine::journal::Journal;
-use slotcore::persistence::aof::{CommandReader, Step};
-use slotcore::persistence::append_only::orders::{AppendFile, FileReport, Order, SwitchKind};
-use slotcore::persistence::append_only::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
+use slotcore::persistence::aof::format::{CommandReader, Step};
+use slotcore::persistence::aof::orders::{AppendFile, FileReport, Order, SwitchKind};
+use slotcore::persistence::aof::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
 
 use disk::{Disk, Ended, Faults};
 

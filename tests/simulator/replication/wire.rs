@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use slotcore::base::client_ref::ClientRef;
 use slotcore::base::core_id::CoreId;
 use slotcore::base::random::Random;
-use slotcore::persistence::aof::{CommandReader, Step};
+use slotcore::persistence::aof::format::{CommandReader, Step};
 
 /// One direction of a connection.
 #[derive(Default)]

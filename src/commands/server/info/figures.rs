@@ -10,7 +10,7 @@ use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::KeyspaceStats;
-use crate::persistence::append_only::books::{AppendFigures, RewriteFigures};
+use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
 use crate::persistence::snapshots::saving::SavingFigures;
 use crate::replication::figures::ReplicationFigures;

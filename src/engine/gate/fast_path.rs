@@ -1,0 +1,102 @@
+//! The fast path through the gate: for data commands of an ordinary client, while nothing unusual goes on in the node.
+//!
+//! Most of what the gate checks concerns the client and the node, and a data command can change neither. So a
+//! [`FastPath`] checks that once for a run of requests. It only accepts. A request that it is not sure about goes to
+//! [`check`](super::check), which has all reasons and error texts. Test builds assert that `check` agrees.
+
+use std::rc::Rc;
+
+use super::{Place, Verdict, common_slot, rules};
+use crate::base::core_id::CoreId;
+use crate::engine::accounts::Account;
+use crate::engine::accounts::rights::Request;
+use crate::engine::client::ReplyMode;
+use crate::engine::core::Core;
+use crate::engine::execute::Call;
+use crate::engine::spec::{Flags, Keys, Run};
+use crate::engine::table::{CommandTable, table};
+use crate::keyspace::Key;
+use crate::resp::Args;
+
+/// Commands with one of these flags may be refused, or may wait, although the client and the node are ordinary.
+const SPECIAL: Flags = Flags::PROTECTED.and(Flags::BLOCKING).and(Flags::LATE).and(Flags::SLICED);
+
+/// Lets the data commands of one client through. It is valid until anything else runs on this core, effects included.
+pub struct FastPath<'a> {
+    /// The last request that was accepted. The next one replaces all but its caller, which is costly to copy.
+    call: Call<'a>,
+    /// Commands with one of these flags are left to the gate.
+    left_out: Flags,
+    /// `None` if the user may do everything.
+    account: Option<Rc<Account>>,
+    commands: &'static CommandTable,
+}
+
+impl<'a> FastPath<'a> {
+    /// The fast path for the client at `index`, if it and the node are ordinary. Without `may_write`, only reads pass.
+    #[inline(always)]
+    pub fn of(core: &Core, index: u32, may_write: bool) -> Option<FastPath<'a>> {
+        let client = &core.clients[index as usize];
+        let is_client_ordinary = client.authenticated
+            && client.transaction.is_none()
+            && client.tracking.is_none()
+            && client.migration.is_none()
+            && client.reply_mode == ReplyMode::On
+            && !client.asking
+            && !client.runs_keyless_scripts
+            && !client.is_listening();
+        let is_node_ordinary = rules::accept_data_commands(core)
+            && core.cluster.ok
+            && core.pause.until(core.clock.unix()).is_none()
+            && core.migration.held.is_none()
+            && core.relocation.is_none()
+            && core.monitors.is_empty()
+            && !core.key_moves.is_active();
+        if !is_client_ordinary || !is_node_ordinary {
+            return None;
+        }
+        let may_write = may_write && !rules::is_read_only(core) && !core.keyspace.is_in_snapshot();
+        let (commands, args) = (table(), Args::from_parts(&[], &[], &[]));
+        Some(FastPath {
+            call: Call { command: commands.rows().next()?.0, caller: client.caller(core.id), slot: None, args },
+            left_out: if may_write { SPECIAL } else { SPECIAL.and(Flags::WRITE) },
+            account: (!core.accounts.trusts(client.user)).then(|| core.accounts.get(client.user).clone()),
+            commands,
+        })
+    }
+
+    /// Returns the call and the core that runs it, or `None` if the gate must judge the request. `known` is an argument
+    /// of this request whose slot has been computed already.
+    #[inline(always)]
+    pub fn admit(&mut self, core: &Core, args: Args<'a>, known: Option<Key<'_>>) -> Option<(&Call<'a>, CoreId)> {
+        self.call.args = args;
+        let args = &self.call.args;
+        let command = self.commands.find(args.get(0)?)?;
+        let spec = command.spec();
+        if !matches!(spec.run, Run::OnKeys(_)) || spec.flags.has_any(self.left_out) || !spec.arity.accepts(args.len()) {
+            return None;
+        }
+        if let Some(account) = &self.account {
+            account.rights.check(&Request::new(command, *args, self.call.caller.db, &core.config)).ok()?;
+        }
+        let slot = match (spec.keys, known) {
+            (Keys::At(at, _), Some(key)) if std::ptr::eq(key.bytes, args.get(at)?) => Some(key.slot),
+            _ if core.cluster.enabled => common_slot(core, spec, args).ok()?,
+            _ => None,
+        };
+        let owner = match core.cluster.enabled {
+            true => core.owners.owner(slot.filter(|slot| core.cluster.is_settled_here(*slot))?),
+            false => CoreId::FIRST,
+        };
+        (self.call.command, self.call.slot) = (command, slot);
+        Some((&self.call, owner))
+    }
+}
+
+/// Whether the whole gate comes to the same result as a pass has.
+pub fn gate_agrees(core: &mut Core, call: &Call<'_>, owner: CoreId) -> bool {
+    let verdict = super::check(core, call.caller.client.index, &call.args);
+    let Verdict::Run { command, place, slot, is_slot_open: false } = verdict else { return false };
+    // Outside of cluster mode, the gate computes no slot.
+    command == call.command && place == Place::Core(owner) && (slot == call.slot || !core.cluster.enabled)
+}

@@ -1,0 +1,174 @@
+//! Jobs on the folder: which one is next, and what follows from its end. One job is under way at a time.
+
+use std::fs::File;
+use std::path::PathBuf;
+
+use super::{Action, Context, Files, RETRY_AFTER_MS, Stage, Switch};
+use crate::base::core_id::CoreId;
+use crate::persistence::aof::orders::{AppendFile, Order, SwitchKind};
+
+/// Work on the folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FolderJob {
+    /// Make files for these cores, behind all others. Without `is_named`, no manifest names them before there is a base.
+    Add { cores: Vec<CoreId>, is_named: bool },
+    /// Make this snapshot the base. Incremental files before the number `first` are not needed. These cores get files.
+    Rebase { written: PathBuf, first: u64, cores: Vec<CoreId> },
+    /// Make these bytes the base, with new files for these cores, which are all. Nothing else is needed.
+    Replace { base: Vec<u8>, cores: Vec<CoreId> },
+    /// `aof-disable-auto-gc` has this value now: files that are no longer needed stay, or go.
+    KeepHistory(bool),
+    /// Delete the files that no manifest names.
+    ClearAway,
+}
+
+/// What the machine must know about the open folder.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FolderFacts {
+    /// It has files that no manifest names.
+    pub has_unnamed: bool,
+    /// Files that are no longer needed stay.
+    pub keeps_history: bool,
+}
+
+/// What a job has left. `F` is a file.
+pub struct Made<F = File> {
+    /// One for each core of the job.
+    pub files: Vec<AppendFile<F>>,
+    /// The size of the base.
+    pub base_bytes: u64,
+}
+
+impl Files {
+    /// Begins the next job, if there is one and nothing is in its way.
+    pub fn advance<F>(&mut self, cx: &mut Context<'_, F>) {
+        let Some(folder) = self.folder else { return };
+        self.take_cuts_back(cx);
+        if cx.facts.now_ms >= self.retry_ms
+            && let Some(job) = self.next_job(cx, folder)
+        {
+            self.begin_job(cx, job);
+        }
+    }
+
+    /// The job has ended. An error is a line for the log.
+    pub fn job_ended<F>(&mut self, cx: &mut Context<'_, F>, folder: FolderFacts, result: Result<Made<F>, String>) {
+        let Some(job) = self.job.take() else { return };
+        self.folder = Some(folder);
+        let failure = result.as_ref().err().cloned();
+        if let Some(line) = &failure {
+            tracing::warn!("{line}");
+            self.retry_ms = cx.facts.now_ms + RETRY_AFTER_MS;
+        }
+        let is_recording = self.is_recording();
+        if is_recording && !matches!(job, FolderJob::Rebase { .. } | FolderJob::KeepHistory(_)) {
+            cx.books.folder_reports(failure);
+        }
+        match (job, result) {
+            (FolderJob::Add { cores, .. }, Ok(made)) if is_recording => self.hand_out(cx, &cores, made.files, false),
+            (FolderJob::Replace { cores, .. }, Ok(made)) if is_recording => {
+                self.flushed_bases.pop_front();
+                self.base_is_named(cx, &cores, made.files, 0);
+            }
+            (FolderJob::Rebase { cores, .. }, Ok(made)) => {
+                if is_recording {
+                    self.base_is_named(cx, &cores, made.files, made.base_bytes);
+                }
+                self.end_rewrite(cx, Some(true));
+            }
+            (FolderJob::Rebase { .. }, Err(_)) => self.end_rewrite(cx, Some(false)),
+            _ => {}
+        }
+        cx.actions.push(Action::PublishRefusal);
+        self.advance(cx);
+    }
+
+    pub(super) fn begin_job<F>(&mut self, cx: &mut Context<'_, F>, job: FolderJob) {
+        (self.folder, self.job) = (None, Some(job.clone()));
+        cx.actions.push(Action::Work(job));
+    }
+
+    /// Cores that have switched for a rewrite that is over go back to the files that they had.
+    fn take_cuts_back<F>(&mut self, cx: &mut Context<'_, F>) {
+        let is_rewriting = self.rewrite.as_ref().is_some_and(|rewrite| !rewrite.is_given_up());
+        if self.stage != Stage::On || is_rewriting || cx.facts.is_cut_beginning {
+            return;
+        }
+        let cores = self.cores_at(SwitchKind::Cut);
+        if cores.is_empty() {
+            return;
+        }
+        for core in cores {
+            self.switched[core.index()].pop_front();
+            self.order(cx, core, Order::GoBack);
+        }
+        // What could not be made is not needed.
+        cx.books.folder_reports(None);
+        cx.actions.push(Action::PublishRefusal);
+    }
+
+    fn next_job<F>(&self, cx: &Context<'_, F>, folder: FolderFacts) -> Option<FolderJob> {
+        let is_named = self.stage == Stage::On;
+        let fronts: Vec<Option<&Switch>> = self.switched.iter().map(|switches| switches.front()).collect();
+        let may_follow = |front: &Option<&Switch>| match front {
+            // A node that ends brings everything to the disk before it is gone, or cannot.
+            Some(Switch { kind: SwitchKind::HandOver(number), is_safe: true, .. }) => {
+                self.last_try_ms.is_some() || self.safe_givers.contains(number)
+            }
+            _ => false,
+        };
+        if let Some(index) = fronts.iter().position(may_follow) {
+            return Some(FolderJob::Add { cores: vec![CoreId::new(index)], is_named });
+        }
+        // The other cores are about to report the same.
+        let cores = if cx.facts.is_cut_beginning { Vec::new() } else { self.cores_at(SwitchKind::Cut) };
+        let are_safe = cores.iter().all(|core| fronts[core.index()].is_some_and(|switch| switch.is_safe));
+        if !cores.is_empty() && are_safe {
+            return Some(FolderJob::Add { cores, is_named });
+        }
+        let flushed = self.cores_at(SwitchKind::Flush);
+        if let Some(base) = self.flushed_bases.front().filter(|_| flushed.len() == fronts.len()) {
+            return Some(FolderJob::Replace { base: base.clone(), cores: flushed });
+        }
+        if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| rewrite.is_ready()) {
+            let cores = self.cores_at(SwitchKind::Cut);
+            return Some(FolderJob::Rebase { written: rewrite.path(), first: rewrite.place.first, cores });
+        }
+        let keeps = cx.config.aof_disable_auto_gc;
+        (folder.keeps_history != keeps).then_some(FolderJob::KeepHistory(keeps))
+    }
+
+    /// The cores whose oldest switch is of this kind.
+    fn cores_at(&self, kind: SwitchKind) -> Vec<CoreId> {
+        let fronts = self.switched.iter().map(|switches| switches.front());
+        let at_kind = fronts.enumerate().filter(|(_, front)| front.is_some_and(|switch| switch.kind == kind));
+        at_kind.map(|(index, _)| CoreId::new(index)).collect()
+    }
+
+    /// A new base of `base_bytes` has replaced everything before these files. Its size counts for core 0.
+    fn base_is_named<F>(
+        &mut self,
+        cx: &mut Context<'_, F>,
+        cores: &[CoreId],
+        files: Vec<AppendFile<F>>,
+        base_bytes: u64,
+    ) {
+        self.turn_on(cx);
+        cx.actions.push(Action::BaseIsNamed);
+        self.hand_out(cx, cores, files, true);
+        for core in (0..cx.facts.writers_count).map(CoreId::new) {
+            let base_bytes = if core == CoreId::FIRST { base_bytes } else { 0 };
+            self.order(cx, core, Order::Rebased { base_bytes });
+        }
+    }
+
+    /// Gives these cores the files that they wait for. With `replaces`, no earlier record is needed.
+    fn hand_out<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], files: Vec<AppendFile<F>>, replaces: bool) {
+        for (core, file) in cores.iter().zip(files) {
+            if let Some(Switch { kind: SwitchKind::HandOver(number), .. }) = self.switched[core.index()].pop_front() {
+                self.safe_givers.remove(&number);
+            }
+            self.order(cx, *core, Order::File { file: Box::new(file), replaces });
+        }
+    }
+}

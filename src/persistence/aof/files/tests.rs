@@ -1,0 +1,123 @@
+use super::*;
+use crate::persistence::aof::orders::AppendFile;
+
+fn cores() -> [CoreId; 2] {
+    [0, 1].map(CoreId::new)
+}
+
+/// A node with two cores whose files are on.
+struct Bench {
+    files: Files,
+    books: AppendOnly,
+    config: Config,
+    facts: Facts,
+}
+
+impl Bench {
+    fn new() -> Bench {
+        let mut bench = Bench::after_loading();
+        cores().into_iter().for_each(|core| _ = bench.report(core, FileReport::Opened));
+        bench
+    }
+
+    /// The cores have been sent their files.
+    fn after_loading() -> Bench {
+        let config = Config { appendonly: true, ..Config::default() };
+        let facts = Facts { writers_count: 2, may_save: true, ..Facts::default() };
+        let mut bench = Bench { files: Files::default(), books: AppendOnly::default(), config, facts };
+        bench.step(|files, cx| files.start(cx, FolderFacts::default()));
+        bench
+    }
+
+    fn step(&mut self, event: impl FnOnce(&mut Files, &mut Context<'_, ()>)) -> Vec<Action<()>> {
+        let mut cx = Context { books: &mut self.books, config: &self.config, facts: self.facts, actions: Vec::new() };
+        event(&mut self.files, &mut cx);
+        cx.actions
+    }
+
+    /// Returns the job that the report begins.
+    fn report(&mut self, core: CoreId, report: FileReport) -> Option<FolderJob> {
+        job_of(self.step(|files, cx| files.reported(cx, core, report)))
+    }
+
+    /// Begins a rewrite, at whose cut both cores switch.
+    fn begin_rewrite(&mut self) {
+        self.books.schedule();
+        self.step(|files, cx| assert!(files.begin_due_rewrite(cx)));
+        let place = RewritePlace { folder: "aof".into(), name: "temp".to_owned(), first: 3 };
+        self.step(|files, cx| files.folder_opened(cx, Ok((FolderFacts::default(), place))));
+        for core in cores() {
+            assert_eq!(self.report(core, FileReport::Switched { kind: SwitchKind::Cut, number: 1 }), None);
+        }
+    }
+}
+
+fn job_of(actions: Vec<Action<()>>) -> Option<FolderJob> {
+    actions.into_iter().find_map(|action| if let Action::Work(job) = action { Some(job) } else { None })
+}
+
+#[test]
+fn no_rewrite_begins_before_every_core_has_its_file() {
+    let mut bench = Bench::after_loading();
+    bench.books.schedule();
+    for core in cores() {
+        bench.step(|files, cx| assert!(!files.begin_due_rewrite(cx)));
+        bench.report(core, FileReport::Opened);
+    }
+    bench.step(|files, cx| assert!(files.begin_due_rewrite(cx)));
+}
+
+#[test]
+fn new_files_are_named_only_when_all_old_ones_are_whole() {
+    let mut bench = Bench::new();
+    bench.begin_rewrite();
+    assert_eq!(bench.report(cores()[1], FileReport::IsSafe { number: 1 }), None);
+    let job = bench.report(cores()[0], FileReport::IsSafe { number: 1 });
+    assert_eq!(job, Some(FolderJob::Add { cores: cores().to_vec(), is_named: true }));
+}
+
+#[test]
+fn cores_go_back_to_their_files_when_the_rewrite_fails() {
+    let mut bench = Bench::new();
+    bench.begin_rewrite();
+    let actions = bench.step(|files, cx| {
+        files.base_is_written(cx, Some(false));
+        files.advance(cx);
+    });
+    let backs = actions.iter().filter(|action| matches!(action, Action::Order { order: Order::GoBack, .. }));
+    assert_eq!(backs.count(), 2);
+    assert!(actions.iter().any(|action| matches!(action, Action::Delete(path) if path.ends_with("temp"))));
+    assert!(!bench.files.are_pending(false));
+}
+
+#[test]
+fn a_taker_gets_its_file_when_the_giver_is_safe() {
+    let mut bench = Bench::new();
+    bench.report(cores()[1], FileReport::Switched { kind: SwitchKind::HandOver(7), number: 1 });
+    assert_eq!(bench.report(cores()[1], FileReport::IsSafe { number: 1 }), None);
+    let job = job_of(bench.step(|files, cx| files.giver_is_safe(cx, 7)));
+    assert_eq!(job, Some(FolderJob::Add { cores: vec![cores()[1]], is_named: true }));
+    let file = AppendFile { file: (), length_bytes: 0, before_bytes: 0 };
+    bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Ok(Made { files: vec![file], base_bytes: 0 })));
+    assert!(!bench.files.does_taker_wait());
+}
+
+#[test]
+fn a_node_that_ends_tries_once_more_to_make_a_file() {
+    let mut bench = Bench::new();
+    bench.files.keep_flushed_base(b"base".to_vec());
+    cores()
+        .iter()
+        .for_each(|core| _ = bench.report(*core, FileReport::Switched { kind: SwitchKind::Flush, number: 1 }));
+    let fail = |bench: &mut Bench| {
+        bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Err("full".to_owned())));
+    };
+    fail(&mut bench);
+    assert_eq!(job_of(bench.step(Files::end_with_node)), None);
+    bench.step(|files, cx| assert!(!files.lets_node_end(cx)));
+    bench.facts.now_ms = LAST_TRIES_MS;
+    assert!(matches!(job_of(bench.step(Files::advance)), Some(FolderJob::Replace { .. })));
+    bench.step(|files, cx| assert!(!files.lets_node_end(cx)));
+    fail(&mut bench);
+    bench.step(|files, cx| assert!(files.lets_node_end(cx)));
+}

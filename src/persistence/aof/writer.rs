@@ -1,0 +1,612 @@
+//! The writer of one core's append-only files: takes what the journal has recorded, writes it, and knows up to which position it
+//! is safe.
+//!
+//! The `recorder` calls it at the end of a turn and when the disk has completed something; it never waits. Bytes are kept in the
+//! `backlog` until an fsync has covered them: the kernel may drop what an fsync that failed should have written, so all of it is
+//! written again before the next. (With `appendfsync no` nothing is promised, and nothing kept.)
+//!
+//! With `everysec` and `no`, a change is in the kernel before its reply leaves, so `kill -9` cannot lose it. There are
+//! two ways to write:
+//!
+//! - A *direct* write is a `write(2)` of the core at the end of a turn, before that turn's replies are sent. It takes a
+//!   few microseconds, and no reply has to be held for it.
+//! - Otherwise the backend hands the write to another thread, and the recorder holds replies to writes until it has ended.
+//!   This costs more CPU time, but the core serves reads meanwhile. It is used whenever the file system may block: during
+//!   an fsync, after a slow write, and while files change.
+//!
+//! Files change while bytes go on coming: [`Writer::switch`] ends one file, and what follows waits in memory until core 0 has
+//! made the next. It does that when this one is durable: so only the last file of a core can end in the middle of a command. Where the
+//! next is not needed after all, [`Writer::go_back`] puts what follows into this one.
+//!
+//! A writer that was given an end ([`Writer::begin_end`], [`Writer::close`]) tries a few times more to bring all to the disk. Then it
+//! gives up, so that the node ends on a full disk, too.
+//!
+//! Two numbers matter to others, both positions of the journal: up to where everything is written, and up to where it is
+//! *durable*, that is covered by an fsync that succeeded.
+
+use std::io;
+
+use super::backlog::{Backlog, Piece, Reach};
+use super::books::AppendFigures;
+use super::format;
+use super::orders::AppendFile;
+use crate::base::clock::Clock;
+use crate::base::folder::reason;
+use crate::config::{AppendFsync, Config};
+
+/// `everysec`: the oldest byte that waits is at most this old when an fsync begins.
+const SYNC_EVERY_MS: u64 = 1000;
+/// When it is older than this, the disk does not keep up, and replies wait for the fsync.
+const LATE_AFTER_MS: u64 = 2000;
+/// The buffers of a node are full when they keep this much that the disk has not taken. Each core has an equal part,
+/// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
+const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
+const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
+/// After a write that has taken this long, there are no direct writes for `INDIRECT_AFTER_SLOW_MS`.
+const SLOW_WRITE_NS: u64 = 5_000_000;
+const INDIRECT_AFTER_SLOW_MS: u64 = 1000;
+/// Direct writes resume when no more than this is left to write.
+const DIRECT_REST_BYTES_MAX: u64 = 1 << 20;
+/// After a failure the next attempt comes so much later.
+const RETRY_AFTER_MS: u64 = 1000;
+/// An end gives up after so many failures, and makes such a pause after each.
+const LAST_TRIES: u32 = 5;
+const LAST_RETRY_AFTER_MS: u64 = 100;
+/// A failure that goes on is logged this often.
+const COMPLAIN_EVERY_MS: u64 = 30_000;
+
+/// A write or an fsync under way.
+#[derive(Clone, Copy, Debug)]
+struct UnderWay {
+    reach: Reach,
+    began_ms: u64,
+}
+
+/// What the writer last failed at.
+struct Failure {
+    reason: String,
+    /// An fsync failed, not a write.
+    of_sync: bool,
+    /// A write has worked since.
+    writes_again: bool,
+    retry_ms: u64,
+    complain_ms: u64,
+}
+
+/// What has happened that others want to know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct News {
+    /// Events for the latency monitor: name and duration.
+    pub latency: Option<(&'static str, u64)>,
+    /// It fails now and did not before, or the other way round.
+    pub failure_changed: bool,
+    /// An fsync failed for bytes that were not kept: the file may have lost them.
+    pub has_doubts: bool,
+}
+
+/// What the disk is to do. One write and one fsync may be under way at a time.
+pub enum Operation<'a, F> {
+    /// Write `bytes` at `offset` of the file. They stay where they are until the recorder hears that the write has ended.
+    /// A direct write must end, and be reported, before any reply or message of this turn leaves the core.
+    Write { file: &'a F, bytes: &'a [u8], offset: u64, is_direct: bool },
+    /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
+    Sync { file: &'a F },
+}
+
+/// What a core has recorded and the writer has not taken yet: its journal.
+pub trait Source {
+    fn is_empty(&self) -> bool;
+
+    /// How many bytes it has ever recorded.
+    fn position(&self) -> u64;
+
+    /// Appends its bytes to `into`, and forgets them. If `into` is empty, it may get another buffer.
+    fn take_into(&mut self, into: &mut Vec<u8>);
+}
+
+/// What the node's state adds to the settings.
+#[derive(Clone, Copy, Debug)]
+pub struct Conditions {
+    /// There are no fsyncs now, whatever `appendfsync` says (`no-appendfsync-on-rewrite`).
+    pub spares_disk: bool,
+    /// How many cores of the node have a file. At least 1.
+    pub writers_count: usize,
+}
+
+/// What the writer is there for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    /// The core records nothing.
+    None,
+    Records,
+    /// The node ends: everything is to become durable now, whatever `appendfsync` says.
+    Ends,
+    /// As `Ends`, and nothing more is recorded.
+    Closes,
+}
+
+/// One core's files and what is on its way there.
+pub struct Writer<F> {
+    duty: Duty,
+    backlog: Backlog<F>,
+    writing: Option<UnderWay>,
+    syncing: Option<UnderWay>,
+    /// What was written must be written again, once the write under way has ended.
+    rewinds: bool,
+    /// Up to here an fsync is due, whatever `appendfsync` says.
+    wanted_position: u64,
+    /// Since when an fsync is owed, in monotonic milliseconds: for as long as the oldest byte waits that is not durable.
+    oldest_ms: Option<u64>,
+    /// Replies are not held for the write, so the next one must be direct.
+    is_direct: bool,
+    /// No write is direct before this time, in monotonic milliseconds.
+    direct_from_ms: u64,
+    failure: Option<Failure>,
+    /// How many more failures the end bears.
+    tries_left: u32,
+    is_late: bool,
+    is_full: bool,
+    buffer_bytes_max: u64,
+    timestamp_s: i64,
+    tick_ms: u64,
+    /// `appendfsync` as it is set, and as it is in effect.
+    setting: AppendFsync,
+    policy: AppendFsync,
+    now_ms: u64,
+    before_bytes: u64,
+    base_bytes: u64,
+    syncs_delayed: u64,
+}
+
+impl<F> Writer<F> {
+    /// Nothing is taken from the journal.
+    pub fn new() -> Writer<F> {
+        Writer {
+            duty: Duty::None,
+            backlog: Backlog::new(0),
+            writing: None,
+            syncing: None,
+            rewinds: false,
+            wanted_position: 0,
+            oldest_ms: None,
+            is_direct: false,
+            direct_from_ms: 0,
+            failure: None,
+            tries_left: 0,
+            is_late: false,
+            is_full: false,
+            buffer_bytes_max: NODE_BUFFER_BYTES_MAX,
+            timestamp_s: 0,
+            tick_ms: 0,
+            setting: AppendFsync::No,
+            policy: AppendFsync::No,
+            now_ms: 0,
+            before_bytes: 0,
+            base_bytes: 0,
+            syncs_delayed: 0,
+        }
+    }
+
+    /// The core records from this position of the journal on; the file comes later. Nothing is left of what was before.
+    ///
+    /// # Panics
+    /// When it records already.
+    pub fn begin(&mut self, position: u64) {
+        assert!(self.duty == Duty::None, "a core that records does not begin to");
+        let syncs_delayed = self.syncs_delayed;
+        let backlog = Backlog::new(position);
+        *self = Writer { duty: Duty::Records, backlog, syncs_delayed, ..Writer::new() };
+    }
+
+    /// Begins with this file; the journal's bytes from `position` on belong there.
+    pub fn open(&mut self, file: AppendFile<F>, position: u64) {
+        self.begin(position);
+        self.before_bytes = file.before_bytes;
+        self.base_bytes = file.before_bytes + file.length_bytes;
+        self.take_file(file, false);
+    }
+
+    /// The next of the files that bytes wait for. `replaces`: nothing that stands before it is needed any more.
+    pub fn take_file(&mut self, file: AppendFile<F>, replaces: bool) {
+        if self.duty != Duty::Closes {
+            self.backlog.take_file(file, replaces);
+        }
+    }
+
+    /// The next of the files that bytes wait for is not to be: they go on in the one before it.
+    pub fn go_back(&mut self) {
+        if self.duty != Duty::Closes {
+            let size_bytes = self.before_bytes + self.backlog.end_offset();
+            self.backlog.join_waiting();
+            self.before_bytes = size_bytes.saturating_sub(self.backlog.end_offset());
+        }
+    }
+
+    /// Somebody waits for what stands before this position of the journal to be durable.
+    pub fn sync_until(&mut self, position: u64) {
+        self.wanted_position = position;
+    }
+
+    /// What was gathered so far, with `last` behind, ends its file; what follows `position` belongs to the next.
+    pub fn switch(&mut self, last: &[u8], position: u64) {
+        if self.duty == Duty::Closes {
+            return; // nothing that follows is recorded
+        }
+        if !last.is_empty() {
+            self.backlog.gather(last.len(), position, |bytes| bytes.extend_from_slice(last));
+        }
+        self.before_bytes += self.backlog.end_offset();
+        self.backlog.begin_part();
+        self.sync_until(position);
+    }
+
+    /// The files before the one that is gathered for are gone: there is a base of so many bytes in their place (counted by core 0).
+    pub fn rebased(&mut self, base_bytes: u64) {
+        self.before_bytes = base_bytes;
+        self.base_bytes = base_bytes + self.backlog.end_offset();
+    }
+
+    /// Nothing more is recorded: what has a file is brought to the disk.
+    pub fn close(&mut self) {
+        self.end_for(Duty::Closes);
+        self.backlog.drop_waiting();
+    }
+
+    /// The last tries begin now, whatever has failed before.
+    fn end_for(&mut self, duty: Duty) {
+        (self.duty, self.tries_left) = (duty, LAST_TRIES);
+        if let Some(failure) = &mut self.failure {
+            failure.retry_ms = self.now_ms;
+        }
+    }
+
+    /// Whether all that could be done is done for a core that records nothing more. It is new then. A rest is dropped when the
+    /// disk fails: nobody waits for it any more.
+    pub fn has_closed(&mut self) -> bool {
+        let has_closed = self.duty == Duty::Closes && !self.has_more_to_do();
+        if has_closed {
+            if let Some(reason) = self.failure() {
+                tracing::warn!("The last writes to the AOF file may be missing: {reason}");
+            }
+            let syncs_delayed = self.syncs_delayed;
+            *self = Writer { syncs_delayed, ..Writer::new() };
+        }
+        has_closed
+    }
+
+    /// Replies to writes up to this position may leave.
+    ///
+    /// Without `always`, a write that the disk refuses is acknowledged, as in Redis. It is kept and tried again, and the
+    /// node refuses further writes.
+    pub fn released_position(&self) -> u64 {
+        match () {
+            () if self.setting == AppendFsync::Always || self.is_late => self.safe_position(),
+            () if self.failure.is_some() => self.backlog.gathered_position(),
+            () => self.backlog.written_position(),
+        }
+    }
+
+    /// Up to here the file is as safe as the policy will ever make it.
+    pub fn safe_position(&self) -> u64 {
+        match self.policy {
+            AppendFsync::No => self.backlog.written_position(),
+            AppendFsync::Always | AppendFsync::EverySecond => self.backlog.durable_position(),
+        }
+    }
+
+    /// Up to here an fsync has covered everything.
+    pub fn durable_position(&self) -> u64 {
+        self.backlog.durable_position()
+    }
+
+    /// Whether the changes of this turn will be written before its replies leave.
+    #[inline]
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Whether the buffer has reached its limit, because the disk does not keep up.
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// The system's reason why nothing can be written.
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.as_ref().map(|failure| failure.reason.as_str())
+    }
+
+    pub fn figures(&self) -> AppendFigures {
+        AppendFigures {
+            is_open: self.duty != Duty::None,
+            size_bytes: self.before_bytes + self.backlog.end_offset(),
+            base_bytes: self.base_bytes,
+            buffer_bytes: self.backlog.unwritten_bytes(),
+            memory_bytes: self.backlog.memory_bytes(),
+            syncs_pending: u64::from(self.syncing.is_some()),
+            syncs_delayed: self.syncs_delayed,
+            is_failing: self.failure.is_some(),
+        }
+    }
+
+    /// Takes what the journal has recorded.
+    pub fn turn_ends(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config, node: Conditions) -> News {
+        self.now_ms = clock.monotonic_us() / 1000;
+        self.setting = config.appendfsync;
+        self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
+        self.buffer_bytes_max = (NODE_BUFFER_BYTES_MAX / node.writers_count as u64).max(CORE_BUFFER_BYTES_MIN);
+        self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
+        if !journal.is_empty() && matches!(self.duty, Duty::Records | Duty::Ends) {
+            self.gather(journal, clock, config);
+        }
+        self.note_debt();
+        self.advance(News::default())
+    }
+
+    fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {
+        let mut note = String::new();
+        let now_s = clock.unix().seconds();
+        if config.aof_timestamp_enabled && now_s > self.timestamp_s {
+            self.timestamp_s = now_s;
+            note = format::timestamp(now_s);
+        }
+        let position = journal.position();
+        let wanted = note.len() + (position - self.backlog.gathered_position()) as usize;
+        self.backlog.gather(wanted, position, |bytes| {
+            bytes.extend_from_slice(note.as_bytes());
+            journal.take_into(bytes);
+        });
+    }
+
+    /// An fsync is owed for all that is not durable, also for what came while none was promised.
+    fn note_debt(&mut self) {
+        let is_owed =
+            self.policy != AppendFsync::No && self.backlog.durable_position() < self.backlog.gathered_position();
+        self.oldest_ms = is_owed.then(|| self.oldest_ms.unwrap_or(self.now_ms));
+    }
+
+    /// Draws the conclusions from an event.
+    fn advance(&mut self, mut news: News) -> News {
+        self.settle(&mut news);
+        // Memory can be up to twice the bytes in it.
+        let is_behind = self.backlog.gathered_position() - self.safe_position() > self.buffer_bytes_max / 2;
+        self.is_full = is_behind && self.backlog.memory_bytes() > self.buffer_bytes_max;
+        if !self.rests() {
+            self.look_whether_late();
+        }
+        news
+    }
+
+    /// Whether the next attempt after a failure is not due yet, or will never be.
+    fn rests(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| self.now_ms < failure.retry_ms) || self.has_given_up()
+    }
+
+    /// Goes on to the next file when this one is done with.
+    fn settle(&mut self, news: &mut News) {
+        if self.writing.is_none() && self.syncing.is_none() && self.backlog.settle() {
+            // What failed is of no use any more.
+            self.rewinds = false;
+            self.recover(news);
+        }
+    }
+
+    fn is_ending(&self) -> bool {
+        matches!(self.duty, Duty::Ends | Duty::Closes)
+    }
+
+    /// Whether the end has failed too often: what is not on the disk is lost.
+    fn has_given_up(&self) -> bool {
+        self.is_ending() && self.tries_left == 0
+    }
+
+    /// Begins one operation, if any is due. The caller must ask until there is none.
+    pub fn next_operation(&mut self) -> Option<Operation<'_, F>> {
+        let may_be_direct = self.may_be_direct();
+        let is_usable = !self.rests() && !self.backlog.is_needless();
+        if (self.is_direct || may_be_direct) && is_usable && self.backlog.has_to_write() {
+            return self.begin_write(true);
+        }
+        let batches = self.policy == AppendFsync::Always || self.is_ending();
+        let syncs = is_usable && self.syncing.is_none() && self.is_sync_due() && !(batches && self.writing.is_some());
+        self.is_direct = may_be_direct && !syncs;
+        if syncs {
+            return self.begin_sync();
+        }
+        let may_write = is_usable && self.writing.is_none() && !(batches && self.syncing.is_some());
+        if may_write { self.begin_write(false) } else { None }
+    }
+
+    /// Whether the core can write by itself without a likely wait for the file system.
+    fn may_be_direct(&self) -> bool {
+        let is_idle = self.writing.is_none() && self.syncing.is_none();
+        let is_healthy = self.failure.is_none() && !self.is_late && self.now_ms >= self.direct_from_ms;
+        let rest_bytes = self.backlog.gathered_position() - self.backlog.written_position();
+        self.duty == Duty::Records
+            && self.setting != AppendFsync::Always
+            && is_idle
+            && is_healthy
+            && self.backlog.has_one_file()
+            && rest_bytes <= DIRECT_REST_BYTES_MAX
+    }
+
+    fn is_sync_due(&self) -> bool {
+        let backlog = &self.backlog;
+        if backlog.written_position() == backlog.durable_position() || self.rewinds {
+            return false;
+        }
+        let sync_has_failed = self.failure.as_ref().is_some_and(|failure| failure.of_sync);
+        // What an fsync that failed should have covered is written again first.
+        if sync_has_failed && backlog.has_to_write() {
+            return false;
+        }
+        if sync_has_failed || self.is_ending() || backlog.durable_position() < self.wanted_position {
+            return true;
+        }
+        match self.policy {
+            AppendFsync::Always => true,
+            AppendFsync::No => false,
+            AppendFsync::EverySecond => {
+                let is_old = self.oldest_ms.is_some_and(|oldest| self.now_ms + self.tick_ms >= oldest + SYNC_EVERY_MS);
+                is_old || backlog.gathered_position() - backlog.durable_position() > self.buffer_bytes_max / 4
+            }
+        }
+    }
+
+    fn begin_write(&mut self, is_direct: bool) -> Option<Operation<'_, F>> {
+        let Piece { file, bytes, offset, reach } = self.backlog.next_piece()?;
+        self.writing = Some(UnderWay { reach, began_ms: self.now_ms });
+        Some(Operation::Write { file, bytes, offset, is_direct })
+    }
+
+    /// One fsync covers the written part of the first file.
+    fn begin_sync(&mut self) -> Option<Operation<'_, F>> {
+        let (file, reach) = self.backlog.next_sync()?;
+        self.syncing = Some(UnderWay { reach, began_ms: self.now_ms });
+        Some(Operation::Sync { file })
+    }
+
+    /// The write under way has ended: bytes, or a negated error number. The core has waited `blocked_ns` for it, which
+    /// `now_ms` does not include.
+    pub fn wrote(&mut self, result: i32, now_ms: u64, blocked_ns: u64) -> News {
+        self.now_ms = now_ms;
+        let mut news = News::default();
+        self.write_ended(result, blocked_ns, &mut news);
+        self.advance(news)
+    }
+
+    /// The fsync under way has ended: 0, or a negated error number.
+    pub fn synced(&mut self, result: i32, now_ms: u64) -> News {
+        self.now_ms = now_ms;
+        let mut news = News::default();
+        self.sync_ended(result, &mut news);
+        self.advance(news)
+    }
+
+    fn write_ended(&mut self, result: i32, blocked_ns: u64, news: &mut News) {
+        let Some(under_way) = self.writing.take() else { unreachable!("one write is under way at a time") };
+        let duration_ns = (self.now_ms - under_way.began_ms) * 1_000_000 + blocked_ns;
+        if duration_ns >= SLOW_WRITE_NS {
+            self.direct_from_ms = self.now_ms + blocked_ns / 1_000_000 + INDIRECT_AFTER_SLOW_MS;
+        }
+        news.latency = Some((self.write_event(), duration_ns));
+        if self.backlog.is_needless() {
+            return;
+        }
+        if std::mem::take(&mut self.rewinds) {
+            return self.rewind(news);
+        }
+        match result {
+            1.. => {
+                if self.backlog.wrote(result as usize, under_way.reach) {
+                    self.wrote_all_of_it(news);
+                }
+            }
+            _ if matches!(-result, libc::EINTR | libc::EAGAIN | libc::ECANCELED) => {}
+            0 => self.fail(libc::EIO, false, news),
+            _ => self.fail(-result, false, news),
+        }
+    }
+
+    fn write_event(&self) -> &'static str {
+        if self.syncing.is_some() { "aof-write-pending-fsync" } else { "aof-write-alone" }
+    }
+
+    fn wrote_all_of_it(&mut self, news: &mut News) {
+        if let Some(failure) = &mut self.failure {
+            failure.writes_again = true;
+        }
+        if self.failure.as_ref().is_some_and(|failure| failure.of_sync) {
+            return;
+        }
+        if self.policy != AppendFsync::Always {
+            self.recover(news);
+        }
+        let awaits_sync = self.syncing.is_some() || self.backlog.durable_position() < self.wanted_position;
+        if self.policy == AppendFsync::No && !awaits_sync && !self.is_ending() {
+            self.backlog.drop_written();
+        }
+    }
+
+    fn sync_ended(&mut self, result: i32, news: &mut News) {
+        let Some(under_way) = self.syncing.take() else { unreachable!("one fsync is under way at a time") };
+        if self.policy == AppendFsync::Always {
+            news.latency = Some(("aof-fsync-always", (self.now_ms - under_way.began_ms) * 1_000_000));
+        }
+        // The kernel cancels an fsync for which it has no thread. It has not run, so it is due again.
+        if self.backlog.is_needless() || result == -libc::ECANCELED {
+            return;
+        }
+        if result < 0 {
+            match self.writing {
+                Some(_) => self.rewinds = true,
+                None => self.rewind(news),
+            }
+            return self.fail(-result, true, news);
+        }
+        self.backlog.synced(under_way.reach, self.writing.is_some());
+        // What has come since is no older than the beginning of this fsync.
+        let is_all = self.backlog.durable_position() == self.backlog.gathered_position();
+        self.oldest_ms = (!is_all).then_some(under_way.began_ms);
+        if self.failure.as_ref().is_some_and(|failure| failure.of_sync || failure.writes_again) {
+            self.recover(news);
+        }
+    }
+
+    /// All that is not durable is written again. What was not kept cannot be: the next fsync may say that all is well, and the file lack it.
+    fn rewind(&mut self, news: &mut News) {
+        news.has_doubts |= !self.backlog.rewind();
+    }
+
+    /// Notes a failure: the next attempt comes later.
+    fn fail(&mut self, number: i32, of_sync: bool, news: &mut News) {
+        let reason = reason(&io::Error::from_raw_os_error(number));
+        let known = self.failure.take();
+        news.failure_changed |= known.as_ref().is_none_or(|known| known.reason != reason);
+        let mut complain_ms = known.map_or(0, |known| if known.reason == reason { known.complain_ms } else { 0 });
+        if self.now_ms >= complain_ms {
+            complain_ms = self.now_ms + COMPLAIN_EVERY_MS;
+            match of_sync {
+                true => tracing::warn!("Fail to fsync the AOF file: {reason}"),
+                false => tracing::warn!("Error writing to the AOF file: {reason}"),
+            }
+        }
+        let pause_ms = if self.is_ending() { LAST_RETRY_AFTER_MS } else { RETRY_AFTER_MS };
+        self.tries_left = self.tries_left.saturating_sub(1);
+        self.failure =
+            Some(Failure { reason, of_sync, retry_ms: self.now_ms + pause_ms, complain_ms, writes_again: false });
+    }
+
+    fn recover(&mut self, news: &mut News) {
+        if self.failure.take().is_some() {
+            tracing::warn!("AOF write error looks solved. The server can write again.");
+            news.failure_changed = true;
+        }
+    }
+
+    /// A disk that does not keep up: more than two seconds would be at risk, or memory fills.
+    fn look_whether_late(&mut self) {
+        let since_ms = self.oldest_ms.filter(|_| self.policy == AppendFsync::EverySecond);
+        let is_old = since_ms.is_some_and(|since_ms| self.now_ms.saturating_sub(since_ms) > LATE_AFTER_MS);
+        let is_late = is_old || self.is_full;
+        if is_late && !self.is_late && self.failure.is_none() {
+            self.syncs_delayed += 1;
+            tracing::warn!(
+                "Asynchronous AOF fsync is taking too long (disk is busy?). Writing the AOF buffer without waiting for \
+                 fsync to complete, this may slow down Redis."
+            );
+        }
+        self.is_late = is_late;
+    }
+
+    /// The node ends: everything is to become durable now, whatever `appendfsync` says.
+    pub fn begin_end(&mut self) {
+        if self.duty == Duty::Records {
+            self.end_for(Duty::Ends);
+        }
+    }
+
+    /// Whether the end waits for something under way, or has something left to try.
+    pub fn has_more_to_do(&self) -> bool {
+        self.writing.is_some() || self.syncing.is_some() || self.backlog.has_to_sync() && !self.has_given_up()
+    }
+}

@@ -1,0 +1,255 @@
+//! Assembles the cores of a node from its configuration, a backend and a mesh.
+//!
+//! Nothing here starts a thread or opens a socket, so a simulator can assemble the same cores as `start` does.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use slab::Slab;
+
+use super::cores::census::Census;
+use super::cores::ledger::CoreLedger;
+use super::cores::mesh::Mesh;
+use super::features::aof::{Folder, manager};
+use super::features::bus::links::Bus;
+use super::features::loading::{Inbox, KeyRules, Reading};
+use super::features::{bus, loading};
+use super::io::backend::Backend;
+use super::io::socket::{KERNEL_SOCKETS, SocketCalls};
+use super::net::acceptor::Acceptor;
+use super::process::{allocator, supervisor};
+use super::server::message::Message;
+use super::server::worker::Worker;
+use super::server::{CoreServer, host};
+use crate::acl::Users;
+use crate::base::clock::{Clock, NanoClock};
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+use crate::base::random::Random;
+use crate::cluster::membership::Membership;
+use crate::cluster::view::{ClusterView, SlotOwners};
+use crate::config::Config;
+use crate::engine::accounts::Accounts;
+use crate::engine::core::{Core, NodeFacts};
+use crate::engine::latency::LatencyEvents;
+use crate::engine::node::Node;
+use crate::engine::pause::Pause;
+use crate::engine::slot_usage::SlotUsage;
+use crate::engine::slowlog::SlowLog;
+use crate::engine::stats::CoreStats;
+use crate::keyspace::{Keyspace, KeyspaceOptions};
+use crate::persistence::aof::orders::AppendFile;
+use crate::persistence::snapshots::saving::Saving;
+use crate::persistence::state::{DiskView, Persistence};
+use crate::replication::state::{Replication, ReplicationView, Role};
+use crate::replication::upstream::Upstream;
+use crate::tls::Credentials;
+
+/// What all cores of a node start from.
+#[derive(Clone)]
+pub struct NodeSetup {
+    pub config: Config,
+    users: Users,
+    tls: Option<Credentials>,
+    pub facts: NodeFacts,
+    hash_seeds: [u64; 4],
+    cluster: ClusterView,
+    census: Arc<Census>,
+    /// Whether data must be loaded first.
+    pub loads: bool,
+}
+
+impl NodeSetup {
+    /// The setup of a node that has nothing to load. `random` gives the seeds of the hash tables.
+    pub fn new(
+        config: Config,
+        users: Users,
+        tls: Option<Credentials>,
+        facts: NodeFacts,
+        cluster: ClusterView,
+        random: &mut Random,
+    ) -> NodeSetup {
+        let (hash_seeds, census) = (std::array::from_fn(|_| random.next_u64()), Census::new(facts.cores_count));
+        NodeSetup { config, users, tls, facts, hash_seeds, cluster, census, loads: false }
+    }
+}
+
+/// What only core 0 starts with.
+pub struct FirstCore<A> {
+    pub acceptor: A,
+    /// The node's place in the cluster, in cluster mode.
+    pub membership: Option<Box<Membership>>,
+    /// The sockets of the cluster bus, in cluster mode.
+    pub bus: Option<Bus>,
+    /// The folder of append-only files and each core's file. Set only with `appendonly yes` and if there is nothing to
+    /// load.
+    pub append_only: Option<(Folder, Vec<AppendFile>)>,
+    /// The progress of loading, if there is something to load.
+    pub reading: Option<Reading>,
+}
+
+impl<A> FirstCore<A> {
+    /// Core 0 of a standalone node without files.
+    pub fn new(acceptor: A) -> FirstCore<A> {
+        FirstCore { acceptor, membership: None, bus: None, append_only: None, reading: None }
+    }
+}
+
+/// Assembles one core, on the thread that will run it. Only core 0 has `first`. `load` is the core's end of the loader,
+/// if `setup.loads` is set.
+pub fn assemble_core<B: Backend>(
+    id: CoreId,
+    backend: B,
+    setup: &NodeSetup,
+    mesh: Mesh<Message>,
+    first: Option<FirstCore<impl Acceptor + 'static>>,
+    load: Option<(Inbox, KeyRules)>,
+    mut random: Random,
+) -> Worker<B> {
+    let (acceptor, membership, bus, append_only, reading) = first.map_or((None, None, None, None, None), |first| {
+        let acceptor: Rc<RefCell<dyn Acceptor>> = Rc::new(RefCell::new(first.acceptor));
+        (Some(acceptor), first.membership, first.bus, first.append_only, first.reading)
+    });
+    let node = acceptor.clone().map(|acceptor| new_node(setup, membership, acceptor, &mut random));
+    let core = new_core(id, setup, node, random);
+    let mut server = CoreServer::new(core, mesh, setup.census.clone());
+    if let Some((folder, files)) = append_only {
+        manager::start(&mut server, folder, files);
+    }
+    if let Some(bus) = bus {
+        bus::join(&mut server, bus);
+    }
+    if let Some((inbox, rules)) = load {
+        loading::start(&mut server, inbox, rules, reading);
+    }
+    Worker::new(backend, server, acceptor)
+}
+
+/// A core of a standalone node, without a backend, sockets or what exists once per node. For benches of the engine.
+pub fn detached_core(config: Config, users: Users) -> Core {
+    let mut random = Random::from_entropy();
+    let facts = node_facts(&mut random, 1, String::new(), &KERNEL_SOCKETS);
+    let setup = NodeSetup::new(config, users, None, facts, ClusterView::disabled(), &mut random);
+    new_core(CoreId::FIRST, &setup, None, random)
+}
+
+/// Collects the facts about this process. `sockets` must be those of the cores' backend.
+pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, sockets: &SocketCalls) -> NodeFacts {
+    let system = nix::sys::utsname::uname().ok();
+    let operating_system = system.map_or_else(String::new, |system| {
+        let part = |text: &std::ffi::OsStr| text.to_string_lossy().into_owned();
+        format!("{} {} {}", part(system.sysname()), part(system.release()), part(system.machine()))
+    });
+    NodeFacts {
+        run_id: HexId::random(random),
+        cores_count,
+        started_unix_s: Clock::read().unix().seconds(),
+        process_id: std::process::id(),
+        supervisor: supervisor::name(),
+        executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
+        config_file,
+        operating_system,
+        io_backend: "none",
+        has_gone: sockets.has_ended,
+        end_input: sockets.end_input,
+    }
+}
+
+/// The core that owns each slot at the start.
+pub fn slot_owners(config: &Config, cores_count: usize) -> SlotOwners {
+    if config.cluster_enabled { SlotOwners::striped(cores_count) } else { SlotOwners::all_first() }
+}
+
+/// The node's role at the start. If nodes.conf names a primary, `replicaof` contains it by now.
+fn start_role(config: &Config) -> Role {
+    if config.replicaof.is_some() { Role::Replica { is_linked: false } } else { Role::Primary }
+}
+
+fn new_replication(config: &Config, random: &mut Random, cores_count: usize) -> Replication {
+    let upstream = config.replicaof.as_ref().map(|primary| Upstream::new(primary, Clock::read().unix()));
+    let mut replication = Replication::new(random, cores_count);
+    replication.upstream = upstream;
+    replication
+}
+
+fn new_node(
+    setup: &NodeSetup,
+    membership: Option<Box<Membership>>,
+    acceptor: Rc<RefCell<dyn Acceptor>>,
+    random: &mut Random,
+) -> Box<Node> {
+    Box::new(Node {
+        config: setup.config.clone(),
+        cluster: membership,
+        closing_slots: Default::default(),
+        migrations: Default::default(),
+        persistence: Persistence { saving: Saving::new(setup.facts.started_unix_s), ..Persistence::default() },
+        replication: new_replication(&setup.config, random, setup.facts.cores_count),
+        host: Box::new(host::Process::new(setup.census.clone(), acceptor)),
+        refusals: Default::default(),
+        links: HashMap::new(),
+        lifeline: None,
+    })
+}
+
+fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Random) -> Core {
+    let config = setup.config.clone();
+    let databases = if config.cluster_enabled { 1 } else { config.databases as usize };
+    let access = crate::engine::settings::access_policy(&config);
+    let mut core = Core {
+        id,
+        facts: Rc::new(setup.facts.clone()),
+        keyspace: Keyspace::new(KeyspaceOptions { databases, hash_seeds: setup.hash_seeds, access }),
+        clients: Slab::new(),
+        accounts: Accounts::new(&setup.users),
+        tls: setup.tls.clone(),
+        owners: slot_owners(&config, setup.facts.cores_count),
+        cluster: setup.cluster.clone(),
+        migration: Default::default(),
+        relocation: None,
+        replication: ReplicationView { role: start_role(&config), ..ReplicationView::default() },
+        own_expiries: Default::default(),
+        disk: DiskView { loading: setup.loads, ..DiskView::default() },
+        append_figures: Default::default(),
+        unread_bytes: 0,
+        journal: Default::default(),
+        clock: Clock::read(),
+        nanos: NanoClock::new(),
+        random,
+        stats: CoreStats::new(crate::engine::table::table().len()),
+        slot_usage: SlotUsage::default(),
+        slowlog: SlowLog::new(config.slowlog_max_len as usize),
+        latency: LatencyEvents::default(),
+        guest: None,
+        wait: None,
+        blocked: Default::default(),
+        key_moves: Default::default(),
+        watches: Default::default(),
+        scripting: Default::default(),
+        in_script: false,
+        allows_all_in_scripts: false,
+        tracking: Default::default(),
+        redirects: Default::default(),
+        running_client: 0,
+        subscriptions: Default::default(),
+        monitors: Vec::new(),
+        pause: Pause::default(),
+        active_expire: true,
+        slow_threshold_ns: u64::MAX,
+        effects: Vec::new(),
+        node,
+        startup_bytes: 0,
+        paused_tick: false,
+        skips_checksums: false,
+        memory: allocator::figures,
+        memory_counter: allocator::count,
+        departing_bytes: 0,
+        gained_bytes: 0,
+        ledger: Box::new(CoreLedger::new(setup.census.ledger.clone(), id)),
+        config: Box::new(config),
+    };
+    core.settings_changed();
+    core
+}

@@ -1,0 +1,8 @@
+//! What connects the cores of a node: the mesh, the barrier, and counters that they share.
+
+pub mod barrier;
+pub mod batch;
+pub mod census;
+pub mod heartbeat;
+pub mod ledger;
+pub mod mesh;

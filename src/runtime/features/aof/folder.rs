@@ -1,0 +1,520 @@
+//! A node's append-only files in their folder: locked while the node runs, their manifest replaced whole. Other nodes may have
+//! files of other names there.
+//!
+//! Called when the node starts and when files change, by core 0 or before there are cores. What it does is rare and waits for
+//! the disk; bytes of commands never pass through here.
+
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use super::lock::FilesLock;
+use super::owner;
+use crate::base::core_id::CoreId;
+use crate::base::folder::{self, reason};
+use crate::config::Config;
+use crate::persistence::aof::files::FolderJob;
+use crate::persistence::aof::format::{self, FileEntry, Manifest};
+use crate::persistence::aof::orders::AppendFile;
+
+/// Larger than any manifest that is one.
+const MANIFEST_BYTES_MAX: u64 = 64 << 20;
+
+/// The folder with its files.
+///
+/// No number is given to two files while the folder is open, and a file is deleted only when the manifest on the disk does not name it.
+pub struct Folder {
+    path: PathBuf,
+    /// `appendfilename`.
+    file_name: String,
+    lock: FilesLock,
+    manifest: Manifest,
+    /// Numbers of the last base and of the last incremental file, whatever became of them.
+    last_base: u64,
+    last_increment: u64,
+    /// The number of the file that each core writes to.
+    written_to: Vec<u64>,
+    /// Files that cores write to while there is no base for them.
+    unnamed: Vec<FileEntry>,
+    /// Made for nothing: they go when no manifest can name them.
+    needless: Vec<FileEntry>,
+    /// What is left of files that were deleted: to free a large file takes long, and is done when nobody waits for the folder.
+    remains: Vec<PathBuf>,
+    remains_count: u64,
+    /// The last manifest has been put in its place, perhaps not for good: the disk may have it, or the one before.
+    is_uncertain: bool,
+    /// `aof-disable-auto-gc`: files that are no longer needed stay.
+    keeps_history: bool,
+}
+
+/// What reading the files has shown.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Loaded {
+    /// For each incremental file, by its number: how many bytes of it are whole commands. What is behind is cut off.
+    pub valid_bytes: Vec<(u64, u64)>,
+    /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
+    pub may_continue: bool,
+}
+
+impl Folder {
+    /// Makes the folder if there is none, locks the node's files in it, and reads the manifest. A single file of a version before 7
+    /// becomes the base, also when an earlier start was interrupted at that.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn open(config: &Config) -> Result<Folder, String> {
+        let name = &config.appenddirname;
+        let in_folder = |error: io::Error| format!("Can't open or create append-only dir {name}: {}", reason(&error));
+        let path = std::path::absolute(name).map_err(in_folder)?;
+        match DirBuilder::new().mode(0o755).create(&path) {
+            Ok(()) => folder::sync(path.parent().unwrap_or(&path)).map_err(in_folder)?,
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                if !fs::metadata(&path).map_err(in_folder)?.is_dir() {
+                    return Err(in_folder(io::ErrorKind::NotADirectory.into()));
+                }
+            }
+            Err(error) => return Err(in_folder(error)),
+        }
+        let lock = FilesLock::take(&path, &config.appendfilename, None)?;
+        if let Some(warning) = lock.warning() {
+            tracing::warn!("{warning}");
+        }
+        let mut folder = Folder {
+            path,
+            file_name: config.appendfilename.clone(),
+            lock,
+            manifest: Manifest::default(),
+            last_base: 0,
+            last_increment: 0,
+            written_to: Vec::new(),
+            unnamed: Vec::new(),
+            needless: Vec::new(),
+            remains: Vec::new(),
+            remains_count: 0,
+            is_uncertain: false,
+            keeps_history: config.aof_disable_auto_gc,
+        };
+        folder.manifest = folder.read_manifest()?.unwrap_or_default();
+        folder.adopt_single_file()?;
+        (folder.last_base, folder.last_increment) = folder.manifest.last_numbers();
+        folder.delete_unfinished_bases();
+        Ok(folder)
+    }
+
+    /// Whether files that are no longer needed stay.
+    pub fn keeps_history(&self) -> bool {
+        self.keeps_history
+    }
+
+    pub fn manifest(&self) -> &Manifest {
+        &self.manifest
+    }
+
+    /// `appendfilename`, with which the names of the files begin.
+    pub fn file_name(&self) -> &str {
+        &self.file_name
+    }
+
+    /// Where one of the files is.
+    pub fn path_of(&self, entry: &FileEntry) -> PathBuf {
+        self.path.join(OsStr::from_bytes(&entry.name))
+    }
+
+    fn manifest_path(&self) -> PathBuf {
+        self.path.join(self.manifest_name())
+    }
+
+    fn manifest_name(&self) -> String {
+        format::manifest_name(&self.file_name)
+    }
+
+    fn read_manifest(&self) -> Result<Option<Manifest>, String> {
+        let path = self.manifest_path();
+        let failed = |error: io::Error| {
+            format!("Fatal error: can't open the AOF manifest file {}: {}", path.display(), reason(&error))
+        };
+        match fs::metadata(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(failed(error)),
+            Ok(metadata) if metadata.len() > MANIFEST_BYTES_MAX => {
+                return Err(format!("The AOF manifest file {} is too large to be one", path.display()));
+            }
+            Ok(_) => {}
+        }
+        let text = fs::read(&path).map_err(failed)?;
+        let manifest = Manifest::parse(&text).map_err(|error| format!("AOF manifest {}, {error}", path.display()))?;
+        Ok(Some(manifest))
+    }
+
+    /// A file of Redis before 7 stands beside the folder: it becomes the base, as Redis does it. Where the manifest names it already
+    /// and the folder does not have it, an earlier start has got so far.
+    fn adopt_single_file(&mut self) -> Result<(), String> {
+        let file_name = self.file_name.clone();
+        let single = Path::new(&file_name);
+        let failed = |error: io::Error| {
+            format!("Error trying to move the old AOF file {file_name} into dir: {}", reason(&error))
+        };
+        let within = self.path.join(single);
+        let names_nothing = self.manifest.base.is_none() && self.manifest.increments.is_empty();
+        let names_it = self.manifest.increments.is_empty()
+            && self.manifest.base.as_ref().is_some_and(|base| base.name == self.file_name.as_bytes());
+        if !(names_nothing || names_it && !within.try_exists().map_err(failed)?)
+            || !single.try_exists().map_err(failed)?
+        {
+            return Ok(());
+        }
+        if names_nothing {
+            let base = FileEntry { name: file_name.clone().into_bytes(), sequence: 1 };
+            let manifest = Manifest { base: Some(base), ..self.manifest.clone() };
+            // The manifest first, so that a crash in between leaves a file to be moved and not one that is forgotten.
+            self.commit(manifest).map_err(failed)?;
+        }
+        fs::rename(single, within).map_err(failed)?;
+        folder::sync_open(self.lock.folder()).and_then(|()| folder::sync(Path::new("."))).map_err(failed)?;
+        tracing::info!("Successfully migrated an old-style AOF configuration ({file_name}) into the AOF dir.");
+        Ok(())
+    }
+
+    /// The name of a file that no manifest names yet, or any more. `what` and `number` tell those of a process apart.
+    pub fn temporary_name(&self, what: &str, number: u64) -> String {
+        format!("temp-{what}-{}-{number}.{}.rdb", std::process::id(), self.file_name)
+    }
+
+    /// Bases that a process was writing when it died, and what remained of files that it deleted.
+    fn delete_unfinished_bases(&self) {
+        let Ok(files) = fs::read_dir(&self.path) else { return };
+        let names = files.filter_map(|file| Some(file.ok()?.file_name()));
+        for name in names.filter(|name| self.is_unfinished(name)) {
+            let _ = fs::remove_file(self.path.join(name));
+        }
+    }
+
+    /// Whether [`Folder::temporary_name`] gave this name to an earlier process on the same files. Versions that locked the whole folder
+    /// left `appendfilename` out.
+    fn is_unfinished(&self, name: &OsStr) -> bool {
+        let name = name.to_str().and_then(|name| name.strip_prefix("temp-")?.strip_suffix(".rdb"));
+        name.is_some_and(|name| name.split_once('.').is_none_or(|(_, file_name)| file_name == self.file_name))
+    }
+
+    /// The files that `writers` cores write to, in the order of the cores: those of the last time, cut to what is whole, or
+    /// new ones. On return the manifest and the files are on the disk.
+    ///
+    /// # Errors
+    /// One line for the operator.
+    pub fn begin(&mut self, writers: usize, loaded: &Loaded) -> Result<Vec<AppendFile>, String> {
+        self.delete_history();
+        remove(self.take_remains());
+        self.trim(loaded)?;
+        let continued = self.manifest.continuable(writers).filter(|_| loaded.may_continue).map(<[_]>::to_vec);
+        let files = match continued {
+            Some(entries) => self.go_on_in(&entries),
+            None => self.begin_anew(writers),
+        };
+        let mut files =
+            files.map_err(|error| format!("Can't open the append-only file in {}: {error}", self.path.display()))?;
+        let others = self.manifest.increments.len() - writers;
+        let before = self.manifest.base.iter().chain(&self.manifest.increments[..others]);
+        let before_bytes = before.map(|entry| fs::metadata(self.path_of(entry)).map_or(0, |file| file.len())).sum();
+        if let Some(first) = files.first_mut() {
+            first.before_bytes = before_bytes;
+        }
+        Ok(files)
+    }
+
+    /// Makes a snapshot that a primary has sent the base, in place of all files. Returns new files for `writers` cores,
+    /// in their order. `snapshot` stays where it is.
+    ///
+    /// # Errors
+    /// A line for the log. The manifest is as it was, or names the new base.
+    pub fn begin_with_snapshot(&mut self, snapshot: &Path, writers: usize) -> Result<Vec<AppendFile>, String> {
+        let cores: Vec<CoreId> = (0..writers).map(CoreId::new).collect();
+        let written = self.path.join(self.temporary_name("sync", 0));
+        let done = self.attempt(|folder| {
+            // A snapshot in memory, or on another file system, must be copied.
+            fs::hard_link(snapshot, &written)
+                .or_else(|_| io::copy(&mut File::open(snapshot)?, &mut File::create(&written)?).map(drop))?;
+            File::open(&written)?.sync_all()?;
+            let base = folder.place_base(&written)?;
+            folder.add(&cores, Some(base), folder.last_increment + 1)
+        });
+        remove(self.take_remains().into_iter().chain([written]).collect());
+        let mut files = done.map_err(|error| format!("append-only dir {}: {}", self.path.display(), reason(&error)))?;
+        if let Some(first) = files.first_mut() {
+            first.before_bytes = self.base_bytes();
+        }
+        Ok(files)
+    }
+
+    /// The files that are there already. A manifest that another server has written becomes our own.
+    fn go_on_in(&mut self, entries: &[FileEntry]) -> io::Result<Vec<AppendFile>> {
+        if self.manifest.writers != Some(entries.len()) {
+            self.commit(Manifest { writers: Some(entries.len()), ..self.manifest.clone() })?;
+        }
+        self.written_to = entries.iter().map(|entry| entry.sequence).collect();
+        entries.iter().map(|entry| self.open_increment(entry)).collect()
+    }
+
+    /// New incremental files, and a base without keys where there is nothing at all.
+    fn begin_anew(&mut self, writers: usize) -> io::Result<Vec<AppendFile>> {
+        // Who wrote to the old files may have died before the disk had all that was read now: behind the new ones nothing may be missing.
+        for entry in &self.manifest.increments {
+            File::open(self.path_of(entry))?.sync_all()?;
+        }
+        let is_new = self.manifest.base.is_none() && self.manifest.increments.is_empty();
+        let cores: Vec<CoreId> = (0..writers).map(CoreId::new).collect();
+        self.attempt(|folder| {
+            let base = if is_new { Some(folder.write_base(format::EMPTY_BASE)?) } else { None };
+            folder.add(&cores, base, 0)
+        })
+    }
+
+    /// Does a piece of work that takes time, for a thread that is no core.
+    ///
+    /// # Errors
+    /// A line for the log; the folder is as it was before.
+    pub fn work(&mut self, job: &FolderJob) -> Result<Vec<AppendFile>, String> {
+        let done = self.attempt(|folder| match job {
+            FolderJob::Add { cores, is_named: true } => folder.add(cores, None, 0),
+            FolderJob::Add { cores, is_named: false } => {
+                let (entries, files) = folder.make_increments(cores)?;
+                folder.written_to = folder.now_written_to(cores, &entries);
+                folder.unnamed.extend(entries);
+                Ok(files)
+            }
+            FolderJob::Rebase { written, first, cores } => {
+                let base = folder.place_base(written)?;
+                folder.add(cores, Some(base), *first)
+            }
+            FolderJob::Replace { base, cores } => {
+                let base = folder.write_base(base)?;
+                folder.add(cores, Some(base), folder.last_increment + 1)
+            }
+            FolderJob::KeepHistory(keeps) => {
+                folder.keeps_history = *keeps;
+                folder.delete_history();
+                Ok(Vec::new())
+            }
+            FolderJob::ClearAway => {
+                folder.needless.append(&mut folder.unnamed);
+                Ok(Vec::new())
+            }
+        });
+        done.map_err(|error| format!("append-only dir {}: {}", self.path.display(), reason(&error)))
+    }
+
+    /// Does something that makes files. What was made for nothing is deleted, as soon as the disk has a manifest that does not name it.
+    fn attempt<T>(&mut self, work: impl FnOnce(&mut Folder) -> io::Result<T>) -> io::Result<T> {
+        let (last_base, last_increment) = (self.last_base, self.last_increment);
+        let done = work(self);
+        if done.is_err() {
+            let bases = (last_base + 1..=self.last_base).map(|sequence| self.base_entry(sequence));
+            let increments = last_increment + 1..=self.last_increment;
+            let increments = increments.map(|sequence| self.increment_entry(sequence));
+            let made: Vec<FileEntry> = bases.chain(increments).collect();
+            self.needless.extend(made);
+        }
+        if !self.is_uncertain {
+            for entry in std::mem::take(&mut self.needless) {
+                let _ = self.delete(&entry);
+            }
+        }
+        done
+    }
+
+    /// New files for these cores, in the manifest. With `base`, which has all that the files before number `first` have, those are history.
+    fn add(&mut self, cores: &[CoreId], base: Option<FileEntry>, first: u64) -> io::Result<Vec<AppendFile>> {
+        let (entries, files) = self.make_increments(cores)?;
+        let mut manifest = self.manifest.clone();
+        manifest.increments.extend(self.unnamed.iter().filter(|entry| entry.sequence >= first).cloned());
+        manifest.increments.extend(entries.iter().cloned());
+        if let Some(base) = base {
+            let (needed, done) = manifest.increments.into_iter().partition(|entry| entry.sequence >= first);
+            manifest.increments = needed;
+            manifest.history.extend(manifest.base.replace(base).into_iter().chain(done));
+        }
+        let written_to = self.now_written_to(cores, &entries);
+        // All from the oldest on that is written to: each of them may end in the middle of a command when the node dies.
+        let oldest = written_to.iter().min().copied().unwrap_or(0);
+        let from_oldest = manifest.increments.iter().filter(|entry| entry.sequence >= oldest).count();
+        manifest.writers = Some(from_oldest);
+        self.commit(manifest)?;
+        self.written_to = written_to;
+        let unnamed = std::mem::take(&mut self.unnamed);
+        self.needless.extend(unnamed.into_iter().filter(|entry| entry.sequence < first));
+        self.delete_history();
+        Ok(files)
+    }
+
+    /// The number of the file that each core writes to, once these have new ones.
+    fn now_written_to(&self, cores: &[CoreId], entries: &[FileEntry]) -> Vec<u64> {
+        let mut written_to = self.written_to.clone();
+        let count = cores.iter().map(|core| core.index() + 1).max().unwrap_or(0);
+        written_to.resize(count.max(written_to.len()), 0);
+        cores.iter().zip(entries).for_each(|(core, entry)| written_to[core.index()] = entry.sequence);
+        written_to
+    }
+
+    /// The number that the next incremental file has at least.
+    pub fn next_increment(&self) -> u64 {
+        self.last_increment + 1
+    }
+
+    /// Whether there are files that no manifest names.
+    pub fn has_unnamed(&self) -> bool {
+        !self.unnamed.is_empty()
+    }
+
+    /// The size of the base.
+    pub fn base_bytes(&self) -> u64 {
+        let base = self.manifest.base.as_ref().and_then(|base| fs::metadata(self.path_of(base)).ok());
+        base.map_or(0, |file| file.len())
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn base_entry(&self, sequence: u64) -> FileEntry {
+        FileEntry { name: format::base_name(&self.file_name, sequence).into_bytes(), sequence }
+    }
+
+    fn increment_entry(&self, sequence: u64) -> FileEntry {
+        FileEntry { name: format::increment_name(&self.file_name, sequence).into_bytes(), sequence }
+    }
+
+    /// Makes a base of these bytes.
+    fn write_base(&mut self, bytes: &[u8]) -> io::Result<FileEntry> {
+        self.last_base += 1;
+        let base = self.base_entry(self.last_base);
+        let mut file = File::create(self.path_of(&base))?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        tracing::info!("Creating AOF base file {}", String::from_utf8_lossy(&base.name));
+        Ok(base)
+    }
+
+    /// Gives a snapshot that was written under another name its place as a base.
+    fn place_base(&mut self, written: &Path) -> io::Result<FileEntry> {
+        self.last_base += 1;
+        let base = self.base_entry(self.last_base);
+        fs::rename(written, self.path_of(&base))?;
+        folder::sync_open(self.lock.folder())?;
+        Ok(base)
+    }
+
+    /// Makes an empty incremental file for each core. No manifest names them.
+    fn make_increments(&mut self, cores: &[CoreId]) -> io::Result<(Vec<FileEntry>, Vec<AppendFile>)> {
+        let (mut entries, mut files) = (Vec::new(), Vec::new());
+        for _ in cores {
+            self.last_increment += 1;
+            let entry = self.increment_entry(self.last_increment);
+            let file = File::create(self.path_of(&entry))?;
+            file.sync_all()?;
+            tracing::info!("Creating AOF incr file {}", String::from_utf8_lossy(&entry.name));
+            entries.push(entry);
+            files.push(AppendFile { file, length_bytes: 0, before_bytes: 0 });
+        }
+        Ok((entries, files))
+    }
+
+    fn open_increment(&self, entry: &FileEntry) -> io::Result<AppendFile> {
+        let file = OpenOptions::new().write(true).open(self.path_of(entry))?;
+        let length_bytes = file.metadata()?.len();
+        Ok(AppendFile { file, length_bytes, before_bytes: 0 })
+    }
+
+    /// Cuts off what is no whole command, so that a stock server reads all files, too.
+    fn trim(&self, loaded: &Loaded) -> Result<(), String> {
+        for (sequence, valid_bytes) in &loaded.valid_bytes {
+            let Some(entry) = self.manifest.increments.iter().find(|entry| entry.sequence == *sequence) else {
+                continue;
+            };
+            let path = self.path_of(entry);
+            let failed =
+                |error: io::Error| format!("Error truncating the AOF file {}: {}", path.display(), reason(&error));
+            let length = fs::metadata(&path).map_err(failed)?.len();
+            if length > *valid_bytes {
+                tracing::warn!("Truncating the AOF {} at offset {valid_bytes}", path.display());
+                let file = OpenOptions::new().write(true).open(&path).map_err(failed)?;
+                file.set_len(*valid_bytes).and_then(|()| file.sync_all()).map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes `manifest` the folder's: after a crash it has this one or the one before.
+    fn commit(&mut self, manifest: Manifest) -> io::Result<()> {
+        let temporary = write_manifest(&self.path, &self.manifest_name(), &manifest)?;
+        fs::rename(temporary, self.manifest_path())?;
+        self.is_uncertain = true;
+        folder::sync_open(self.lock.folder())?;
+        self.is_uncertain = false;
+        self.manifest = manifest;
+        Ok(())
+    }
+
+    /// Takes a file's name away. What remains is called as what `delete_unfinished_bases` looks for.
+    fn delete(&mut self, entry: &FileEntry) -> io::Result<()> {
+        self.remains_count += 1;
+        let remains = self.path.join(self.temporary_name("deleted", self.remains_count));
+        match fs::rename(self.path_of(entry), &remains) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => {
+                self.remains.push(remains);
+                Ok(())
+            }
+        }
+    }
+
+    /// What is left of files that were deleted since the last call, for [`remove`].
+    pub fn take_remains(&mut self) -> Vec<PathBuf> {
+        std::mem::take(&mut self.remains)
+    }
+
+    /// Deletes files that are no longer needed, unless they are to stay. What cannot be deleted stays for the next time.
+    fn delete_history(&mut self) {
+        if self.keeps_history || self.manifest.history.is_empty() {
+            return;
+        }
+        let history = self.manifest.history.clone();
+        if history.iter().all(|entry| self.delete(entry).is_ok()) {
+            let manifest = Manifest { history: Vec::new(), ..self.manifest.clone() };
+            if let Err(error) = self.commit(manifest) {
+                tracing::warn!("Can't write the AOF manifest: {}", reason(&error));
+            }
+        }
+    }
+}
+
+/// Removes files that nobody needs, which takes as long as the file system needs to free them.
+pub fn remove(paths: Vec<PathBuf>) {
+    for path in paths {
+        let _ = fs::remove_file(path);
+    }
+}
+
+/// Writes the manifest of this name in the folder, with the owner and permissions of the one before; after a crash there is either of them.
+pub fn replace_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<()> {
+    let path = folder.join(name);
+    let before = fs::metadata(&path)?;
+    let temporary = write_manifest(folder, name, manifest)?;
+    owner::hand_over(&File::open(&temporary)?, &before);
+    fs::rename(temporary, path)?;
+    folder::sync(folder)
+}
+
+/// Writes what is to become the manifest of this name.
+fn write_manifest(folder: &Path, name: &str, manifest: &Manifest) -> io::Result<PathBuf> {
+    let temporary = folder.join(format!("temp-{name}"));
+    let mut file = File::create(&temporary)?;
+    file.write_all(&manifest.to_bytes())?;
+    file.sync_all()?;
+    Ok(temporary)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,316 @@
+//! The driver of core 0's `Files` (`persistence::aof`). It connects them with the folder, the snapshots and the
+//! recorders. A thread does each job on the folder.
+
+use std::path::PathBuf;
+use std::sync::mpsc::{Receiver, channel};
+
+use super::Folder;
+use super::folder::remove;
+use super::writer;
+use crate::base::core_id::CoreId;
+use crate::persistence::aof::files::{
+    Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
+};
+use crate::persistence::aof::orders::{AppendFile, FileReport, RecorderMessage, SwitchKind};
+use crate::persistence::snapshots::machine::Outcome;
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
+use crate::runtime::features::{Driver, Feature, Host, retired};
+use crate::runtime::process::threads;
+
+/// What the thread sends back.
+type Done = (Folder, Result<Made, String>);
+
+/// Core 0's state.
+#[derive(Default)]
+pub struct ManagerDriver {
+    files: Files,
+    /// `None` while it is closed, or a thread has it.
+    folder: Option<Folder>,
+    job: Option<Receiver<Done>>,
+    /// Snapshots that must be deleted as soon as nobody writes to them.
+    needless: Vec<PathBuf>,
+}
+
+impl Feature for ManagerDriver {
+    type Message = FileReport;
+
+    fn receive(host: &mut impl Host, from: CoreId, report: FileReport) {
+        let is_flush = matches!(report, FileReport::Switched { kind: SwitchKind::Flush, .. });
+        if is_flush && from == CoreId::FIRST && files(host).is_recording() {
+            let base = header::base_without_keys(host.core_mut());
+            state_mut(host).files.keep_flushed_base(base);
+        }
+        step(host, |files, cx| files.reported(cx, from, report));
+    }
+
+    fn tick(host: &mut impl Host) {
+        if host.core().id != CoreId::FIRST {
+            return;
+        }
+        if host.core().disk.loading {
+            // A flush waits for its files, and the reload waits for the flush.
+            if Condition::PreparingReload.holds(host) && are_pending(host) {
+                advance(host);
+            }
+            return;
+        }
+        let figures = host.core().append_figures;
+        report(host, FileReport::Size { size_bytes: figures.size_bytes, base_bytes: figures.base_bytes });
+        if retired::have_all_ended(host) {
+            delete_needless(state_mut(host));
+        }
+        if !host.core().awaits_base() {
+            writer::end_waits_for_base(host);
+        }
+        advance(host);
+        step(host, Files::begin_due_rewrite);
+        host.publish_refusal();
+    }
+
+    /// Takes in what the thread has done, and begins or ends the files.
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        if host.core().id != CoreId::FIRST {
+            return false;
+        }
+        let done = state_mut(host).job.as_ref().and_then(|job| job.try_recv().ok());
+        let has_ended = done.map(|done| end_job(host, done)).is_some();
+        let needs_attention = files(host).needs_attention(host.core().records_in_files());
+        has_ended | (needs_attention && step(host, Files::attend))
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        files(host).have_ended()
+    }
+
+    /// Keeps the lock on the folder until the process has ended, because other cores may still write.
+    fn after_stop(host: &mut impl Host) {
+        std::mem::forget(state_mut(host).folder.take());
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &ManagerDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut ManagerDriver {
+    host.split().1
+}
+
+fn files(host: &impl Host) -> &Files {
+    &state(host).files
+}
+
+// ---- events ----------------------------------------------------------------------------------------------------------
+
+/// The files of this folder lead to the data that were just loaded. Gives each core its file, in their order.
+pub fn start(host: &mut impl Host, folder: Folder, files: Vec<AppendFile>) {
+    let facts = facts_of(&folder);
+    state_mut(host).folder = Some(folder);
+    step(host, |machine, cx| machine.start(cx, facts));
+    for (index, file) in files.into_iter().enumerate() {
+        writer::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
+    }
+}
+
+pub fn begin_at(host: &mut impl Host, cut: u64) {
+    state_mut(host).files.begin_at(cut);
+}
+
+/// Tells core 0 about this core's file.
+pub fn report(host: &mut impl Host, report: FileReport) {
+    ManagerDriver::send(host, CoreId::FIRST, report);
+}
+
+/// Ends the files if changes must not be recorded any more. A turn ends, so no core has begun with what comes next.
+#[inline]
+pub fn end_unwanted(host: &mut impl Host) {
+    if files(host).is_recording() && !host.core().records_in_files() {
+        step(host, Files::end_unwanted);
+    }
+}
+
+/// Begins the next job, if there is one.
+pub fn advance(host: &mut impl Host) {
+    step(host, Files::advance);
+}
+
+/// Begins the rewrite that BGREWRITEAOF has registered.
+pub fn begin_rewrite(host: &mut impl Host) {
+    step(host, Files::begin_rewrite);
+}
+
+/// Begins the snapshot of the rewrite.
+pub fn begin_base(host: &mut impl Host, due: DueSnapshot) {
+    let base = rewrite(host).map(|rewrite| Base {
+        folder: rewrite.place.folder.clone(),
+        name: rewrite.place.name.clone(),
+        begins_files: rewrite.begins_files,
+        switches_files: rewrite.switches_files,
+    });
+    snapshots::begin_file(host, due, base);
+}
+
+/// Handles the end of the rewrite's snapshot. `outcome` says whether it was saved, and is `None` if it was cancelled.
+pub fn on_base_saved(host: &mut impl Host, outcome: Option<bool>) {
+    step(host, |files, cx| files.base_is_written(cx, outcome));
+}
+
+pub fn cancel_rewrite(host: &mut impl Host) {
+    step(host, Files::give_up_rewrite);
+}
+
+pub fn giver_is_safe(host: &mut impl Host, relocation: u64) {
+    step(host, |files, cx| files.giver_is_safe(cx, relocation));
+}
+
+/// The node is to end as soon as [`lets_node_end`].
+pub fn end_with_node(host: &mut impl Host) {
+    step(host, Files::end_with_node);
+}
+
+/// The node does not wait for its end any more.
+pub fn release_node(host: &mut impl Host) {
+    state_mut(host).files.release_node();
+}
+
+// ---- questions -------------------------------------------------------------------------------------------------------
+
+/// The folder, if it is open and no job is under way.
+pub fn open_folder(host: &impl Host) -> Option<&Folder> {
+    state(host).folder.as_ref()
+}
+
+pub fn rewrite(host: &impl Host) -> Option<&Rewrite> {
+    files(host).rewrite()
+}
+
+pub fn are_pending(host: &impl Host) -> bool {
+    files(host).are_pending(host.is_relocating())
+}
+
+/// Whether no core has a file, and the folder is closed.
+pub fn are_closed(host: &impl Host) -> bool {
+    files(host).are_closed()
+}
+
+pub fn is_naming_base(host: &impl Host) -> bool {
+    files(host).is_naming()
+}
+
+pub fn does_taker_wait(host: &impl Host) -> bool {
+    files(host).does_taker_wait()
+}
+
+pub fn lets_node_end(host: &mut impl Host) -> bool {
+    step(host, |files, cx| files.lets_node_end(cx))
+}
+
+// ---- actions ---------------------------------------------------------------------------------------------------------
+
+/// Gives the machine an event, and carries out its actions.
+fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>) -> T) -> T {
+    let core = host.core();
+    let facts = Facts {
+        now_ms: host.now_ms(),
+        now_s: core.clock.unix().seconds(),
+        writers_count: core.writers_count(),
+        is_loading: core.disk.loading,
+        are_files_replaced: core.disk.replaces_files,
+        is_relocating: host.is_relocating(),
+        is_cut_beginning: snapshots::is_cut_beginning(host),
+        is_writing_base: snapshots::current(host) == Some(SaveFor::Rewrite),
+        may_save: snapshots::is_idle(host)
+            && !Condition::ShuttingDown.holds(host)
+            && core.has_whole_data()
+            && !Condition::FullSyncReceived.holds(host),
+    };
+    let (core, own) = host.split::<ManagerDriver>();
+    let node = core.node.as_mut().expect("only core 0 has the folder");
+    let (books, config) = (&mut node.persistence.append_only, &core.config);
+    let mut cx = Context { books, config, facts, actions: Vec::new() };
+    let outcome = event(&mut own.files, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
+    outcome
+}
+
+fn carry_out(host: &mut impl Host, action: Action) {
+    match action {
+        Action::Order { core, begun_at, order } => {
+            writer::tell(host, core, RecorderMessage::Order { begun_at, order });
+        }
+        Action::OpenFolder(number) => open_for_rewrite(host, number),
+        Action::Work(job) => begin_job(host, job),
+        Action::CloseFolder => state_mut(host).folder = None,
+        Action::Delete(path) => state_mut(host).needless.push(path),
+        Action::BeginSnapshot => {
+            tracing::info!("Background append only file rewriting started by pid {}", host.core().facts.process_id);
+            snapshots::ask(host, SaveFor::Rewrite, None);
+        }
+        Action::GiveUpSnapshot => snapshots::cancel(host, Outcome::GivenUp),
+        Action::TakeSnapshotBack => snapshots::take_back(host, |purpose| purpose == SaveFor::Rewrite),
+        Action::BaseIsNamed => writer::end_waits_for_base(host),
+        Action::PublishRefusal => host.publish_refusal(),
+    }
+}
+
+fn open_for_rewrite(host: &mut impl Host, number: u64) {
+    let folder = state_mut(host).folder.take().map_or_else(|| Folder::open(&host.core().config), Ok);
+    let opened = folder.map(|folder| {
+        let name = folder.temporary_name("rewriteaof", number);
+        let place = RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() };
+        (facts_of(state_mut(host).folder.insert(folder)), place)
+    });
+    step(host, |files, cx| files.folder_opened(cx, opened));
+}
+
+fn begin_job(host: &mut impl Host, job: FolderJob) {
+    let folder = state_mut(host).folder.take().expect("a job begins when the folder is open and free");
+    let ((give, given), (report, done)) = (channel::<Folder>(), channel());
+    let (report_failure, waker) = (report.clone(), host.waker());
+    let started = threads::spawn("append-only", move || {
+        let Ok(mut folder) = given.recv() else { return };
+        let result = folder.work(&job).map(|files| Made { files, base_bytes: folder.base_bytes() });
+        let remains = folder.take_remains();
+        let _ = report.send((folder, result));
+        waker.wake();
+        // Cores wait for their files and for the folder, but not for this.
+        remove(remains);
+    });
+    // Without a thread the job fails like any other, and is tried again.
+    match started {
+        Ok(_) => _ = give.send(folder),
+        Err(error) => {
+            _ = report_failure.send((folder, Err(format!("Can't start a thread for the AOF files: {error}"))))
+        }
+    }
+    state_mut(host).job = Some(done);
+}
+
+fn end_job(host: &mut impl Host, (folder, result): Done) {
+    let facts = facts_of(&folder);
+    let own = state_mut(host);
+    (own.folder, own.job) = (Some(folder), None);
+    step(host, |files, cx| files.job_ended(cx, facts, result));
+    emit(host, Event::FolderJobEnded);
+}
+
+/// A thread deletes them, because they may be large. Without a thread they stay until the next time.
+fn delete_needless(state: &mut ManagerDriver) {
+    if state.needless.is_empty() {
+        return;
+    }
+    let paths = state.needless.clone();
+    if threads::spawn("append-only", move || remove(paths)).is_ok() {
+        state.needless.clear();
+    }
+}
+
+fn facts_of(folder: &Folder) -> FolderFacts {
+    FolderFacts { has_unnamed: folder.has_unnamed(), keeps_history: folder.keeps_history() }
+}

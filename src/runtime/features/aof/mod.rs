@@ -1,0 +1,18 @@
+//! The append-only files at work. `persistence::aof` has their machines and formats.
+//!
+//! A handler changes keys, and `execute` records the change in its core's `Journal`. At the end of a turn, that core's
+//! `writer` writes the bytes to its own incremental file. An fsync follows as `appendfsync` says. The reply leaves
+//! after the write, or with `always` after the fsync.
+//!
+//! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
+//! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `check_aof` is the tool that checks
+//! and repairs them.
+
+pub mod check_aof;
+pub mod folder;
+pub mod lock;
+pub mod manager;
+mod owner;
+pub mod writer;
+
+pub use folder::{Folder, Loaded};

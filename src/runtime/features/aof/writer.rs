@@ -1,0 +1,418 @@
+//! The driver of every core's `Recorder` (`persistence::aof`). It connects the recorder with the core's journal, its
+//! clients, the disk and core 0.
+//!
+//! The recorder decides which replies wait for the disk.
+
+use std::fs::File;
+
+use crate::base::core_id::CoreId;
+use crate::config::AppendFsync;
+use crate::engine::blocking;
+use crate::engine::execute::Share;
+use crate::engine::journal::JournalReader;
+use crate::persistence::aof::fault::DiskFault;
+use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
+use crate::persistence::aof::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
+use crate::persistence::aof::waits::{DurableWaits, Waiter};
+use crate::persistence::snapshots::cut::Cut;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::events::{Event, emit};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{Driver, Feature, Host, snapshots};
+use crate::runtime::io::backend::{Backend, Operation};
+use crate::runtime::io::disk::{Disk, Ended};
+
+/// What waits for the disk.
+pub enum Unreleased {
+    Reply {
+        target: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+    },
+    /// This core's share of a command of all cores, which the core `to` gathers.
+    Share {
+        to: CoreId,
+        gather: u32,
+        share: Share,
+    },
+    /// This core's answer to `AwaitWritten`.
+    Answer(Asker),
+}
+
+/// This core's part in the append-only files.
+#[derive(Default)]
+pub struct WriterDriver {
+    recorder: Recorder<File, Unreleased>,
+    disk: Disk,
+    /// The core has had its last turn, and the recorder writes what is left.
+    is_stopping: bool,
+    /// Faults that the disk must have from the end of this turn on.
+    faults: Vec<DiskFault>,
+    /// The share that has just run has removed all keys. Its reply waits for the next file.
+    has_flushed: bool,
+    /// What core 0 was last told of the size of this core's file.
+    told_bytes: (u64, u64),
+    waits: DurableWaits,
+    /// This core's answers to itself: the ticket, and whether there are files.
+    own_answers: Vec<(u32, bool)>,
+    /// Who is answered when there is a base (core 0 only).
+    await_base: Vec<Asker>,
+}
+
+impl Feature for WriterDriver {
+    type Message = RecorderMessage;
+
+    fn receive(host: &mut impl Host, from: CoreId, message: RecorderMessage) {
+        match message {
+            RecorderMessage::Open(file) => {
+                let position = record_for_file(host);
+                recorder(host).open(file, position);
+            }
+            RecorderMessage::Order { begun_at, order } => recorder(host).take_order(begun_at, order),
+            RecorderMessage::AwaitDurable { ticket } => tell_when_durable(host, Asker { core: from, ticket }),
+            RecorderMessage::AwaitWritten { ticket } => tell_when_written(host, Asker { core: from, ticket }),
+            RecorderMessage::Durable { ticket, has_files } => on_core_fsynced(host, ticket, has_files),
+        }
+    }
+
+    /// Tells core 0 how large this core's file is, if that has changed. Core 0 reads its own size itself.
+    fn tick(host: &mut impl Host) {
+        let figures = host.core().append_figures;
+        let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
+        let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
+        if has_changed && host.core().id != CoreId::FIRST {
+            state_mut(host).told_bytes = (size_bytes, base_bytes);
+            emit(host, Event::FileChanged(FileReport::Size { size_bytes, base_bytes }));
+        }
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if state_mut(host).own_answers.is_empty() {
+            return;
+        }
+        for (ticket, has_files) in std::mem::take(&mut state_mut(host).own_answers) {
+            on_core_fsynced(host, ticket, has_files);
+        }
+        host.carry_out_effects();
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
+        own.recorder.has_orders() || !own.faults.is_empty() || !own.own_answers.is_empty()
+    }
+
+    fn on_completion(host: &mut impl Host, backend: &mut dyn Backend, operation: Operation, result: i32) {
+        let ended = match operation {
+            Operation::DiskWrite => Ended::Write(result),
+            Operation::DiskSync => Ended::Sync(result),
+            _ => return,
+        };
+        state_mut(host).disk.note_completion(result);
+        on_ended(host, ended, 0);
+        use_disk(host, backend);
+    }
+
+    #[inline]
+    fn write_journal(host: &mut impl Host, backend: &mut dyn Backend) {
+        match is_active(host) {
+            true => append(host, backend),
+            false => host.core_mut().journal.discard(),
+        }
+    }
+
+    /// Begins to write and fsync everything that was recorded.
+    fn begin_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+        if is_active(host) {
+            let own = state_mut(host);
+            own.is_stopping = true;
+            own.disk.release(backend);
+            own.recorder.begin_end();
+            append(host, backend);
+        }
+    }
+
+    fn delays_stop(host: &impl Host) -> bool {
+        state(host).is_stopping && state(host).recorder.delays_end()
+    }
+
+    fn poll_stop(host: &mut impl Host, backend: &mut dyn Backend) {
+        record_turn(host);
+        use_disk(host, backend);
+    }
+
+    fn stop(host: &mut impl Host) {
+        if let Some(reason) = state(host).recorder.failure().filter(|_| state(host).is_stopping) {
+            tracing::error!("Fail to fsync the AOF file: {reason}. The last writes may be lost.");
+        }
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &WriterDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut WriterDriver {
+    host.split().1
+}
+
+pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
+    &mut state_mut(host).recorder
+}
+
+// ---- replies that wait -----------------------------------------------------------------------------------------------
+
+/// Whether replies may have to wait.
+#[inline]
+pub fn holds_replies(host: &impl Host) -> bool {
+    host.core().journal.is_for(JournalReader::File)
+        && state(host).recorder.holds_replies(host.core().config.appendfsync)
+}
+
+/// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
+#[inline]
+pub fn holds_reads(host: &impl Host) -> bool {
+    state(host).recorder.holds_reads(host.core().config.appendfsync)
+}
+
+/// The journal position that a reply about these keys would have to wait for, or `None` if it could leave.
+#[inline]
+pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
+    let (core, recorder) = (host.core(), &state(host).recorder);
+    holds_replies(host).then(|| recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()))?
+}
+
+/// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.
+pub fn end_request(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
+    if !holds_replies(host) {
+        return None;
+    }
+    let (policy, position) = (host.core().config.appendfsync, host.core().journal.position());
+    let has_recorded = position != scope.start_position;
+    let keys = if has_recorded && scope.keys == KeyScope::None { KeyScope::Write(None) } else { scope.keys };
+    // A read records only the removal of expired keys, which a start would repeat.
+    if let (true, KeyScope::Write(slot)) = (has_recorded, keys) {
+        recorder(host).note_change(policy, slot, position);
+    }
+    awaited_position(host, keys)
+}
+
+/// This core is about to do its share of a command.
+pub fn begin_share(host: &mut impl Host) {
+    state_mut(host).has_flushed = false;
+}
+
+/// Like [`end_request`], for this core's share of a command.
+pub fn end_share(host: &mut impl Host, scope: ReplyScope) -> Option<u64> {
+    // The next file replaces all that was recorded before a flush, so no position matters.
+    if std::mem::take(&mut state_mut(host).has_flushed) { Some(0) } else { end_request(host, scope) }
+}
+
+/// Holds a reply or a share until the journal is safe up to `position`.
+pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
+    recorder(host).hold(position, reply);
+}
+
+// ---- files -----------------------------------------------------------------------------------------------------------
+
+/// Sends a message to the recorder of a core.
+pub fn tell(host: &mut impl Host, core: CoreId, message: RecorderMessage) {
+    WriterDriver::send(host, core, message);
+}
+
+/// Switches to another file, or begins to record, if the cut says so.
+pub fn on_cut(host: &mut impl Host, cut: Cut) {
+    let has_keys = host.core().config.cluster_enabled || host.core().id == CoreId::FIRST;
+    if cut.plan.switches_files && has_keys {
+        switch_file(host, SwitchKind::Cut);
+    }
+    if cut.plan.begins_files && has_keys {
+        begin_file(host, cut.number);
+    }
+}
+
+/// From the cut of this number on, this core records its changes. Its file comes later.
+fn begin_file(host: &mut impl Host, cut: u64) {
+    if host.core().id == CoreId::FIRST {
+        emit(host, Event::RecordingBegun { cut });
+    }
+    let position = record_for_file(host);
+    recorder(host).begin(cut, position);
+    act(host);
+}
+
+/// Makes the journal record for a file, and returns its position.
+fn record_for_file(host: &mut impl Host) -> u64 {
+    emit(host, Event::JournalBoundary);
+    host.core_mut().journal.discard();
+    host.core_mut().set_journal(JournalReader::File, true);
+    host.core().journal.position()
+}
+
+/// This core goes on to another file, from where the journal is now.
+pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
+    emit(host, Event::JournalBoundary);
+    let (core, own) = host.split::<WriterDriver>();
+    own.recorder.switch(kind, &mut core.journal);
+    own.has_flushed |= kind == SwitchKind::Flush;
+    host.core_mut().journal.restart();
+    act(host);
+}
+
+// ---- the disk --------------------------------------------------------------------------------------------------------
+
+/// Whether the recorder has anything to do.
+#[inline]
+fn is_active(host: &impl Host) -> bool {
+    let own = state(host);
+    host.core().journal.is_for(JournalReader::File)
+        || host.core().append_figures.is_open
+        || own.recorder.has_orders()
+        || !own.faults.is_empty()
+}
+
+/// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
+pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
+    state_mut(host).faults.push(fault);
+}
+
+/// Ends a turn with append-only files.
+fn append(host: &mut impl Host, backend: &mut dyn Backend) {
+    if !host.core().journal.has_file() {
+        host.core_mut().journal.discard();
+    }
+    emit(host, Event::AppendDue);
+    let WriterDriver { faults, disk, .. } = state_mut(host);
+    faults.drain(..).for_each(|fault| disk.inject(backend, fault));
+    record_turn(host);
+    use_disk(host, backend);
+}
+
+/// Gives the recorder what the journal has recorded in this turn.
+fn record_turn(host: &mut impl Host) {
+    let spares_disk = host.core().config.no_appendfsync_on_rewrite && snapshots::is_walk_under_way(host);
+    let (core, WriterDriver { recorder, .. }) = host.split();
+    let node = Conditions { spares_disk, writers_count: core.writers_count() };
+    recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
+}
+
+/// Starts the recorder's writes and fsyncs, and then carries out its other actions.
+fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
+    loop {
+        let (core, WriterDriver { recorder, disk, .. }) = host.split();
+        let begun_ns = core.nanos.now_ns();
+        let Some(operation) = recorder.next_operation() else { break };
+        // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
+        if let Some(ended) = unsafe { disk.begin(backend, operation) } {
+            let blocked_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+            on_ended(host, ended, blocked_ns);
+        }
+    }
+    act(host);
+    host.carry_out_effects();
+    host.core_mut().append_figures = recorder(host).figures();
+}
+
+/// Gives the recorder the result of a write or an fsync, for which the core has waited `blocked_ns`.
+fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
+    let (core, WriterDriver { recorder, .. }) = host.split();
+    match ended {
+        Ended::Write(result) => recorder.wrote(result, blocked_ns, &core.journal, &core.clock),
+        Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),
+    }
+}
+
+fn act(host: &mut impl Host) {
+    while let Some(action) = recorder(host).next_action() {
+        match action {
+            Action::Release(Unreleased::Reply { target, reply }) => host.answer(target, reply),
+            Action::Release(Unreleased::Share { to, gather, share }) => host.send_share(to, gather, share),
+            Action::Release(Unreleased::Answer(asker)) => tell_durable(host, asker, true),
+            Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
+            Action::Report(report) => emit(host, Event::FileChanged(report)),
+            Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
+            Action::StopRecording => {
+                host.core_mut().set_journal(JournalReader::File, false);
+                // There will be no base.
+                for asker in std::mem::take(&mut state_mut(host).await_base) {
+                    tell_durable(host, asker, false);
+                }
+            }
+            Action::Took { event, duration_ns } => {
+                host.core_mut().note_latency(event, duration_ns);
+                if event.starts_with("aof-write-") {
+                    host.core_mut().note_latency("aof-write", duration_ns);
+                }
+            }
+        }
+    }
+}
+
+// ---- who waits for all cores -----------------------------------------------------------------------------------------
+
+/// Asks all cores to answer when everything is durable that they have recorded so far.
+pub fn await_durable(host: &mut impl Host, waiter: Waiter) {
+    let cores_count = host.core().facts.cores_count;
+    let ticket = state_mut(host).waits.begin(waiter, cores_count);
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket });
+}
+
+/// Asks all cores to answer when everything that they have recorded so far is as safe as an acknowledged write.
+pub fn await_written(host: &mut impl Host, waiter: Waiter) {
+    if host.core().config.appendfsync == AppendFsync::Always {
+        return await_durable(host, waiter);
+    }
+    let cores_count = host.core().facts.cores_count;
+    let ticket = state_mut(host).waits.begin(waiter, cores_count);
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitWritten { ticket });
+}
+
+fn tell_when_written(host: &mut impl Host, asker: Asker) {
+    match awaited_position(host, KeyScope::Write(None)) {
+        Some(position) => hold(host, position, Unreleased::Answer(asker)),
+        None => tell_durable(host, asker, true),
+    }
+}
+
+/// Answers the asker when everything is durable that this core has recorded so far.
+fn tell_when_durable(host: &mut impl Host, asker: Asker) {
+    let is_first = host.core().id == CoreId::FIRST;
+    if is_first && host.core().awaits_base() {
+        // What is in the files already is of no use yet.
+        return state_mut(host).await_base.push(asker);
+    }
+    if !host.core().journal.is_for(JournalReader::File) {
+        // Core 0 has a file whenever there are any.
+        return tell_durable(host, asker, !is_first);
+    }
+    let position = host.core().journal.position();
+    recorder(host).ask(position, asker);
+    act(host);
+}
+
+/// There is a base now, or none is wanted any more (core 0 only).
+pub fn end_waits_for_base(host: &mut impl Host) {
+    for asker in std::mem::take(&mut state_mut(host).await_base) {
+        tell_when_durable(host, asker);
+    }
+}
+
+fn tell_durable(host: &mut impl Host, Asker { core, ticket }: Asker, has_files: bool) {
+    match core == host.core().id {
+        // The driver that asks may be in the middle of a step.
+        true => state_mut(host).own_answers.push((ticket, has_files)),
+        false => tell(host, core, RecorderMessage::Durable { ticket, has_files }),
+    }
+}
+
+fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
+    match state_mut(host).waits.answered(ticket, has_files) {
+        Some(Waiter::Client(id)) => blocking::is_safe(host.core_mut(), id, has_files),
+        Some(Waiter::Primary) => emit(host, Event::StreamFsynced { has_files }),
+        Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
+        None => {}
+    }
+}

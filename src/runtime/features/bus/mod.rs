@@ -1,0 +1,605 @@
+//! The driver of the cluster (`cluster::machine`) on core 0. What comes over the links of the bus becomes steps of the
+//! machine.
+//!
+//! ```text
+//! a link is readable   `readable`: its messages, as many as one read has, are one step; nodes.conf is saved by then if it must be
+//! 100 ms have passed   `tick`
+//! a client publishes   `broadcast`, on core 0: with all others of this turn, one step in `poll`
+//! a client orders      `commands::cluster` makes the step itself and leaves its actions as `Effect::Cluster`
+//!                      -> `take_step`: the view for every core, then `act`, the actions in their order
+//! ```
+//!
+//! Before each step the machine hears how far this node's data are. Links that break while actions are carried out are reported in
+//! a step of their own, at the end of the turn. The bus opens when the node has its data: one that loads them is not believed alive
+//! before it can serve, and until then the kernel keeps those who connect.
+
+pub mod links;
+mod progress;
+
+use std::cell::{RefCell, RefMut};
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::events::{Condition, Event, emit};
+use super::{Driver, Feature, Host};
+use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
+use crate::cluster::machine::{Action, Ends, LinkId, Machine, Now, SetSlot, standstill_ms};
+use crate::cluster::membership::{Membership, Step};
+use crate::cluster::message::{Damage, Message};
+use crate::cluster::node::NodeIndex;
+use crate::cluster::slot_changes::SlotChanges;
+use crate::cluster::state::SlotOrder;
+use crate::engine::core::StateUpdate;
+use crate::engine::flush;
+use crate::engine::node::Lifeline;
+use crate::engine::pubsub;
+use crate::runtime::io::backend::{Backend, Operation, Timer};
+use crate::runtime::net::peer_socket::IoOrder;
+use crate::runtime::process::log;
+use links::{Bus, Flow};
+
+/// The cluster's periodic work is done so often, whatever `hz` is.
+const TICK_MS: u64 = 100;
+/// A link that was lost sooner than this after it was opened is reported with the next tick: somebody who lets this node in and throws
+/// it out at once would otherwise keep it busy with connecting.
+const STABLE_MS: u64 = 100;
+/// So many connections that others have opened are kept beside two for each known node.
+const STRANGERS_MAX: usize = 128;
+
+/// What the cores tell each other about the cluster.
+pub enum BusMessage {
+    /// The sender was suspended for so long that its view of the cluster may be out of date. It needs a new one.
+    StoodStill,
+    /// These slots belong to another node. The receiver deletes their keys.
+    DropSlots(Box<SlotSet>),
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct BusDriver {
+    /// When the last tick ran or a standstill was noticed, in monotonic milliseconds. 0 before the first tick.
+    ticked_ms: u64,
+    /// Core 0 has been silent for too long, and speaks again.
+    hears_first_again: bool,
+    /// Core 0 only, in cluster mode.
+    on_bus: Option<Box<OnBus>>,
+}
+
+impl Feature for BusDriver {
+    type Message = BusMessage;
+
+    fn receive(host: &mut impl Host, _: CoreId, message: BusMessage) {
+        match message {
+            BusMessage::StoodStill => publish_view(host),
+            BusMessage::DropSlots(slots) => drop_slots(host, &slots),
+        }
+    }
+
+    fn begin_tick(host: &mut impl Host) {
+        state_mut(host).ticked_ms = host.now_ms();
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        state(host).on_bus.is_some() && poll(host)
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if std::mem::take(&mut state_mut(host).hears_first_again) {
+            host.core_mut().pause.cut_off(false);
+            host.resume_paused_clients();
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        let on_bus = state(host).on_bus.as_ref();
+        on_bus.is_some_and(|bus| bus.is_open && (!bus.published.is_empty() || !bus.lost.is_empty()))
+    }
+
+    fn on_completion(host: &mut impl Host, _: &mut dyn Backend, operation: Operation, result: i32) {
+        match operation {
+            Operation::BusAccept => accept(host),
+            Operation::BusRead(link) if result != -libc::ECANCELED => readable(host, link),
+            Operation::BusWrite(link) if result != -libc::ECANCELED => writable(host, link),
+            Operation::Timer(Timer::BusTick) => tick(host),
+            _ => {}
+        }
+    }
+
+    fn sockets_count(host: &impl Host) -> u32 {
+        state(host).on_bus.as_ref().map_or(0, |on_bus| on_bus.sockets().links_count())
+    }
+
+    #[inline]
+    fn begin_turn(host: &mut impl Host) {
+        look_for_standstill(host);
+    }
+
+    #[inline]
+    fn submit(host: &mut impl Host, backend: &mut dyn Backend) {
+        flush(host);
+        if let Some(on_bus) = &state(host).on_bus {
+            on_bus.sockets().orders.drain(..).for_each(|order| order.give_to(backend));
+        }
+    }
+
+    /// Closes the bus.
+    fn stop(host: &mut impl Host) {
+        state_mut(host).on_bus = None;
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &BusDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut BusDriver {
+    host.split().1
+}
+
+/// Core 0's part of the bus.
+struct OnBus {
+    /// Shared with the node's `Lifeline`, which uses it only while a script runs.
+    bus: Rc<RefCell<Bus>>,
+    /// Other nodes are let in, and the clock ticks.
+    is_open: bool,
+    /// What clients have published in this turn: channel, message, whether it is sharded.
+    published: Vec<(Bytes, Bytes, bool)>,
+    /// Links that are broken and have not been reported; the second with the next tick.
+    lost: Vec<LinkId>,
+    lost_at_once: Vec<LinkId>,
+    /// Reused by every read.
+    messages: Vec<Result<Message, Damage>>,
+}
+
+impl OnBus {
+    fn sockets(&self) -> RefMut<'_, Bus> {
+        self.bus.borrow_mut()
+    }
+}
+
+/// Makes this core, core 0, serve the cluster bus.
+pub fn join(host: &mut impl Host, bus: Bus) {
+    let bus = Rc::new(RefCell::new(bus));
+    let shared = Rc::downgrade(&bus);
+    host.core_mut().node().lifeline = Some(Lifeline::new(Box::new(move |packets| {
+        let Some(bus) = shared.upgrade() else { return };
+        let mut bus = bus.borrow_mut();
+        packets.into_iter().for_each(|(link, packet)| bus.send(link, packet));
+        bus.flush_all();
+    })));
+    let (published, lost, lost_at_once, messages) = Default::default();
+    state_mut(host).on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
+}
+
+/// Lets the state machine take note of an event, and does what it decides.
+pub fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machine, Now) -> T) -> Option<T> {
+    let clock = host.core().clock;
+    progress::report(host.core_mut());
+    let cluster = host.core_mut().node.as_mut()?.cluster.as_deref_mut()?;
+    let (outcome, step) = cluster.step(&clock, event);
+    take_step(host, step);
+    Some(outcome)
+}
+
+/// Like `step`, for a change that must be in nodes.conf before it counts.
+///
+/// # Errors
+/// The file cannot be written. Nothing has changed then.
+pub fn order<T>(host: &mut impl Host, order: impl FnOnce(&mut Machine, Now) -> T) -> io::Result<T> {
+    let clock = host.core().clock;
+    progress::report(host.core_mut());
+    let cluster =
+        host.core_mut().node().cluster.as_deref_mut().expect("only a cluster node has orders for the cluster");
+    let (outcome, step) = cluster.order(&clock, order)?;
+    take_step(host, step);
+    Ok(outcome)
+}
+
+/// Applies what the primary's stream or snapshot says of its open slots.
+pub fn apply_slot_changes(host: &mut impl Host, changes: &SlotChanges) {
+    step(host, |machine, _| machine.apply_slot_changes(changes));
+}
+
+/// Carries out what the cluster's state machine has decided outside of a request.
+fn take_step(host: &mut impl Host, step: Step) {
+    if let Some(view) = step.view {
+        host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
+    }
+    act(host, step.actions);
+    // The new view may have ended the wait of blocked clients. This sends their replies.
+    host.carry_out_effects();
+}
+
+/// The beginning of a turn: a core that stood still (SIGSTOP, a machine without CPUs for it) for longer than the node timeout has
+/// requests before it that were sent in the meantime, for slots that may be another node's by now.
+#[inline]
+fn look_for_standstill(host: &mut impl Host) {
+    let core = host.core();
+    if !core.cluster.enabled || state(host).ticked_ms == 0 {
+        return;
+    }
+    let between_ms = 1000 / u64::from(core.config.hz.clamp(1, 500));
+    let now_ms = core.clock.monotonic_us() / 1000;
+    let late_ms = now_ms.saturating_sub(state(host).ticked_ms);
+    if late_ms > standstill_ms(core.config.cluster_node_timeout).max(between_ms * 2) {
+        stood_still(host);
+    }
+    listen_to_first(host);
+}
+
+/// While a long command keeps core 0 from the cluster and from replicas, writes to other cores wait: a replica that takes over would not
+/// have them. Redis answers nobody meanwhile.
+#[inline]
+fn listen_to_first(host: &mut impl Host) {
+    let is_silent = host.core().id != CoreId::FIRST && host.is_heartbeat_missing();
+    let (core, own) = host.split::<BusDriver>();
+    if is_silent != core.pause.is_cut_off() {
+        match is_silent {
+            true => core.pause.cut_off(true),
+            // What it has said by now is heard first: this node may have been replaced.
+            false => own.hears_first_again = true,
+        }
+    }
+}
+
+#[cold]
+fn stood_still(host: &mut impl Host) {
+    state_mut(host).ticked_ms = host.now_ms();
+    if host.core().id == CoreId::FIRST {
+        step(host, Machine::notice_standstill);
+    } else if host.is_heartbeat_fresh() {
+        // Only this core was busy: what core 0 has said meanwhile holds.
+        host.receive_messages();
+    } else if !host.core().cluster.is_alone() {
+        // Core 0 has judged by now, or will when it wakes, and says what holds.
+        host.core_mut().cluster.ok = false;
+        BusDriver::send(host, CoreId::FIRST, BusMessage::StoodStill);
+    }
+}
+
+/// Gives every core the view once more.
+fn publish_view(host: &mut impl Host) {
+    let Some(cluster) = host.core_mut().node.as_mut().and_then(|node| node.cluster.as_deref_mut()) else { return };
+    let view = cluster.publish();
+    host.publish(vec![StateUpdate::Cluster(Box::new(view))], None);
+}
+
+/// The end of a turn: what has gathered becomes a step. True when there was anything.
+fn poll(host: &mut impl Host) -> bool {
+    let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
+    if !on_bus.is_open {
+        return open_if_loaded(host);
+    }
+    let (published, lost) = (std::mem::take(&mut on_bus.published), std::mem::take(&mut on_bus.lost));
+    let is_replica = host.core_mut().node().replication.upstream.is_some();
+    let is_reached = is_replica && progress::report(host.core_mut());
+    if published.is_empty() && lost.is_empty() && !is_reached {
+        return false;
+    }
+    lost.iter().for_each(|link| close_link(host, *link));
+    // With no event at all the step still goes on with a failover that has waited for the offset.
+    step(host, |machine, now| {
+        lost.into_iter().for_each(|link| machine.link_down(now, link));
+        for (channel, message, is_sharded) in published {
+            machine.publish(channel, message, is_sharded);
+        }
+    });
+    host.carry_out_effects();
+    true
+}
+
+fn open_if_loaded(host: &mut impl Host) -> bool {
+    if host.core().disk.loading || Condition::Loading.holds(host) {
+        return false;
+    }
+    let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
+    on_bus.is_open = true;
+    on_bus.sockets().accept_from_now_on();
+    tick(host);
+    true
+}
+
+/// Tells the other cores that this one, core 0, speaks with the cluster, and whether a replica may take over when it does not.
+pub fn beat(host: &mut impl Host) {
+    if state(host).on_bus.is_none() {
+        return;
+    }
+    let node = host.core_mut().node();
+    // One whose connection has just broken may be elected all the same, and one that has just come is not known to the cluster yet.
+    let is_known = |cluster: &Membership| cluster.state().replicas_of(NodeIndex::MYSELF).next().is_some();
+    let has_replicas = !node.replication.replicas.list.is_empty() || node.cluster.as_deref().is_some_and(is_known);
+    host.send_heartbeat(has_replicas);
+}
+
+/// The cluster's periodic work.
+fn tick(host: &mut impl Host) {
+    beat(host);
+    let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
+    on_bus.sockets().orders.push(IoOrder::Tick(Duration::from_millis(TICK_MS)));
+    if core.paused_tick {
+        return;
+    }
+    on_bus.sockets().retry_accepts();
+    on_bus.lost.append(&mut on_bus.lost_at_once);
+    close_overrun_links(host);
+    emit(host, Event::ClusterTick);
+    progress::report(host.core_mut());
+    let clock = host.core().clock;
+    host.core_mut().tell_cluster_of_core_ports();
+    if let Some(step) = host.core_mut().node().tick(&clock) {
+        take_step(host, step);
+    }
+    host.carry_out_effects();
+}
+
+/// cluster-link-sendbuf-limit.
+fn close_overrun_links(host: &mut impl Host) {
+    let limit_bytes = host.core().config.cluster_link_sendbuf_limit;
+    let Some(on_bus) = &state(host).on_bus else { return };
+    if limit_bytes == 0 {
+        return;
+    }
+    let links = on_bus.sockets().longer_than(limit_bytes);
+    if links.is_empty() {
+        return;
+    }
+    step(host, |machine, _| {
+        for (id, bytes) in links {
+            let link = machine.link(id);
+            let node = link.and_then(|link| link.node).map(|node| machine.state().node(node).id.to_string());
+            tracing::warn!(
+                "Freeing outbound cluster link to node {} since its send buffer of {bytes} bytes exceeds the limit of \
+                 {limit_bytes} bytes",
+                node.unwrap_or_default()
+            );
+            machine.link_overran(id);
+        }
+    });
+}
+
+// ---- links -----------------------------------------------------------------------------------------------------
+
+/// Other nodes want to be let in.
+fn accept(host: &mut impl Host) {
+    let Some(on_bus) = &state(host).on_bus else { return };
+    let accepted = on_bus.sockets().accept(&host.core().config);
+    for stream in accepted {
+        // One that has no addresses any more is gone.
+        let Ok(ends) = Bus::ends(&stream) else { continue };
+        make_room_for_link(host);
+        let Some(id) = step(host, |machine, now| machine.accepted(now, ends)) else { return };
+        if let Some(on_bus) = &state(host).on_bus {
+            on_bus.sockets().adopt(id, stream, host.core());
+        }
+        note_link(host, id);
+    }
+}
+
+/// Whoever is known has its place; of those who have not said who they are, the one that came first goes for a new one.
+fn make_room_for_link(host: &mut impl Host) {
+    let Some(cluster) = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()) else { return };
+    let machine = cluster.machine();
+    let inbound = || machine.links().filter(|(_, link)| link.is_inbound);
+    if inbound().count() < 2 * machine.state().nodes().len() + STRANGERS_MAX {
+        return;
+    }
+    let oldest = inbound().filter(|(_, link)| link.node.is_none()).map(|(id, _)| id).min();
+    if let Some(id) = oldest {
+        close_link(host, id);
+        step(host, |machine, now| machine.link_down(now, id));
+    }
+}
+
+/// A link can be read from, or is broken.
+fn readable(host: &mut impl Host, number: u32) {
+    let Some((id, is_known)) = find_link(host, number) else { return };
+    let Some(on_bus) = &mut state_mut(host).on_bus else { return };
+    let mut messages = std::mem::take(&mut on_bus.messages);
+    let flow = on_bus.sockets().receive(id, is_known, &mut messages);
+    if !messages.is_empty() {
+        step(host, |machine, now| messages.drain(..).for_each(|message| hear(machine, now, id, message)));
+    }
+    if let Some(on_bus) = &mut state_mut(host).on_bus {
+        on_bus.messages = messages;
+    }
+    match flow {
+        Flow::GoesOn => note_link(host, id),
+        Flow::Ended => link_is_lost(host, id),
+    }
+    host.carry_out_effects();
+}
+
+/// A link can be written to, or has come to be, or not.
+fn writable(host: &mut impl Host, number: u32) {
+    let Some((id, _)) = find_link(host, number) else { return };
+    let Some(on_bus) = &mut state_mut(host).on_bus else { return };
+    let outcome = on_bus.sockets().writable(id);
+    match outcome {
+        None => {}
+        Some(Ok(ends)) => _ = step(host, |machine, now| machine.link_up(now, id, ends)),
+        Some(Err(error)) => {
+            tracing::debug!("Connecting to a node's cluster bus: {error}");
+            link_is_lost(host, id);
+        }
+    }
+}
+
+/// The link that has this number in the backend, and whether somebody known is at its other end.
+fn find_link(host: &impl Host, number: u32) -> Option<(LinkId, bool)> {
+    let id = state(host).on_bus.as_ref()?.sockets().find(number)?;
+    let machine = host.core().node.as_ref()?.cluster.as_deref()?.machine();
+    machine.link(id).map(|link| (id, machine.knows(link)))
+}
+
+/// A connection is broken: it is reported at the end of the turn, or with the next tick.
+fn link_is_lost(host: &mut impl Host, id: LinkId) {
+    let now_ms = host.core().clock.monotonic_us() / 1000;
+    let Some(cluster) = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()) else { return };
+    let Some(link) = cluster.machine().link(id) else { return };
+    let is_young = link.is_up && !link.is_inbound && now_ms.saturating_sub(link.created_ms) < STABLE_MS;
+    let Some(on_bus) = &mut state_mut(host).on_bus else { return };
+    on_bus.sockets().mark_broken(id);
+    if is_young { on_bus.lost_at_once.push(id) } else { on_bus.lost.push(id) }
+}
+
+fn close_link(host: &mut impl Host, id: LinkId) {
+    if let Some(on_bus) = &mut state_mut(host).on_bus {
+        on_bus.sockets().close(id);
+    }
+    host.core_mut().node().links.remove(&id);
+}
+
+/// Brings what INFO tells up to date.
+fn note_link(host: &mut impl Host, id: LinkId) {
+    let Some(buffers) = state(host).on_bus.as_ref().and_then(|on_bus| on_bus.sockets().buffers(id)) else {
+        return;
+    };
+    host.core_mut().node().links.insert(id, buffers);
+}
+
+/// Sends what links have gathered in this turn, once nodes.conf has what was ordered in it. Replies leave later: with the backend's next
+/// enter, and with the mesh.
+#[inline]
+fn flush(host: &mut impl Host) {
+    let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
+    if let Some(cluster) = core.node.as_mut().and_then(|node| node.cluster.as_deref_mut()) {
+        cluster.write_noted(&core.clock);
+    }
+    if on_bus.sockets().has_output() {
+        let Some(node) = &mut core.node else { return };
+        let broken = on_bus.sockets().flush(|id, buffers| _ = node.links.insert(id, buffers));
+        broken.into_iter().for_each(|id| link_is_lost(host, id));
+    }
+}
+
+// ---- actions ---------------------------------------------------------------------------------------------------
+
+/// Carries out what the state machine has decided.
+pub fn act(host: &mut impl Host, actions: Vec<Action>) {
+    let mut dropped = None;
+    for action in actions {
+        match action {
+            Action::Connect { link, ip, port } => connect_link(host, link, &ip, port),
+            Action::Close(link) => close_link(host, link),
+            Action::Send { link, packet } => {
+                if let Some(on_bus) = &mut state_mut(host).on_bus {
+                    on_bus.sockets().send(link, packet);
+                }
+            }
+            Action::Follow { ip, port, is_heir } => emit(host, Event::PrimaryAssigned { ip, port, is_heir }),
+            Action::Lead => emit(host, Event::Promoted),
+            Action::HoldWrites { for_ms } => emit(host, Event::FailoverStarted { for_ms }),
+            Action::ReleaseWrites => emit(host, Event::FailoverEnded),
+            Action::DropKeys(slots) => dropped = Some(slots),
+            Action::ReportSlots(changes) => emit(host, Event::OpenSlotsChanged(&changes)),
+            Action::Publish { channel, message, is_sharded: false } => {
+                pubsub::publish(host.core_mut(), &channel, &message);
+            }
+            Action::Publish { channel, message, is_sharded: true } => {
+                pubsub::publish_in_shard(host.core_mut(), &channel, &message);
+            }
+        }
+    }
+    // In the role that the node has by then: a primary tells its replicas.
+    if let Some(slots) = dropped {
+        BusDriver::send_to_all(host, || BusMessage::DropSlots(slots.clone()));
+    }
+}
+
+fn connect_link(host: &mut impl Host, id: LinkId, ip: &str, port: u16) {
+    let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
+    let outcome = on_bus.sockets().connect(id, ip, port, core);
+    if let Err(error) = outcome {
+        tracing::debug!("Unable to connect to Cluster Node [{ip}]:{port} -> {error}");
+        on_bus.lost.push(id);
+    }
+}
+
+/// This core's keys of slots that have gone to another node.
+pub fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
+    emit(host, Event::SlotsLost(slots));
+    flush::drop_slots(host.core_mut(), slots);
+    host.carry_out_effects();
+}
+
+/// Handles loaded keys of slots that this primary does not serve, as Redis does: it takes slots without an owner, and
+/// marks the others as IMPORTING. No key is deleted, because only the owner could tell whether it is an old copy or
+/// the only one. `slotcore cluster check` reports such slots, and `fix` compares the keys with the owner's.
+pub fn claim_slots(host: &mut impl Host, with_keys: &SlotSet) -> Option<StateUpdate> {
+    let clock = host.core().clock;
+    // Those that were on their way as a whole go.
+    let coming = host.core_mut().node().migrations.hidden_slots();
+    let cluster = host.core_mut().node().cluster.as_deref_mut()?;
+    let state = cluster.state();
+    if state.myself().is_replica() {
+        return None;
+    }
+    let (mut claimed, mut imported) = (SlotSet::new(), Vec::new());
+    for slot in with_keys.iter().filter(|slot| !coming.contains(*slot)) {
+        match state.owner(slot) {
+            None => {
+                tracing::info!("I have keys for unassigned slot {slot}. Taking responsibility for it.");
+                claimed.insert(slot);
+            }
+            Some(owner) if owner != NodeIndex::MYSELF && !state.is_importing(slot) => {
+                tracing::info!(
+                    "I have keys for slot {slot}, but the slot is assigned to another node. Setting it to importing state."
+                );
+                imported.push((slot, state.node(owner).id));
+            }
+            Some(_) => {}
+        }
+    }
+    if claimed.is_empty() && imported.is_empty() {
+        return None;
+    }
+    let order = |machine: &mut Machine, now| {
+        machine.order_slots(SlotOrder::Assign, &claimed);
+        for (slot, owner) in imported {
+            if let Err(refusal) = machine.set_slot(now, slot, SetSlot::Importing(owner), true) {
+                tracing::warn!("Slot {slot} is not being imported: {refusal:?}");
+            }
+        }
+    };
+    match cluster.order(&clock, order) {
+        // Nobody is told yet: the bus is not open before the data are loaded.
+        Ok(((), step)) => step.view.map(|view| StateUpdate::Cluster(Box::new(view))),
+        Err(error) => {
+            let line = format!("Fatal: can't update cluster config file: {error}");
+            tracing::error!("{line}");
+            log::complain(&line);
+            std::process::exit(1);
+        }
+    }
+}
+
+/// A client of any core has published (core 0).
+pub fn broadcast(host: &mut impl Host, channel: Bytes, message: Bytes, is_sharded: bool) {
+    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+    let has_others = cluster.is_some_and(|cluster| cluster.state().nodes().len() > 1);
+    if let Some(on_bus) = state_mut(host).on_bus.as_mut().filter(|on_bus| has_others && on_bus.is_open) {
+        on_bus.published.push((channel, message, is_sharded));
+    }
+}
+
+/// A message has come over a link, or something that is none.
+fn hear(machine: &mut Machine, now: Now, id: LinkId, message: Result<Message, Damage>) {
+    match message {
+        Ok(message) => machine.received(now, id, message),
+        Err(damage) => {
+            let is_lost = matches!(damage, Damage::Signature | Damage::Length);
+            let ends = machine.link(id).map_or_else(Ends::default, |link| link.ends.clone());
+            tracing::debug!("A packet on the cluster bus from {} is damaged: {damage}", ends.peer_ip);
+            machine.link_damaged(id, is_lost);
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! What the cluster's machine must know about this node's data before each step (core 0).
+
+use crate::cluster::machine::{DataFacts, UpstreamFacts};
+use crate::cluster::standing::{HistoryMark, HistoryPlace};
+use crate::engine::core::Core;
+
+/// Tells the cluster's machine this node's replication offset. Returns true if a manual failover has waited for it.
+pub fn report(core: &mut Core) -> bool {
+    let Some(node) = &mut core.node else { return false };
+    let Some(cluster) = &mut node.cluster else { return false };
+    let replication = &node.replication;
+    let at = |offset| HistoryPlace { history: HistoryMark::of(&replication.history.id), offset };
+    let data = match &replication.upstream {
+        None => DataFacts { place: Some(at(replication.place_of_all())), upstream: None },
+        Some(upstream) => {
+            let heard = if upstream.is_linked() { Some(upstream.last_io) } else { upstream.down_since };
+            // An order may not have been carried out yet. The link is still the old one then.
+            let is_ordered = cluster.machine().follows(&upstream.host, upstream.port);
+            DataFacts {
+                // While all data must come anew, this node has none to offer.
+                place: upstream.resumes.then(|| at(upstream.applied)),
+                upstream: Some(UpstreamFacts {
+                    is_linked: upstream.is_linked() && is_ordered,
+                    has_synced: upstream.has_synced && is_ordered,
+                    age_ms: heard.map(|heard| core.clock.unix().since(heard).max(0).unsigned_abs()),
+                }),
+            }
+        }
+    };
+    // The node lacks its data from when the primary's are loaded until they are there.
+    cluster.note_data(data, core.disk.replaces_files)
+}

@@ -1,0 +1,199 @@
+//! How a driver reaches the drivers above it, which it must not name: it emits an [`Event`], or checks a [`Condition`].
+//!
+//! The two tables here route them. An event is handled before `emit` returns, so its place among the emitter's other
+//! steps is the order in which things happen. Handlers may call the emitter's driver again.
+
+use super::aof::{manager, writer};
+use super::snapshots::DueSnapshot;
+use super::{Host, loading, migration, relocation, replication, shutdown};
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::cluster::slot_changes::SlotChanges;
+use crate::persistence::aof::orders::FileReport;
+use crate::persistence::snapshots::cut::Cut;
+use crate::persistence::snapshots::machine::Outcome;
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::history::HistoryFacts;
+use crate::replication::machine::Delivery;
+use crate::replication::state::Hold;
+
+/// What has happened in a driver. Events are emitted on core 0, except those marked "any core".
+pub enum Event<'a> {
+    // ---- from snapshots, append-only files and loading
+    /// The journal is about to be cut, discarded or suspended. Its readers must take what it has (any core).
+    JournalBoundary,
+
+    // ---- from the bus
+    /// The cluster's periodic work begins.
+    ClusterTick,
+    /// The cluster has made this node a replica. With `is_heir`, the new primary has taken over from this node.
+    PrimaryAssigned { ip: String, port: u16, is_heir: bool },
+    /// The cluster has made this node a primary.
+    Promoted,
+    /// A replica is about to take over. Writes must wait, for `for_ms` at most.
+    FailoverStarted { for_ms: u64 },
+    /// Writes need not wait for that replica any more.
+    FailoverEnded,
+    /// Slots have become, or are no longer, MIGRATING or IMPORTING.
+    OpenSlotsChanged(&'a SlotChanges),
+    /// These slots belong to another node, and this core is about to delete their keys (any core).
+    SlotsLost(&'a SlotSet),
+
+    // ---- from snapshots
+    /// It is the turn of a rewrite's snapshot. The handler must call `snapshots::begin_file`.
+    BaseDue(DueSnapshot),
+    /// It is the turn of a snapshot that is streamed to replicas. The handler must call `snapshots::begin_stream`.
+    StreamDue(DueSnapshot),
+    /// The next snapshot waits until the cores have applied the primary's stream, so no more of it must be received.
+    CutWaits,
+    /// The next snapshot may no longer wait for the primary's stream.
+    CutMayNotWait,
+    /// The next snapshot does not wait for the primary's stream any more.
+    CutWaitEnded,
+    /// This core has begun a cut, and has not told core 0 yet (any core).
+    CutBegun(Cut),
+    /// All cores have begun the cut.
+    CutComplete,
+    /// The cut of a snapshot for replicas is at this replication offset. The header is written next.
+    ReplicaCutPlaced { delivery: Delivery, offset: u64 },
+    /// The replica with this client id does not take the snapshot that is streamed to it.
+    ReplicaLost(u64),
+    /// A snapshot has ended. This event goes to the driver that has asked for it.
+    SnapshotEnded { purpose: SaveFor, outcome: Outcome },
+    /// That driver has handled the end, so work that waits for the snapshot can begin.
+    SnapshotReleased,
+    /// The client that has waited for the snapshot, if any, has its reply.
+    SnapshotAnswered,
+
+    // ---- from the writer of append-only files
+    /// This core, core 0, records for a new file from the cut with this number on.
+    RecordingBegun { cut: u64 },
+    /// A turn ends, and its records are about to be written (any core).
+    AppendDue,
+    /// This core's file has changed (any core).
+    FileChanged(FileReport),
+    /// This core's file is safe up to this position of the journal (any core).
+    JournalFsynced(u64),
+    /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
+    StreamFsynced { has_files: bool },
+    /// All cores have what came before the PAUSED of this import as safe as an acknowledged write.
+    ImportFsynced(HexId),
+
+    // ---- from the manager of append-only files
+    /// A job on the folder has ended.
+    FolderJobEnded,
+
+    // ---- from loading
+    /// This core begins to load the node's files as a primary (any core).
+    LoadingAsPrimary,
+    /// A reload is about to give this node other data than its replicas have.
+    DataDiverges,
+    /// The loaded files have these facts about imports. With `are_primarys`, they came from this node's primary.
+    ImportsLoaded { facts: &'a [String], are_primarys: bool },
+    /// The files that were loaded at the start say this about their replication history.
+    HistoryLoaded(HistoryFacts),
+    /// The node has loaded its files at the start, and is about to serve.
+    Started,
+    /// The primary's data are loaded, or this line for the log says that they are damaged.
+    FullSyncLoaded(Result<HistoryFacts, String>),
+
+    // ---- from replication
+    /// A replica has acknowledged an offset.
+    ReplicaAcked,
+    /// For a shutdown, all cores have stopped writing, and the backlog has what they have written.
+    WritesStopped,
+    /// For a shutdown, no keys move any more, and there is no replica to wait for.
+    NoReplicasToAwait,
+}
+
+/// Delivers an event to the driver that handles it.
+pub fn emit(host: &mut impl Host, event: Event<'_>) {
+    match event {
+        Event::JournalBoundary => replication::feed::flush_journal(host),
+
+        Event::ClusterTick => replication::holds::release_if_late(host),
+        Event::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
+        Event::Promoted => replication::cluster::lead(host),
+        Event::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
+        Event::FailoverEnded => replication::holds::release(host, Hold::Cluster),
+        Event::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
+        Event::SlotsLost(slots) => relocation::drop_on_arrival(host, slots),
+
+        Event::BaseDue(due) => manager::begin_base(host, due),
+        Event::StreamDue(due) => replication::replicas::begin_stream(host, due),
+        Event::CutWaits => replication::primary::pause(host),
+        Event::CutMayNotWait => replication::primary::resume_if_caught_up(host),
+        Event::CutWaitEnded => replication::primary::resume(host),
+        Event::CutBegun(cut) => writer::on_cut(host, cut),
+        Event::CutComplete | Event::SnapshotReleased => manager::advance(host),
+        Event::ReplicaCutPlaced { delivery, offset } => replication::replicas::on_cut(host, delivery, offset),
+        Event::ReplicaLost(client_id) => replication::replicas::lost_during_snapshot(host, client_id),
+        Event::SnapshotEnded { purpose, outcome } => match (purpose, outcome == Outcome::Saved) {
+            (SaveFor::Background | SaveFor::Foreground, _) => {}
+            (SaveFor::Reload, is_saved) => loading::on_saved(host, is_saved),
+            (SaveFor::Rewrite, _) => manager::on_base_saved(host, outcome.success()),
+            (SaveFor::Replicas, is_saved) => replication::replicas::on_saved(host, Delivery::Stream, is_saved),
+            (SaveFor::ReplicasFile, is_saved) => replication::replicas::on_saved(host, Delivery::File, is_saved),
+            (SaveFor::Shutdown(_), _) => shutdown::on_saved(host, outcome),
+        },
+        Event::SnapshotAnswered => shutdown::resume(host),
+
+        Event::RecordingBegun { cut } => manager::begin_at(host, cut),
+        Event::AppendDue => manager::end_unwanted(host),
+        Event::FileChanged(report) => manager::report(host, report),
+        Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
+        Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),
+        Event::ImportFsynced(job) => migration::import::on_fsynced(host, job),
+
+        Event::FolderJobEnded => shutdown::on_folder_job_ended(host),
+
+        Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
+        Event::DataDiverges => replication::replicas::begin_history_anew(host),
+        Event::ImportsLoaded { facts, are_primarys } => migration::import::on_loaded(host, facts, are_primarys),
+        Event::HistoryLoaded(facts) => replication::on_history_loaded(host, facts),
+        Event::Started => migration::import::on_started(host),
+        Event::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
+
+        Event::ReplicaAcked => shutdown::leave_if_replicas_follow(host),
+        Event::WritesStopped => shutdown::on_writes_stopped(host),
+        Event::NoReplicasToAwait => {
+            shutdown::on_writes_stopped(host);
+            shutdown::leave_if_replicas_follow(host);
+        }
+    }
+}
+
+/// States of the node that keep lower drivers from beginning something. They are known on core 0 only.
+#[derive(Clone, Copy)]
+pub enum Condition {
+    /// The cores are loading data.
+    Loading,
+    /// A reload has been accepted, and does not load yet.
+    PreparingReload,
+    /// Some core has not applied all of the primary's stream that it was sent.
+    ApplyingStream,
+    /// The primary's data have arrived, and are about to replace this node's.
+    FullSyncReceived,
+    /// This node was without its primary's data already when their loading was announced.
+    LackedData,
+    /// A shutdown has begun. It may still wait for replicas.
+    ShutdownRequested,
+    /// A shutdown has begun, and no longer waits for replicas.
+    ShuttingDown,
+}
+
+impl Condition {
+    /// Asks the driver that knows. This changes nothing.
+    #[inline]
+    pub fn holds(self, host: &impl Host) -> bool {
+        match self {
+            Condition::Loading => loading::is_under_way(host),
+            Condition::PreparingReload => loading::is_preparing(host),
+            Condition::ApplyingStream => replication::primary::is_behind(host),
+            Condition::FullSyncReceived => replication::primary::has_received_data(host),
+            Condition::LackedData => replication::primary::lacked_data(host),
+            Condition::ShutdownRequested => shutdown::is_asked(host),
+            Condition::ShuttingDown => shutdown::is_under_way(host),
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! All that a driver can ask of the core that runs it. The server implements these traits in `server::feature_host`.
+//!
+//! A client's `index` is its key in `Core::clients`. Functions do nothing for an index without a client.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::replies::ReplyScope;
+use super::{Driver, FeatureMessage, Features};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::execute::{Call, Share};
+use crate::persistence::snapshots::cut::Cut;
+use crate::persistence::snapshots::saving::ShutdownOptions;
+use crate::persistence::state::DiskView;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::io::wake::{Waker, Wakers};
+use crate::runtime::net::connection::{Connection, ConnectionParts};
+use crate::runtime::net::transport::Transport;
+
+/// The context of a driver: the core's data, the driver's own state, and the services of the three traits below.
+pub trait Host: Cores + Clients + Requests {
+    /// The core's data and the state of all drivers. Drivers use the functions below instead.
+    fn parts(&self) -> (&Core, &Features);
+
+    fn parts_mut(&mut self) -> (&mut Core, &mut Features);
+
+    #[inline]
+    fn core(&self) -> &Core {
+        self.parts().0
+    }
+
+    #[inline]
+    fn core_mut(&mut self) -> &mut Core {
+        self.parts_mut().0
+    }
+
+    /// A driver's own state.
+    #[inline]
+    fn state<D: Driver>(&self) -> &D {
+        D::of(self.parts().1)
+    }
+
+    /// The core's data and a driver's own state, to change both.
+    #[inline]
+    fn split<D: Driver>(&mut self) -> (&mut Core, &mut D) {
+        let (core, features) = self.parts_mut();
+        (core, D::of_mut(features))
+    }
+
+    /// The time of this turn, in monotonic milliseconds.
+    #[inline]
+    fn now_ms(&self) -> u64 {
+        self.core().clock.monotonic_us() / 1000
+    }
+
+    /// Whether slots are held back for a relocation. No step that each core takes in its own time, such as a cut, may
+    /// begin then.
+    #[inline]
+    fn is_relocating(&self) -> bool {
+        self.core().relocation.is_some()
+    }
+
+    /// Publishes the state of the disk to all cores (core 0).
+    fn publish_disk(&mut self, view: DiskView) {
+        self.publish(vec![StateUpdate::Disk(view)], None);
+    }
+
+    /// Publishes whether the disk refuses writes, if that has changed (core 0).
+    fn publish_refusal(&mut self) {
+        let Some(node) = &self.core().node else { return };
+        let view = node.persistence.view(&node.config, &self.core().disk);
+        if view != self.core().disk {
+            self.publish_disk(view);
+        }
+    }
+}
+
+/// The node's cores and threads.
+pub trait Cores {
+    /// Sends a message to another core. Drivers use [`Driver::send`], which takes only their own messages.
+    fn send(&mut self, to: CoreId, message: FeatureMessage);
+
+    /// Handles what other cores have sent until now.
+    fn receive_messages(&mut self);
+
+    /// Sends updates of the node's state to all cores, in one order (core 0). The reply leaves when all have them.
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>);
+
+    /// Publishes the updates among the core's effects together, and then carries out the other effects (core 0).
+    fn publish_effects(&mut self);
+
+    /// Whether some core has not applied all updates yet (core 0).
+    fn is_publishing(&self) -> bool;
+
+    /// The last cut that this core has begun.
+    fn cut(&self) -> Cut;
+
+    /// Marks all that this core sends from now on as coming after this cut.
+    fn begin_cut(&mut self, cut: Cut);
+
+    /// Shows the other cores that core 0 is alive, and whether a replica could replace this node (core 0).
+    fn send_heartbeat(&mut self, has_replicas: bool);
+
+    /// Whether core 0's heartbeat has been missing for too long. Not for core 0.
+    fn is_heartbeat_missing(&self) -> bool;
+
+    /// Whether core 0 was alive a moment ago. All that it has sent until then can be received.
+    fn is_heartbeat_fresh(&self) -> bool;
+
+    /// Lets a thread wake this core.
+    fn waker(&self) -> Waker;
+
+    /// Lets a thread wake any core.
+    fn wakers(&self) -> Wakers;
+
+    /// Stops every core after its turn (core 0).
+    fn stop_node(&mut self, options: ShutdownOptions);
+
+    /// Whether this core stops after this turn.
+    fn is_stopping(&self) -> bool;
+}
+
+/// The clients of this core and their connections.
+pub trait Clients {
+    /// Sends a reply that waits for nothing more to its client, on any core.
+    fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>);
+
+    /// Sends bytes that are no reply to a client of this core, unless it is being closed.
+    fn push(&mut self, to: ClientRef, bytes: &Bytes);
+
+    /// Closes a client at the end of the turn.
+    fn close(&mut self, index: u32, reason: CloseReason);
+
+    /// A client's connection.
+    fn connection(&self, index: u32) -> Option<&Connection>;
+
+    fn connection_mut(&mut self, index: u32) -> Option<&mut Connection>;
+
+    /// Sends the output of a connection at the end of the turn, if it has any.
+    fn schedule_send(&mut self, index: u32);
+
+    /// The core's data and the output of its connections, to copy from one to the other.
+    fn outputs(&mut self) -> (&mut Core, impl ClientOutputs);
+
+    /// Handles bytes as if they had just been received from a client, and decrypted.
+    fn handle_input(&mut self, index: u32, bytes: &[u8]);
+
+    /// Stops receiving from a client. `Feature::pauses_receiving` must be true for it until `resume_receiving`.
+    fn pause_receiving(&mut self, index: u32);
+
+    fn resume_receiving(&mut self, index: u32);
+
+    /// Keeps all output for clients back, or lets it leave again.
+    fn hold_output(&mut self, is_held: bool);
+
+    fn is_output_held(&self) -> bool;
+
+    /// Makes a socket that this node has connected a client of this core. `prepare` says what it is for. Bytes that
+    /// have arrived already are appended to `rest`, which the caller must give to `handle_input`.
+    ///
+    /// # Errors
+    /// The socket is not connected any more.
+    fn add_link(
+        &mut self,
+        link: Transport,
+        rest: &mut Vec<u8>,
+        prepare: impl FnOnce(&mut Client),
+    ) -> io::Result<ClientRef>;
+
+    /// Removes a client that awaits one reply from this core, to move it to core 0. Returns `None` while its connection
+    /// still receives, sends or awaits other replies.
+    fn detach(&mut self, client: ClientRef) -> Option<DetachedClient>;
+
+    /// Makes a detached client one of this core. Its later requests wait for the reply to the returned target.
+    fn attach(&mut self, client: DetachedClient) -> ReplyTarget;
+
+    /// Tells `core` again that a client of this core has gone, or that its peer sends nothing more.
+    fn repeat_disconnect(&mut self, client: ClientRef, core: CoreId);
+}
+
+/// The requests that run or wait on this core.
+pub trait Requests {
+    /// Carries out one effect now.
+    fn carry_out(&mut self, effect: Effect);
+
+    /// Carries out the core's effects, and serves blocked clients whose keys have changed.
+    fn carry_out_effects(&mut self);
+
+    /// Like `carry_out_effects`, but serves blocked clients also at the barrier.
+    fn serve_blocked_clients(&mut self);
+
+    /// Runs or refuses a call that a driver has kept, without another wait. `sequence` is that of its reply.
+    fn run_call(&mut self, call: &Call<'_>, sequence: u32);
+
+    /// Runs this core's share of a command of all cores.
+    fn run_share(&mut self, call: &Call<'_>) -> Share;
+
+    /// Sends this core's share of a command to the core that gathers the shares under the number `gather`.
+    fn send_share(&mut self, to: CoreId, gather: u32, share: Share);
+
+    /// The scope of the reply to a call that is about to run.
+    fn scope_of(&self, call: &Call<'_>) -> ReplyScope;
+
+    /// Ends a request that a driver has run. The reply leaves when the append-only file allows it.
+    fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>);
+
+    /// Whether such work is under way or waits on this core.
+    fn has_pending(&self, work: Pending<'_>) -> bool;
+
+    /// Checks the requests that wait for keys of MIGRATE or RESTORE again in this turn.
+    fn resume_key_waiters(&mut self);
+
+    /// Checks the paused clients again in this turn, because a reason for their pause has ended.
+    fn resume_paused_clients(&mut self);
+
+    /// Drops the waiting writes of a failed import of these slots.
+    fn cancel_imports(&mut self, slots: &SlotSet);
+
+    /// Runs the next slice of a busy script. Returns true if there is such a script.
+    fn resume_script(&mut self) -> bool;
+
+    /// Ends a busy script, because this core is about to get other data.
+    fn abort_script(&mut self);
+
+    /// Runs the work that is deferred until a busy script ends now, even if the script still runs.
+    fn run_deferred(&mut self);
+
+    /// Has all other cores call `run_deferred`.
+    fn run_deferred_on_other_cores(&mut self);
+}
+
+/// Kinds of work that [`Requests::has_pending`] looks for.
+#[derive(Clone, Copy)]
+pub enum Pending<'a> {
+    /// A flush of all keys that this core has begun, and that some core has not done yet.
+    Flush,
+    /// Waiting work that concerns all slots of this core.
+    ForAllSlots,
+    /// Waiting work that concerns one of these slots.
+    ForSlots(&'a SlotSet),
+}
+
+/// The output of this core's connections.
+pub trait ClientOutputs {
+    /// The bytes that wait to be sent. `None` if there is no such connection.
+    fn unsent_bytes(&self, index: u32) -> Option<usize>;
+
+    /// Appends bytes, which are sent at the end of the turn.
+    fn write(&mut self, index: u32, bytes: &[u8]);
+}
+
+/// A client on its way to another core.
+pub struct DetachedClient {
+    pub client: Client,
+    pub connection: ConnectionParts,
+}

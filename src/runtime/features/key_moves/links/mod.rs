@@ -1,0 +1,169 @@
+//! Connections of one core to the targets of MIGRATE: how they are made, what has still to leave over them, which lines come back. And those
+//! that are kept for a while, since the next MIGRATE mostly goes to the same node.
+//!
+//! Nothing here waits. The backend is asked whether a socket is ready, as for the bus; what it is to do is left in `orders`. Names of hosts are
+//! looked up by a thread for each (`name`), for the resolver has no other way. This is the `Network` of `engine::key_moves`,
+//! which knows what the bytes mean.
+
+mod link;
+mod name;
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use hashbrown::HashMap;
+
+use link::TargetSocket;
+use name::Search;
+
+use crate::engine::key_moves::{LinkEvent, Network, Target};
+use crate::runtime::io::backend::Operation;
+use crate::runtime::io::wake::Waker;
+use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
+use crate::tls::Credentials;
+
+/// A connection that nobody has used for longer is closed, as in Redis.
+const KEPT_MS: u64 = 10_000;
+/// So many connections a core has at most, as in Redis.
+const LINKS_MAX: usize = 64;
+/// So many of them to one target.
+const LINKS_PER_TARGET_MAX: usize = 4;
+/// Bytes of one read: replies are short lines.
+const READ_BYTES: usize = 16 << 10;
+
+/// The connections of one core.
+#[derive(Default)]
+pub struct Links {
+    links: HashMap<u32, TargetSocket>,
+    next_number: u32,
+    /// What the backend is to do, in this order.
+    pub orders: Vec<IoOrder>,
+    /// A thread wakes the core with this when it has looked up a name.
+    pub waker: Option<Waker>,
+    /// What new connections use, with `tls-cluster`.
+    pub tls: Option<Credentials>,
+    scratch: Box<[u8]>,
+}
+
+impl Links {
+    pub fn len(&self) -> usize {
+        self.links.len()
+    }
+
+    /// Closes connections that nobody has used for too long.
+    pub fn close_unused(&mut self, now_ms: u64) {
+        let is_old =
+            |link: &TargetSocket| link.idle_since_ms.is_some_and(|since| now_ms.saturating_sub(since) > KEPT_MS);
+        let old: Vec<u32> = self.links.iter().filter(|(_, link)| is_old(link)).map(|(number, _)| *number).collect();
+        old.into_iter().for_each(|number| self.close(number));
+    }
+
+    /// The backend says that a connection can be written to, or has come about, or not. `None`: it is one no more.
+    pub fn writable(&mut self, number: u32) -> Option<LinkEvent> {
+        Some(match self.links.get_mut(&number)?.socket.writable(&mut self.orders) {
+            None => LinkEvent::Room,
+            Some(Ok(())) => LinkEvent::Open,
+            Some(Err(_)) => LinkEvent::Lost(Vec::new()),
+        })
+    }
+
+    /// The backend says that a connection can be read from. `None`: it is one no more, or nothing is complete.
+    pub fn readable(&mut self, number: u32) -> Option<LinkEvent> {
+        if self.scratch.is_empty() {
+            self.scratch = vec![0; READ_BYTES].into_boxed_slice();
+        }
+        let link = self.links.get_mut(&number)?;
+        let mut lines = Vec::new();
+        loop {
+            match link.socket.read(&mut self.scratch) {
+                Ok(0) => return Some(LinkEvent::Lost(lines)),
+                Ok(count) if link.take(&self.scratch[..count], &mut lines) => {
+                    if count < self.scratch.len() {
+                        break;
+                    }
+                }
+                Ok(_) => return Some(LinkEvent::Lost(lines)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(_) => return Some(LinkEvent::Lost(lines)),
+            }
+        }
+        link.socket.await_input(&mut self.orders);
+        (!lines.is_empty()).then_some(LinkEvent::Lines(lines))
+    }
+}
+
+impl Network for Links {
+    type Search = Search;
+
+    fn search(&mut self, target: &Target) -> Option<Search> {
+        Search::begin(target, self.waker.clone()?)
+    }
+
+    fn found(&self, search: &Search) -> Option<Vec<SocketAddr>> {
+        search.found()
+    }
+
+    fn take_kept(&mut self, target: &Target) -> Option<u32> {
+        let is_tls = self.tls.is_some();
+        let fits = |link: &TargetSocket| link.is_kept() && link.target == *target && link.socket.is_tls() == is_tls;
+        let kept = self.links.iter_mut().find(|(_, link)| fits(link));
+        let (number, link) = kept?;
+        link.idle_since_ms = None;
+        Some(*number)
+    }
+
+    fn make_room(&mut self, target: &Target) -> bool {
+        if self.links.values().filter(|link| link.target == *target).count() >= LINKS_PER_TARGET_MAX {
+            return false;
+        }
+        if self.links.len() < LINKS_MAX {
+            return true;
+        }
+        let kept = self.links.iter().find(|(_, link)| link.is_kept()).map(|(number, _)| *number);
+        kept.inspect(|number| self.close(*number)).is_some()
+    }
+
+    fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
+        let number = self.next_number;
+        let session = self.tls.as_ref().map(|credentials| credentials.connect(&String::from_utf8_lossy(&target.host)));
+        let socket = PeerSocket::dial(address, "", keepalive_s, session, polls_of(number), &mut self.orders)?;
+        self.next_number = number.wrapping_add(1);
+        self.links.insert(number, TargetSocket::new(target.clone(), socket));
+        Ok(number)
+    }
+
+    fn close(&mut self, number: u32) {
+        let Some(link) = self.links.remove(&number) else { return };
+        link.socket.close(&mut self.orders);
+    }
+
+    fn keep(&mut self, number: u32, selected_db: Option<i64>, now_ms: u64) {
+        if let Some(link) = self.links.get_mut(&number) {
+            (link.selected_db, link.idle_since_ms) = (selected_db, Some(now_ms));
+        }
+    }
+
+    fn selected_db(&self, number: u32) -> Option<i64> {
+        self.links.get(&number)?.selected_db
+    }
+
+    fn queued_bytes(&self, number: u32) -> usize {
+        self.links.get(&number).map_or(0, |link| link.socket.queue.queued_bytes())
+    }
+
+    fn push(&mut self, number: u32, bytes: Bytes) {
+        if let Some(link) = self.links.get_mut(&number) {
+            link.socket.queue.push(bytes);
+        }
+    }
+
+    fn flush(&mut self, number: u32) -> io::Result<usize> {
+        self.links.get_mut(&number).map_or(Ok(0), |link| link.socket.flush(&mut self.orders))
+    }
+}
+
+fn polls_of(number: u32) -> Polls {
+    Polls { read: Operation::MoveRead(number), write: Operation::MoveWrite(number) }
+}

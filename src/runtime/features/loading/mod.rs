@@ -1,0 +1,455 @@
+//! The driver of loading (`persistence::loading`): every core's slices, and what core 0 does before and after them.
+//! Data are loaded at the start, from a primary, and for DEBUG RELOAD and DEBUG LOADAOF.
+//!
+//! `plan` lists the files. A `job` starts the `reader`, a thread that finds the records in them through a `window`. The
+//! records go in `parcel`s to the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice
+//! at a time. Until everything is there, clients get `-LOADING`.
+
+mod job;
+mod parcel;
+mod part;
+mod plan;
+mod reader;
+mod window;
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use super::aof::Folder;
+use super::aof::manager;
+use super::events::{Condition, Event, emit};
+use super::host::Pending;
+use super::replies::{error_reply, ok_reply};
+use super::{Driver, Feature, Host, bus, snapshots};
+use crate::base::core_id::CoreId;
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::cluster::slot_changes::SlotChanges;
+use crate::engine::core::{Core, StateUpdate};
+use crate::engine::error::CommandError;
+use crate::engine::scripting::libraries;
+use crate::engine::tracking;
+use crate::keyspace::Disposal;
+use crate::persistence::loading::Reload;
+use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::persistence::state::DiskView;
+use crate::replication::history::HistoryFacts;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::process::{self, log, supervisor};
+use job::LoadOrder;
+use part::{Part, Slice};
+use plan::Source;
+
+pub use job::{Prepared, Reading};
+pub use parcel::Inbox;
+pub use part::KeyRules;
+pub use plan::Plan;
+
+/// What the cores tell each other about loading.
+pub enum LoadingMessage {
+    /// A client of the sender waits until the data are loaded again.
+    Reload {
+        client: ReplyTarget,
+        order: Reload,
+    },
+    /// The receiver sends `JournalWritten` when its journal is written, or cannot be written. Each reload has its number.
+    WriteJournal(u64),
+    JournalWritten {
+        number: u64,
+        is_written: bool,
+    },
+    /// The receiver must load its part of the files.
+    Load(LoadOrder),
+    /// The sender has loaded its part. In cluster mode, these slots have keys.
+    Loaded(Option<Box<SlotSet>>),
+    /// The receiver must delete all its keys, because the data were damaged on some core.
+    Empty,
+}
+
+/// The thread that reads, and what each core needs to load its part.
+type Started = (Reading, Vec<(Inbox, KeyRules)>);
+
+/// One core's state.
+#[derive(Default)]
+pub struct LoadingDriver {
+    part: Option<Box<Part>>,
+    /// Core 0 waits to hear that this core's journal is written, for the reload of this number.
+    awaits_journal: Option<u64>,
+    /// Core 0 only.
+    loader: Loader<ReplyTarget>,
+    reading: Option<Reading>,
+}
+
+impl Feature for LoadingDriver {
+    type Message = LoadingMessage;
+
+    fn receive(host: &mut impl Host, _: CoreId, message: LoadingMessage) {
+        match message {
+            LoadingMessage::Reload { client, order } => state_mut(host).loader.ask(client, order),
+            LoadingMessage::WriteJournal(number) => state_mut(host).awaits_journal = Some(number),
+            LoadingMessage::JournalWritten { number, is_written } => {
+                step(host, |loader| loader.journal_written(number, is_written))
+            }
+            LoadingMessage::Load(order) => take_order(host, order),
+            LoadingMessage::Loaded(slots) => step(host, |loader| loader.part_loaded(slots.as_deref())),
+            LoadingMessage::Empty => {
+                tracking::flushed(host.core_mut());
+                host.core_mut().keyspace.flush(None, Disposal::Background);
+                host.core_mut().settle();
+            }
+        }
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        state_mut(host).part.take().is_some_and(|part| load_slice(host, part))
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if is_reload_due(host) {
+            judge_reloads(host);
+        }
+        if host.core().disk.loading && host.core().id == CoreId::FIRST {
+            end_vain_loading(host);
+        }
+        if let Some(number) = state_mut(host).awaits_journal {
+            tell_of_journal(host, number);
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        has_more_to_load(host) || is_reload_due(host)
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &LoadingDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut LoadingDriver {
+    host.split().1
+}
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// The node starts, and this core loads its part of the files. Core 0 has the `reading`.
+pub fn start(host: &mut impl Host, inbox: Inbox, rules: KeyRules, reading: Option<Reading>) {
+    if rules.drops_expired {
+        emit(host, Event::LoadingAsPrimary);
+    }
+    host.core_mut().suspend_journal(true);
+    let (part, cores_count) = (Part::new(inbox, rules, host.core()), host.core().facts.cores_count);
+    let own = state_mut(host);
+    if reading.is_some() {
+        own.loader.begin(LoadFor::Start, cores_count);
+    }
+    (own.part, own.reading) = (Some(Box::new(part)), reading);
+}
+
+/// Whether this core has something to load at once.
+#[inline]
+pub fn has_more_to_load(host: &impl Host) -> bool {
+    state(host).part.as_ref().is_some_and(|part| part.has_more())
+}
+
+/// Handles DEBUG RELOAD or DEBUG LOADAOF. The client gets its reply when everything is loaded.
+#[cold]
+pub fn request_reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
+    LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::Reload { client, order });
+}
+
+fn take_order(host: &mut impl Host, order: LoadOrder) {
+    if order.empties {
+        host.abort_script();
+    }
+    host.run_deferred();
+    let core = host.core_mut();
+    let dirty = core.keyspace.stats.dirty;
+    if order.empties {
+        tracking::flushed(core);
+        if core.id == CoreId::FIRST {
+            libraries::forget_all(core);
+        }
+        let in_background = order.is_primarys && core.config.replica_lazy_flush;
+        core.keyspace.flush(None, if in_background { Disposal::Background } else { Disposal::Now });
+    }
+    core.settle();
+    emit(host, Event::JournalBoundary);
+    // What is loaded is in a file already.
+    host.core_mut().suspend_journal(true);
+    host.core_mut().keyspace.stats.dirty = dirty;
+    state_mut(host).part = Some(Box::new(Part::new(order.inbox, order.rules, host.core())));
+}
+
+/// Returns true if there was something to load.
+fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
+    let dirty = host.core().keyspace.stats.dirty;
+    let came_to = part.slice(host.core_mut());
+    // What was loaded is no change.
+    host.core_mut().keyspace.stats.dirty = dirty;
+    note_progress(host);
+    if came_to == Slice::Ended {
+        host.core_mut().suspend_journal(false);
+        let slots = host.core().cluster.enabled.then(|| Box::new(slots_with_keys(host.core())));
+        LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::Loaded(slots));
+    } else {
+        state_mut(host).part = Some(part);
+    }
+    host.core_mut().settle();
+    host.carry_out_effects();
+    came_to != Slice::Idle
+}
+
+/// Tells core 0 that this core's journal is written, or cannot be written now.
+#[cold]
+fn tell_of_journal(host: &mut impl Host, number: u64) {
+    // A slow script, or a flush under way, would change data later. The files would lack that.
+    host.abort_script();
+    let is_flushing = host.has_pending(Pending::Flush);
+    let figures = host.core().append_figures;
+    let is_written = !is_flushing && host.core().journal.is_empty() && figures.buffer_bytes == 0;
+    if is_written || figures.is_failing {
+        state_mut(host).awaits_journal = None;
+        LoadingDriver::send(host, CoreId::FIRST, LoadingMessage::JournalWritten { number, is_written });
+    }
+}
+
+fn slots_with_keys(core: &Core) -> SlotSet {
+    (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect()
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// Whether the cores are loading.
+pub fn is_under_way(host: &impl Host) -> bool {
+    state(host).reading.is_some()
+}
+
+/// Whether a reload has been accepted, and does not load yet.
+pub fn is_preparing(host: &impl Host) -> bool {
+    state(host).loader.is_preparing()
+}
+
+/// Whether nothing is loaded, and no client has asked for it.
+pub fn is_idle(host: &impl Host) -> bool {
+    !is_under_way(host) && !is_preparing(host) && !state(host).loader.is_asked()
+}
+
+/// Handles the end of the snapshot that a reload has asked for.
+pub fn on_saved(host: &mut impl Host, is_saved: bool) {
+    step(host, |loader| loader.saved(is_saved));
+}
+
+/// Refuses the reload that has been accepted, and does not load yet.
+pub fn cancel_reload(host: &mut impl Host) {
+    step(host, Loader::call_off);
+}
+
+/// Has all cores load a primary's data in place of their own. With `appendonly yes`, the snapshot becomes the base
+/// before the load ends. So this node has it after a crash, even if it is promoted at once.
+///
+/// # Errors
+/// A line for the log. The data are untouched.
+pub fn load_primarys(host: &mut impl Host, plan: Plan) -> Result<(), String> {
+    // On a replica that takes writes, what clients have sent before may still come.
+    let replaces = !host.core().config.replica_read_only;
+    let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
+    let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
+    let prepared = prepare(host, plan, folder, replaces)?;
+    begin(host, prepared, LoadFor::Primary, true);
+    Ok(())
+}
+
+/// Has all cores delete their keys.
+pub fn empty_all(host: &mut impl Host) {
+    LoadingDriver::send_to_all(host, || LoadingMessage::Empty);
+}
+
+/// Whether a client wants a reload, and nothing is in its way. A rewrite ends first, because both make snapshots.
+#[inline]
+fn is_reload_due(host: &impl Host) -> bool {
+    state(host).loader.is_asked()
+        && !manager::are_pending(host)
+        && manager::rewrite(host).is_none()
+        && !Condition::ShutdownRequested.holds(host)
+}
+
+fn judge_reloads(host: &mut impl Host) {
+    let (cores_count, is_loading) = (host.core().facts.cores_count, host.core().disk.loading);
+    let node = host.core_mut().node();
+    let has_migrations = node.migrations.iter().any(|job| !job.state.is_over());
+    let facts = Facts { cores_count, is_loading, is_saving: node.persistence.saving.is_under_way(), has_migrations };
+    step(host, |loader| loader.judge_asked(facts));
+}
+
+/// The cores were told that data are about to be loaded. Meanwhile the node has another primary, or none.
+#[cold]
+fn end_vain_loading(host: &mut impl Host) {
+    if is_under_way(host) || is_preparing(host) || Condition::FullSyncReceived.holds(host) {
+        return;
+    }
+    // The data stay, and so does what the files must have.
+    let replaces_files = host.core_mut().node().replication.upstream.is_some() && Condition::LackedData.holds(host);
+    host.publish_disk(DiskView { loading: false, is_load_brief: false, replaces_files, ..host.core().disk.clone() });
+}
+
+/// Gives the machine an event, and carries out its actions.
+fn step(host: &mut impl Host, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Vec<Action<ReplyTarget>>) {
+    for action in event(&mut state_mut(host).loader) {
+        match action {
+            Action::Refuse(client, refusal) => host.answer(client, error_reply(&error_of(refusal))),
+            Action::PublishLoading(loading) => host.publish_disk(DiskView { loading, ..host.core().disk.clone() }),
+            Action::WriteJournals(number) => LoadingDriver::send_to_all(host, || LoadingMessage::WriteJournal(number)),
+            Action::Save => snapshots::register_and_ask(host, SaveFor::Reload),
+            Action::Load(client, order) => reload(host, client, order),
+            Action::Finish(purpose, slots) => finish(host, purpose, &slots),
+        }
+    }
+}
+
+fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
+    let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, None, order.replaces));
+    let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
+        return step(host, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
+    };
+    let are_the_same = order.saves || order.append_only && host.core().journal.has_file();
+    if !are_the_same {
+        emit(host, Event::DataDiverges);
+    }
+    begin(host, prepared, LoadFor::Command(client), order.empties);
+}
+
+fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
+    let config = &host.core().config;
+    let plan = match (order.append_only, manager::open_folder(host)) {
+        (false, _) => Plan::snapshot(config)?,
+        (true, Some(folder)) => Plan::append_only(folder)?,
+        (true, None) if !Path::new(&config.appenddirname).is_dir() => None,
+        (true, None) => Plan::append_only(&Folder::open(config)?)?,
+    };
+    plan.ok_or_else(|| "There is no file to load".to_owned())
+}
+
+/// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
+/// replaced. The error is a line for the log.
+fn prepare(host: &impl Host, plan: Plan, folder: Option<Folder>, replaces: bool) -> Result<Started, String> {
+    let (core, wakers) = (host.core(), host.wakers());
+    let folder = folder.map(|folder| (folder, core.writers_count()));
+    let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count);
+    prepared.rules.replaces = replaces;
+    let started = (prepared.reading(), prepared.take_parts());
+    prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
+    Ok(started)
+}
+
+/// Has all cores load. With `empties` their keys go first.
+fn begin(host: &mut impl Host, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, empties: bool) {
+    let is_primarys = matches!(purpose, LoadFor::Primary);
+    state_mut(host).loader.begin(purpose, parts.len());
+    state_mut(host).reading = Some(reading);
+    for (index, (inbox, rules)) in parts.into_iter().enumerate() {
+        let order = LoadOrder { inbox, rules, empties, is_primarys };
+        LoadingDriver::send(host, CoreId::new(index), LoadingMessage::Load(order));
+    }
+    note_progress(host);
+}
+
+/// Brings INFO and the supervisor up to date, and tells the reader what CONFIG SET has changed.
+fn note_progress(host: &mut impl Host) {
+    let (core, own) = host.split();
+    let LoadingDriver { reading: Some(reading), loader, .. } = own else { return };
+    reading.shared.key_delay_us.store(core.config.key_load_delay, Ordering::Relaxed);
+    let now = core.clock.unix();
+    let loading = &mut core.node().persistence.loading;
+    let progress = reading.progress(loading.progress.map_or(now, |progress| progress.started));
+    loading.progress = Some(progress);
+    let (now_s, loaded_bytes) = (now.seconds(), Some(progress.loaded_bytes));
+    if matches!(loader.purpose(), Some(LoadFor::Start)) && reading.told_s != now_s && reading.told_bytes != loaded_bytes
+    {
+        (reading.told_s, reading.told_bytes) = (now_s, loaded_bytes);
+        supervisor::loading(&progress);
+    }
+}
+
+/// All cores are done. In cluster mode, these slots have keys.
+fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
+    let Some(reading) = state_mut(host).reading.take() else { return };
+    let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
+    let failure = shared.failure();
+    emit(host, Event::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
+    let node = host.core_mut().node();
+    let loading = &mut node.persistence.loading;
+    loading.progress = None;
+    loading.last_keys_loaded = shared.keys_loaded.load(Ordering::Relaxed);
+    loading.last_keys_expired = shared.keys_expired.load(Ordering::Relaxed);
+    node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
+    // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
+    let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
+    let view = DiskView { loading: false, is_load_brief: false, replaces_files, ..host.core().disk.clone() };
+    match purpose {
+        LoadFor::Start => finish_start(host, &reading, slots, view),
+        LoadFor::Primary => {
+            if let Some((folder, files)) = shared.take_folder() {
+                manager::start(host, folder, files);
+                // The base is in the primary's format, and may be the same file as `dbfilename`.
+                host.core_mut().node().persistence.append_only.schedule();
+            }
+            if failure.is_none() {
+                let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
+                bus::apply_slot_changes(host, &open);
+            }
+            host.publish_disk(view);
+            emit(host, Event::FullSyncLoaded(failure.map_or(Ok(shared.history()), Err)));
+        }
+        LoadFor::Command(client) => {
+            let reply = reload_reply(host.core_mut(), reading.source, failure);
+            host.publish(vec![StateUpdate::Disk(view)], Some((client, reply)));
+        }
+    }
+}
+
+fn finish_start(host: &mut impl Host, reading: &Reading, slots: &SlotSet, view: DiskView) {
+    let is_base = reading.source == Source::AppendOnly;
+    emit(host, Event::HistoryLoaded(HistoryFacts { is_base, ..reading.shared.history() }));
+    if let Some((folder, files)) = reading.shared.take_folder() {
+        manager::start(host, folder, files);
+    }
+    let updates = [StateUpdate::Disk(view)].into_iter().chain(bus::claim_slots(host, slots));
+    host.publish(updates.collect(), None);
+    bus::step(host, |machine, _| machine.note_start(slots));
+    emit(host, Event::Started);
+    process::log_readiness(&host.core().config);
+    supervisor::ready();
+}
+
+fn reload_reply(core: &mut Core, source: Source, failure: Option<String>) -> Box<ReplyBuffer> {
+    match (source, &failure) {
+        (Source::Snapshot, _) => tracing::warn!("DB reloaded by DEBUG RELOAD"),
+        (Source::AppendOnly, None) => {
+            tracing::warn!("Append Only File loaded by DEBUG LOADAOF");
+            let changes = core.ledger.changes();
+            core.node().persistence.saving.forget_changes(changes);
+        }
+        // The node cannot go on with half of the append-only files.
+        (Source::AppendOnly, Some(line)) => {
+            log::complain(line);
+            process::exit(1);
+        }
+    }
+    if failure.is_some() { error_reply(&error_of(ReloadRefusal::NotLoaded)) } else { ok_reply() }
+}
+
+fn error_of(refusal: ReloadRefusal) -> CommandError {
+    CommandError::text_static(match refusal {
+        ReloadRefusal::Loading => return CommandError::Loading,
+        ReloadRefusal::Saving => "ERR Background save already in progress",
+        ReloadRefusal::Migrating => "ERR Slots are being migrated",
+        ReloadRefusal::NotSaved => "ERR",
+        ReloadRefusal::NotLoaded => "ERR Error trying to load the RDB dump, check server logs.",
+    })
+}

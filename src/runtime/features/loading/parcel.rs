@@ -1,0 +1,384 @@
+//! What goes from the thread that reads to the cores: parcels, and the queues that they go through and come back by.
+//!
+//! A parcel is what one chunk of a file has for one core: places in the chunk, no copies. Cores give spent parcels back, so that
+//! memory is freed by the thread that allocated it (the allocator counts by thread), and so that the reader knows when all that
+//! it has handed out is done.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::thread::Thread;
+use std::time::Duration;
+
+use rtrb::{Consumer, Producer, PushError, RingBuffer};
+
+use crate::base::clock::UnixMillis;
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::cluster::slot_changes::SlotChanges;
+use crate::engine::table::CommandId;
+use crate::keyspace::StoredAccess;
+use crate::persistence::aof::orders::AppendFile;
+use crate::replication::history::HistoryFacts;
+use crate::resp::Span;
+use crate::runtime::features::aof::Folder;
+use crate::runtime::io::wake::Wakers;
+
+/// Parcels that one core has at most, those that it has not given back included: both its queues have room for so many.
+const PARCELS_MAX: usize = 16;
+/// Longest that the reader waits for a core before it looks again.
+const WAIT_MAX: Duration = Duration::from_millis(20);
+
+/// What the reader and all cores look at.
+pub struct Shared {
+    pub total_bytes: u64,
+    pub handed_bytes: AtomicU64,
+    /// `used-mem` of the snapshot.
+    pub written_with_bytes: AtomicU64,
+    pub keys_loaded: AtomicU64,
+    pub keys_expired: AtomicU64,
+    /// Collections without elements, which old versions have written.
+    pub keys_empty: AtomicU64,
+    /// `key-load-delay`, as it is now.
+    pub key_delay_us: AtomicI32,
+    /// Something is wrong with a value: the reader need not go on.
+    pub has_failed: AtomicBool,
+    /// What it is, the first time.
+    failure: Mutex<Option<String>>,
+    /// The folder of append-only files and the files that the cores go on with, left for core 0.
+    folder: Mutex<Option<(Folder, Vec<AppendFile>)>>,
+    /// What the files say of imports of slots (`cluster::migration::facts`).
+    imports: Mutex<Vec<String>>,
+    /// What the snapshot says of the history that it belongs to, left for core 0.
+    history: Mutex<HistoryFacts>,
+    /// The slots that were open when the snapshot was made, if there were any.
+    pub open_slots: OnceLock<SlotChanges>,
+    reader: OnceLock<Thread>,
+}
+
+impl Shared {
+    pub fn new(total_bytes: u64, key_delay_us: i32) -> Shared {
+        Shared {
+            total_bytes,
+            handed_bytes: AtomicU64::new(0),
+            written_with_bytes: AtomicU64::new(0),
+            keys_loaded: AtomicU64::new(0),
+            keys_expired: AtomicU64::new(0),
+            keys_empty: AtomicU64::new(0),
+            key_delay_us: AtomicI32::new(key_delay_us),
+            has_failed: AtomicBool::new(false),
+            failure: Mutex::new(None),
+            folder: Mutex::new(None),
+            imports: Mutex::new(Vec::new()),
+            history: Mutex::new(HistoryFacts::default()),
+            open_slots: OnceLock::new(),
+            reader: OnceLock::new(),
+        }
+    }
+
+    /// A core has met damage.
+    pub fn fail(&self, line: String) {
+        let mut failure = self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        failure.get_or_insert(line);
+        self.has_failed.store(true, Ordering::Release);
+    }
+
+    pub fn leave_folder(&self, folder: Folder, files: Vec<AppendFile>) {
+        *self.folder.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = Some((folder, files));
+    }
+
+    pub fn take_folder(&self) -> Option<(Folder, Vec<AppendFile>)> {
+        self.folder.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    }
+
+    pub fn note_import(&self, import: String) {
+        self.imports.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(import);
+    }
+
+    pub fn take_imports(&self) -> Vec<String> {
+        std::mem::take(&mut *self.imports.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+    }
+
+    /// Enters what was found of the history.
+    pub fn note_history(&self, note: impl FnOnce(&mut HistoryFacts)) {
+        note(&mut self.history.lock().unwrap_or_else(std::sync::PoisonError::into_inner));
+    }
+
+    pub fn history(&self) -> HistoryFacts {
+        *self.history.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+    }
+}
+
+/// Bytes of a chunk, from its start.
+#[derive(Clone, Copy, Debug)]
+pub struct ChunkSpan {
+    pub start: usize,
+    pub length: usize,
+}
+
+impl ChunkSpan {
+    pub fn of(self, bytes: &[u8]) -> &[u8] {
+        &bytes[self.start..self.start + self.length]
+    }
+}
+
+/// A key and its value.
+pub struct KeyItem {
+    pub key: ChunkSpan,
+    /// The key was compressed: its place is in the parcel's `unpacked`.
+    pub is_unpacked: bool,
+    pub kind: u8,
+    pub db: u16,
+    pub slot: Slot,
+    pub value: ChunkSpan,
+    pub expiry: Option<UnixMillis>,
+    pub access: StoredAccess,
+}
+
+/// A command.
+pub struct CommandItem {
+    pub command: CommandId,
+    pub db: u16,
+    pub slot: Option<Slot>,
+    pub place: ChunkSpan,
+    /// The end of its words in the parcel's `spans`.
+    pub spans_end: usize,
+}
+
+/// A chunk of a file.
+#[derive(Default)]
+pub struct Chunk {
+    pub bytes: Vec<u8>,
+    /// Where in the file it begins.
+    pub offset: u64,
+    pub file: Arc<str>,
+}
+
+/// What one chunk has for one core.
+#[derive(Default)]
+pub struct Parcel {
+    pub chunk: Arc<Chunk>,
+    pub keys: Vec<KeyItem>,
+    pub unpacked: Vec<u8>,
+    /// Facts of `rdb::active_times`, by where the value of their key begins in the chunk.
+    pub active_times: BTreeMap<usize, String>,
+    pub commands: Vec<CommandItem>,
+    /// Libraries of functions, for core 0; they come before the rest.
+    pub libraries: Vec<Vec<u8>>,
+    pub spans: Vec<Span>,
+    /// The last one.
+    pub is_end: bool,
+}
+
+impl Parcel {
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.commands.is_empty() && self.libraries.is_empty() && !self.is_end
+    }
+
+    fn clear(&mut self) {
+        self.keys.clear();
+        self.unpacked.clear();
+        self.active_times.clear();
+        self.commands.clear();
+        self.libraries.clear();
+        self.spans.clear();
+    }
+}
+
+/// A core's end.
+pub struct Inbox {
+    to: Consumer<Parcel>,
+    back: Producer<Parcel>,
+    pub shared: Arc<Shared>,
+}
+
+impl Inbox {
+    pub fn is_empty(&self) -> bool {
+        self.to.is_empty()
+    }
+
+    pub fn receive(&mut self) -> Option<Parcel> {
+        self.to.pop().ok()
+    }
+
+    /// Gives a spent parcel back.
+    pub fn give_back(&mut self, parcel: Parcel) {
+        let is_lost = self.back.push(parcel).is_err();
+        // Without a reader nobody waits for it.
+        assert!(!is_lost || self.back.is_abandoned(), "there is room for all that is under way");
+        if let Some(reader) = self.shared.reader.get() {
+            reader.unpark();
+        }
+    }
+}
+
+/// The reader's end.
+pub struct Dealer {
+    to: Vec<Producer<Parcel>>,
+    back: Vec<Consumer<Parcel>>,
+    wakers: Wakers,
+    pub shared: Arc<Shared>,
+    /// By core, what is being gathered.
+    gathering: Vec<Parcel>,
+    spare: Vec<Parcel>,
+    spare_buffers: Vec<Vec<u8>>,
+    /// By core, what it has not given back.
+    under_way: Vec<usize>,
+}
+
+/// The node ends: nobody takes parcels any more.
+pub struct Ended;
+
+/// The ends of the queues of one loading.
+pub fn connect(cores_count: usize, shared: &Arc<Shared>, wakers: Wakers) -> (Dealer, Vec<Inbox>) {
+    let (mut producers, mut consumers, mut inboxes) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..cores_count {
+        let (producer, to) = RingBuffer::new(PARCELS_MAX);
+        let (back, consumer) = RingBuffer::new(PARCELS_MAX);
+        producers.push(producer);
+        consumers.push(consumer);
+        inboxes.push(Inbox { to, back, shared: shared.clone() });
+    }
+    let dealer = Dealer {
+        to: producers,
+        back: consumers,
+        wakers,
+        shared: shared.clone(),
+        gathering: (0..cores_count).map(|_| Parcel::default()).collect(),
+        spare: Vec::new(),
+        spare_buffers: Vec::new(),
+        under_way: vec![0; cores_count],
+    };
+    (dealer, inboxes)
+}
+
+impl Dealer {
+    /// The calling thread is the one that reads, and is woken when parcels come back.
+    pub fn begin(&self) {
+        let _ = self.shared.reader.set(std::thread::current());
+    }
+
+    pub fn cores(&self) -> impl ExactSizeIterator<Item = CoreId> + use<> {
+        (0..self.to.len()).map(CoreId::new)
+    }
+
+    /// What the chunk being read has for a core.
+    pub fn parcel(&mut self, core: CoreId) -> &mut Parcel {
+        &mut self.gathering[core.index()]
+    }
+
+    /// An empty buffer for a chunk.
+    pub fn buffer(&mut self) -> Vec<u8> {
+        self.take_back();
+        self.spare_buffers.pop().unwrap_or_default()
+    }
+
+    /// Hands out what was gathered from a chunk.
+    ///
+    /// # Errors
+    /// When the node ends.
+    pub fn hand_out(&mut self, chunk: Chunk) -> Result<(), Ended> {
+        let handed_bytes = chunk.bytes.len() as u64;
+        let chunk = Arc::new(chunk);
+        for index in 0..self.to.len() {
+            if !self.gathering[index].is_empty() {
+                let next = self.spare.pop().unwrap_or_default();
+                let mut parcel = std::mem::replace(&mut self.gathering[index], next);
+                parcel.chunk = chunk.clone();
+                self.push(index, parcel)?;
+            }
+        }
+        self.shared.handed_bytes.fetch_add(handed_bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Waits until the cores have done all they were given.
+    ///
+    /// # Errors
+    /// When the node ends.
+    pub fn settle(&mut self) -> Result<(), Ended> {
+        loop {
+            self.take_back();
+            if self.under_way.iter().all(|count| *count == 0) {
+                return Ok(());
+            }
+            self.wait()?;
+        }
+    }
+
+    /// Tells every core that this was all; what is given back after is not waited for.
+    ///
+    /// # Errors
+    /// When the node ends.
+    pub fn end(mut self) -> Result<(), Ended> {
+        for index in 0..self.to.len() {
+            self.push(index, Parcel { is_end: true, ..Parcel::default() })?;
+        }
+        self.settle()
+    }
+
+    fn push(&mut self, index: usize, mut parcel: Parcel) -> Result<(), Ended> {
+        while self.under_way[index] == PARCELS_MAX {
+            self.take_back();
+            if self.under_way[index] == PARCELS_MAX {
+                self.wait()?;
+            }
+        }
+        while let Err(PushError::Full(back)) = self.to[index].push(parcel) {
+            parcel = back;
+            self.wait()?;
+        }
+        self.under_way[index] += 1;
+        self.wakers.wake(CoreId::new(index));
+        Ok(())
+    }
+
+    fn wait(&self) -> Result<(), Ended> {
+        if self.to.iter().any(Producer::is_abandoned) {
+            return Err(Ended);
+        }
+        std::thread::park_timeout(WAIT_MAX);
+        Ok(())
+    }
+
+    fn take_back(&mut self) {
+        for (queue, under_way) in self.back.iter_mut().zip(&mut self.under_way) {
+            while let Ok(mut parcel) = queue.pop() {
+                *under_way -= 1;
+                if let Ok(mut chunk) = Arc::try_unwrap(std::mem::take(&mut parcel.chunk)) {
+                    chunk.bytes.clear();
+                    self.spare_buffers.push(chunk.bytes);
+                }
+                parcel.clear();
+                self.spare.push(parcel);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::io::wake::Wakers;
+
+    /// A core may give much back before the reader looks.
+    #[test]
+    fn every_parcel_comes_back() {
+        let wakers = Wakers::new(1).unwrap();
+        let (mut dealer, mut inboxes) = connect(1, &Arc::new(Shared::new(0, 0)), wakers);
+        for _ in 0..3 {
+            for _ in 0..PARCELS_MAX {
+                assert!(dealer.push(0, Parcel::default()).is_ok());
+            }
+            while let Some(parcel) = inboxes[0].receive() {
+                inboxes[0].give_back(parcel);
+            }
+        }
+        dealer.take_back();
+        assert_eq!(dealer.under_way, [0]);
+    }
+}

@@ -1,0 +1,298 @@
+//! The source's side: the attempts to connect, the time for every core's walks, what waits for a target, and the grant.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::link::{Report, Settings, TargetAttempt};
+use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, state, state_mut, step, tell_first};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::cluster::machine::Grant;
+use crate::cluster::migration::traffic::QUEUED_BYTES_MAX;
+use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
+use crate::engine::client::{Client, MigrationEnd, ReplyMode};
+use crate::engine::core::Core;
+use crate::engine::migration::export::{Exports, WINDOW_BYTES};
+use crate::resp::write_request;
+use crate::runtime::features::pace::Pace;
+use crate::runtime::features::{Driver, Host, bus, retired};
+use crate::runtime::net::transport::Transport;
+use crate::runtime::process::allocator::Uncounted;
+
+/// How long a walk goes on between two turns.
+const SLICE_NS: u64 = 100_000;
+/// Why a job fails whose target lets too much wait.
+const TOO_SLOW: &str =
+    "The target reads too slowly: more waits for it than client-output-buffer-limit allows for a replica";
+
+/// One core's state.
+#[derive(Default)]
+pub(super) struct Exporting {
+    pub exports: Exports,
+    pace: Pace,
+    /// Core 0 only.
+    attempts: Vec<(HexId, TargetAttempt)>,
+    /// The connections to targets, also those of jobs that are over.
+    targets: Vec<ClientRef>,
+    /// Jobs whose walk waits for the end of a relocation.
+    waiting_walks: Vec<HexId>,
+    /// Jobs whose target has asked for the grant, and does not know this node's epoch yet.
+    asking: Vec<HexId>,
+}
+
+impl Exporting {
+    pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
+        if self.exports.is_empty() {
+            let share = Pace::share(false, core.facts.cores_count);
+            self.pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
+        }
+        self.exports.begin(core, job, slots);
+    }
+
+    /// Whether a walk can go on, and has time for it.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.exports.has_work() && self.pace.has_time()
+    }
+
+    /// Goes on with the walk for a slice, like the walk of a snapshot.
+    pub fn walk(&mut self, core: &mut Core, is_asked: bool) {
+        let begun_ns = core.nanos.now_ns();
+        self.pace.earn(begun_ns, core.stats.commands_processed);
+        if !self.pace.has_time() || is_asked && !self.pace.is_behind() {
+            return;
+        }
+        while core.nanos.now_ns().saturating_sub(begun_ns) < SLICE_NS && self.exports.step(core) {}
+        self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
+    }
+}
+
+fn exporting(host: &mut impl Host) -> &mut Exporting {
+    &mut state_mut(host).exporting
+}
+
+/// Sends core 0 what this core has for targets. Core 0 counts what waits in their connections, until these are gone.
+#[inline]
+pub(super) fn end_turn(host: &mut impl Host) {
+    let (core, own) = host.split::<MigrationDriver>();
+    if !own.exporting.exports.is_empty() {
+        own.exporting.exports.take_news(core).into_iter().for_each(|message| tell_first(host, message));
+    }
+    let (core, own) = host.split::<MigrationDriver>();
+    if !own.exporting.targets.is_empty() {
+        own.exporting.targets.retain(|target| core.own_client(*target).is_some());
+        let targets = state(host).exporting.targets.iter();
+        let connections = targets.filter_map(|target| host.connection(target.index));
+        host.core_mut().unread_bytes = connections.map(|connection| connection.output_memory_bytes() as u64).sum();
+    }
+}
+
+/// Goes on with all exports on core 0. Returns true if there was anything to do.
+pub(super) fn poll(host: &mut impl Host) -> bool {
+    poll_attempts(host) | poll_connections(host) | grant_to_informed(host)
+}
+
+// ---- attempts --------------------------------------------------------------------------------------------------------
+
+pub(super) fn connect(host: &mut impl Host, job: HexId) {
+    match settings(host, job).and_then(|settings| TargetAttempt::begin(settings, host.waker())) {
+        Ok(attempt) => exporting(host).attempts.push((job, attempt)),
+        Err(why) => step(host, job, Event::Refused(format!("Unable to connect to target node: {why}"))),
+    }
+}
+
+pub(super) fn cancel_attempt(host: &mut impl Host, job: HexId) {
+    let attempts = exporting(host).attempts.extract_if(.., |(name, _)| *name == job);
+    let threads: Vec<_> = attempts.map(|(_, attempt)| attempt.cancel()).collect();
+    retired::join_later(host, threads);
+}
+
+fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
+    let config = &host.core().config;
+    let job = job_named(host, name).ok_or("the job is gone")?;
+    let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).ok_or("no cluster")?.state();
+    let address = &state.node(job.target.and_then(|id| state.find(&id)).ok_or("target node not found")?).address;
+    let request = |words: Vec<&[u8]>| {
+        let mut bytes = Vec::new();
+        write_request(&mut bytes, words.into_iter());
+        bytes
+    };
+    let numbers: Vec<String> =
+        job.ranges.iter().flat_map(|(first, last)| [first.to_string(), last.to_string()]).collect();
+    let mut establish: Vec<&[u8]> =
+        vec![b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", b"SOURCE", state.myself().id.as_bytes()];
+    establish.extend([&b"NAME"[..], name.as_bytes(), b"SLOTSRANGE"]);
+    establish.extend(numbers.iter().map(|number| number.as_bytes()));
+    let auth = [&b"AUTH"[..], &config.masteruser, &config.masterauth].into_iter().filter(|word| !word.is_empty());
+    // The data travel as those for replicas do, and as those of MIGRATE do.
+    let is_tls = config.tls_replication || config.tls_cluster;
+    Ok(Settings {
+        host: address.ip.clone(),
+        port: address.port_with(is_tls),
+        tls: is_tls.then(|| host.core().credentials().clone()),
+        source: config.bind_source_addr.clone(),
+        patience: Duration::from_secs(u64::from(config.repl_timeout)),
+        auth: (!config.masterauth.is_empty()).then(|| request(auth.collect())),
+        establish: request(establish),
+    })
+}
+
+fn poll_attempts(host: &mut impl Host) -> bool {
+    let attempts = exporting(host).attempts.iter();
+    let reports: Vec<_> = attempts.flat_map(|(job, attempt)| attempt.reports().map(|report| (*job, report))).collect();
+    let worked = !reports.is_empty();
+    for (job, report) in reports {
+        let is_last = !matches!(report, Report::Connected);
+        let ended = exporting(host).attempts.extract_if(.., |(name, _)| is_last && *name == job);
+        let threads: Vec<_> = ended.map(|(_, attempt)| attempt.retire()).collect();
+        retired::join_later(host, threads);
+        match report {
+            Report::Connected => step(host, job, Event::Connected),
+            Report::Failed(why) => step(host, job, Event::Refused(why)),
+            Report::Made(socket, rest) => established(host, job, socket, rest),
+        }
+    }
+    worked
+}
+
+/// The target has accepted the job. `rest` has been read behind its answer.
+fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Vec<u8>) {
+    if job_named(host, job).is_none_or(|job| !job.state.is_under_way()) {
+        return;
+    }
+    let prepare = |client: &mut Client| {
+        (client.reply_mode, client.migration) = (ReplyMode::Off, Some(Box::new(MigrationEnd::Export { job })));
+    };
+    match host.add_link(socket, &mut rest, prepare) {
+        Ok(client) => {
+            state_mut(host).traffic.connected(job, client);
+            exporting(host).targets.push(client);
+            step(host, job, Event::Established);
+            if !rest.is_empty() {
+                host.handle_input(client.index, &rest);
+            }
+        }
+        Err(error) => step(host, job, Event::Refused(format!("Unable to connect to target node: {error}"))),
+    }
+}
+
+// ---- what is on its way ----------------------------------------------------------------------------------------------
+
+pub(super) fn begin_walk(host: &mut impl Host, job: HexId) {
+    // Slots that change their core are on neither of the two for a moment.
+    if host.is_relocating() {
+        return exporting(host).waiting_walks.push(job);
+    }
+    let Some(slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
+    let cores_count = host.core().facts.cores_count;
+    state_mut(host).traffic.begin_export(job, cores_count);
+    MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
+}
+
+/// A relocation has ended.
+pub fn begin_walks_that_waited(host: &mut impl Host) {
+    for job in std::mem::take(&mut exporting(host).waiting_walks) {
+        if job_named(host, job).is_some_and(|job| job.state == State::Snapshotting) {
+            begin_walk(host, job);
+        }
+    }
+}
+
+pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {
+    host.core_mut().node().migrations.note_sent(&job, keys, bytes.len() as u64);
+    let traffic = &mut state_mut(host).traffic;
+    if traffic.put(job, from, bytes.len())
+        && let Some(end) = traffic.end_of(job)
+    {
+        host.core_mut().unread_bytes += bytes.len() as u64;
+        host.push(end, &Bytes::from(bytes.into_counted()));
+    }
+}
+
+/// Gives the cores their windows back, and tells the jobs how much waits for their targets.
+fn poll_connections(host: &mut impl Host) -> bool {
+    // Beyond the windows of the walks, as much may wait as for a replica.
+    let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
+    let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
+    let jobs: Vec<_> = host.core_mut().node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
+    let mut worked = false;
+    for (job, job_state) in jobs {
+        let connection = state_mut(host).traffic.end_of(job).and_then(|end| host.connection(end.index));
+        let Some(queued_bytes) = connection.map(|connection| connection.output_bytes()) else { continue };
+        if limit_bytes > 0 && queued_bytes as u64 > limit_bytes.saturating_add(windows_bytes) {
+            step(host, job, Event::Broken(TOO_SLOW.to_owned()));
+            worked = true;
+            continue;
+        }
+        let Some(sent) = state_mut(host).traffic.take_sent(job, queued_bytes) else { continue };
+        host.core_mut().node().migrations.note_queued(&job, queued_bytes as u64);
+        worked |= !sent.is_empty();
+        sent.into_iter().for_each(|(core, bytes)| MigrationDriver::send(host, core, Said::Sent { job, bytes }));
+        if job_state == State::WaitingToPause {
+            step(host, job, Event::Queued { bytes: queued_bytes as u64 });
+        }
+    }
+    worked
+}
+
+// ---- the grant -------------------------------------------------------------------------------------------------------
+
+/// The target asks for its slots.
+pub(super) fn target_asks(host: &mut impl Host, job: HexId) {
+    exporting(host).asking.push(job);
+    grant_to_informed(host);
+}
+
+/// Grants targets their slots once they know this node's epoch, so that they claim with a later one. Returns true if it has.
+fn grant_to_informed(host: &mut impl Host) -> bool {
+    let mut has_granted = false;
+    for job in std::mem::take(&mut exporting(host).asking) {
+        if is_handing_over(host) {
+            step(host, job, Event::Broken("A failover of the source is under way".to_owned()));
+            continue;
+        }
+        let target = job_named(host, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
+        if target.is_some_and(|target| !is_informed(host, target)) {
+            exporting(host).asking.push(job);
+        } else {
+            step(host, job, Event::Heard(Word::RequestFailover));
+            has_granted |= target.is_some();
+        }
+    }
+    has_granted
+}
+
+/// Whether a node knows this node's epoch. If it does not, it is pinged.
+fn is_informed(host: &mut impl Host, target: HexId) -> bool {
+    let since_ms = host.now_ms().saturating_sub(TICK_MS);
+    let is_informed = bus::step(host, |machine, now| {
+        let is_informed = machine.knows_own_epoch(&target);
+        if !is_informed {
+            machine.ask(now, &target, since_ms);
+        }
+        is_informed
+    });
+    is_informed.unwrap_or(true)
+}
+
+/// Pings a target that was granted its slots until it is known whether it has taken them, and tells the job.
+pub(super) fn ask_granted_target(host: &mut impl Host, job: HexId, job_state: State, target: Option<HexId>) {
+    let Some(target) = target.filter(|_| job_state == State::FailoverGranted) else { return };
+    let since_ms = host.now_ms().saturating_sub(TICK_MS);
+    let facts = bus::step(host, |machine, now| {
+        machine.ask(now, &target, since_ms);
+        let (answered_ms, has_failed) = machine.last_answer(now, &target);
+        TargetFacts { answered_ms, has_failed }
+    });
+    facts.into_iter().for_each(|facts| step(host, job, Event::Target(facts)));
+}
+
+/// Tells the cluster which targets may be about to take slots. Meanwhile it helps no replica of this node to take over.
+pub(super) fn note_grants(host: &mut impl Host) {
+    let jobs = host.core_mut().node().migrations.open(End::Export).filter(|job| job.state == State::FailoverGranted);
+    let granted = jobs.filter_map(|job| Some(Grant { target: job.target?, slots: job.slots.clone() })).collect();
+    bus::step(host, |machine, _| machine.note_grants(granted));
+}

@@ -1,0 +1,166 @@
+//! The target's side: a source that comes, slots that become this node's, and keys that go again if they do not.
+
+use super::{MigrationDriver, Said, is_handing_over, job_named, moment, publish, send, state_mut, step, tell_first};
+use crate::base::client_ref::ClientRef;
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::cluster::machine::ClaimRefusal;
+use crate::cluster::migration::{End, Event, State, Word, facts};
+use crate::commands::cluster::migration as words;
+use crate::engine::client::{MigrationEnd, ReplyMode};
+use crate::engine::flush;
+use crate::resp::Args;
+use crate::runtime::features::{Driver, Host, bus};
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// A source wants to send these slots, and its request `args` has been accepted.
+pub(super) fn establish(host: &mut impl Host, client: ClientRef, job: HexId, slots: &SlotSet, args: &Args<'_>) {
+    let cores_count = host.core().facts.cores_count;
+    state_mut(host).traffic.begin_import(job, client, cores_count);
+    // Before any key of the slots is recorded.
+    let begun = job_named(host, job).map_or(Vec::new(), |job| facts::of_beginning(&job.name, &job.ranges));
+    words::record(host.core_mut(), &args.iter().collect::<Vec<_>>(), &begun);
+    publish(host);
+    MigrationDriver::send_to_all(host, || Said::Prepare { job, slots: Box::new(slots.clone()) });
+}
+
+pub(super) fn core_has_prepared(host: &mut impl Host, job: HexId) {
+    if state_mut(host).traffic.prepared(job)
+        && let Some(client) = state_mut(host).traffic.end_of(job)
+        && let Some(waiting) = job_named(host, job).filter(|job| job.state == State::WaitingForAck)
+    {
+        let slots = waiting.slots.clone();
+        MigrationDriver::send(host, client.core, Said::Begin { client, job, slots });
+    }
+}
+
+/// Gives the job the source's PAUSED, now that everything before it is on the disk.
+pub fn on_fsynced(host: &mut impl Host, job: HexId) {
+    step(host, job, Event::Heard(Word::Paused));
+}
+
+/// Makes the slots this node's, if that can be written down.
+pub(super) fn claim(host: &mut impl Host, job: HexId) {
+    let Some((slots, Some(source))) = job_named(host, job).map(|job| (job.slots.clone(), job.source)) else {
+        return;
+    };
+    if is_handing_over(host) {
+        // The replica that takes over has been told where this node's data end.
+        return step(host, job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
+    }
+    let claimed = match bus::order(host, |machine, now| machine.claim_slots(now, &slots, &source)) {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(ClaimRefusal::Replica)) => Err("A failover occurred during slot import".to_owned()),
+        Ok(Err(ClaimRefusal::NotTheSources)) => Err("Slots are no longer owned by source node".to_owned()),
+        Ok(Err(ClaimRefusal::CutOff)) => Err("The target was cut off from the majority".to_owned()),
+        Err(error) => Err(format!("The cluster config file cannot be written: {error}")),
+    };
+    step(host, job, Event::Claimed(claimed));
+}
+
+/// Has all cores drop the keys that have come, except those of slots that this node owns by now.
+pub(super) fn undo(host: &mut impl Host, job: HexId) {
+    let Some(mut slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
+    if let Some(own) = host.core_mut().node().cluster.as_deref().and_then(|cluster| cluster.state().myself().slots()) {
+        own.iter().for_each(|slot| _ = slots.remove(slot));
+    }
+    let cores_count = host.core().facts.cores_count;
+    let core = state_mut(host).traffic.begin_undo(job, cores_count);
+    MigrationDriver::send(host, core, Said::Undo { job, slots });
+}
+
+/// Tells replicas and files how the job has ended.
+pub(super) fn record_end(host: &mut impl Host, name: HexId) {
+    state_mut(host).traffic.end_import(name);
+    let Some(job) = job_named(host, name) else { return };
+    let (succeeded, message) = (job.state == State::Success, job.message.clone());
+    let outcome = if succeeded { "SUCCESS" } else { "FAILED" };
+    let mut command: Vec<&[u8]> =
+        vec![b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", outcome.as_bytes(), b"NAME", name.as_bytes()];
+    if !message.is_empty() {
+        command.extend([&b"MESSAGE"[..], message.as_bytes()]);
+    }
+    words::record(host.core_mut(), &command, &[facts::of_end(&name, succeeded, &message)]);
+}
+
+/// Takes over the facts about imports from loaded files. With `are_primarys`, they replace what was known.
+pub fn on_loaded(host: &mut impl Host, imports: &[String], are_primarys: bool) {
+    // Without a cluster no import could end, and its keys would be hidden for ever.
+    if !host.core().cluster.enabled {
+        return;
+    }
+    let (now, node) = (moment(host), host.core_mut().node());
+    if are_primarys {
+        node.migrations.forget_known();
+    }
+    let limits = node.migration_limits();
+    imports.iter().for_each(|fact| node.migrations.note_fact(now, &limits, fact));
+    // The files of a long time may tell of many.
+    node.trim_migrations();
+    publish(host);
+}
+
+/// Ends the imports that were under way before the start, and drops their keys. A replica leaves that to its primary.
+pub fn on_started(host: &mut impl Host) {
+    let node = host.core_mut().node();
+    let is_replica = node.cluster.as_deref().is_none_or(|cluster| cluster.state().myself().is_replica());
+    let jobs: Vec<HexId> = node.migrations.open(End::Import).map(|job| job.name).filter(|_| !is_replica).collect();
+    jobs.into_iter().for_each(|job| step(host, job, Event::Broken("Process restarted".to_owned())));
+}
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// Slots are about to come. Removes what an earlier time may have left of them.
+pub(super) fn prepare(host: &mut impl Host, job: HexId, slots: &SlotSet) {
+    drop_slots(host, slots);
+    tell_first(host, Said::Prepared(job));
+}
+
+/// A client of this core is the source of these slots from now on.
+pub(super) fn begin(host: &mut impl Host, client: ClientRef, job: HexId, slots: Box<SlotSet>) {
+    match host.core_mut().own_client(client).filter(|client| client.closing.is_none()) {
+        Some(source) => {
+            (source.reply_mode, source.migration) =
+                (ReplyMode::Off, Some(Box::new(MigrationEnd::Import { job, slots })));
+            state_mut(host).sources.push((client, 0));
+            send(host, client, b"+OK\r\n".into());
+        }
+        None => tell_first(host, Said::Left(client)),
+    }
+}
+
+/// Tells core 0 which sources have sent anything since the last tick.
+pub(super) fn report_data(host: &mut impl Host) {
+    for (client, before) in std::mem::take(&mut state_mut(host).sources) {
+        let Some(bytes) = host.core_mut().own_client(client).map(|source| source.traffic.received_bytes) else {
+            continue;
+        };
+        state_mut(host).sources.push((client, bytes));
+        if bytes != before {
+            tell_first(host, Said::Data(client));
+        }
+    }
+}
+
+pub(super) fn drop_keys(host: &mut impl Host, job: HexId, slots: &SlotSet) {
+    drop_slots(host, slots);
+    state_mut(host).dropped.push(job);
+    report_dropped(host);
+}
+
+/// Tells core 0 of the jobs whose keys are gone, once their removals have been reported. Returns true if there were any.
+#[inline]
+pub fn report_dropped(host: &mut impl Host) -> bool {
+    if state_mut(host).dropped.is_empty() || host.core().keyspace.leaving_slots().next().is_some() {
+        return false;
+    }
+    std::mem::take(&mut state_mut(host).dropped).into_iter().for_each(|job| tell_first(host, Said::Dropped(job)));
+    true
+}
+
+fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
+    host.cancel_imports(slots);
+    flush::drop_slots(host.core_mut(), slots);
+    host.carry_out_effects();
+}

@@ -1,0 +1,191 @@
+//! A source's connection to its target while it is made: a thread of its own connects, authenticates and has the job accepted. Then the
+//! socket goes to core 0, as a connection whose input are the target's words.
+//!
+//! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
+//! wakes core 0. If it is cancelled, it ends when its socket is shut down.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crate::engine::core::MemoryFigures;
+use crate::runtime::features::retired::Retired;
+use crate::runtime::io::wake::Waker;
+use crate::runtime::net::tcp;
+use crate::runtime::net::transport::Transport;
+use crate::runtime::process::{allocator, threads};
+use crate::tls::Credentials;
+
+/// Stack of the thread.
+const STACK_BYTES: usize = 128 << 10;
+/// Longest line that a target answers with.
+const LINE_BYTES_MAX: usize = 16 << 10;
+
+/// What an attempt needs to know.
+pub struct Settings {
+    pub host: String,
+    pub port: u16,
+    /// `bind-source-addr`.
+    pub source: String,
+    /// `repl-timeout`.
+    pub patience: Duration,
+    pub tls: Option<Credentials>,
+    /// AUTH, if there is a password; and ESTABLISH.
+    pub auth: Option<Vec<u8>>,
+    pub establish: Vec<u8>,
+}
+
+/// What the thread reports.
+pub enum Report {
+    Connected,
+    /// The job is accepted: the socket, and what has been read behind the answer.
+    Made(Transport, Vec<u8>),
+    Failed(String),
+}
+
+/// Where whoever cancels finds the socket; nothing once it is cancelled.
+#[derive(Default)]
+enum SocketHandle {
+    #[default]
+    NotYet,
+    Socket(TcpStream),
+    Cancelled,
+}
+
+/// Core 0's hold of an attempt.
+pub struct TargetAttempt {
+    held: Arc<Mutex<SocketHandle>>,
+    reports: Receiver<Report>,
+    thread: JoinHandle<MemoryFigures>,
+}
+
+impl TargetAttempt {
+    /// Starts an attempt.
+    ///
+    /// # Errors
+    /// There is no thread for it.
+    pub fn begin(settings: Settings, waker: Waker) -> Result<TargetAttempt, String> {
+        let held = Arc::<Mutex<SocketHandle>>::default();
+        let (report, reports) = channel();
+        let attempt = Attempt { settings, held: held.clone(), report, waker };
+        let thread = threads::spawn_with_stack("migration", STACK_BYTES, move || {
+            attempt.run();
+            allocator::figures()
+        });
+        let thread = thread.map_err(|error| format!("can't start a thread: {error}"))?;
+        Ok(TargetAttempt { held, reports, thread })
+    }
+
+    /// The reports that have come.
+    pub fn reports(&self) -> impl Iterator<Item = Report> {
+        self.reports.try_iter()
+    }
+
+    /// Nobody wants it any more.
+    pub fn cancel(self) -> Retired {
+        let held =
+            std::mem::replace(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner), SocketHandle::Cancelled);
+        if let SocketHandle::Socket(socket) = held {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+        Retired::new(self.thread)
+    }
+
+    /// It has reported its last.
+    pub fn retire(self) -> Retired {
+        Retired::new(self.thread)
+    }
+}
+
+struct Attempt {
+    settings: Settings,
+    held: Arc<Mutex<SocketHandle>>,
+    report: Sender<Report>,
+    waker: Waker,
+}
+
+impl Attempt {
+    fn run(self) {
+        let report = self.make().unwrap_or_else(Report::Failed);
+        // Whoever cancels must not find a socket that is no longer ours.
+        let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
+        if !matches!(held, SocketHandle::Cancelled) {
+            self.say(report);
+        }
+    }
+
+    fn say(&self, report: Report) {
+        let _ = self.report.send(report);
+        self.waker.wake();
+    }
+
+    fn make(&self) -> Result<Report, String> {
+        let unable = |why| format!("Unable to connect to target node: {why}");
+        let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
+        let mut socket = Transport::new(self.connect().map_err(unable)?, session);
+        socket.handshake().map_err(|error| unable(error.to_string()))?;
+        self.say(Report::Connected);
+        if let Some(auth) = &self.settings.auth {
+            let lost = |error| format!("Failed to send AUTH command to target node: {error}");
+            socket.write_all(auth).map_err(lost)?;
+            let (line, _) = answer(&mut socket).ok_or("Target node did not respond to AUTH command")?;
+            if line.starts_with('-') {
+                return Err(format!("Failed to AUTH to target node: {line}"));
+            }
+        }
+        let lost = "Connection lost during handshake to target";
+        socket.write_all(&self.settings.establish).map_err(|_| lost)?;
+        let (line, rest) = answer(&mut socket).ok_or(lost)?;
+        if !line.starts_with('+') {
+            return Err(format!("Received error during handshake to target: {line}"));
+        }
+        let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
+        ready.map(|()| Report::Made(socket, rest)).map_err(|error| error.to_string())
+    }
+
+    fn connect(&self) -> Result<TcpStream, String> {
+        let settings = &self.settings;
+        let addresses = (settings.host.as_str(), settings.port).to_socket_addrs().map_err(|error| error.to_string())?;
+        let mut failed = "the name has no address".to_owned();
+        for address in addresses {
+            match tcp::connect(address, &settings.source, settings.patience).and_then(|socket| self.prepare(socket)) {
+                Ok(socket) => return Ok(socket),
+                Err(error) => failed = error.to_string(),
+            }
+        }
+        Err(failed)
+    }
+
+    fn prepare(&self, socket: TcpStream) -> std::io::Result<TcpStream> {
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(Some(self.settings.patience))?;
+        socket.set_write_timeout(Some(self.settings.patience))?;
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches!(*held, SocketHandle::Cancelled) {
+            return Err(std::io::ErrorKind::Interrupted.into());
+        }
+        *held = SocketHandle::Socket(socket.try_clone()?);
+        Ok(socket)
+    }
+}
+
+/// The next line, without its end, and what was read behind it. None when the other side has nothing to say.
+fn answer(socket: &mut Transport) -> Option<(String, Vec<u8>)> {
+    let mut read = Vec::new();
+    let mut buffer = [0; 1024];
+    loop {
+        if let Some(end) = read.windows(2).position(|pair| pair == b"\r\n") {
+            let rest = read.split_off(end + 2);
+            read.truncate(end);
+            return Some((String::from_utf8_lossy(&read).into_owned(), rest));
+        }
+        let count = socket.read(&mut buffer).ok().filter(|count| *count > 0)?;
+        read.extend_from_slice(buffer.get(..count)?);
+        if read.len() > LINE_BYTES_MAX {
+            return None;
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! The driver of migrations: it carries out what the jobs of `cluster::migration` decide. Core 0 has the jobs.
+//!
+//! ```text
+//! source, core 0   a thread connects and has the job accepted. Its socket becomes a connection of this core (`export`)
+//! each core        walks through its slots (`engine::migration`). At the end of a turn it sends core 0 what it has, and
+//!                  core 0 puts that into the connection
+//! each core        when writes are held: sends every core `Mark`. When it has all marks, it sends the rest, and `Quiet`
+//! target           the connection is like a client's, on any core (`import`). Its words come to core 0 when all cores have
+//!                  run what came before them
+//! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
+//! ```
+
+pub mod export;
+pub mod import;
+mod link;
+
+use bytes::Bytes;
+
+use super::aof::writer;
+use super::{Driver, Feature, Host, bus};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+use crate::base::slot::SlotSet;
+use crate::cluster::migration::traffic::Traffic;
+use crate::cluster::migration::{Act, Event, Job, Moment, Word};
+use crate::commands::cluster::migration as words;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::error::CommandError;
+use crate::engine::gate::Verdict;
+use crate::engine::migration::{MigrationMessage, MigrationView, Order};
+use crate::persistence::aof::waits::Waiter;
+use crate::resp::{Args, ArgsBuf, write_request};
+use crate::runtime::process::allocator::Uncounted;
+
+/// The jobs get a tick so often.
+const TICK_MS: u64 = 100;
+
+type Said = MigrationMessage<Uncounted>;
+
+/// One core's state.
+#[derive(Default)]
+pub struct MigrationDriver {
+    exporting: export::Exporting,
+    /// Jobs whose keys this core has dropped. Core 0 hears of it when their removals have been reported.
+    dropped: Vec<HexId>,
+    /// This core's clients that send slots, with the bytes that had come at the last tick.
+    sources: Vec<(ClientRef, u64)>,
+    /// Core 0 only.
+    traffic: Traffic,
+    ticked_ms: u64,
+    /// The view of the cluster by which the jobs were last reviewed.
+    generation: u64,
+}
+
+impl Feature for MigrationDriver {
+    type Message = Said;
+
+    fn receive(host: &mut impl Host, from: CoreId, message: Said) {
+        let (core, own) = host.split::<Self>();
+        let (job, event) = match message {
+            Said::Word { client, words } => return hear_word(host, client, &words),
+            Said::Broken { client, why } => (own.traffic.job_of(client), Some(Event::Broken(why))),
+            Said::Data(client) => (own.traffic.job_of(client), Some(Event::Data)),
+            Said::Left(client) => {
+                (own.traffic.job_of(client).inspect(|job| _ = own.traffic.disconnect(*job)), Some(Event::Lost))
+            }
+            Said::Chunk { job, bytes, keys } => return export::chunk_came(host, from, job, bytes, keys),
+            Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
+            Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
+            Said::Prepared(job) => return import::core_has_prepared(host, job),
+            Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
+            Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
+            Said::Sent { job, bytes } => return own.exporting.exports.sent(job, bytes),
+            Said::Quiesce(job) => return Self::send_to_all(host, || Said::Mark(job)),
+            Said::Stop(job) => return own.exporting.exports.stop(core, job),
+            Said::Prepare { job, slots } => return import::prepare(host, job, &slots),
+            Said::Begin { client, job, slots } => return import::begin(host, client, job, slots),
+            Said::Close(client) if core.own_client(client).is_none() => return,
+            Said::Close(client) => return host.close(client.index, CloseReason::Killed),
+            Said::Undo { job, slots } => return Self::send_to_all(host, || Said::Drop { job, slots: slots.clone() }),
+            Said::Mark(job) => {
+                let news = own.exporting.exports.marked(core, job);
+                return news.into_iter().for_each(|message| tell_first(host, message));
+            }
+            Said::Drop { job, slots } => return import::drop_keys(host, job, &slots),
+        };
+        if let Some((job, event)) = job.zip(event) {
+            step(host, job, event);
+        }
+    }
+
+    fn tick(host: &mut impl Host) {
+        import::report_data(host);
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let has_jobs = host.core().node.as_ref().is_some_and(|node| !node.migrations.is_empty());
+        has_jobs && !host.core().disk.loading && poll_jobs(host)
+    }
+
+    #[inline]
+    fn end_turn(host: &mut impl Host) {
+        export::end_turn(host);
+    }
+
+    fn client_left(host: &mut impl Host, client: &Client) {
+        if client.migration.is_some() {
+            tell_first(host, Said::Left(client.caller(host.core().id).client));
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        state(host).exporting.is_due()
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        state(host).exporting.exports.has_work()
+    }
+
+    #[inline]
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        if Self::needs_short_timer(host) {
+            let (core, own) = host.split::<Self>();
+            own.exporting.walk(core, is_asked);
+        }
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &MigrationDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut MigrationDriver {
+    host.split().1
+}
+
+fn tell_first(host: &mut impl Host, message: Said) {
+    MigrationDriver::send(host, CoreId::FIRST, message);
+}
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// Carries out what a handler has ordered.
+pub fn carry_out(host: &mut impl Host, order: Order) {
+    match order {
+        Order::Do { job, acts } => act(host, job, acts),
+        Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
+        Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
+        Order::Known => publish(host),
+    }
+}
+
+/// The gate of a connection to the other node. What it refuses ends the job.
+#[cold]
+pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
+    let verdict = words::judge(host.core_mut(), index, args);
+    if let Verdict::Refused { error, .. } = &verdict {
+        let client = host.core().clients[index as usize].caller(host.core().id).client;
+        let name = args.get(0).unwrap_or_default();
+        let name = String::from_utf8_lossy(name.get(..64).unwrap_or(name));
+        tracing::warn!("Slot migration: '{name}' from the other node is refused: {}", error.text());
+        let why = match error {
+            CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
+            _ => "Failed to process command during slot migration. Check logs for more information",
+        };
+        host.close(index, CloseReason::Killed);
+        host.core_mut().effects.push(Effect::Migration(Order::Broken { client, why: why.to_owned() }));
+    }
+    verdict
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+fn poll_jobs(host: &mut impl Host) -> bool {
+    let worked = export::poll(host);
+    let now_ms = host.now_ms();
+    let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
+    let (core, own) = host.split::<MigrationDriver>();
+    let node = core.node();
+    if let Some(cluster) = node.cluster.as_deref()
+        && (std::mem::replace(&mut own.generation, cluster.generation()) != cluster.generation() || is_due)
+    {
+        let events = node.migrations.review(cluster.state());
+        events.into_iter().for_each(|(job, event)| step(host, job, event));
+    }
+    if is_due && !host.core().paused_tick {
+        state_mut(host).ticked_ms = now_ms;
+        let jobs: Vec<_> =
+            host.core_mut().node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
+        for (job, state, target) in jobs {
+            step(host, job, Event::Tick);
+            export::ask_granted_target(host, job, state, target);
+        }
+    }
+    worked
+}
+
+/// A client has sent CLUSTER SYNCSLOTS.
+fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
+    let args = words.as_args();
+    let said = args.get(2).unwrap_or_default();
+    let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
+        // The source is about to delete the keys, so they must be as safe here as an acknowledged write.
+        (Some(job), Some(Word::Paused)) if host.core().records_in_files() => {
+            return writer::await_written(host, Waiter::Import(job));
+        }
+        (Some(job), Some(Word::RequestFailover)) => return export::target_asks(host, job),
+        (Some(job), Some(word)) => return step(host, job, Event::Heard(word)),
+        (None, Some(word)) => {
+            let word = word.text();
+            CommandError::formatted(format!(
+                "ERR CLUSTER SYNCSLOTS {word} should only be used by slot migration clients"
+            ))
+        }
+        (None, None) if said.eq_ignore_ascii_case(b"ESTABLISH") => match words::establish(host.core_mut(), &args) {
+            Ok((job, slots)) => return import::establish(host, client, job, &slots, &args),
+            Err(error) => error,
+        },
+        (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(host.core_mut(), &args),
+        // Nothing that it might name is supported yet.
+        (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
+        (Some(job), None) => return step(host, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),
+        (None, None) => CommandError::text_static("ERR syntax error"),
+    };
+    send(host, client, format!("-{}\r\n", String::from_utf8_lossy(&refusal.line())).into());
+}
+
+/// Gives a job an event, and carries out what follows.
+fn step(host: &mut impl Host, job: HexId, event: Event) {
+    let (now, node) = (moment(host), host.core_mut().node());
+    let limits = node.migration_limits();
+    let acts = node.migrations.handle(now, &limits, &job, event);
+    act(host, job, acts);
+}
+
+fn act(host: &mut impl Host, job: HexId, acts: Vec<Act>) {
+    if acts.is_empty() {
+        return;
+    }
+    for act in acts {
+        match act {
+            Act::Connect => export::connect(host, job),
+            Act::Say(word) => say(host, job, word),
+            Act::Walk => export::begin_walk(host, job),
+            Act::Hold => {
+                publish(host);
+                MigrationDriver::send_to_all(host, || Said::Quiesce(job));
+            }
+            Act::Release => {
+                publish(host);
+                export::note_grants(host);
+            }
+            Act::Close => close(host, job),
+            Act::Claim => import::claim(host, job),
+            Act::Reclaim => {
+                // If that cannot be written down, it is tried again.
+                let claimed = bus::order(host, |machine, _| machine.reclaim_slots());
+                step(host, job, Event::Claimed(claimed.map_err(|error| error.to_string())));
+            }
+            Act::Drop => import::undo(host, job),
+            Act::TellEnd => import::record_end(host, job),
+        }
+    }
+    host.core_mut().node().trim_migrations();
+    publish(host);
+    host.carry_out_effects();
+}
+
+fn say(host: &mut impl Host, job: HexId, word: Word) {
+    if word == Word::FailoverGranted {
+        export::note_grants(host);
+    }
+    let Some(to) = state_mut(host).traffic.end_of(job) else { return };
+    let mut bytes = Vec::new();
+    write_request(&mut bytes, [&b"CLUSTER"[..], b"SYNCSLOTS", word.text().as_bytes()].into_iter());
+    send(host, to, bytes);
+}
+
+/// Sends bytes to a client of any core.
+fn send(host: &mut impl Host, to: ClientRef, bytes: Vec<u8>) {
+    host.carry_out(Effect::Push { to, bytes: Bytes::from(bytes) });
+}
+
+/// Ends whatever leads to the other node.
+fn close(host: &mut impl Host, job: HexId) {
+    export::cancel_attempt(host, job);
+    if state_mut(host).traffic.end_export(job) {
+        MigrationDriver::send_to_all(host, || Said::Stop(job));
+    }
+    if let Some(client) = state_mut(host).traffic.disconnect(job) {
+        MigrationDriver::send(host, client.core, Said::Close(client));
+    }
+}
+
+/// Gives every core the view of migrations, if it has changed.
+fn publish(host: &mut impl Host) {
+    let jobs = &host.core_mut().node().migrations;
+    let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
+    let view = MigrationView { held: some(jobs.held_slots()), hidden: some(jobs.hidden_slots()) };
+    if view != host.core().migration {
+        host.publish(vec![StateUpdate::Migration(view)], None);
+    }
+}
+
+fn job_named(host: &impl Host, name: HexId) -> Option<&Job> {
+    host.core().node.as_ref()?.migrations.get(&name)
+}
+
+/// Whether this node helps its replica to take over.
+fn is_handing_over(host: &impl Host) -> bool {
+    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+    cluster.is_some_and(|cluster| cluster.machine().is_handing_over())
+}
+
+fn moment(host: &impl Host) -> Moment {
+    Moment { ms: host.now_ms(), unix_s: host.core().clock.unix().seconds() }
+}

@@ -1,0 +1,130 @@
+//! How much of a core's time background work takes: the walks of snapshots and migrations, MIGRATE and RESTORE.
+//!
+//! A core that never sleeps loses what the kernel gives to those that do: the CPU at once, when something comes for it.
+//! With fewer CPUs than threads that want them a request then waits for whole time slices of others, here and at whoever sent
+//! it. So each request buys a calm time, in which the walk takes only a share and sleeps in between. Otherwise it takes all
+//! the time. A few requests hardly slow the walk, and from 500 a second on it is always calm.
+//!
+//! The share is kept in credit: time that passes earns it, slices spend it.
+
+/// Of the time, while requests come, one part in so many: of a core that walks alone, and of each of several, which have less
+/// to walk.
+const SHARE_ALONE: i64 = 4;
+const SHARE_OF_SEVERAL: i64 = 8;
+/// The calm time that one request buys, and the most that can be left over.
+const CALM_PER_REQUEST_NS: u64 = 2_000_000;
+const CALM_MAX_NS: u64 = 50_000_000;
+/// What is earned at most while nothing can be spent: how far the walk may catch up in one go.
+const CREDIT_MAX_NS: i64 = 500_000;
+/// What one slice costs at most. The clock may have jumped meanwhile.
+const SPENT_MAX_NS: u64 = 100_000_000;
+
+/// The walk's account.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pace {
+    /// One part of the time in so many. None when somebody waits for the end of the walk: all of the time, always.
+    share: Option<i64>,
+    credit_ns: i64,
+    /// When it was last looked at.
+    at_ns: u64,
+    /// What the core had run then, and how much calm time was left.
+    requests: u64,
+    calm_ns: u64,
+}
+
+impl Pace {
+    /// What the walk takes of a core's time: of one of so many cores.
+    pub fn share(is_hurried: bool, cores_count: usize) -> Option<i64> {
+        let share = if cores_count > 1 { SHARE_OF_SEVERAL } else { SHARE_ALONE };
+        (!is_hurried).then_some(share)
+    }
+
+    pub fn new(share: Option<i64>, now_ns: u64, requests: u64) -> Pace {
+        Pace { share, credit_ns: CREDIT_MAX_NS, at_ns: now_ns, requests, calm_ns: CALM_PER_REQUEST_NS }
+    }
+
+    /// Earns what the time since the last look is worth. `requests` is what the core has run since it began.
+    pub fn earn(&mut self, now_ns: u64, requests: u64) {
+        let bought_ns = requests.saturating_sub(self.requests).saturating_mul(CALM_PER_REQUEST_NS);
+        let passed_ns = now_ns.saturating_sub(self.at_ns);
+        (self.requests, self.at_ns) = (requests, now_ns);
+        self.calm_ns = self.calm_ns.saturating_add(bought_ns).saturating_sub(passed_ns).min(CALM_MAX_NS);
+        let earned = match self.share.filter(|_| self.calm_ns > 0) {
+            Some(share) => i64::try_from(passed_ns).unwrap_or(i64::MAX) / share,
+            None => CREDIT_MAX_NS,
+        };
+        self.credit_ns = self.credit_ns.saturating_add(earned).min(CREDIT_MAX_NS);
+    }
+
+    /// From now on somebody waits for the end.
+    pub fn hurry(&mut self) {
+        self.share = None;
+    }
+
+    pub fn spend(&mut self, spent_ns: u64) {
+        self.credit_ns = self.credit_ns.saturating_sub_unsigned(spent_ns.min(SPENT_MAX_NS));
+    }
+
+    /// Whether there is time for a slice.
+    #[inline]
+    pub fn has_time(&self) -> bool {
+        self.credit_ns > 0
+    }
+
+    /// Whether the slice is due even where requests wait: they have kept the walk from its share.
+    #[inline]
+    pub fn is_behind(&self) -> bool {
+        self.share.is_none() || self.credit_ns >= CREDIT_MAX_NS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is spent in a second of slices of 100 us, looked for every 20 us, with so many requests in that second.
+    fn spent_ns(mut pace: Pace, rate: u64) -> u64 {
+        let (mut now_ns, mut spent) = (0, 0);
+        while now_ns < 1_000_000_000 {
+            pace.earn(now_ns, now_ns * rate / 1_000_000_000);
+            if pace.has_time() {
+                pace.spend(100_000);
+                spent += 100_000;
+                now_ns += 100_000;
+            }
+            now_ns += 20_000;
+        }
+        spent
+    }
+
+    #[test]
+    fn a_share_while_requests_come_and_all_when_none_do_or_somebody_waits() {
+        for (cores_count, expected) in [(1, 240_000_000..260_000_000), (2, 120_000_000..130_000_000)] {
+            for rate in [1_000, 100_000] {
+                let share = spent_ns(Pace::new(Pace::share(false, cores_count), 0, 0), rate);
+                assert!(expected.contains(&share), "{share} at {rate}");
+            }
+        }
+        assert!(spent_ns(Pace::new(Pace::share(false, 1), 0, 0), 0) > 780_000_000);
+        assert!(spent_ns(Pace::new(Pace::share(true, 1), 0, 0), 100_000) > 820_000_000);
+    }
+
+    #[test]
+    fn the_share_falls_as_the_load_rises() {
+        let shares = [0, 50, 200, 400, 1_000].map(|rate| spent_ns(Pace::new(Pace::share(false, 2), 0, 0), rate));
+        assert!(shares.is_sorted_by(|more, less| more > less) && shares[1] > 700_000_000, "{shares:?}");
+    }
+
+    #[test]
+    fn what_could_not_be_spent_is_due_and_has_a_limit() {
+        let mut pace = Pace::new(Pace::share(false, 1), 0, 0);
+        pace.spend(CREDIT_MAX_NS as u64);
+        assert!(!pace.has_time() && !pace.is_behind());
+        pace.earn(1_000_000, 1);
+        assert!(pace.has_time() && !pace.is_behind());
+        pace.earn(1_000_000_000, 2);
+        assert!(pace.is_behind());
+        pace.spend(CREDIT_MAX_NS as u64);
+        assert!(!pace.has_time());
+    }
+}

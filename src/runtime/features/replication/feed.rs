@@ -1,0 +1,158 @@
+//! From the journals of the cores to the log, and from the log to the connections of replicas.
+//!
+//! At the end of a turn each core sends core 0 what its journal has, in whole units. Core 0 puts that in one order
+//! (`replication::intake`), and gives the connections of replicas as much of the log as their sockets take.
+
+use slab::Slab;
+
+use super::{ReplicationDriver, ReplicationMessage, step, stream};
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::UnixMillis;
+use crate::base::core_id::CoreId;
+use crate::config::OutputLimit;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::Core;
+use crate::engine::journal::JournalReader;
+use crate::persistence::aof::orders::SwitchKind;
+use crate::replication::machine::{self, Outputs};
+use crate::replication::replicas::{Replica, ReplicaState};
+use crate::runtime::features::aof::writer;
+use crate::runtime::features::host::ClientOutputs;
+use crate::runtime::features::{Driver, Host, snapshots};
+use crate::runtime::process::allocator::Uncounted;
+
+/// Gives the log what this core has recorded since the last time.
+#[inline]
+pub fn flush_journal(host: &mut impl Host) {
+    if host.core().journal.has_unfed() {
+        flush_journal_now(host);
+    }
+}
+
+fn flush_journal_now(host: &mut impl Host) {
+    let Core { journal, node, .. } = host.core_mut();
+    match node {
+        Some(node) => node.replication.intake.put(&mut node.replication.log, 0, journal.feed()),
+        None => {
+            let bytes = Uncounted::from(journal.feed().to_vec());
+            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(bytes));
+        }
+    }
+}
+
+/// Gives the log bytes that are in no journal, behind what this core has changed before.
+pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
+    if host.core().replication.feeds {
+        flush_journal(host);
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(Uncounted::from(bytes)));
+    }
+}
+
+/// This core is about to load a snapshot as a primary. Replicas may go on from its place, so they need everything that is
+/// recorded from now on. That place is known later, and nobody reads the log before.
+pub fn keep_from_start(host: &mut impl Host) {
+    let core = host.core_mut();
+    core.node.iter_mut().for_each(|node| node.replication.log.keep());
+    core.replication.feeds = true;
+    core.set_journal(JournalReader::Log, true);
+}
+
+/// This core has removed all its keys, and other cores have keys too.
+pub fn core_flushed(host: &mut impl Host) {
+    // It may have been within a transaction of the primary.
+    host.core_mut().journal.break_unit();
+    if host.core().journal.is_for(JournalReader::File) {
+        writer::switch_file(host, SwitchKind::Flush);
+    }
+    flush_journal(host);
+    // The primary's stream has its flushes already.
+    if !host.core().replication.role.is_replica() {
+        let term = host.core().replication.term;
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term });
+    }
+}
+
+pub(super) fn fed(host: &mut impl Host, from: CoreId, bytes: &[u8]) {
+    let books = &mut host.core_mut().node().replication;
+    books.intake.put(&mut books.log, from.index(), bytes);
+}
+
+pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64) {
+    let books = &mut host.core_mut().node().replication;
+    if books.term == term {
+        let is_said = books.feeds_log();
+        return books.intake.pass_flush(&mut books.log, core.index(), is_said);
+    }
+    // This node has changed its role since, so no log has the flush.
+    stream::apply_now(host);
+    step(host, |machines, cx| machines.following.begin_anew(cx));
+}
+
+/// Gives the replicas what is new in the log, as far as they take it.
+#[inline]
+pub(super) fn send_to_replicas(host: &mut impl Host) {
+    let Some(node) = &host.core().node else { return };
+    if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() {
+        send_to_replicas_now(host);
+    }
+}
+
+fn send_to_replicas_now(host: &mut impl Host) {
+    let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
+    let (core, connections) = host.outputs();
+    let Core { node: Some(node), clients, config, clock, .. } = core else { return };
+    let limit = config.client_output_buffer_limit.replica;
+    // The log is kept for the size of the backlog whatever replicas do, so a lower limit would save nothing.
+    let hard_bytes = if limit.hard_bytes > 0 { limit.hard_bytes.max(config.repl_backlog_size) } else { 0 };
+    let mut outputs = ReplicaOutputs {
+        connections,
+        clients,
+        limit: OutputLimit { hard_bytes, ..limit },
+        now: clock.unix(),
+        ahead_bytes,
+        overrun: Vec::new(),
+    };
+    machine::feed(&mut node.replication, config.repl_backlog_size, &mut outputs);
+    for index in outputs.into_overrun() {
+        let client = &host.core().clients[index as usize];
+        tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", client.id, client.peer);
+        host.core_mut().stats.client_output_limit_disconnections += 1;
+        host.close(index, CloseReason::OutputLimit);
+    }
+}
+
+struct ReplicaOutputs<'a, C> {
+    connections: C,
+    clients: &'a mut Slab<Client>,
+    limit: OutputLimit,
+    now: UnixMillis,
+    /// What waits for the replicas that receive a snapshot, beside the log.
+    ahead_bytes: u64,
+    /// The replicas that have exceeded the limit.
+    overrun: Vec<u32>,
+}
+
+impl<C> ReplicaOutputs<'_, C> {
+    fn into_overrun(self) -> Vec<u32> {
+        self.overrun
+    }
+}
+
+impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
+    fn unsent_bytes(&self, replica: ClientRef) -> Option<usize> {
+        self.clients.get(replica.index as usize).filter(|client| client.closing.is_none())?;
+        self.connections.unsent_bytes(replica.index)
+    }
+
+    fn push(&mut self, replica: ClientRef, bytes: &[u8]) {
+        self.connections.write(replica.index, bytes);
+    }
+
+    fn note_waiting(&mut self, replica: &Replica, bytes: u64) {
+        let (index, ahead_bytes) = (replica.client.index, self.ahead_bytes);
+        let bytes = bytes + if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
+        if self.limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
+            self.overrun.push(index);
+        }
+    }
+}

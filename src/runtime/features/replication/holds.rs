@@ -1,0 +1,101 @@
+//! Writes that stop on all cores (`replication::machine::holds`), and what follows when they have.
+
+use super::{ReplicationDriver, ReplicationMessage, feed, state, state_mut, step};
+use crate::base::core_id::CoreId;
+use crate::cluster::machine::Machine;
+use crate::replication::machine::{HoldMessage, hand_over};
+use crate::replication::state::Hold;
+use crate::runtime::features::events::{Event, emit};
+use crate::runtime::features::{Driver, Host, bus, key_moves};
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
+    let cores_count = host.core().facts.cores_count;
+    match message {
+        HoldMessage::EndMoves { number, hold } => {
+            state_mut(host).core_holds.end_moves(number, hold);
+            tell_if_moves_have_ended(host);
+        }
+        HoldMessage::MovesEnded(number) => step(host, |machines, cx| machines.holds.moves_ended(cx, number)),
+        HoldMessage::StopWrites(number) => {
+            ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(HoldMessage::WritesStopped(number)));
+        }
+        HoldMessage::WritesStopped(number) => {
+            if state_mut(host).core_holds.writes_stopped(number, cores_count) {
+                feed::flush_journal(host);
+                tell_first(host, HoldMessage::StandsStill(number));
+            }
+        }
+        HoldMessage::StandsStill(number) => step(host, |machines, cx| machines.holds.stands_still(cx, number)),
+    }
+}
+
+/// Whether core 0 must be told that this core moves no keys any more.
+#[inline]
+pub(super) fn have_moves_ended(host: &impl Host) -> bool {
+    state(host).core_holds.have_moves_ended(key_moves::moves_keys(host), host.core().is_busy())
+}
+
+#[inline]
+pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
+    if have_moves_ended(host) {
+        for number in state_mut(host).core_holds.take_asked() {
+            tell_first(host, HoldMessage::MovesEnded(number));
+        }
+    }
+}
+
+fn tell_first(host: &mut impl Host, message: HoldMessage) {
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Hold(message));
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// Lets writes wait as soon as no keys move to other nodes.
+pub fn begin(host: &mut impl Host, hold: Hold) {
+    step(host, |machines, cx| machines.holds.begin(cx, hold));
+}
+
+/// Lets writes wait for a replica that takes over in the cluster, for so long from now on at most.
+pub fn begin_for_cluster(host: &mut impl Host, for_ms: u64) {
+    step(host, |machines, cx| machines.holds.begin_for_cluster(cx, for_ms));
+}
+
+/// Lets writes wait whether keys move or not, if the hold is still wanted.
+pub fn stop_writes(host: &mut impl Host, hold: Hold) {
+    let cluster = host.core_mut().node().cluster.as_deref();
+    let does_replica_wait = cluster.is_some_and(|cluster| cluster.machine().is_asked_to_stand_still());
+    // What other cores have acknowledged may still be on its way to the log, so a replica's offset says nothing yet.
+    let has_replicas = !host.core_mut().node().replication.replicas.list.is_empty();
+    match hold {
+        _ if !state_mut(host).machines.holds.is_awaited(hold) => {}
+        Hold::Leaving if !has_replicas => emit(host, Event::NoReplicasToAwait),
+        Hold::Cluster if !does_replica_wait => release(host, hold),
+        _ => step(host, |machines, cx| machines.holds.stop_writes(cx, hold)),
+    }
+}
+
+/// Lets writes go on, unless another hold keeps them.
+pub fn release(host: &mut impl Host, hold: Hold) {
+    step(host, |machines, cx| machines.holds.release(cx, hold));
+}
+
+/// Ends the hold for the cluster if its time is over.
+pub fn release_if_late(host: &mut impl Host) {
+    step(host, |machines, cx| machines.holds.release_if_late(cx));
+}
+
+/// FAILOVER ABORT.
+pub fn cancel_failover(host: &mut impl Host) {
+    step(host, |_, cx| hand_over::call_off(cx, "Failover manually aborted"));
+}
+
+/// Nothing is written any more, and the log has everything that was.
+pub(super) fn writes_have_stopped(host: &mut impl Host, hold: Hold) {
+    match hold {
+        Hold::HandOver => step(host, |_, cx| hand_over::writes_have_stopped(cx)),
+        Hold::Cluster => _ = bus::step(host, Machine::writes_are_held),
+        Hold::Leaving => emit(host, Event::WritesStopped),
+    }
+}

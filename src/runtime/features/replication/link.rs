@@ -1,0 +1,475 @@
+//! The link to a primary while it is made: a thread of its own connects, says what `replication::handshake` has it say, and
+//! receives the primary's data into a file, on the disk or in memory (`repl-diskless-load`). Then the socket goes to core 0, where the
+//! stream is received as a client's requests are.
+//!
+//! One thread for each attempt, begun by core 0. It reports by a channel and wakes core 0. An attempt that nobody wants any
+//! more is cancelled by shutting its socket down; the thread clears away what it has begun.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
+
+use crate::base::hex::HexId;
+use crate::engine::core::MemoryFigures;
+use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
+use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
+use crate::replication::payload::{Form, Payload, Taken};
+use crate::runtime::features::retired::Retired;
+use crate::runtime::io::wake::Waker;
+use crate::runtime::net::tcp;
+use crate::runtime::net::transport::Transport;
+use crate::runtime::process::{allocator, threads};
+use crate::tls::Credentials;
+
+/// Stack of the thread.
+const STACK_BYTES: usize = 256 << 10;
+/// Bytes of one read.
+const READ_BYTES: usize = 64 << 10;
+/// The disk is this far behind at most.
+const SYNC_STEP_BYTES: u64 = 8 << 20;
+
+/// Attempts of this process, so that each has a temporary file of its own.
+static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
+
+/// What an attempt needs to know.
+pub struct LinkSettings {
+    pub host: String,
+    pub port: u16,
+    /// `bind-source-addr`; empty when the system chooses.
+    pub source: String,
+    /// `repl-timeout`: longest silence.
+    pub patience: Duration,
+    pub keepalive_s: u32,
+    /// With `tls-replication`.
+    pub tls: Option<Credentials>,
+    pub introduction: Introduction,
+    /// `dir`: where the data are received into a file.
+    pub folder: PathBuf,
+    /// `dbfilename`: no other node that uses the folder has the same.
+    pub file_name: String,
+    /// `repl-diskless-load`: the file is one of memory.
+    pub in_memory: bool,
+    /// `rdbchecksum`.
+    pub checksum: bool,
+    pub limits: LoadLimits,
+    /// How many databases this node has.
+    pub databases: u64,
+}
+
+/// What the thread reports.
+pub enum Report {
+    /// All data will come: what this node had of a history is of no use any more.
+    Full,
+    /// They are in a file, and the stream follows.
+    Received(Box<Received>),
+    /// The stream goes on where this node is.
+    Continues { id: Option<HexId>, link: Made },
+    /// They have not come whole, or this node could not load them: a line for the log.
+    NotReceived(String),
+    /// No way on: a line for the log.
+    Failed(String),
+    /// The primary does not want this node now: a line for the log.
+    Refused(String),
+}
+
+/// A link over which the stream comes.
+pub struct Made {
+    pub socket: Transport,
+    /// Bytes of it that have been read already.
+    pub rest: Vec<u8>,
+}
+
+/// The primary's data, and the link over which the rest comes.
+pub struct Received {
+    pub path: PathBuf,
+    /// What keeps a file of memory alive; the path leads to it.
+    pub memory: Option<File>,
+    pub bytes: u64,
+    /// Their end was known by a mark: the primary waits to hear that they have come.
+    pub by_mark: bool,
+    /// The code of the libraries in the file, until core 0 has found that it can compile them.
+    pub libraries: Vec<Vec<u8>>,
+    /// The history and the place in it at which the data are.
+    pub id: HexId,
+    pub place: u64,
+    pub link: Made,
+}
+
+/// How far an attempt is.
+#[derive(Default)]
+struct Shared {
+    total_bytes: AtomicU64,
+    read_bytes: AtomicU64,
+    /// Unix time in milliseconds of the last bytes that came.
+    heard_ms: AtomicU64,
+    is_cancelled: AtomicBool,
+    /// The socket, once there is one, for who cancels.
+    socket: Mutex<Option<TcpStream>>,
+}
+
+/// Core 0's hold of an attempt.
+pub struct PrimaryAttempt {
+    shared: Arc<Shared>,
+    reports: Receiver<Report>,
+    temporary: PathBuf,
+    thread: JoinHandle<MemoryFigures>,
+}
+
+impl Received {
+    /// Nobody wants the data any more.
+    pub fn discard(&self) {
+        if self.memory.is_none() {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+impl PrimaryAttempt {
+    /// Starts an attempt.
+    ///
+    /// # Errors
+    /// A line for the log, when a thread cannot be had.
+    pub fn begin(settings: LinkSettings, waker: Waker) -> Result<PrimaryAttempt, String> {
+        let shared = Arc::new(Shared::default());
+        let (report, reports) = channel();
+        // One that was called off may still be there when the next one begins.
+        let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
+        let name = format!("temp-{}.{number}.{}.{}", unix_ms() / 1000, std::process::id(), settings.file_name);
+        let temporary = settings.folder.join(name);
+        let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, waker };
+        let started = threads::spawn_with_stack("link", STACK_BYTES, move || {
+            attempt.run();
+            allocator::figures()
+        });
+        let thread =
+            started.map_err(|error| format!("Can't start the thread that connects with the master: {error}"))?;
+        Ok(PrimaryAttempt { shared, reports, temporary, thread })
+    }
+
+    /// The next report, if there is one.
+    pub fn report(&self) -> Option<Report> {
+        self.reports.try_recv().ok()
+    }
+
+    /// Bytes of data that are to come (0 when that is not known), and that have come.
+    pub fn transferred(&self) -> (u64, u64) {
+        (self.shared.total_bytes.load(Ordering::Relaxed), self.shared.read_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Unix time in milliseconds at which something came last; 0 when nothing did.
+    pub fn heard_ms(&self) -> u64 {
+        self.shared.heard_ms.load(Ordering::Relaxed)
+    }
+
+    /// Nobody wants it any more.
+    pub fn cancel(self) -> Retired {
+        self.shared.is_cancelled.store(true, Ordering::Release);
+        let socket = self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(socket) = socket {
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+        let _ = fs::remove_file(&self.temporary);
+        Retired::new(self.thread)
+    }
+
+    /// It has reported its last.
+    pub fn retire(self) -> Retired {
+        Retired::new(self.thread)
+    }
+}
+
+/// The thread's side.
+struct Attempt {
+    settings: LinkSettings,
+    shared: Arc<Shared>,
+    temporary: PathBuf,
+    report: Sender<Report>,
+    waker: Waker,
+}
+
+impl Attempt {
+    fn run(self) {
+        let report = self.make().unwrap_or_else(Report::Failed);
+        // Whoever cancels must not find a socket that is no longer ours.
+        *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        if self.shared.is_cancelled.load(Ordering::Acquire) {
+            let _ = fs::remove_file(&self.temporary);
+            return;
+        }
+        self.say(report);
+    }
+
+    fn say(&self, report: Report) {
+        let _ = self.report.send(report);
+        self.waker.wake();
+    }
+
+    fn make(&self) -> Result<Report, String> {
+        let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
+        let mut socket = Transport::new(self.connect()?, session);
+        socket.handshake().map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
+        tracing::info!("Non blocking connect for SYNC fired the event.");
+        let mut peer = Peer { socket, shared: &self.shared, buffer: vec![0; READ_BYTES], begin: 0, end: 0 };
+        let mut handshake = Handshake::new(self.settings.introduction.clone());
+        peer.send(&handshake.begin())?;
+        loop {
+            match handshake.answer(&peer.line()?) {
+                Next::Wait => {}
+                Next::Send(bytes) => peer.send(&bytes)?,
+                Next::Failed(line) => return Err(line),
+                Next::Refused(line) => return Ok(Report::Refused(line)),
+                Next::Continue { id } => return peer.into_made().map(|link| Report::Continues { id, link }),
+                Next::Full { id, place } => {
+                    self.say(Report::Full);
+                    let target = self.target()?;
+                    let (target, by_mark, libraries) = match self.receive(&mut peer, target) {
+                        Ok(received) => received,
+                        Err(line) => {
+                            let _ = fs::remove_file(&self.temporary);
+                            return Ok(Report::NotReceived(line));
+                        }
+                    };
+                    let (bytes, link) = (target.bytes, peer.into_made()?);
+                    let (path, memory) = match self.settings.in_memory {
+                        true => (format!("/proc/self/fd/{}", target.file.as_raw_fd()).into(), Some(target.file)),
+                        false => (self.temporary.clone(), None),
+                    };
+                    return Ok(Report::Received(Box::new(Received {
+                        path,
+                        memory,
+                        bytes,
+                        by_mark,
+                        libraries,
+                        id,
+                        place,
+                        link,
+                    })));
+                }
+            }
+        }
+    }
+
+    /// Connects, with everything set that a link needs.
+    fn connect(&self) -> Result<TcpStream, String> {
+        let settings = &self.settings;
+        if settings.port == 0 {
+            let (kind, value) = if settings.tls.is_some() { ("TLS", "yes") } else { ("plain", "no") };
+            return Err(format!("Unable to connect to MASTER: it has no {kind} port, and tls-replication is {value}"));
+        }
+        let addresses = (settings.host.as_str(), settings.port).to_socket_addrs();
+        let addresses = addresses.map_err(|error| format!("Unable to connect to MASTER: {}", reason(&error)))?;
+        let mut failed = "Unable to connect to MASTER: the name has no address".to_owned();
+        for address in addresses {
+            match tcp::connect(address, &settings.source, settings.patience) {
+                Ok(socket) => return self.prepare(socket).map_err(|error| reason(&error)),
+                Err(error) if is_timeout(&error) => failed = "Timeout connecting to the MASTER...".to_owned(),
+                Err(error) => failed = format!("Error condition on socket for SYNC: {}", reason(&error)),
+            }
+        }
+        Err(failed)
+    }
+
+    fn prepare(&self, socket: TcpStream) -> io::Result<TcpStream> {
+        let settings = &self.settings;
+        tcp::set_options(&socket, settings.keepalive_s)?;
+        socket.set_read_timeout(Some(settings.patience))?;
+        socket.set_write_timeout(Some(settings.patience))?;
+        let clone = socket.try_clone()?;
+        *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(clone);
+        if self.shared.is_cancelled.load(Ordering::Acquire) {
+            return Err(io::Error::from(ErrorKind::Interrupted));
+        }
+        Ok(socket)
+    }
+
+    /// The file that the data go to.
+    fn target(&self) -> Result<Target<'_>, String> {
+        let (in_memory, folder) = (self.settings.in_memory, self.settings.folder.as_path());
+        let opened = match in_memory {
+            true => memfd_create("sync", MFdFlags::MFD_CLOEXEC).map(File::from).map_err(io::Error::from),
+            false => File::create(&self.temporary),
+        };
+        let file = opened.map_err(|error| {
+            format!("Opening the temp file needed for MASTER <-> REPLICA synchronization: {}", reason(&error))
+        })?;
+        Ok(Target { file, folder, in_memory, bytes: 0, synced_bytes: 0 })
+    }
+
+    /// Receives the data into the file; returns it, whether a mark stood behind them, and their libraries. It stops at
+    /// the first thing that could not be loaded.
+    fn receive<'a>(
+        &self,
+        peer: &mut Peer<'_>,
+        mut target: Target<'a>,
+    ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), String> {
+        let form = loop {
+            if let Some(form) = Form::parse(&peer.line()?)? {
+                break form;
+            }
+        };
+        let place = if target.in_memory { "memory" } else { "disk" };
+        match form {
+            Form::Length(bytes) => {
+                self.shared.total_bytes.store(bytes, Ordering::Relaxed);
+                tracing::info!("MASTER <-> REPLICA sync: receiving {bytes} bytes from master to {place}");
+            }
+            Form::Mark(_) => {
+                tracing::info!("MASTER <-> REPLICA sync: receiving streamed RDB from master with EOF to {place}");
+            }
+        }
+        let mut payload = Payload::new(form);
+        let total_bytes = if let Form::Length(bytes) = form { Some(bytes) } else { None };
+        let options = ReaderOptions { checksum: self.settings.checksum, total_bytes };
+        let mut survey = Survey::new(options, self.settings.databases, self.settings.limits);
+        while !payload.is_empty() {
+            let chunk = peer.chunk(payload.wanted_max())?;
+            let taken = payload.take(chunk, |bytes| {
+                survey.take(bytes).map_err(unreadable)?;
+                target.write(bytes)
+            })?;
+            self.shared.read_bytes.store(target.bytes, Ordering::Relaxed);
+            if let Taken::End { rest } = taken {
+                peer.give_back(rest);
+                break;
+            }
+        }
+        let libraries = survey.finish().map_err(unreadable)?;
+        if !target.in_memory {
+            target.file.sync_all().map_err(|error| target.failed(&error))?;
+        }
+        Ok((target, matches!(form, Form::Mark(_)), libraries))
+    }
+}
+
+/// The file that the data go to.
+struct Target<'a> {
+    file: File,
+    folder: &'a Path,
+    in_memory: bool,
+    bytes: u64,
+    synced_bytes: u64,
+}
+
+impl Target<'_> {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.file.write_all(bytes).map_err(|error| self.failed(&error))?;
+        self.bytes += bytes.len() as u64;
+        if !self.in_memory && self.bytes - self.synced_bytes >= SYNC_STEP_BYTES {
+            self.synced_bytes = self.bytes;
+            self.file.sync_data().map_err(|error| self.failed(&error))?;
+        }
+        Ok(())
+    }
+
+    fn failed(&self, error: &io::Error) -> String {
+        format!(
+            "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {}: {}",
+            self.folder.display(),
+            reason(error)
+        )
+    }
+}
+
+/// The primary's end of the socket.
+struct Peer<'a> {
+    socket: Transport,
+    shared: &'a Shared,
+    buffer: Vec<u8>,
+    /// What was read and not used.
+    begin: usize,
+    end: usize,
+}
+
+impl Peer<'_> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let sent = self.socket.write_all(bytes).and_then(|()| self.socket.flush());
+        sent.map_err(|error| format!("Sending command to master: {}", reason(&error)))
+    }
+
+    /// The next line, without its end.
+    fn line(&mut self) -> Result<Vec<u8>, String> {
+        let mut line = Vec::new();
+        loop {
+            let chunk = self.chunk(u64::MAX)?;
+            let end = memchr::memchr(b'\n', chunk);
+            let (count, used) = end.map_or((chunk.len(), chunk.len()), |end| (end, end + 1));
+            line.extend_from_slice(chunk.get(..count).unwrap_or_default());
+            let rest = chunk.len() - used;
+            self.give_back(rest);
+            if line.len() > LINE_BYTES_MAX {
+                return Err("The master's reply has no end".to_owned());
+            }
+            if end.is_some() {
+                if line.last() == Some(&b'\r') {
+                    line.pop();
+                }
+                return Ok(line);
+            }
+        }
+    }
+
+    /// What has come, waiting for it if need be; `wanted` bytes at most.
+    fn chunk(&mut self, wanted: u64) -> Result<&[u8], String> {
+        if self.begin == self.end {
+            let count = self.socket.read(&mut self.buffer).map_err(|error| match is_timeout(&error) {
+                true => {
+                    "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' \
+                         parameter in redis.conf to a larger value."
+                        .to_owned()
+                }
+                false => format!("I/O error trying to sync with MASTER: {}", reason(&error)),
+            })?;
+            if count == 0 {
+                return Err("I/O error trying to sync with MASTER: connection lost".to_owned());
+            }
+            self.shared.heard_ms.store(unix_ms(), Ordering::Relaxed);
+            (self.begin, self.end) = (0, count);
+        }
+        let count = usize::try_from(wanted).map_or(self.end - self.begin, |wanted| wanted.min(self.end - self.begin));
+        let begin = self.begin;
+        self.begin += count;
+        Ok(self.buffer.get(begin..self.begin).unwrap_or_default())
+    }
+
+    /// So many of the bytes that came last are for somebody else.
+    fn give_back(&mut self, count: usize) {
+        self.begin -= count;
+    }
+
+    fn into_made(self) -> Result<Made, String> {
+        let rest = self.buffer.get(self.begin..self.end).unwrap_or_default().to_vec();
+        let socket = self.socket;
+        let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
+        ready.map(|()| Made { socket, rest }).map_err(|error| reason(&error))
+    }
+}
+
+/// Without the offset, which is another one each time while the primary is written to.
+fn unreadable(error: RdbError) -> String {
+    format!("The data of the master cannot be loaded: {}", error.reason)
+}
+
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+}
+
+fn unix_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// The system's words without its number.
+fn reason(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(number) => nix::errno::Errno::from_raw(number).desc().to_owned(),
+        None => error.to_string(),
+    }
+}

@@ -1,0 +1,247 @@
+//! The driver of replication (`replication::machine`).
+//!
+//! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
+//! - `replicas`: PSYNC, the snapshots for replicas, and WAIT. `arrivals`: a replica's connection moves to core 0
+//! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
+//! - `holds`: writes that stop for a failover or the end of the node
+//! - `cluster`: what the cluster decides about this node's role
+
+pub mod apply;
+pub mod arrivals;
+pub mod cluster;
+pub mod feed;
+pub mod holds;
+mod link;
+pub mod primary;
+pub mod replicas;
+pub mod stream;
+
+use bytes::Bytes;
+
+use super::aof::writer;
+use super::{Driver, Feature, Host, bus};
+use crate::base::core_id::CoreId;
+use crate::commands::replication::upstream;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::{Core, StateUpdate};
+use crate::persistence::aof::waits::Waiter;
+use crate::replication::history::HistoryFacts;
+use crate::replication::machine::{
+    Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
+};
+use crate::replication::upstream::Halt;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::process::allocator::Uncounted;
+
+/// What the cores tell each other about replication.
+pub enum ReplicationMessage {
+    /// What the sender has recorded, for the log.
+    Feed(Uncounted),
+    /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
+    FlushPassed {
+        term: u64,
+    },
+    /// The receiver sends what it has recorded, and then `LogMarked`.
+    MarkLog(LogMark),
+    LogMarked(LogMark),
+    /// So many replicas have what a client of the receiver had written when it began to wait.
+    Count(replicas::Count),
+    /// A client of the sender wants to become a replica, and moves to the receiver.
+    Arrival(Box<arrivals::Arrival>),
+    /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
+    Apply(Box<apply::ApplyBatch>),
+    /// The sender has applied everything up to this place. The batch was about `bytes` bytes of the stream.
+    Applied {
+        place: u64,
+        bytes: u64,
+    },
+    /// A command of this stream has failed on the sender, which runs no more of it. `Applied` still follows.
+    Failed {
+        origin: apply::Origin,
+        halt: Box<Halt>,
+    },
+    Hold(HoldMessage),
+}
+
+/// Core 0's machines.
+#[derive(Default)]
+struct Machines {
+    serving: Serving,
+    waits: Waits,
+    following: Following,
+    holds: Holds,
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct ReplicationDriver {
+    arrivals: arrivals::Arrivals,
+    core_holds: CoreHolds,
+    applier: apply::Applier,
+    /// Core 0 only.
+    machines: Machines,
+    transfers: replicas::Transfers,
+    link: primary::Link,
+    dealer: stream::Dealer,
+}
+
+impl Feature for ReplicationDriver {
+    type Message = ReplicationMessage;
+
+    fn queued_bytes(message: &ReplicationMessage) -> usize {
+        if let ReplicationMessage::Feed(bytes) = message { bytes.len() } else { 0 }
+    }
+
+    fn counted_bytes(message: &ReplicationMessage) -> i64 {
+        if let ReplicationMessage::Apply(batch) = message { batch.counted_bytes() } else { 0 }
+    }
+
+    fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
+        match message {
+            ReplicationMessage::Feed(bytes) => feed::fed(host, from, &bytes),
+            ReplicationMessage::FlushPassed { term } => feed::flush_passed(host, from, term),
+            ReplicationMessage::MarkLog(mark) => {
+                feed::flush_journal(host);
+                Self::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark));
+            }
+            ReplicationMessage::LogMarked(mark) => step(host, |machines, cx| machines.waits.marked(cx, mark)),
+            ReplicationMessage::Count(count) => count.tell(host.core_mut()),
+            ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
+            ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, *batch),
+            ReplicationMessage::Applied { place, bytes } => stream::core_applied(host, from, place, bytes),
+            ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
+            ReplicationMessage::Hold(message) => holds::receive(host, message),
+        }
+    }
+
+    fn tick(host: &mut impl Host) {
+        if host.core().id == CoreId::FIRST {
+            replicas::tick(host);
+            primary::tick(host);
+        }
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        // What the last turn has answered of moves has left by now.
+        holds::tell_if_moves_have_ended(host);
+        host.core().id == CoreId::FIRST && (replicas::poll(host) | primary::poll(host))
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        arrivals::after_poll(host);
+        replicas::after_poll(host);
+    }
+
+    #[inline]
+    fn end_turn(host: &mut impl Host) {
+        feed::flush_journal(host);
+        feed::send_to_replicas(host);
+    }
+
+    fn client_left(host: &mut impl Host, client: &Client) {
+        if client.is_upstream {
+            primary::left(host, client.id);
+        }
+        if client.is_replica {
+            step(host, |machines, cx| machines.serving.left(cx, client.id));
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        let own = state(host);
+        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host)
+    }
+
+    fn pauses_receiving(host: &impl Host, index: u32) -> bool {
+        arrivals::is_departing(host, index) || primary::is_paused(host, index)
+    }
+
+    fn stop(host: &mut impl Host) {
+        primary::abandon(host);
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &ReplicationDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut ReplicationDriver {
+    host.split().1
+}
+
+/// Takes over the replication history from the files that were loaded at the start.
+pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
+    let now = host.core().clock.unix();
+    host.core_mut().node().replication.take_history_up(facts, now);
+    publish_role(host);
+}
+
+/// Gives one of core 0's machines an event, and carries out its actions.
+fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machines, &mut Context<'_>) -> T) -> T {
+    let has_files = host.core().records_in_files();
+    let (Core { node, config, clock, random, facts, .. }, own) = host.split::<ReplicationDriver>();
+    let node = node.as_mut().expect("only core 0 has the machines");
+    let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
+    let (books, clock, cores_count) = (&mut node.replication, *clock, facts.cores_count);
+    let mut cx = Context { books, config, clock, random, cores_count, has_files, holds_acks, actions: Vec::new() };
+    let outcome = event(&mut own.machines, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
+    outcome
+}
+
+fn carry_out(host: &mut impl Host, action: Action) {
+    match action {
+        Action::Send(client, bytes) => host.push(client, &Bytes::from(bytes)),
+        Action::Answer { client, sequence, bytes } => {
+            let mut reply = Box::new(ReplyBuffer::new());
+            reply.extend(&bytes);
+            host.answer(ReplyTarget { client, sequence }, reply);
+        }
+        Action::Close(client, Closing::Obsolete) => host.close(client.index, CloseReason::Killed),
+        Action::Close(client, Closing::Done) => host.close(client.index, CloseReason::AfterReply),
+        Action::Close(client, Closing::Failed) => host.close(client.index, CloseReason::Peer),
+        Action::Close(client, Closing::Silent) => host.close(client.index, CloseReason::Timeout),
+        Action::PublishRole => publish_role(host),
+        Action::AdoptReplica(client) => replicas::adopt(host, client),
+        Action::ReplicasChanged => bus::beat(host),
+        Action::TellOpenSlots => cluster::tell_open_slots(host),
+        Action::TellCount { client, wait, count } => replicas::tell_count(host, client, wait, count),
+        Action::Connect { known } => primary::connect(host, known),
+        Action::CancelAttempt => primary::cancel_attempt(host),
+        Action::DiscardData => primary::discard_data(host),
+        Action::CutStreamOff => state_mut(host).dealer.cut_off(),
+        Action::AwaitDurable => writer::await_durable(host, Waiter::Primary),
+        Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
+        Action::MovesEnded(hold) => holds::stop_writes(host, hold),
+        Action::WritesStopped(hold) => holds::writes_have_stopped(host, hold),
+        Action::Release(hold) => holds::release(host, hold),
+        Action::HandOverTo(replica) => {
+            upstream::follow(host.core_mut(), &replica);
+            host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.takes_over = true);
+            host.publish_effects();
+        }
+        Action::Lead => lead(host),
+    }
+}
+
+/// Makes this node a primary, with everything that it has received.
+fn lead(host: &mut impl Host) {
+    stream::apply_now(host);
+    upstream::lead(host.core_mut());
+    host.publish_effects();
+}
+
+/// Gives every core the view of replication, if it has changed.
+fn publish_role(host: &mut impl Host) {
+    let now = host.core().clock.unix();
+    let view = host.core_mut().node().replication_view(now);
+    if view != host.core().replication {
+        host.publish(vec![StateUpdate::Replication(view)], None);
+    }
+}

@@ -1,0 +1,353 @@
+//! The link to this node's primary (core 0). A thread makes each attempt (`link`). Its socket then
+//! becomes a connection of this core, whose input is the `stream`.
+
+use std::io::Write;
+use std::time::Duration;
+
+use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
+use super::{state, state_mut, step, stream};
+use crate::base::clock::UnixMillis;
+use crate::base::hex::HexId;
+use crate::config::DisklessLoad;
+use crate::engine::scripting::libraries;
+use crate::persistence::rdb::LoadLimits;
+use crate::persistence::snapshots::machine::Outcome;
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::persistence::state::DiskView;
+use crate::replication::handshake::Introduction;
+use crate::replication::history::HistoryFacts;
+use crate::replication::machine::{Following, FullSync};
+use crate::replication::upstream::{FollowOrder, Transfer};
+use crate::runtime::features::aof::manager;
+use crate::runtime::features::events::Condition;
+use crate::runtime::features::loading::Plan;
+use crate::runtime::features::{Host, loading, retired, snapshots};
+
+/// What there is of the link before it is a connection.
+#[derive(Default)]
+pub(super) struct Link {
+    attempt: Option<PrimaryAttempt>,
+    /// Data that have come and are not loaded.
+    received: Option<Box<Received>>,
+    /// This node was without its primary's data already when their loading was announced.
+    lacked_data: bool,
+    /// When the primary was last shown that this node is still loading, in seconds.
+    comforted_s: i64,
+}
+
+pub(super) fn following(host: &impl Host) -> &Following {
+    &state(host).machines.following
+}
+
+// ---- events ----------------------------------------------------------------------------------------------------------
+
+/// The node has another primary, or none any more.
+pub fn follow(host: &mut impl Host, order: FollowOrder) {
+    stream::apply_now(host);
+    step(host, |machines, cx| machines.following.follow(cx, order));
+    if order == FollowOrder::End && host.core().disk.replaces_files {
+        host.publish_disk(DiskView { replaces_files: false, ..host.core().disk.clone() });
+    }
+}
+
+/// The process ends, which the thread of an attempt would not see.
+pub(super) fn abandon(host: &mut impl Host) {
+    if host.core().node.is_some() {
+        stream::apply_now(host);
+        step(host, |machines, cx| machines.following.drop_link(cx));
+    }
+}
+
+/// A connection to a primary is gone.
+pub(super) fn left(host: &mut impl Host, client_id: u64) {
+    // The node may have another primary by now.
+    let is_the_link = |following: &Following| following.client().is_some_and(|client| client.id == client_id);
+    if is_the_link(following(host)) {
+        stream::apply_now(host);
+    }
+    // A command that has failed just now has ended the link already.
+    if is_the_link(following(host)) {
+        step(host, |machines, cx| machines.following.left(cx));
+    }
+}
+
+/// Goes on with the link. Returns true if there was anything to do.
+#[inline]
+pub(super) fn poll(host: &mut impl Host) -> bool {
+    // The stream is dealt out by a table of slots that must not change.
+    host.core_mut().node().replication.upstream.is_some() && !host.is_relocating() && poll_now(host)
+}
+
+fn poll_now(host: &mut impl Host) -> bool {
+    let mut worked = false;
+    while let Some(report) = state_mut(host).link.attempt.as_ref().and_then(PrimaryAttempt::report) {
+        worked = true;
+        reported(host, report);
+    }
+    // When all cores have the new role, the log has what they have recorded as those of a primary.
+    if following(host).awaits_attempt() && !host.core().disk.loading && !host.is_publishing() {
+        step(host, |machines, cx| machines.following.begin_if_due(cx));
+    }
+    worked |= stream::apply_if_due(host);
+    resume_if_caught_up(host);
+    if following(host).awaits_loading() {
+        load_received(host);
+    }
+    if following(host).owes_ack() {
+        step(host, |machines, cx| machines.following.acknowledge_if_applied(cx));
+    }
+    worked
+}
+
+pub(super) fn tick(host: &mut impl Host) {
+    note_transfer(host);
+    let now = host.core().clock.unix();
+    let link = &mut state_mut(host).link;
+    // A primary that hears nothing for long takes its replica for gone.
+    if std::mem::replace(&mut link.comforted_s, now.seconds()) != now.seconds()
+        && let Some(received) = &mut link.received
+    {
+        // A broken socket is found out when the stream is read.
+        let _ = received.link.socket.write(b"\n");
+    }
+    // It is no silence of the primary if this node does not receive.
+    let is_busy = host.core().is_busy() || following(host).applying.is_paused();
+    let client = following(host).client().filter(|_| !is_busy);
+    let heard =
+        client.and_then(|client| host.core_mut().own_client(client)).map_or(now, |client| client.last_interaction);
+    step(host, |machines, cx| machines.following.tick(cx, heard));
+}
+
+/// Tells the machine that all cores have fsynced what they had applied, or that there are no files.
+pub fn on_stream_fsynced(host: &mut impl Host, has_files: bool) {
+    step(host, |machines, cx| machines.following.is_durable(cx, has_files));
+}
+
+// ---- attempts --------------------------------------------------------------------------------------------------------
+
+pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
+    let (config, Some(node)) = (&host.core().config, &host.core().node) else { return };
+    let Some(upstream) = &node.replication.upstream else { return };
+    let own_port = if config.tls_replication && config.tls_port != 0 { config.tls_port } else { config.port };
+    let settings = LinkSettings {
+        host: upstream.host.clone(),
+        port: upstream.port,
+        source: config.bind_source_addr.clone(),
+        patience: Duration::from_secs(u64::from(config.repl_timeout)),
+        keepalive_s: config.tcp_keepalive,
+        tls: config.tls_replication.then(|| host.core().credentials().clone()),
+        introduction: Introduction {
+            user: config.masteruser.clone(),
+            password: config.masterauth.clone(),
+            port: if config.replica_announce_port == 0 { own_port } else { config.replica_announce_port },
+            address: config.replica_announce_ip.clone(),
+            known,
+            hands_over: upstream.takes_over,
+            primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().primary_id()),
+        },
+        folder: config.dir.clone().into(),
+        file_name: config.dbfilename.clone(),
+        in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
+        checksum: config.rdbchecksum,
+        limits: LoadLimits::of(config),
+        databases: if config.cluster_enabled { 1 } else { u64::from(config.databases) },
+    };
+    match PrimaryAttempt::begin(settings, host.waker()) {
+        Ok(attempt) => state_mut(host).link.attempt = Some(attempt),
+        Err(line) => failed(host, &line),
+    }
+}
+
+pub(super) fn cancel_attempt(host: &mut impl Host) {
+    let attempt = state_mut(host).link.attempt.take();
+    retired::join_later(host, attempt.map(PrimaryAttempt::cancel));
+}
+
+fn reported(host: &mut impl Host, report: Report) {
+    if !matches!(report, Report::Full) {
+        note_transfer(host);
+        let attempt = state_mut(host).link.attempt.take();
+        retired::join_later(host, attempt.map(PrimaryAttempt::retire));
+    }
+    match report {
+        Report::Full => step(host, |machines, cx| machines.following.full_sync_begins(cx)),
+        Report::Received(received) => {
+            let own = state_mut(host);
+            own.machines.following.received(FullSync { id: received.id, place: received.place });
+            own.link.received = Some(received);
+        }
+        Report::Continues { id, link } => {
+            step(host, |machines, cx| machines.following.continues(cx, id));
+            take_link_up(host, link, false);
+        }
+        Report::NotReceived(line) => step(host, |machines, cx| machines.following.not_received(cx, &line)),
+        Report::Failed(line) => failed(host, &line),
+        Report::Refused(line) => step(host, |machines, cx| machines.following.refused(cx, &line)),
+    }
+}
+
+fn failed(host: &mut impl Host, line: &str) {
+    step(host, |machines, cx| machines.following.failed(cx, line));
+}
+
+/// Brings INFO up to date with what the attempt has received.
+fn note_transfer(host: &mut impl Host) {
+    let Some(attempt) = &state(host).link.attempt else { return };
+    let ((total_bytes, read_bytes), heard_ms) = (attempt.transferred(), attempt.heard_ms());
+    let Some(upstream) = &mut host.core_mut().node().replication.upstream else { return };
+    let new_bytes = read_bytes.saturating_sub(upstream.transfer.read_bytes);
+    upstream.transfer = Transfer { total_bytes, read_bytes, ..upstream.transfer };
+    if heard_ms > 0 {
+        upstream.last_io = UnixMillis(i64::try_from(heard_ms).unwrap_or(i64::MAX));
+    }
+    host.core_mut().stats.received_bytes += new_bytes;
+    host.core_mut().stats.replication_received_bytes += new_bytes;
+}
+
+/// From now on the stream is received and applied. With `awaits_ack`, the primary sends nothing before it hears that its
+/// data have come.
+fn take_link_up(host: &mut impl Host, mut link: Made, awaits_ack: bool) {
+    let client = match host.add_link(link.socket, &mut link.rest, |client| client.is_upstream = true) {
+        Ok(client) => client,
+        Err(error) => return failed(host, &format!("The link to the master is gone: {error}")),
+    };
+    stream::begin(host);
+    step(host, |machines, cx| machines.following.linked(cx, client, awaits_ack));
+    if !link.rest.is_empty() {
+        host.handle_input(client.index, &link.rest);
+    }
+}
+
+// ---- the data of a full synchronisation ------------------------------------------------------------------------------
+
+/// Whether the data of a primary are about to replace those that are here.
+pub fn has_received_data(host: &impl Host) -> bool {
+    following(host).has_data()
+}
+
+/// Whether this node was without its primary's data already when their loading was announced.
+pub fn lacked_data(host: &impl Host) -> bool {
+    state(host).link.lacked_data
+}
+
+pub(super) fn discard_data(host: &mut impl Host) {
+    state_mut(host).link.received.take().inspect(|received| received.discard());
+}
+
+/// Begins to load what has come, once nothing else is done with the data.
+fn load_received(host: &mut impl Host) {
+    if loading::is_preparing(host) || loading::is_under_way(host) || Condition::ShuttingDown.holds(host) {
+        return;
+    }
+    if let Err(line) = check_libraries(host) {
+        return step(host, |machines, cx| machines.following.refuse_data(cx, &line));
+    }
+    manager::cancel_rewrite(host);
+    snapshots::cancel(host, Outcome::GivenUp);
+    snapshots::take_back(host, |purpose| matches!(purpose, SaveFor::Background | SaveFor::Foreground));
+    if !snapshots::is_idle(host) {
+        return;
+    }
+    if !host.core().disk.loading {
+        // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
+        step(host, |machines, cx| machines.following.announce_loading(cx));
+        state_mut(host).link.lacked_data = host.core().disk.replaces_files;
+        let brief_bytes = u64::from(host.core().config.loading_process_events_interval_bytes);
+        let is_load_brief = state_mut(host).link.received.as_ref().is_some_and(|data| data.bytes < brief_bytes);
+        let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..host.core().disk.clone() };
+        return host.publish_disk(view);
+    }
+    let is_ready = !host.is_publishing() && manager::are_closed(host);
+    let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
+    let plan = Plan::received(received.path.clone(), received.bytes, received.memory.is_none(), &host.core().config);
+    step(host, |machines, cx| machines.following.begin_loading(cx));
+    tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
+    match loading::load_primarys(host, plan) {
+        Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
+        Err(line) => step(host, |machines, cx| machines.following.refuse_data(cx, &line)),
+    }
+}
+
+/// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.
+fn check_libraries(host: &mut impl Host) -> Result<(), String> {
+    let received = state_mut(host).link.received.as_mut();
+    let codes = received.map(|received| std::mem::take(&mut received.libraries)).unwrap_or_default();
+    if codes.is_empty() {
+        return Ok(());
+    }
+    host.abort_script();
+    libraries::check(host.core_mut(), &codes)
+        .map_err(|text| format!("Failed creating the library: {}", String::from_utf8_lossy(&text)))
+}
+
+/// Begins to read the stream once the primary's data are loaded. If they are damaged, deletes them. The error is a line
+/// for the log.
+pub fn on_loaded(host: &mut impl Host, outcome: Result<HistoryFacts, String>) {
+    let Some(received) = state_mut(host).link.received.take() else { return };
+    match outcome {
+        Ok(facts) if step(host, |machines, cx| machines.following.loaded(cx, facts)) => {
+            take_link_up(host, received.link, received.by_mark);
+        }
+        Ok(_) => {}
+        Err(line) => {
+            tracing::error!("{line}");
+            tracing::warn!("Failed trying to load the MASTER synchronization DB from disk, check server logs.");
+            received.discard();
+            // Clients must not see half of them.
+            loading::empty_all(host);
+            let changes = host.core().ledger.changes();
+            host.core_mut().node().persistence.saving.forget_changes(changes);
+            step(host, |machines, cx| machines.following.not_loaded(cx));
+        }
+    }
+}
+
+// ---- pauses ----------------------------------------------------------------------------------------------------------
+
+/// Whether some core has not applied everything that it was sent.
+#[inline]
+pub fn is_behind(host: &impl Host) -> bool {
+    following(host).applying.is_behind()
+}
+
+/// Whether this connection is the primary's, and nothing must be received from it for now.
+pub(super) fn is_paused(host: &impl Host, index: u32) -> bool {
+    let following = following(host);
+    following.applying.is_paused() && following.client().is_some_and(|client| client.index == index)
+}
+
+/// Whether a core keeps so much for its append-only file that nothing more must be received.
+#[inline]
+pub(super) fn has_full_buffer(host: &impl Host) -> bool {
+    host.core().node.as_ref().is_some_and(|node| node.persistence.append_only.has_full_buffer())
+}
+
+/// Receives nothing from the primary for now.
+pub fn pause(host: &mut impl Host) {
+    let following = &mut state_mut(host).machines.following;
+    if let Some(client) = following.client()
+        && following.applying.set_paused(true)
+    {
+        host.pause_receiving(client.index);
+    }
+}
+
+/// Receives from the primary again.
+pub fn resume(host: &mut impl Host) {
+    let following = &mut state_mut(host).machines.following;
+    if following.applying.set_paused(false)
+        && let Some(client) = following.client()
+    {
+        host.resume_receiving(client.index);
+    }
+}
+
+/// Like [`resume`], unless the cores or their append-only files are far behind, or a snapshot waits for the cores.
+#[inline]
+pub fn resume_if_caught_up(host: &mut impl Host) {
+    let (applying, aside_bytes) = (&following(host).applying, state(host).dealer.aside_bytes());
+    let is_held = || host.core().disk.loading || snapshots::holds_stream(host) || has_full_buffer(host);
+    if applying.is_paused() && applying.has_room(aside_bytes) && !is_held() {
+        resume(host);
+    }
+}

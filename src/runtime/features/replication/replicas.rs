@@ -1,0 +1,303 @@
+//! This node's replicas: their PSYNC, the threads that send them snapshots, and clients that wait for them.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::{ReplicationDriver, ReplicationMessage, feed, lead, state_mut, step};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::blocking;
+use crate::engine::client::CloseReason;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::machine::{Delivery, LogMark, hand_over};
+use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::events::{Condition, Event, emit};
+use crate::runtime::features::replies::error_reply;
+use crate::runtime::features::snapshots::file_stream::{FileStream, Sent};
+use crate::runtime::features::snapshots::sink::Sink;
+use crate::runtime::features::snapshots::stream::{SnapshotStream, StreamSettings};
+use crate::runtime::features::snapshots::{self, DueSnapshot};
+use crate::runtime::features::tls::encryption;
+use crate::runtime::features::{Driver, Host, retired};
+use crate::runtime::net::connection::Connection;
+
+/// So many replicas have what a client had written when its wait of this number began.
+pub struct Count {
+    client_id: u64,
+    wait: u64,
+    count: usize,
+}
+
+impl Count {
+    pub(super) fn tell(self, core: &mut Core) {
+        blocking::replicas_have(core, self.client_id, self.wait, self.count);
+    }
+}
+
+/// What is under way for replicas on core 0.
+#[derive(Default)]
+pub(super) struct Transfers {
+    /// The file that is sent when nothing else is on its way to those who wait for it.
+    ready: Option<File>,
+    files: Vec<FileStream>,
+    /// What threads have sent to replicas, and the statistics do not have yet.
+    sent_bytes: Arc<AtomicU64>,
+    /// Counts for clients of core 0. They are answered after the machine's actions, like those of other cores.
+    own_counts: Vec<Count>,
+}
+
+impl Transfers {
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        !self.own_counts.is_empty()
+    }
+}
+
+// ---- replicas come ---------------------------------------------------------------------------------------------------
+
+/// A client of core 0 asks to be a replica.
+pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequest) {
+    let now = host.core().clock.unix();
+    let Some(client) = host.core_mut().own_client(target.client) else { return };
+    let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
+    let replica = Replica::waiting(facts, client.host(), target.client, now);
+    if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
+        tracing::info!("Failover request received for replid {}.", String::from_utf8_lossy(id_text));
+        if let Err(text) = hand_over::may_take_over(&host.core_mut().node().replication, *id) {
+            return host.answer(target, error_reply(&CommandError::text_static(text)));
+        }
+        lead(host);
+        tracing::warn!("MASTER MODE enabled (failover request)");
+    }
+    step(host, |machines, cx| machines.serving.asks(cx, replica, target.sequence, request));
+    begin_snapshot_if_due(host);
+}
+
+pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
+    if let Some(client) = host.core_mut().own_client(replica) {
+        client.is_replica = true;
+    }
+    let delays = host.core().config.repl_disable_tcp_nodelay;
+    if let Some(connection) = host.connection_mut(replica.index) {
+        connection.set_nodelay(!delays);
+    }
+}
+
+/// A replica has acknowledged a place. With `has_snapshot`, it has waited for the log since its snapshot.
+pub fn acked(host: &mut impl Host, client: ClientRef, has_snapshot: bool) {
+    let is_stream_at_end = snapshots::is_stream_at_end(host);
+    step(host, |machines, cx| machines.serving.acked(cx, client.id, has_snapshot, is_stream_at_end));
+    emit(host, Event::ReplicaAcked);
+    step(host, |_, cx| hand_over::go_on(cx));
+}
+
+/// This node is about to have other data than its replicas.
+pub fn begin_history_anew(host: &mut impl Host) {
+    step(host, |machines, cx| machines.serving.begin_history_anew(cx));
+}
+
+pub(super) fn tick(host: &mut impl Host) {
+    let bytes = state_mut(host).transfers.sent_bytes.swap(0, Ordering::Relaxed);
+    host.core_mut().stats.sent_bytes += bytes;
+    host.core_mut().stats.replication_sent_bytes += bytes;
+    if host.core().disk.loading {
+        return;
+    }
+    feed::flush_journal(host);
+    step(host, |_, cx| hand_over::go_on(cx));
+    begin_snapshot_if_due(host);
+    let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
+    let heard = |replica: &Replica| {
+        let index = replica.client.index as usize;
+        // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
+        let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
+        let is_late = waits && clock.unix().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
+        host.connection(replica.client.index).filter(|connection| !(is_late && connection.is_stalled))?;
+        Some((replica.client, clients.get(index)?.last_interaction))
+    };
+    let heard: Vec<_> = node.replication.replicas.list.iter().filter_map(heard).collect();
+    let heard = |replica| heard.iter().find(|(client, _)| *client == replica).map(|(_, time)| *time);
+    step(host, |machines, cx| machines.serving.tick(cx, heard));
+}
+
+// ---- snapshots -------------------------------------------------------------------------------------------------------
+
+fn begin_snapshot_if_due(host: &mut impl Host) {
+    let Some(delivery) = step(host, |machines, cx| machines.serving.due_snapshot(cx)) else { return };
+    let persistence = &host.core_mut().node().persistence;
+    let is_busy = persistence.saving.is_under_way()
+        || persistence.is_rewriting()
+        || snapshots::current(host).is_some()
+        || Condition::ShuttingDown.holds(host)
+        || !host.core().has_whole_data();
+    if is_busy || host.is_publishing() || !are_quiet(host, ReplicaState::WaitsForSnapshot) {
+        return;
+    }
+    step(host, |machines, cx| machines.serving.begin_snapshot(cx, delivery));
+    let purpose = if delivery == Delivery::Stream { SaveFor::Replicas } else { SaveFor::ReplicasFile };
+    snapshots::register_and_ask(host, purpose);
+}
+
+/// Begins the snapshot that is streamed to the waiting replicas.
+pub fn begin_stream(host: &mut impl Host, due: DueSnapshot) {
+    snapshots::begin_stream(host, due, open_stream);
+}
+
+/// Returns the stream that a snapshot for the waiting replicas goes to.
+///
+/// # Errors
+/// A line for the log.
+fn open_stream(host: &mut impl Host) -> Result<SnapshotStream, String> {
+    let (clients, mark) = step(host, |machines, cx| machines.serving.begin_stream(cx));
+    if clients.is_empty() {
+        return Err("no replica waits for a snapshot any more".to_owned());
+    }
+    let (checksum, patience) = (host.core().config.rdbchecksum, patience(host));
+    let settings = StreamSettings { checksum, patience, mark: mark.as_bytes().to_vec() };
+    SnapshotStream::begin(settings, sinks(host, &clients), host.waker())
+}
+
+/// Tells the replicas of a snapshot at which replication offset its cut is.
+pub fn on_cut(host: &mut impl Host, delivery: Delivery, offset: u64) {
+    if let Some(preface) = step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
+        snapshots::send_preface(host, preface);
+    }
+}
+
+/// Handles the end of a snapshot for replicas. A file is opened, to be sent to them.
+pub fn on_saved(host: &mut impl Host, delivery: Delivery, mut is_saved: bool) {
+    if is_saved && delivery == Delivery::File {
+        let path = Path::new(&host.core().config.dir).join(&host.core().config.dbfilename);
+        let warn = |error: &_| tracing::warn!("Can't open {} for the replicas: {error}", path.display());
+        let file = File::open(&path).inspect_err(warn).ok();
+        is_saved = file.is_some();
+        state_mut(host).transfers.ready = file;
+    }
+    step(host, |machines, cx| machines.serving.saved(cx, delivery, is_saved));
+}
+
+/// A replica does not take its snapshot.
+pub fn lost_during_snapshot(host: &mut impl Host, client_id: u64) {
+    step(host, |machines, cx| machines.serving.lost_during_snapshot(cx, client_id));
+}
+
+/// Sends off the file that is ready, and takes in what is reported of files on their way. Returns true if there was anything.
+#[inline]
+pub(super) fn poll(host: &mut impl Host) -> bool {
+    let own = &state_mut(host).transfers;
+    if own.ready.is_none() && own.files.is_empty() {
+        return false;
+    }
+    let mut worked = send_ready_file(host);
+    for stream in std::mem::take(&mut state_mut(host).transfers.files) {
+        let mut has_ended = false;
+        while let Some(report) = stream.report() {
+            worked = true;
+            match report {
+                Sent::Whole(client_id) => step(host, |machines, cx| machines.serving.file_is_sent(cx, client_id)),
+                Sent::Gone(client_id) => lost_during_snapshot(host, client_id),
+                Sent::End => has_ended = true,
+            }
+        }
+        match has_ended {
+            true => retired::join_later(host, [stream.retire()]),
+            false => state_mut(host).transfers.files.push(stream),
+        }
+    }
+    worked
+}
+
+fn send_ready_file(host: &mut impl Host) -> bool {
+    let are_quiet = are_quiet(host, ReplicaState::WaitsForFile);
+    let Some(file) = state_mut(host).transfers.ready.take_if(|_| are_quiet) else { return false };
+    let clients = step(host, |machines, cx| machines.serving.begin_file(cx));
+    match FileStream::begin(file, patience(host), sinks(host, &clients), host.waker()) {
+        Ok(stream) => state_mut(host).transfers.files.push(stream),
+        Err(line) => {
+            tracing::warn!("{line}");
+            clients.into_iter().for_each(|client| lost_during_snapshot(host, client.id));
+        }
+    }
+    true
+}
+
+/// Whether nothing is on its way to the replicas in this state. Only then may a thread write to their sockets.
+fn are_quiet(host: &impl Host, state: ReplicaState) -> bool {
+    host.core()
+        .node
+        .iter()
+        .flat_map(|node| node.replication.replicas.in_state(state))
+        .all(|replica| host.connection(replica.client.index).is_some_and(is_quiet))
+}
+
+/// The thread of an earlier snapshot may still have the TLS session.
+fn is_quiet(connection: &Connection) -> bool {
+    connection.is_drained() && connection.encryption.as_ref().is_none_or(|encryption| encryption.is_ready())
+}
+
+/// Returns the sockets of these replicas for a thread.
+fn sinks(host: &mut impl Host, replicas: &[ClientRef]) -> Vec<Sink> {
+    let mut sinks = Vec::new();
+    for replica in replicas {
+        // A snapshot that was put off also takes replicas that have come since, and have not been looked at.
+        let connection = host.connection(replica.index).filter(|connection| is_quiet(connection));
+        let socket = connection.ok_or("it has not read its earlier replies").and_then(|connection| {
+            connection.clone_socket().map_err(|_| "there is no descriptor left to send it a snapshot")
+        });
+        match socket {
+            Ok(socket) => {
+                let sent_bytes = state_mut(host).transfers.sent_bytes.clone();
+                sinks.push(Sink { client_id: replica.id, socket, sent_bytes, loan: encryption::lend(host, *replica) });
+            }
+            Err(why) => {
+                let name =
+                    host.core_mut().node().replication.replicas.get_mut(replica.id).map(|replica| replica.name());
+                let name = name.unwrap_or_default();
+                tracing::warn!("Disconnecting replica {name}: {why}");
+                host.close(replica.index, CloseReason::Killed);
+            }
+        }
+    }
+    sinks
+}
+
+fn patience(host: &impl Host) -> Duration {
+    Duration::from_secs(u64::from(host.core().config.repl_timeout))
+}
+
+// ---- WAIT and WAITAOF ------------------------------------------------------------------------------------------------
+
+/// A client of this core waits for replicas.
+pub fn ask(host: &mut impl Host, question: ReplicaQuestion) {
+    let Some((wait, deadline_ms)) = host.core().blocked.wait_of(question.client.id) else { return };
+    let mark = LogMark { question, wait, deadline_ms };
+    match question.of_nothing {
+        true => ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark)),
+        false => ReplicationDriver::send_to_all(host, || ReplicationMessage::MarkLog(mark)),
+    }
+}
+
+pub(super) fn tell_count(host: &mut impl Host, client: ClientRef, wait: u64, count: usize) {
+    let count = Count { client_id: client.id, wait, count };
+    match client.core {
+        CoreId::FIRST => state_mut(host).transfers.own_counts.push(count),
+        core => ReplicationDriver::send(host, core, ReplicationMessage::Count(count)),
+    }
+}
+
+/// Tells the clients of core 0 what has come for them.
+#[inline]
+pub(super) fn after_poll(host: &mut impl Host) {
+    if state_mut(host).transfers.has_work() {
+        for count in std::mem::take(&mut state_mut(host).transfers.own_counts) {
+            count.tell(host.core_mut());
+        }
+        host.carry_out_effects();
+    }
+}

@@ -1,0 +1,36 @@
+//! What drivers need to reply to requests.
+
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::{Reply, ReplyBuffer, RespVersion};
+
+/// What decides whether a reply waits for the append-only file. It is taken before the request runs.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyScope {
+    /// The journal's position before the request.
+    pub start_position: u64,
+    pub keys: KeyScope,
+}
+
+impl ReplyScope {
+    /// The scope of the reply to a request about these keys that is about to run.
+    #[inline]
+    pub fn new(core: &Core, keys: KeyScope) -> ReplyScope {
+        ReplyScope { start_position: core.journal.position(), keys }
+    }
+}
+
+/// A reply that is this error.
+pub fn error_reply(error: &CommandError) -> Box<ReplyBuffer> {
+    let mut reply = Box::new(ReplyBuffer::new());
+    Reply::new(&mut reply, RespVersion::V2).error(error.line());
+    reply
+}
+
+/// A reply that is OK.
+pub fn ok_reply() -> Box<ReplyBuffer> {
+    let mut reply = Box::new(ReplyBuffer::new());
+    Reply::new(&mut reply, RespVersion::V2).ok();
+    reply
+}

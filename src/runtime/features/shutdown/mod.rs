@@ -1,0 +1,374 @@
+//! The end of the node, by SHUTDOWN or a signal (core 0). It only calls the other features in turn, so it has no machine.
+//!
+//! ```text
+//! `may_end`   the node's data would not be lost with it (`commands::server::shutdown`)
+//! `Leaving`   keys that MIGRATE moves arrive, and replicas get everything, for `shutdown-timeout` at most
+//! `Ending`    with save points or SAVE: a snapshot, unless data are being loaded. Otherwise a running SAVE ends first
+//!             then, when no core waits for an append-only file, every core stops after its turn
+//! ```
+//!
+//! SHUTDOWN ABORT calls it off, and so does a snapshot that cannot be written. Clients that wait get an error, and the
+//! node goes on. BGSAVE and BGREWRITEAOF begin anew if they were given up. A SIGINT after another signal ends the process
+//! at once.
+
+use std::convert::Infallible;
+
+use super::aof::manager;
+use super::replies::error_reply;
+use super::snapshots::Waiting;
+use super::{Feature, Host, loading, replication, snapshots};
+use crate::base::core_id::CoreId;
+use crate::commands::server::shutdown;
+use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
+use crate::persistence::snapshots::machine::Outcome;
+use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
+use crate::replication::state::{Hold, HoldStage};
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::process::{self, supervisor};
+
+/// Core 0's state.
+#[derive(Default)]
+pub struct ShutdownDriver {
+    leaving: Option<Leaving>,
+    ending: Option<Ending>,
+    /// A signal with this name has come while the first base of the append-only files was being named.
+    signalled: Option<(&'static str, ShutdownOptions)>,
+}
+
+/// The wait for keys that move, and for replicas. Writes wait only for the replicas.
+struct Leaving {
+    options: ShutdownOptions,
+    waiting: Vec<Waiting>,
+    deadline_ms: u64,
+    /// Until when keys may move if there are replicas. The rest of the time is for those.
+    moves_end_ms: u64,
+    /// Up to where the replicas must have everything. `None` while something may still be written.
+    place: Option<u64>,
+    is_over: bool,
+}
+
+/// The wait for a snapshot, and for the append-only files.
+struct Ending {
+    options: ShutdownOptions,
+    /// It makes a snapshot of its own. Otherwise it waits for that of SAVE, as if nothing had run beside it.
+    saves: bool,
+    waiting: Vec<Waiting>,
+    awaits_files: bool,
+}
+
+impl Feature for ShutdownDriver {
+    type Message = Infallible;
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        if state_mut(host).ending.is_some() {
+            stop_if_files_are_done(host);
+        }
+        if state_mut(host).leaving.is_some() {
+            leave_if_replicas_follow(host);
+        }
+        false
+    }
+
+    fn on_signal(host: &mut impl Host, is_interrupt: bool) {
+        handle_signal(host, is_interrupt);
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &ShutdownDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut ShutdownDriver {
+    host.split().1
+}
+
+/// Whether the node is about to end, and no longer waits for replicas.
+#[inline]
+pub fn is_under_way(host: &impl Host) -> bool {
+    state(host).ending.is_some()
+}
+
+/// Whether the node is about to end, or waits for replicas to do so.
+pub fn is_asked(host: &impl Host) -> bool {
+    is_under_way(host) || state(host).leaving.is_some()
+}
+
+// ---- signals ---------------------------------------------------------------------------------------------------------
+
+/// Begins a shutdown for SIGINT or SIGTERM, or ends the process at once.
+fn handle_signal(host: &mut impl Host, is_interrupt: bool) {
+    if loading::is_under_way(host) {
+        // While data are loaded, there are no changes that must be saved.
+        tracing::warn!("Received shutdown signal during loading, exiting now.");
+        process::exit(0);
+    }
+    let is_second =
+        state_mut(host).signalled.is_some() || host.core_mut().node().persistence.saving.is_ending_by_signal();
+    if is_interrupt && is_second {
+        tracing::warn!("You insist... exiting now.");
+        snapshots::remove_unfinished_file(host);
+        process::exit(1);
+    }
+    let config = &host.core().config;
+    let (name, options) = match is_interrupt {
+        true => ("SIGINT", config.shutdown_on_sigint),
+        false => ("SIGTERM", config.shutdown_on_sigterm),
+    };
+    tracing::warn!("Received {name} scheduling shutdown...");
+    end_by_signal(host, name, shutdown::by_signal(options));
+}
+
+/// Handles a signal that has waited for a job on the folder of append-only files.
+pub fn on_folder_job_ended(host: &mut impl Host) {
+    if let Some((name, options)) = state_mut(host).signalled.take() {
+        end_by_signal(host, name, options);
+    }
+}
+
+/// The node does not end before it has its first append-only files. A signal that comes while their base is being named
+/// waits for that, because the operator may have seen the manifest already.
+fn end_by_signal(host: &mut impl Host, name: &'static str, options: ShutdownOptions) {
+    if manager::is_naming_base(host) && !options.force && host.core().awaits_base() {
+        state_mut(host).signalled = Some((name, options));
+    } else if shutdown::may_end(host.core_mut(), options) {
+        begin(host, options, None);
+        host.core_mut().node().persistence.saving.signalled();
+    } else {
+        tracing::warn!(
+            "{name} received but errors trying to shut down the server, check the logs for more information"
+        );
+        supervisor::cannot_stop();
+    }
+}
+
+// ---- beginning and cancelling ----------------------------------------------------------------------------------------
+
+/// Keeps the reply to a command that has asked for a snapshot or for the end of the node. Returns it if it need not wait.
+pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
+    let effects = &mut host.core_mut().effects;
+    let holds = |effect: &Effect| matches!(effect, Effect::Save(SaveFor::Foreground) | Effect::Shutdown(_));
+    let Some(at) = effects.iter().position(holds) else { return snapshots::hold_until_cut(host, target, reply) };
+    let held = effects.remove(at);
+    // BGSAVE came before in the same batch, and is registered already.
+    if let Some(earlier) = effects.iter().position(|effect| matches!(effect, Effect::Save(_))) {
+        let earlier = effects.remove(earlier);
+        host.carry_out(earlier);
+    }
+    match held {
+        // It is declined.
+        Effect::Save(purpose) if is_under_way(host) => {
+            snapshots::ask(host, purpose, None);
+            return Some((target, snapshots::not_saved()));
+        }
+        Effect::Save(purpose) => snapshots::ask(host, purpose, Some((target, reply))),
+        Effect::Shutdown(options) => begin(host, options, Some((target, reply))),
+        _ => unreachable!("it holds no reply"),
+    }
+    None
+}
+
+/// Ends the node, once its replicas and its files have the data.
+pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    if let Some(ending) = &mut state_mut(host).ending {
+        return ending.waiting.extend(waiting);
+    }
+    // Replies and files wait for these, and a script may have no end.
+    replication::stream::apply_now(host);
+    host.run_deferred();
+    host.run_deferred_on_other_cores();
+    let may_wait = host.core().config.shutdown_timeout > 0 && host.core_mut().node().replication.upstream.is_none();
+    match &mut state_mut(host).leaving {
+        Some(leaving) if !options.now && !leaving.is_over => leaving.waiting.extend(waiting),
+        None if !options.now && may_wait => begin_leaving(host, options, waiting),
+        _ => begin_ending(host, options, waiting),
+    }
+}
+
+/// Cancels the shutdown, for SHUTDOWN ABORT or because the data could not be saved. Clients that wait get an error.
+pub fn cancel(host: &mut impl Host) {
+    if let Some(leaving) = state_mut(host).leaving.take() {
+        let node = host.core_mut().node();
+        node.persistence.saving.set_shutting_down(false);
+        node.replication.leaves_by = None;
+        replication::holds::release(host, Hold::Leaving);
+        answer_with_error(host, leaving.waiting);
+    }
+    let Some(ending) = state_mut(host).ending.take() else { return };
+    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    manager::release_node(host);
+    let is_last = |purpose| matches!(purpose, SaveFor::Shutdown(_));
+    if snapshots::current(host).is_some_and(is_last) {
+        snapshots::cancel(host, Outcome::GivenUp);
+    }
+    snapshots::take_back(host, is_last);
+    if ending.waiting.is_empty() {
+        tracing::warn!(
+            "SIGTERM received but errors trying to shut down the server, check the logs for more information"
+        );
+    }
+    answer_with_error(host, ending.waiting);
+    if ending.saves {
+        snapshots::release_output(host);
+    }
+}
+
+fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
+    for (client, _) in waiting {
+        host.answer(client, error_reply(&CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.")));
+    }
+}
+
+// ---- the wait for replicas -------------------------------------------------------------------------------------------
+
+fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    let (now_ms, timeout_ms) = (host.now_ms(), u64::from(host.core().config.shutdown_timeout) * 1000);
+    let leaves_by = host.core().clock.unix().plus(timeout_ms.cast_signed());
+    let node = host.core_mut().node();
+    node.replication.leaves_by = Some(leaves_by);
+    node.persistence.saving.set_shutting_down(true);
+    state_mut(host).leaving = Some(Leaving {
+        options,
+        waiting: waiting.into_iter().collect(),
+        deadline_ms: now_ms + timeout_ms,
+        moves_end_ms: now_ms + timeout_ms / 2,
+        place: None,
+        is_over: false,
+    });
+    replication::holds::begin(host, Hold::Leaving);
+}
+
+/// Notes the offset that the replicas must reach, now that all cores have stopped writing.
+pub fn on_writes_stopped(host: &mut impl Host) {
+    let books = &mut host.core_mut().node().replication;
+    let place = books.place_of_data();
+    if books.replicas.behind(place).next().is_some() {
+        tracing::info!("Waiting for replicas before shutting down.");
+        books.replicas.must_be_asked = true;
+    }
+    if let Some(leaving) = &mut state_mut(host).leaving {
+        leaving.place = Some(place);
+    }
+}
+
+/// Goes on to the end if the replicas have everything, or have had their time.
+pub fn leave_if_replicas_follow(host: &mut impl Host) {
+    let now_ms = host.now_ms();
+    let (core, own) = host.split::<ShutdownDriver>();
+    let Some(leaving) = own.leaving.as_ref().filter(|leaving| !leaving.is_over) else { return };
+    let (is_late, options) = (now_ms >= leaving.deadline_ms, leaving.options);
+    let books = &core.node().replication;
+    let count = books.replicas.list.len();
+    let are_moves_late = is_late || count > 0 && now_ms >= leaving.moves_end_ms;
+    if leaving.place.is_none() && are_moves_late && books.hold(Hold::Leaving) == Some(HoldStage::EndsMoves) {
+        return replication::holds::stop_writes(host, Hold::Leaving);
+    }
+    let place = leaving.place.unwrap_or_else(|| books.place_of_data());
+    let lagging_count = books.replicas.behind(place).count();
+    if !is_late && (leaving.place.is_none() || lagging_count > 0) {
+        return;
+    }
+    for replica in books.replicas.behind(place) {
+        let lag = place.saturating_sub(replica.acked.unwrap_or(0));
+        tracing::warn!("Lagging replica {} reported offset {lag} behind master", replica.name());
+    }
+    if count > 0 {
+        tracing::info!("{} of {count} replicas are in sync when shutting down.", count - lagging_count);
+    }
+    // Append-only files may have been switched on meanwhile.
+    if !shutdown::may_end(host.core_mut(), options) {
+        return cancel(host);
+    }
+    let Some(leaving) = &mut state_mut(host).leaving else { return };
+    leaving.is_over = true;
+    let mut waiting = std::mem::take(&mut leaving.waiting).into_iter();
+    begin(host, options, waiting.next());
+    waiting.for_each(|waiting| begin(host, options, Some(waiting)));
+}
+
+// ---- the wait for files ----------------------------------------------------------------------------------------------
+
+fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    if manager::rewrite(host).is_some() {
+        manager::cancel_rewrite(host);
+        // In case the node goes on after all.
+        host.core_mut().node().persistence.append_only.schedule();
+    }
+    // A DEBUG RELOAD that has not begun to load leaves the data as they are.
+    loading::cancel_reload(host);
+    // Half of what is being loaded would replace the file that has all of it.
+    let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().config.save.is_empty());
+    snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
+    host.core_mut().node().persistence.saving.set_shutting_down(true);
+    state_mut(host).ending =
+        Some(Ending { options, saves, waiting: waiting.into_iter().collect(), awaits_files: false });
+    match saves && snapshots::current(host).is_some() {
+        true => snapshots::cancel(host, Outcome::GivenUp),
+        false => resume(host),
+    }
+}
+
+/// Goes on with a shutdown that has waited for another snapshot.
+pub fn resume(host: &mut impl Host) {
+    match state(host).ending {
+        Some(Ending { options, saves: true, .. }) => {
+            tracing::info!("Saving the final RDB snapshot before exiting.");
+            snapshots::register_and_ask(host, SaveFor::Shutdown(options));
+        }
+        Some(_) if !snapshots::has(host, SaveFor::Foreground) => await_files(host),
+        _ => {}
+    }
+}
+
+/// Handles the end of the last snapshot.
+pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
+    // The SHUTDOWN that has asked for it may have been called off.
+    let Some(Ending { options, .. }) = state_mut(host).ending else { return };
+    if outcome == Outcome::Failed {
+        tracing::warn!("Error trying to save the DB, can't exit.");
+    }
+    match outcome {
+        // That SHUTDOWN was called off, and this is another.
+        Outcome::GivenUp => resume(host),
+        Outcome::Failed if !options.force => {
+            shutdown::log_failure();
+            supervisor::cannot_stop();
+            cancel(host);
+        }
+        Outcome::Saved | Outcome::Failed => await_files(host),
+    }
+}
+
+fn await_files(host: &mut impl Host) {
+    let Some(ending) = &mut state_mut(host).ending else { return };
+    ending.awaits_files = true;
+    manager::end_with_node(host);
+    stop_if_files_are_done(host);
+}
+
+/// Stops every core after its turn, if none waits for a file any more.
+fn stop_if_files_are_done(host: &mut impl Host) {
+    let Some(Ending { options, awaits_files: true, .. }) = state_mut(host).ending else { return };
+    if host.is_stopping() || !manager::lets_node_end(host) {
+        return;
+    }
+    // Append-only files may have been switched on meanwhile.
+    if !options.force && host.core().awaits_base() && !shutdown::may_end(host.core_mut(), options) {
+        supervisor::cannot_stop();
+        return cancel(host);
+    }
+    assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
+    // It cannot be called off any more.
+    supervisor::stopping();
+    host.core_mut().node().persistence.saving.set_shutting_down(false);
+    manager::release_node(host);
+    snapshots::remove_unfinished_file(host);
+    if let Ok(cluster) = host.core_mut().node().cluster() {
+        cluster.end();
+    }
+    host.stop_node(options);
+}

@@ -1,0 +1,357 @@
+//! The file that a snapshot becomes: a thread of its own writes it, so that no core waits for the disk.
+//!
+//! Core 0 opens the temporary file, starts the writer with it, and hands over bytes in the order of the file. The writer keeps the
+//! checksum, has the disk take what was written in steps (`rdb-save-incremental-fsync`), and in the end puts the file in the place
+//! of the old one, which stays as it is until then. It reports by a channel and wakes core 0.
+//!
+//! Core 0 can give a file up until the writer puts it in its place ([`Fate`]). Whatever is put there afterwards is so for good: nothing of what
+//! was given up takes its place.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+
+use crate::base::core_id::CoreId;
+use crate::base::folder;
+use crate::engine::core::MemoryFigures;
+use crate::persistence::rdb::{Checksum, file};
+use crate::runtime::features::retired::Retired;
+use crate::runtime::io::wake::Waker;
+use crate::runtime::process::allocator::{self, Uncounted};
+use crate::runtime::process::priority;
+use crate::runtime::process::threads;
+
+/// With `rdb-save-incremental-fsync` the disk is this far behind at most.
+const SYNC_STEP_BYTES: usize = 4 << 20;
+
+/// How and where a file is written.
+#[derive(Clone, Debug)]
+pub struct FileSettings {
+    /// `dir` and `dbfilename`.
+    pub folder: PathBuf,
+    pub name: String,
+    /// How the name of the temporary file ends: no other node that uses the folder has the same. In containers, nodes have the same process id.
+    pub temporary_end: String,
+    /// `rdbchecksum`.
+    pub checksum: bool,
+    /// `rdb-save-incremental-fsync`.
+    pub incremental_fsync: bool,
+}
+
+/// Files begun by this process.
+static BEGUN: AtomicU64 = AtomicU64::new(0);
+
+impl FileSettings {
+    /// A name that no other file of this process has: a writer that was given up may not be through with its own.
+    fn temporary(&self) -> PathBuf {
+        let number = BEGUN.fetch_add(1, Ordering::Relaxed) + 1;
+        self.folder.join(format!("temp-{}-{number}.{}", std::process::id(), self.temporary_end))
+    }
+}
+
+enum Job {
+    /// Bytes of a core's chunk, or the header.
+    Write(CoreId, Uncounted),
+    Finish,
+}
+
+/// What the writer reports.
+#[derive(Debug)]
+pub enum Written {
+    /// Bytes that came from this core are written: it may have the buffer again.
+    Bytes(CoreId, Uncounted),
+    /// A replica has gone, or does not take what it is sent (streams only).
+    Gone(u64),
+    /// The file is in its place, or cannot be: the line for the log.
+    End(Result<(), String>),
+}
+
+/// What becomes of a file: whoever says it first, the writer or core 0, has the last word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    /// It goes to its place now.
+    Kept,
+    /// Nobody wants it.
+    GivenUp,
+}
+
+/// Core 0's hold of a file being written. Dropped before the end, it takes the temporary file with it.
+pub struct SnapshotFile {
+    temporary: PathBuf,
+    fate: Arc<OnceLock<Fate>>,
+    jobs: Sender<Job>,
+    reports: Receiver<Written>,
+    thread: JoinHandle<MemoryFigures>,
+}
+
+impl SnapshotFile {
+    /// Opens the temporary file and starts its writer.
+    ///
+    /// # Errors
+    /// A line for the log.
+    pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotFile, String> {
+        let path = settings.temporary();
+        let temporary = path.clone();
+        let target = File::create(&path).map_err(|error| {
+            format!(
+                "Failed opening the temp RDB file {} (in server root dir {}) for saving: {}",
+                file_name(&path),
+                settings.folder.display(),
+                reason(&error)
+            )
+        })?;
+        let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
+        let fate = Arc::<OnceLock<Fate>>::default();
+        let writer =
+            Writer { file: target, path, settings, fate: fate.clone(), checksum: Checksum::new(), unsynced_bytes: 0 };
+        let started = threads::spawn("snapshot", move || {
+            priority::lower();
+            writer.run(&jobs_taken, &report, &waker);
+            drop((jobs_taken, report, waker));
+            allocator::figures()
+        });
+        let thread =
+            started.map_err(|error| format!("Can't start the thread that writes a snapshot: {}", reason(&error)))?;
+        Ok(SnapshotFile { temporary, fate, jobs, reports, thread })
+    }
+
+    /// Appends bytes. After a failure they go nowhere: the report of the failure is on its way.
+    pub fn write(&self, core: CoreId, bytes: impl Into<Uncounted>) {
+        let _ = self.jobs.send(Job::Write(core, bytes.into()));
+    }
+
+    /// All was written: writes the footer and puts the file in its place.
+    pub fn finish(&self) {
+        let _ = self.jobs.send(Job::Finish);
+    }
+
+    /// The writer has reported its end.
+    pub fn retire(self) -> Retired {
+        Retired::new(self.thread)
+    }
+
+    /// Gives the file up: it goes, and the old one stays.
+    ///
+    /// # Errors
+    /// The file, which is being put in its place already: its end is reported in a moment.
+    pub fn give_up(self) -> Result<Retired, SnapshotFile> {
+        match *self.fate.get_or_init(|| Fate::GivenUp) {
+            Fate::GivenUp => Ok(Retired::new(self.thread)),
+            Fate::Kept => Err(self),
+        }
+    }
+
+    /// As [`SnapshotFile::give_up`], for the end of the process, which the writer would not see.
+    pub fn remove(self) {
+        let temporary = self.temporary.clone();
+        match self.give_up() {
+            Ok(_) => _ = fs::remove_file(temporary),
+            Err(file) => _ = file.thread.join(),
+        }
+    }
+
+    /// The next report, if there is one.
+    pub fn report(&self) -> Option<Written> {
+        self.reports.try_recv().ok()
+    }
+}
+
+struct Writer {
+    file: File,
+    path: PathBuf,
+    settings: FileSettings,
+    fate: Arc<OnceLock<Fate>>,
+    checksum: Checksum,
+    unsynced_bytes: usize,
+}
+
+impl Writer {
+    /// Works until the file is in its place, something fails, or nobody wants it any more.
+    fn run(mut self, jobs: &Receiver<Job>, reports: &Sender<Written>, waker: &Waker) {
+        let outcome = loop {
+            match jobs.recv().ok().filter(|_| self.fate.get().is_none()) {
+                Some(Job::Write(core, bytes)) => {
+                    if let Err(error) = self.append(&bytes) {
+                        break Err(format!(
+                            "Write error saving DB on disk({}): {}",
+                            self.settings.name,
+                            reason(&error)
+                        ));
+                    }
+                    let _ = reports.send(Written::Bytes(core, bytes));
+                    waker.wake();
+                }
+                Some(Job::Finish) => break self.put_in_place(),
+                None => {
+                    let _ = fs::remove_file(&self.path);
+                    return;
+                }
+            }
+        };
+        if outcome.is_err() {
+            let _ = fs::remove_file(&self.path);
+        }
+        let _ = reports.send(Written::End(outcome));
+        waker.wake();
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        if self.settings.checksum {
+            self.checksum.update(bytes);
+        }
+        self.unsynced_bytes += bytes.len();
+        if self.settings.incremental_fsync && self.unsynced_bytes >= SYNC_STEP_BYTES {
+            self.unsynced_bytes = 0;
+            self.file.sync_data()?;
+        }
+        Ok(())
+    }
+
+    fn put_in_place(&mut self) -> Result<(), String> {
+        let mut footer = Vec::new();
+        file::footer(self.settings.checksum.then(|| self.checksum.clone()), &mut footer);
+        let written = self.file.write_all(&footer).and_then(|()| self.file.sync_all());
+        written.map_err(|error| format!("Write error saving DB on disk(fsync): {}", reason(&error)))?;
+        if *self.fate.get_or_init(|| Fate::Kept) == Fate::GivenUp {
+            return Err("A snapshot was given up".to_owned());
+        }
+        let target = self.settings.folder.join(&self.settings.name);
+        fs::rename(&self.path, &target).map_err(|error| {
+            format!(
+                "Error moving temp DB file {} on the final destination {} (in server root dir {}): {}",
+                file_name(&self.path),
+                self.settings.name,
+                self.settings.folder.display(),
+                reason(&error)
+            )
+        })?;
+        folder::sync(&self.settings.folder)
+            .map_err(|error| format!("Failed to fsync directory while saving DB: {}", reason(&error)))
+    }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// The system's words without its number.
+fn reason(error: &io::Error) -> String {
+    match error.raw_os_error() {
+        Some(number) => nix::errno::Errno::from_raw(number).desc().to_owned(),
+        None => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fresh_folder(name: &str) -> PathBuf {
+        let folder = std::env::temp_dir().join(format!("slotcore-{name}-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        folder
+    }
+
+    fn settings(folder: &Path) -> FileSettings {
+        let name = "dump.rdb".to_owned();
+        let temporary_end = name.clone();
+        FileSettings { folder: folder.to_owned(), name, temporary_end, checksum: true, incremental_fsync: true }
+    }
+
+    /// What the writer reports until its end.
+    fn reports(file: &SnapshotFile) -> (usize, Result<(), String>) {
+        let mut bytes = 0;
+        loop {
+            match file.reports.recv().unwrap() {
+                Written::Bytes(_, more) => bytes += more.len(),
+                Written::Gone(_) => panic!("a file has no replicas"),
+                Written::End(outcome) => return (bytes, outcome),
+            }
+        }
+    }
+
+    fn waker() -> Waker {
+        crate::runtime::io::wake::Wakers::new(1).unwrap().waker(crate::base::core_id::CoreId::FIRST)
+    }
+
+    #[test]
+    fn bytes_come_in_order_behind_them_the_footer_and_the_old_file_goes_last() {
+        let folder = fresh_folder("file");
+        fs::write(folder.join("dump.rdb"), b"old").unwrap();
+        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+        file.write(CoreId::FIRST, b"one".to_vec());
+        file.write(CoreId::new(1), vec![b'x'; SYNC_STEP_BYTES]);
+        assert_eq!(fs::read(folder.join("dump.rdb")).unwrap(), b"old");
+        file.finish();
+        assert_eq!(reports(&file), (3 + SYNC_STEP_BYTES, Ok(())));
+        let content = fs::read(folder.join("dump.rdb")).unwrap();
+        let (body, sum) = content.split_at(content.len() - 8);
+        assert_eq!((&body[..4], body.last()), (&b"onex"[..], Some(&0xff)));
+        assert_eq!(Checksum::of(body).to_le_bytes(), *sum);
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn a_full_disk_is_reported_once_and_nothing_is_put_in_place() {
+        let folder = fresh_folder("full");
+        let (report, reports) = channel();
+        let (jobs, jobs_taken) = channel();
+        jobs.send(Job::Write(CoreId::FIRST, vec![0u8; 100].into())).unwrap();
+        jobs.send(Job::Finish).unwrap();
+        let full = fs::OpenOptions::new().write(true).open("/dev/full").unwrap();
+        let path = folder.join("temp.rdb");
+        fs::write(&path, b"").unwrap();
+        let settings = settings(&folder);
+        let fate = Arc::default();
+        let writer = Writer { file: full, path, settings, fate, checksum: Checksum::new(), unsynced_bytes: 0 };
+        writer.run(&jobs_taken, &report, &waker());
+        drop(report);
+        let all: Vec<Written> = reports.iter().collect();
+        let [Written::End(Err(line))] = &all[..] else { panic!("{all:?}") };
+        assert_eq!(line, "Write error saving DB on disk(dump.rdb): No space left on device");
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn a_file_that_was_given_up_never_takes_the_place_of_another() {
+        let folder = fresh_folder("given-up");
+        fs::write(folder.join("dump.rdb"), b"newer").unwrap();
+        // The writer is told to finish before it hears that nobody wants the file: it may be at the disk just now.
+        for chunks in 0..40 {
+            let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+            (0..chunks).for_each(|_| file.write(CoreId::FIRST, vec![b'x'; 1000]));
+            file.finish();
+            match file.give_up() {
+                Ok(retired) => {
+                    retired.join();
+                    assert_eq!(fs::read(folder.join("dump.rdb")).unwrap(), b"newer");
+                }
+                Err(file) => {
+                    while !matches!(file.reports.recv().unwrap(), Written::End(Ok(()))) {}
+                    fs::write(folder.join("dump.rdb"), b"newer").unwrap();
+                }
+            }
+        }
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 1);
+        fs::remove_dir_all(folder).unwrap();
+    }
+
+    #[test]
+    fn a_file_that_nobody_wants_any_more_goes() {
+        let folder = fresh_folder("unwanted");
+        let file = SnapshotFile::begin(settings(&folder), waker()).unwrap();
+        file.write(CoreId::FIRST, b"one".to_vec());
+        let SnapshotFile { jobs, reports, .. } = file;
+        drop(jobs);
+        while reports.recv().is_ok() {}
+        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+        fs::remove_dir_all(folder).unwrap();
+    }
+}

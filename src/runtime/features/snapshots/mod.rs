@@ -1,0 +1,527 @@
+//! The driver of snapshots (`persistence::snapshots`): every core's cut and walk, and core 0's target. BGSAVE, the base of
+//! a rewrite and a full synchronisation all use it.
+//!
+//! Core 0 begins a *cut*. Its number goes with every envelope of the mesh, so a core begins its own cut before it runs
+//! anything that was sent after another core's. No reply leaves until all cores have begun.
+//!
+//! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
+//! slices, as the `pace` allows. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
+//! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas. `file_stream` sends
+//! replicas a finished file.
+
+mod file;
+pub mod file_stream;
+pub mod header;
+mod output;
+pub mod sink;
+pub mod stream;
+mod target;
+mod walk;
+
+use std::path::PathBuf;
+
+use super::events::{Condition, Event, emit};
+use super::replies::error_reply;
+use super::{Driver, Feature, Host, retired};
+use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
+use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
+use crate::engine::journal::JournalReader;
+use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
+use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
+use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::machine::Delivery;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::process::allocator::Uncounted;
+use file::{FileSettings, SnapshotFile, Written};
+use header::Front;
+use stream::SnapshotStream;
+use target::SnapshotTarget;
+use walk::{CoreWalk, WINDOW_BYTES};
+
+/// A reply that waits, and for whom.
+pub type Waiting = (ReplyTarget, Box<ReplyBuffer>);
+
+/// A snapshot whose turn it is. It must be given to [`begin_file`] or [`begin_stream`] at once.
+#[must_use]
+pub struct DueSnapshot {
+    purpose: SaveFor,
+    waiting: Option<Waiting>,
+}
+
+/// The file that the snapshot of a rewrite becomes, and what the cores do with their append-only files at its cut.
+pub struct Base {
+    pub folder: PathBuf,
+    pub name: String,
+    /// They begin to record.
+    pub begins_files: bool,
+    /// They switch to new files.
+    pub switches_files: bool,
+}
+
+type Machine = Snapshots<Waiting, Uncounted>;
+
+/// One core's state. All but the walk is core 0's.
+#[derive(Default)]
+pub struct SnapshotsDriver {
+    walk: CoreWalk,
+    machine: Machine,
+    target: Option<SnapshotTarget>,
+    /// What the header of the snapshot under way must say.
+    front: Front,
+    /// Replies to BGSAVE, until its cut has begun.
+    starting: Vec<Waiting>,
+}
+
+impl Feature for SnapshotsDriver {
+    type Message = SnapshotMessage<Uncounted>;
+
+    fn receive(host: &mut impl Host, from: CoreId, message: Self::Message) {
+        let (core, SnapshotsDriver { walk, .. }) = host.split();
+        match message {
+            SnapshotMessage::Cut => {}
+            SnapshotMessage::CutBegun { number, at_cut } => {
+                step(host, |machine, cx| machine.cut_begun(cx, from, number, &at_cut));
+            }
+            SnapshotMessage::ReleaseOutput { number } => {
+                if number == host.cut().number {
+                    host.hold_output(false);
+                }
+            }
+            SnapshotMessage::Chunk(chunk) => step(host, |machine, cx| machine.chunk_came(cx, from, chunk)),
+            SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
+            SnapshotMessage::Abandon { number } => walk.abandon(core, number),
+        }
+    }
+
+    /// Sends what the walk has gathered.
+    fn begin_tick(host: &mut impl Host) {
+        let chunks = state_mut(host).walk.tick();
+        send_chunks(host, chunks);
+    }
+
+    /// Asks for a snapshot if a save point is reached, or slots have left.
+    fn tick(host: &mut impl Host) {
+        let core = host.core_mut();
+        if core.id != CoreId::FIRST || core.disk.loading {
+            return;
+        }
+        let (now_s, changes, is_whole) = (core.clock.unix().seconds(), core.ledger.changes(), core.has_whole_data());
+        let node = core.node();
+        if let Some(myself) = node.cluster.as_deref().map(|cluster| cluster.state().myself()) {
+            let none = SlotSet::new();
+            let slots = myself.is_primary().then(|| myself.slots().unwrap_or(&none));
+            node.persistence.saving.note_own_slots(&node.config, slots, now_s);
+        }
+        let is_busy = node.persistence.is_rewriting() || !is_whole;
+        if node.persistence.saving.is_due(&node.config, now_s, changes, is_busy) {
+            register_and_ask(host, SaveFor::Background);
+        }
+    }
+
+    /// Takes in what the target reports.
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let mut worked = false;
+        while let Some(report) = state_mut(host).target.as_ref().and_then(SnapshotTarget::report) {
+            worked = true;
+            reported(host, report);
+        }
+        let is_over = machine(host).is_over();
+        if is_over {
+            step(host, Machine::conclude);
+        }
+        worked || is_over
+    }
+
+    #[inline]
+    fn after_poll(host: &mut impl Host) {
+        if has_next(host) {
+            step(host, Machine::begin_next);
+        }
+        // On a replica the cut may wait for a script without end. The reply must not, so that its client can kill it.
+        if !state(host).starting.is_empty() && (!has_next(host) || is_held_up_by_script(facts(host))) {
+            std::mem::take(&mut state_mut(host).starting).into_iter().for_each(|(to, reply)| host.answer(to, reply));
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        let can_begin = has_next(host) && !Condition::ApplyingStream.holds(host) && !host.is_relocating();
+        let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
+        can_begin || is_due || machine(host).is_over()
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        state(host).walk.has_work()
+    }
+
+    #[inline]
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        if is_walk_under_way(host) {
+            let (core, own) = host.split::<Self>();
+            let chunks = own.walk.turn(core, is_asked);
+            send_chunks(host, chunks);
+        }
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &SnapshotsDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut SnapshotsDriver {
+    host.split().1
+}
+
+fn machine(host: &impl Host) -> &Machine {
+    &state(host).machine
+}
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// Begins this core's cut. Whatever it runs from now on comes after it.
+pub fn begin_cut(host: &mut impl Host, cut: Cut) {
+    emit(host, Event::JournalBoundary);
+    host.begin_cut(cut);
+    let (core, own) = host.split::<SnapshotsDriver>();
+    if cut.plan.feeds {
+        if !core.journal.is_fed() {
+            core.set_journal(JournalReader::Log, true);
+        }
+        core.replication.feeds = true;
+        // A replica that begins with this snapshot has selected no database.
+        core.journal.restart();
+    }
+    let at_cut = own.walk.begin(core, cut);
+    host.hold_output(true);
+    emit(host, Event::CutBegun(cut));
+    SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::CutBegun { number: cut.number, at_cut });
+}
+
+#[inline]
+pub fn is_walk_under_way(host: &impl Host) -> bool {
+    state(host).walk.is_under_way()
+}
+
+fn send_chunks(host: &mut impl Host, chunks: Vec<Chunk<Uncounted>>) {
+    for chunk in chunks {
+        SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::Chunk(chunk));
+    }
+}
+
+// ---- events of core 0 ------------------------------------------------------------------------------------------------
+
+/// Asks for a snapshot that the books have already.
+pub fn ask(host: &mut impl Host, purpose: SaveFor, waiting: Option<Waiting>) {
+    step(host, |machine, cx| machine.ask(cx, purpose, waiting));
+}
+
+/// Asks for a snapshot that no command has registered.
+pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
+    let now_s = host.core().clock.unix().seconds();
+    host.core_mut().node().persistence.saving.begin(purpose, now_s);
+    ask(host, purpose, None);
+}
+
+/// Keeps the reply to BGSAVE until the cut has begun, so that no later request of its client reaches the snapshot.
+/// Returns any other reply.
+pub fn hold_until_cut(host: &mut impl Host, to: ReplyTarget, reply: Box<ReplyBuffer>) -> Option<Waiting> {
+    let is_bgsave = |effect: &mut Effect| matches!(effect, Effect::Save(SaveFor::Background));
+    if host.core_mut().effects.extract_if(.., is_bgsave).next().is_none() {
+        return Some((to, reply));
+    }
+    ask(host, SaveFor::Background, None);
+    state_mut(host).starting.push((to, reply));
+    None
+}
+
+/// Takes back the snapshots with such a purpose that have not begun.
+pub fn take_back(host: &mut impl Host, is_meant: impl Fn(SaveFor) -> bool) {
+    step(host, |machine, cx| machine.take_back(cx, is_meant));
+}
+
+/// Cancels the snapshot under way.
+pub fn cancel(host: &mut impl Host, outcome: Outcome) {
+    step(host, |machine, cx| machine.give_up(cx, outcome));
+}
+
+/// Lets all cores send their output again.
+pub fn release_output(host: &mut impl Host) {
+    if host.is_output_held() {
+        let number = host.cut().number;
+        SnapshotsDriver::send_to_all(host, || SnapshotMessage::ReleaseOutput { number });
+    }
+}
+
+/// The process ends. Removes a file that is not complete.
+pub fn remove_unfinished_file(host: &mut impl Host) {
+    state_mut(host).machine.forget();
+    if let Some(target) = state_mut(host).target.take() {
+        target.remove();
+    }
+}
+
+fn reported(host: &mut impl Host, report: Written) {
+    match report {
+        Written::Bytes(core, buffer) => {
+            if let Some(number) = state_mut(host).machine.written(buffer.len()) {
+                SnapshotsDriver::send(host, core, SnapshotMessage::Written { number, buffer });
+            }
+        }
+        Written::Gone(client_id) => emit(host, Event::ReplicaLost(client_id)),
+        Written::End(result) => {
+            let writer = state_mut(host).target.take().map(SnapshotTarget::retire);
+            retired::join_later(host, writer);
+            step(host, |machine, cx| machine.target_ended(cx, result));
+        }
+    }
+}
+
+// ---- questions to core 0 ---------------------------------------------------------------------------------------------
+
+/// The purpose of the snapshot under way.
+pub fn current(host: &impl Host) -> Option<SaveFor> {
+    machine(host).current()
+}
+
+/// Whether no snapshot is under way or asked for.
+pub fn is_idle(host: &impl Host) -> bool {
+    machine(host).is_idle()
+}
+
+/// Whether a snapshot for this is under way or asked for.
+pub fn has(host: &impl Host, purpose: SaveFor) -> bool {
+    machine(host).has(purpose)
+}
+
+/// Whether a snapshot is asked for that waits for no other.
+#[inline]
+pub fn has_next(host: &impl Host) -> bool {
+    machine(host).has_next()
+}
+
+pub fn is_cut_beginning(host: &impl Host) -> bool {
+    machine(host).is_cut_beginning()
+}
+
+/// Whether nothing must be received from the primary until the next snapshot has begun.
+pub fn holds_stream(host: &impl Host) -> bool {
+    has_next(host) && machine(host).holds_stream(facts(host))
+}
+
+/// Whether replicas may have received all of the snapshot that is streamed to them.
+pub fn is_stream_at_end(host: &impl Host) -> bool {
+    matches!(&state(host).target, Some(SnapshotTarget::Replicas(stream)) if stream.is_at_end())
+}
+
+/// The bytes that writes, evictions and flushes have left for the replicas that receive a snapshot. They count only while
+/// they take the node above `maxmemory`. Without that limit, they are never more than the data at the cut.
+#[inline]
+pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
+    if current(host) != Some(SaveFor::Replicas) {
+        return 0;
+    }
+    let unwritten_bytes = machine(host).unwritten_bytes();
+    let core = host.core_mut();
+    let window_bytes = (WINDOW_BYTES * 2 * core.facts.cores_count) as u64;
+    let ahead_bytes = unwritten_bytes.saturating_sub(window_bytes) + core.ledger.held_bytes();
+    if ahead_bytes == 0 || core.config.maxmemory == 0 {
+        return 0;
+    }
+    let own_bytes = core.allocated_bytes();
+    let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
+    if used_bytes + ahead_bytes > core.config.maxmemory { ahead_bytes } else { 0 }
+}
+
+// ---- actions ---------------------------------------------------------------------------------------------------------
+
+fn facts(host: &impl Host) -> Facts {
+    let core = host.core();
+    Facts {
+        now_ms: host.now_ms(),
+        now_s: core.clock.unix().seconds(),
+        is_ending: Condition::ShuttingDown.holds(host),
+        are_cores_tied: host.is_relocating() || core.pause.is_at_barrier,
+        is_replica: core.replication.role.is_replica(),
+        is_behind: Condition::ApplyingStream.holds(host),
+        has_slow_script: core.busy_error_of_any().is_some(),
+    }
+}
+
+/// Gives the machine an event, and carries out its actions.
+fn step(host: &mut impl Host, event: impl FnOnce(&mut Machine, &mut Context<'_, Waiting, Uncounted>)) {
+    let facts = facts(host);
+    let (core, own) = host.split::<SnapshotsDriver>();
+    let mut cx = Context { books: &mut core.node().persistence.saving, facts, actions: Vec::new() };
+    event(&mut own.machine, &mut cx);
+    cx.actions.into_iter().for_each(|action| carry_out(host, action));
+}
+
+fn carry_out(host: &mut impl Host, action: Action<Waiting, Uncounted>) {
+    let target = &state(host).target;
+    match action {
+        Action::Open { purpose, waiting } => open(host, DueSnapshot { purpose, waiting }),
+        Action::Decline((client, _)) => host.answer(client, not_saved()),
+        Action::HoldStream => emit(host, Event::CutWaits),
+        Action::EaseStream => emit(host, Event::CutMayNotWait),
+        Action::ReleaseStream => emit(host, Event::CutWaitEnded),
+        Action::HurryCores => host.run_deferred_on_other_cores(),
+        Action::PassCut(core) => host.core_mut().node().replication.intake.pass_cut(core.index()),
+        Action::WriteHeader { purpose, at_cut } => write_header(host, purpose, &at_cut),
+        Action::Write(core, bytes) => target.as_ref().map_or((), |target| target.write(core, bytes)),
+        Action::Finish => target.iter().for_each(SnapshotTarget::finish),
+        Action::ReleaseOutput => release_output(host),
+        Action::Abandon(number) => abandon(host, number),
+        Action::Ended { purpose, outcome, waiting } => ended(host, purpose, outcome, waiting),
+    }
+}
+
+/// Begins a snapshot whose turn it is, or has the driver begin it that knows where it goes.
+fn open(host: &mut impl Host, due: DueSnapshot) {
+    match due.purpose {
+        SaveFor::Rewrite => emit(host, Event::BaseDue(due)),
+        SaveFor::Replicas => emit(host, Event::StreamDue(due)),
+        _ => begin_file(host, due, None),
+    }
+}
+
+/// Begins a snapshot that is written to a file: the base of a rewrite, or else `dbfilename`.
+pub fn begin_file(host: &mut impl Host, due: DueSnapshot, base: Option<Base>) {
+    let (plan, settings) = (plan(host, due.purpose, base.as_ref()), file_settings(host, base));
+    begin(host, due, plan, |host| SnapshotFile::begin(settings, host.waker()).map(SnapshotTarget::File));
+}
+
+/// Begins a snapshot that is streamed to replicas. The error of `open` is a line for the log.
+pub fn begin_stream<H: Host>(host: &mut H, due: DueSnapshot, open: fn(&mut H) -> Result<SnapshotStream, String>) {
+    let plan = plan(host, due.purpose, None);
+    begin(host, due, plan, |host| open(host).map(SnapshotTarget::Replicas));
+}
+
+/// Gives the stream of the snapshot under way the bytes that go before its header.
+pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
+    if let Some(SnapshotTarget::Replicas(stream)) = &state(host).target {
+        stream.preface(preface);
+    }
+}
+
+/// Opens the target, and begins the cut.
+fn begin<H: Host>(
+    host: &mut H,
+    DueSnapshot { purpose, waiting }: DueSnapshot,
+    plan: CutPlan,
+    open: impl FnOnce(&mut H) -> Result<SnapshotTarget, String>,
+) {
+    let cut = Cut { number: host.cut().number + 1, plan };
+    // A file with less than all data would replace one that has them. DEBUG RELOAD has all before it loads.
+    let target = match purpose == SaveFor::Reload || host.core().has_whole_data() {
+        true => open(host),
+        false => Err("No snapshot is made: not all data are there".to_owned()),
+    };
+    if purpose == SaveFor::Background {
+        tracing::info!("Background saving started by pid {}", host.core().facts.process_id);
+    }
+    let Ok(target) = target.inspect_err(|line| tracing::warn!("{line}")) else {
+        return state_mut(host).machine.begin(purpose, waiting, cut.number, 0);
+    };
+    let (front, cores_count) = (Front::of(host.core_mut()), host.core().facts.cores_count);
+    let own = state_mut(host);
+    (own.target, own.front) = (Some(target), front);
+    own.machine.begin(purpose, waiting, cut.number, cores_count);
+    host.core_mut().node().replication.intake.begin_cut();
+    begin_cut(host, cut);
+    SnapshotsDriver::send_to_others(host, || SnapshotMessage::Cut);
+}
+
+fn plan(host: &impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
+    CutPlan {
+        begins_files: base.is_some_and(|base| base.begins_files),
+        switches_files: base.is_some_and(|base| base.switches_files),
+        // A node with a log has all cores in it, from this cut on at the latest.
+        feeds: host.core().node.as_ref().is_some_and(|node| node.replication.feeds_log()),
+        is_hurried: matches!(purpose, SaveFor::Foreground | SaveFor::Shutdown(_) | SaveFor::Reload),
+        ..CutPlan::of(&host.core().config)
+    }
+}
+
+fn file_settings(host: &impl Host, base: Option<Base>) -> FileSettings {
+    let config = &host.core().config;
+    match base {
+        Some(base) => FileSettings {
+            folder: base.folder,
+            name: base.name,
+            temporary_end: format!("{}.rdb", config.appendfilename),
+            checksum: config.rdbchecksum,
+            incremental_fsync: config.aof_rewrite_incremental_fsync,
+        },
+        None => FileSettings {
+            folder: config.dir.clone().into(),
+            name: config.dbfilename.clone(),
+            temporary_end: config.dbfilename.clone(),
+            checksum: config.rdbchecksum,
+            incremental_fsync: config.rdb_save_incremental_fsync,
+        },
+    }
+}
+
+fn write_header(host: &mut impl Host, purpose: SaveFor, at_cut: &AtCut) {
+    emit(host, Event::CutComplete);
+    let books = &mut host.core_mut().node().replication;
+    let place = books.intake.end_cut(&mut books.log);
+    let front = std::mem::take(&mut state_mut(host).front);
+    let header = front.header(host.core_mut(), purpose == SaveFor::Rewrite, place, at_cut);
+    if let Some(delivery) = delivery_of(purpose) {
+        emit(host, Event::ReplicaCutPlaced { delivery, offset: place });
+    }
+    if let Some(target) = &state(host).target {
+        target.write(CoreId::FIRST, header);
+    }
+}
+
+fn abandon(host: &mut impl Host, number: u64) {
+    match state_mut(host).target.take().map(SnapshotTarget::give_up) {
+        Some(Ok(writer)) => {
+            retired::join_later(host, [writer]);
+            step(host, |machine, cx| machine.target_ended(cx, Ok(())));
+        }
+        // It is being put in its place, and reports its end in a moment.
+        Some(Err(target)) => state_mut(host).target = Some(target),
+        None => {}
+    }
+    SnapshotsDriver::send_to_all(host, || SnapshotMessage::Abandon { number });
+}
+
+/// Tells the feature that has asked for the snapshot, and the client that waits.
+fn ended(host: &mut impl Host, purpose: SaveFor, outcome: Outcome, waiting: Option<Waiting>) {
+    emit(host, Event::SnapshotEnded { purpose, outcome });
+    match purpose {
+        // A reload and a shutdown go on by themselves.
+        SaveFor::Reload if !Condition::ShuttingDown.holds(host) => return,
+        SaveFor::Shutdown(_) => return,
+        _ => {}
+    }
+    emit(host, Event::SnapshotReleased);
+    host.publish_refusal();
+    if let Some((client, reply)) = waiting {
+        host.answer(client, if outcome == Outcome::Saved { reply } else { not_saved() });
+    }
+    emit(host, Event::SnapshotAnswered);
+}
+
+fn delivery_of(purpose: SaveFor) -> Option<Delivery> {
+    match purpose {
+        SaveFor::Replicas => Some(Delivery::Stream),
+        SaveFor::ReplicasFile => Some(Delivery::File),
+        _ => None,
+    }
+}
+
+/// The reply to a SAVE that has failed or is declined.
+pub fn not_saved() -> Box<ReplyBuffer> {
+    error_reply(&CommandError::text_static("ERR"))
+}

@@ -1,0 +1,278 @@
+//! What the walk of a snapshot hands out, as bytes of the file.
+//!
+//! [`Recorder`] is the keyspace's sink. It encodes what it is handed at once, so that nothing is held but bytes. In the
+//! file, the parts of an entry must follow each other. So while an entry is open in turn, all other entries wait behind
+//! it. An entry that is handed out ahead is collected by itself, and joins the others when it is complete.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use crate::keyspace::{Lane, SnapshotEntry, SnapshotSink, StoredAccess, Value};
+use crate::persistence::rdb::{Encoder, Parts, file};
+use crate::persistence::snapshots::cut::{CutPlan, KeptAccess};
+use crate::runtime::process::allocator::Uncounted;
+
+/// Encoded bytes that are sent off together.
+pub const CHUNK_BYTES: usize = 256 << 10;
+
+/// Bytes of the file that belong together.
+#[derive(Default)]
+pub struct Piece {
+    pub bytes: Uncounted,
+    /// How many entries begin here.
+    pub keys: u64,
+    /// It ends within an entry.
+    pub is_open: bool,
+    /// The database that is selected at the end of `bytes`.
+    db: Option<usize>,
+}
+
+/// Pieces that follow each other in the file. No piece is ever copied.
+#[derive(Default)]
+struct Pieces {
+    full: Vec<Piece>,
+    last: Piece,
+}
+
+/// What has been encoded and not sent off.
+#[derive(Default)]
+pub struct Output {
+    ready: Pieces,
+    /// What waits for the end of the entry that is open in turn.
+    behind: Pieces,
+    /// The entry that is open in the other lane.
+    ahead: Pieces,
+    /// How many entries have been begun.
+    keys: u64,
+}
+
+/// The keyspace's sink.
+pub struct Recorder {
+    output: Rc<RefCell<Output>>,
+    encoder: Encoder,
+    access: KeptAccess,
+    /// By lane: where its open entry stands.
+    parts: [Option<Parts>; 2],
+}
+
+impl Pieces {
+    /// Ends the last piece. The next one is written to `buffer`.
+    fn cut(&mut self, buffer: Uncounted) {
+        let is_open = self.last.is_open;
+        // Between entries the pieces of other cores may come, and select other databases.
+        let next = Piece { bytes: buffer, keys: 0, is_open, db: self.last.db.filter(|_| is_open) };
+        let last = std::mem::replace(&mut self.last, next);
+        self.full.extend((!last.bytes.is_empty()).then_some(last));
+    }
+
+    /// Appends to the last piece, or to a new one if that is full. Returns how many bytes that made.
+    fn write(&mut self, write: impl FnOnce(&mut Piece)) -> usize {
+        if self.last.bytes.len() >= CHUNK_BYTES {
+            self.cut(new_buffer());
+        }
+        let before = self.last.bytes.len();
+        write(&mut self.last);
+        self.last.bytes.len() - before
+    }
+
+    /// Appends other pieces. Both must end between entries.
+    fn append(&mut self, other: Pieces) {
+        if other.full.is_empty() && other.last.bytes.is_empty() {
+            return;
+        }
+        self.cut(Uncounted::default());
+        self.full.extend(other.full);
+        self.last = other.last;
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.full.iter().chain([&self.last]).map(|piece| piece.bytes.capacity()).sum()
+    }
+}
+
+impl Piece {
+    /// An entry of this database begins.
+    fn begin_entry(&mut self, db: usize) {
+        self.keys += 1;
+        if self.db.replace(db) != Some(db) {
+            self.bytes.change(|bytes| file::select_database(db, bytes));
+        }
+    }
+}
+
+impl Output {
+    /// How many entries have been begun.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// Whether there is anything to send off.
+    pub fn has_any(&self) -> bool {
+        !self.ready.full.is_empty() || !self.ready.last.bytes.is_empty()
+    }
+
+    /// Whether there is enough for a chunk.
+    #[inline]
+    pub fn has_enough(&self) -> bool {
+        !self.ready.full.is_empty() || self.ready.last.bytes.len() >= CHUNK_BYTES
+    }
+
+    /// Takes what can be sent off, in order. What follows is written to `buffer`.
+    pub fn take(&mut self, buffer: Uncounted) -> Vec<Piece> {
+        self.ready.cut(buffer);
+        std::mem::take(&mut self.ready.full)
+    }
+
+    /// Where the next complete entry goes.
+    fn for_whole(&mut self) -> &mut Pieces {
+        if self.ready.last.is_open { &mut self.behind } else { &mut self.ready }
+    }
+
+    fn of_lane(&mut self, lane: Lane) -> &mut Pieces {
+        match lane {
+            Lane::InTurn => &mut self.ready,
+            Lane::Ahead => &mut self.ahead,
+        }
+    }
+
+    /// The entry that was open in a lane is complete.
+    fn close(&mut self, lane: Lane) {
+        self.of_lane(lane).last.is_open = false;
+        let waiting = std::mem::take(if lane == Lane::InTurn { &mut self.behind } else { &mut self.ahead });
+        self.for_whole().append(waiting);
+    }
+}
+
+impl Recorder {
+    pub fn new(output: Rc<RefCell<Output>>, plan: &CutPlan) -> Recorder {
+        Recorder { output, encoder: Encoder::new(plan.compress), access: plan.access, parts: [None; 2] }
+    }
+
+    fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {
+        match self.access {
+            KeptAccess::Nothing => StoredAccess::Unknown,
+            KeptAccess::Idle => StoredAccess::Idle { seconds: entry.idle_seconds },
+            KeptAccess::Frequency => StoredAccess::Frequency(entry.frequency),
+        }
+    }
+}
+
+impl SnapshotSink for Recorder {
+    fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
+        let access = self.access(entry);
+        let output = &mut *self.output.borrow_mut();
+        output.keys += 1;
+        output.for_whole().write(|piece| {
+            piece.begin_entry(entry.db);
+            piece.bytes.change(|bytes| self.encoder.entry(entry.key, entry.value, entry.expiry, access, bytes));
+        })
+    }
+
+    fn is_large(&self, value: Value<'_>) -> bool {
+        Encoder::is_large(value)
+    }
+
+    fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
+        let access = self.access(entry);
+        let output = &mut *self.output.borrow_mut();
+        output.keys += 1;
+        output.of_lane(lane).write(|piece| {
+            piece.begin_entry(entry.db);
+            let begin = |bytes: &mut Vec<u8>| self.encoder.begin(entry.key, entry.value, entry.expiry, access, bytes);
+            (self.parts[lane as usize], piece.is_open) = (piece.bytes.change(begin), true);
+        });
+    }
+
+    fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
+        let output = &mut *self.output.borrow_mut();
+        let Some(parts) = &mut self.parts[lane as usize] else { unreachable!("it has begun with an entry") };
+        let (budget, mut more) = (budget.unwrap_or(usize::MAX), false);
+        let made = output.of_lane(lane).write(|piece| {
+            more = piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
+        });
+        if !more {
+            debug_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
+            self.parts[lane as usize] = None;
+            output.close(lane);
+        }
+        (made, more)
+    }
+
+    fn held_bytes(&self) -> usize {
+        let output = self.output.borrow();
+        output.behind.memory_bytes() + output.ahead.memory_bytes()
+    }
+}
+
+/// A buffer with room for a chunk: one that grows would end with twice as much.
+pub fn new_buffer() -> Uncounted {
+    Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::slot::key_slot;
+    use crate::config::Config;
+    use crate::keyspace::listpack::Element;
+    use crate::keyspace::set::{Set, SetLimits};
+    use crate::keyspace::{Object, StringValue};
+
+    const SMALL: Value<'static> = Value::String(StringValue::Integer(7));
+
+    fn entry<'a>(db: usize, key: &'a [u8], value: Value<'a>) -> SnapshotEntry<'a> {
+        SnapshotEntry { db, slot: key_slot(key), key, value, expiry: None, idle_seconds: 0, frequency: 0 }
+    }
+
+    /// Larger than a chunk.
+    fn large_set() -> Object {
+        let mut set = Set::large();
+        let limits = SetLimits { intset_entries: 0, listpack_entries: 0, listpack_value_bytes: 0 };
+        (0..20_000).for_each(|number| _ = set.add(Element::Bytes(format!("member {number:09}").as_bytes()), limits));
+        Object::Set(set)
+    }
+
+    /// The bytes of these entries. A database is selected before those that name one.
+    fn encoded(entries: &[(Option<usize>, &[u8], Value<'_>)]) -> Vec<u8> {
+        let (mut bytes, mut encoder, unknown) = (Vec::new(), Encoder::new(true), StoredAccess::Unknown);
+        for (db, key, value) in entries {
+            db.inspect(|db| file::select_database(*db, &mut bytes));
+            match encoder.begin(key, *value, None, unknown, &mut bytes) {
+                Some(mut parts) => assert!(!encoder.go_on(*value, &mut parts, usize::MAX, &mut bytes)),
+                None => encoder.entry(key, *value, None, unknown, &mut bytes),
+            }
+        }
+        bytes
+    }
+
+    #[test]
+    fn the_parts_of_an_entry_stay_together_whatever_is_handed_out_meanwhile() {
+        let object = large_set();
+        let (large, output) = (Value::Object(&object), Rc::<RefCell<Output>>::default());
+        let mut recorder = Recorder::new(output.clone(), &CutPlan::of(&Config::default()));
+        let take = || output.borrow_mut().take(Uncounted::default());
+        recorder.entry(&entry(0, b"first", SMALL));
+        recorder.begin(Lane::InTurn, &entry(0, b"in turn", large));
+        assert!(recorder.part(Lane::InTurn, large, Some(100)).1);
+        let mut pieces = take();
+        recorder.begin(Lane::Ahead, &entry(2, b"ahead", large));
+        recorder.entry(&entry(3, b"meanwhile", SMALL));
+        while recorder.part(Lane::Ahead, large, Some(10_000)).1 {}
+        assert!(take().is_empty() && recorder.held_bytes() > CHUNK_BYTES);
+        assert!(!recorder.part(Lane::InTurn, large, None).1);
+        recorder.entry(&entry(2, b"last", SMALL));
+        pieces.extend(take());
+
+        let shapes: Vec<_> = pieces.iter().map(|piece| (piece.keys, piece.is_open)).collect();
+        assert_eq!(shapes, [(2, true), (0, false), (1, false), (1, true), (1, false)]);
+        let expected = encoded(&[
+            (Some(0), b"first", SMALL),
+            (None, b"in turn", large),
+            (Some(3), b"meanwhile", SMALL),
+            (Some(2), b"ahead", large),
+            (None, b"last", SMALL),
+        ]);
+        assert!(pieces.iter().flat_map(|piece| piece.bytes.iter()).eq(&expected));
+        assert_eq!((recorder.held_bytes(), output.borrow().keys()), (0, 5));
+    }
+}

@@ -1,0 +1,174 @@
+//! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
+//!
+//! The driver begins the cut, gives the walk a slice after each turn, and sends the chunks.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
+use crate::engine::core::Core;
+use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut};
+use crate::runtime::features::pace::Pace;
+use crate::runtime::process::allocator::Uncounted;
+
+/// Larger buffers are not kept for the next chunk.
+const SPARE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
+/// Encoded bytes of one core that wait to be written. The walk stops there; what writes hand out cannot.
+pub const WINDOW_BYTES: usize = 2 << 20;
+/// Encoded bytes between two looks at the clock.
+const STEP_BYTES: usize = 8 << 10;
+/// How long the walk goes on at the end of a turn. Requests that come meanwhile wait for it.
+const SLICE_NS: u64 = 100_000;
+/// While writes wait for it, the walk goes on for as long as the turn has taken, up to this.
+const AWAITED_SLICE_NS_MAX: u64 = 1_000_000;
+
+/// Where one core stands in a snapshot.
+#[derive(Default)]
+pub struct CoreWalk {
+    number: u64,
+    is_under_way: bool,
+    output: Rc<RefCell<Output>>,
+    pace: Pace,
+    /// Sent off and not yet written.
+    unwritten_bytes: usize,
+    /// Buffers that have come back.
+    spare: Vec<Uncounted>,
+    /// With `rdb-key-save-delay`: when the walk began.
+    begun_us: u64,
+    /// The delay leaves nothing to do before the next tick.
+    is_delayed: bool,
+    /// What is left is to clear it away, without any delay.
+    is_abandoned: bool,
+}
+
+impl CoreWalk {
+    /// The cut of this core: what is in the keyspace now is what the snapshot has.
+    pub fn begin(&mut self, core: &mut Core, cut: Cut) -> AtCut {
+        assert!(!self.is_under_way, "one snapshot at a time");
+        let output = Rc::<RefCell<Output>>::default();
+        let begun_us = core.clock.monotonic_us();
+        let share = Pace::share(cut.plan.is_hurried, core.facts.cores_count);
+        let pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
+        *self = CoreWalk { number: cut.number, is_under_way: true, output, pace, begun_us, ..CoreWalk::default() };
+        core.keyspace.begin_snapshot(Box::new(Recorder::new(self.output.clone(), &cut.plan)));
+        AtCut::of(&core.keyspace)
+    }
+
+    pub fn is_under_way(&self) -> bool {
+        self.is_under_way
+    }
+
+    /// Whether a slice would get on, now or when there is time for it.
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.is_under_way && !self.is_delayed && self.unwritten_bytes < WINDOW_BYTES
+    }
+
+    /// Whether there is time for a slice now.
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        self.has_work() && self.pace.has_time()
+    }
+
+    /// The snapshot is given up: what is left to do is to clear it away, which takes slices too.
+    pub fn abandon(&mut self, core: &mut Core, number: u64) {
+        if self.is_under_way && self.number == number {
+            core.keyspace.abandon_snapshot();
+            *self.output.borrow_mut() = Output::default();
+            (self.unwritten_bytes, self.is_delayed, self.is_abandoned) = (0, false, true);
+            self.pace.hurry();
+            self.spare = Vec::new();
+        }
+    }
+
+    /// What was sent off in this buffer is on its way to the disk.
+    pub fn written(&mut self, number: u64, mut buffer: Uncounted) {
+        if self.number == number {
+            self.unwritten_bytes = self.unwritten_bytes.saturating_sub(buffer.len());
+            let is_usual = (CHUNK_BYTES..=SPARE_BYTES_MAX).contains(&buffer.capacity());
+            if self.is_under_way && is_usual && self.spare.len() < WINDOW_BYTES / CHUNK_BYTES {
+                buffer.change(Vec::clear);
+                self.spare.push(buffer);
+            }
+        }
+    }
+
+    /// A tick: keys that `rdb-key-save-delay` has held back may come now, and what has come is shown.
+    pub fn tick(&mut self) -> Vec<Chunk<Uncounted>> {
+        self.is_delayed = false;
+        if self.is_under_way && self.output.borrow().has_any() { self.take_chunks(false) } else { Vec::new() }
+    }
+
+    /// Walks for a slice, if there is time. Only while the walk is under way. Returns what there is to send off. Requests that wait (`is_asked`) go first, as
+    /// long as the walk does not fall behind.
+    ///
+    /// What writes and evictions hand out does not wait for the walk, which may stand still until its reader has got on:
+    /// whoever bounds what waits for that reader has to see it.
+    pub fn turn(&mut self, core: &mut Core, is_asked: bool) -> Vec<Chunk<Uncounted>> {
+        if core.keyspace.is_snapshot_awaited() {
+            self.awaited_slice(core);
+        } else if self.has_work() {
+            let begun_ns = core.nanos.now_ns();
+            self.pace.earn(begun_ns, core.stats.commands_processed);
+            if self.pace.has_time() && (!is_asked || self.pace.is_behind()) {
+                self.slice(core, begun_ns);
+                self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
+            }
+        }
+        let is_last = !self.is_under_way;
+        if is_last || self.output.borrow().has_enough() { self.take_chunks(is_last) } else { Vec::new() }
+    }
+
+    /// Encodes the values for which writes wait. Neither the pace nor a slow reader holds this up.
+    fn awaited_slice(&mut self, core: &mut Core) {
+        let begun_ns = core.nanos.now_ns();
+        let slice_ns = begun_ns.saturating_sub(core.stats.turn_begun_ns).clamp(SLICE_NS, AWAITED_SLICE_NS_MAX);
+        while core.keyspace.is_snapshot_awaited() && core.nanos.now_ns().wrapping_sub(begun_ns) < slice_ns {
+            core.keyspace.snapshot_slice(STEP_BYTES);
+        }
+    }
+
+    fn slice(&mut self, core: &mut Core, begun_ns: u64) {
+        let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
+        loop {
+            self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
+            if self.is_delayed {
+                return;
+            }
+            self.is_under_way = core.keyspace.snapshot_slice(if delay_us != 0 { 1 } else { STEP_BYTES });
+            let is_over = !self.is_under_way || self.output.borrow().has_enough();
+            if is_over || core.nanos.now_ns().saturating_sub(begun_ns) >= SLICE_NS {
+                return;
+            }
+        }
+    }
+
+    /// How many more keys a delay of so many microseconds for each allows; of a negative one, so many keys for each
+    /// microsecond.
+    fn keys_due(&self, core: &Core, delay_us: i64) -> u64 {
+        let elapsed_us = core.clock.monotonic_us().saturating_sub(self.begun_us);
+        let factor = delay_us.unsigned_abs();
+        let due = if delay_us > 0 { elapsed_us / factor } else { elapsed_us.saturating_mul(factor) };
+        due.saturating_sub(self.output.borrow().keys())
+    }
+
+    fn take_chunks(&mut self, is_end: bool) -> Vec<Chunk<Uncounted>> {
+        let buffer = if is_end { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
+        let mut pieces = self.output.borrow_mut().take(buffer);
+        if is_end {
+            assert!(pieces.last().is_none_or(|piece| !piece.is_open), "the last entry is complete");
+            self.spare = Vec::new();
+            pieces.resize_with(pieces.len().max(1), Piece::default);
+        }
+        self.unwritten_bytes += pieces.iter().map(|piece| piece.bytes.len()).sum::<usize>();
+        let (number, count) = (self.number, pieces.len());
+        let chunk = |(place, Piece { bytes, keys, is_open, .. })| Chunk {
+            number,
+            bytes,
+            keys,
+            is_open,
+            is_last: is_end && place == count,
+        };
+        (1..).zip(pieces).map(chunk).collect()
+    }
+}

@@ -1,0 +1,87 @@
+//! `tls-auto-reload-interval`: core 0 lets a thread read the files of certificates and keys again, and publishes them if
+//! they have changed. Files that cannot be used leave the old ones in effect. Open connections keep their sessions.
+
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+
+use crate::config::Config;
+use crate::engine::core::StateUpdate;
+use crate::runtime::features::retired::{self, Retired};
+use crate::runtime::features::{Feature, Host};
+use crate::runtime::process::allocator;
+use crate::runtime::process::threads;
+use crate::tls::{self, Credentials, TlsError};
+
+/// Core 0's state.
+#[derive(Default)]
+pub struct CertificatesDriver {
+    /// When the last reading began, in monotonic milliseconds.
+    begun_ms: u64,
+    reading: Option<Reading>,
+}
+
+/// A thread that reads the files.
+struct Reading {
+    /// The settings and the credentials that were in effect when it began.
+    config: Box<Config>,
+    old: Credentials,
+    result: Receiver<Result<Credentials, TlsError>>,
+}
+
+impl Feature for CertificatesDriver {
+    type Message = std::convert::Infallible;
+
+    fn tick(host: &mut impl Host) {
+        let (config, own) = (&host.core().config, state(host));
+        let interval_ms = u64::from(config.tls_auto_reload_interval) * 1000;
+        let is_wanted = interval_ms > 0 && host.core().node.is_some() && tls::is_wanted(config);
+        if own.reading.is_some() {
+            finish(host);
+        } else if is_wanted && host.now_ms() >= own.begun_ms + interval_ms {
+            begin(host);
+        }
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &CertificatesDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut CertificatesDriver {
+    host.split().1
+}
+
+fn begin(host: &mut impl Host) {
+    state_mut(host).begun_ms = host.now_ms();
+    let ((sender, result), config) = (channel(), host.core().config.clone());
+    let read = move || {
+        _ = sender.send(Credentials::load(&config));
+        drop((sender, config));
+        allocator::figures()
+    };
+    match threads::spawn("certificates", read) {
+        Ok(thread) => {
+            retired::join_later(host, [Retired::new(thread)]);
+            let (config, old) = (host.core().config.clone(), host.core().credentials().clone());
+            state_mut(host).reading = Some(Reading { config, old, result });
+        }
+        Err(error) => tracing::warn!("Can't start the thread that reloads certificates: {error}"),
+    }
+}
+
+fn finish(host: &mut impl Host) {
+    let Some(reading) = state_mut(host).reading.take() else { return };
+    match reading.result.try_recv() {
+        Err(TryRecvError::Empty) => state_mut(host).reading = Some(reading),
+        // CONFIG SET has come in between, and may have read newer files.
+        _ if reading.config != host.core().config || !reading.old.has_same_files(host.core().credentials()) => {}
+        Ok(Ok(new)) if reading.old.has_same_files(&new) => {}
+        Ok(Ok(new)) => {
+            host.publish(vec![StateUpdate::Tls(new)], None);
+            tracing::info!("TLS certificates and keys reloaded");
+        }
+        Ok(Err(error)) => tracing::warn!("TLS certificates and keys not reloaded: {error}"),
+        Err(TryRecvError::Disconnected) => unreachable!("the thread sends its result, or ends the process"),
+    }
+}

@@ -1,0 +1,238 @@
+//! Clients with TLS: from received records to requests.
+//!
+//! Records are opened in the turn in which they arrive. A handshake takes as long as a thousand requests, so its bytes
+//! wait in a queue, of which a turn takes `max-new-tls-connections-per-cycle`. `connection::Encryption` seals the replies.
+
+use std::collections::VecDeque;
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+
+use super::loan::Loan;
+use crate::base::client_ref::ClientRef;
+use crate::engine::accounts;
+use crate::engine::client::{Client, CloseReason};
+use crate::runtime::features::{Feature, Host};
+use crate::runtime::net::connection::Encryption;
+use crate::tls::{Fault, Flow, Session};
+
+/// A client that sends more while its handshake waits is closed. Only requests right behind the end of a handshake can be
+/// longer, and these do not wait then.
+const WAITING_BYTES_MAX: usize = 128 << 10;
+/// A handshake that takes longer is given up. Its client may be one that protected mode only waits to turn away.
+const HANDSHAKE_MAX_MS: i64 = 60_000;
+const REFUSED_HANDSHAKE_MAX_MS: i64 = 2000;
+/// Shortest time between two warnings about failed connections.
+const SILENCE_MS: u64 = 1000;
+
+/// One core's state.
+#[derive(Default)]
+pub struct EncryptionDriver {
+    /// Clients with waiting bytes of their handshake, in the order of arrival.
+    handshakes: VecDeque<ClientRef>,
+    /// Replicas whose session a thread has.
+    loans: Vec<(ClientRef, Receiver<Option<Session>>)>,
+    /// What has just been decrypted. All connections use the same buffer.
+    plain: Vec<u8>,
+    /// When the last warning was logged, in monotonic milliseconds.
+    warned_ms: Option<u64>,
+}
+
+impl Feature for EncryptionDriver {
+    type Message = std::convert::Infallible;
+
+    fn tick(host: &mut impl Host) {
+        if host.core().tls.is_none() {
+            return;
+        }
+        let now = host.core().clock.unix();
+        let is_late = |client: &&Client| {
+            let limit_ms = if client.closing.is_some() { REFUSED_HANDSHAKE_MAX_MS } else { HANDSHAKE_MAX_MS };
+            client.is_tls && client.traffic.received_bytes == 0 && now.since(client.created) > limit_ms
+        };
+        let is_unfinished = |client: &&Client| {
+            let encryption = host.connection(client.index).and_then(|found| found.encryption.as_ref());
+            encryption.and_then(|own| own.session()).is_some_and(|session| !session.is_established())
+        };
+        let late = host.core().clients.iter().map(|(_, client)| client).filter(is_late).filter(is_unfinished);
+        let late: Vec<u32> = late.map(|client| client.index).collect();
+        late.into_iter().for_each(|index| host.close(index, CloseReason::Timeout));
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let own = state_mut(host);
+        if own.handshakes.is_empty() && own.loans.is_empty() {
+            return false;
+        }
+        take_sessions_back(host) | go_on_with_handshakes(host)
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        !state(host).handshakes.is_empty()
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &EncryptionDriver {
+    host.state()
+}
+
+#[inline]
+fn state_mut(host: &mut impl Host) -> &mut EncryptionDriver {
+    host.split().1
+}
+
+fn encryption(host: &mut impl Host, index: u32) -> Option<&mut Encryption> {
+    host.connection_mut(index)?.encryption.as_deref_mut()
+}
+
+/// Takes bytes that a client with TLS has sent.
+pub fn input(host: &mut impl Host, index: u32, received: &[u8]) {
+    let query_bytes_max = host.core().config.client_query_buffer_limit as usize;
+    let Some(encryption) = encryption(host, index) else { return };
+    if encryption.is_ready() {
+        return open(host, index, received);
+    }
+    let (is_first, is_lent) = (encryption.waiting.is_empty(), encryption.session().is_none());
+    if encryption.waiting.len() + received.len() <= if is_lent { query_bytes_max } else { WAITING_BYTES_MAX } {
+        encryption.waiting.extend_from_slice(received);
+        if is_first && !is_lent {
+            let client = host.core().clients[index as usize].caller(host.core().id).client;
+            state_mut(host).handshakes.push_back(client);
+        }
+    } else if encryption.has_answered && !is_lent {
+        encryption.waiting.extend_from_slice(received);
+        open_waiting(host, index);
+    } else {
+        host.close(index, CloseReason::QueryBufferLimit);
+    }
+}
+
+/// A client with TLS sends nothing more. Returns true if it may still have requests and replies.
+pub fn peer_ended(host: &mut impl Host, index: u32) -> bool {
+    // It may have sent requests with the end of its handshake. If it has gone before, nothing is calculated for it.
+    if encryption(host, index).is_some_and(|encryption| encryption.has_answered) {
+        open_waiting(host, index);
+    }
+    encryption(host, index).is_some_and(|encryption| encryption.is_ready())
+}
+
+fn go_on_with_handshakes(host: &mut impl Host) -> bool {
+    let mut done_count = 0;
+    while done_count < host.core().config.max_new_tls_connections_per_cycle
+        && let Some(client) = state_mut(host).handshakes.pop_front()
+    {
+        if is_served(host, client) {
+            open_waiting(host, client.index);
+            done_count += 1;
+        }
+    }
+    done_count > 0
+}
+
+/// Whether the client is still here, and will be sent something.
+fn is_served(host: &mut impl Host, client: ClientRef) -> bool {
+    host.core_mut()
+        .own_client(client)
+        .is_some_and(|client| matches!(client.closing, None | Some(CloseReason::AfterReply)))
+}
+
+fn open_waiting(host: &mut impl Host, index: u32) {
+    let with_session = encryption(host, index).filter(|encryption| encryption.session().is_some());
+    let waiting = with_session.map(|encryption| std::mem::take(&mut encryption.waiting));
+    if let Some(waiting) = waiting.filter(|waiting| !waiting.is_empty()) {
+        open(host, index, &waiting);
+        host.schedule_send(index);
+    }
+}
+
+/// Decrypts received bytes and runs the requests in them.
+fn open(host: &mut impl Host, index: u32, received: &[u8]) {
+    let mut plain = std::mem::take(&mut state_mut(host).plain);
+    let Some(encryption) = encryption(host, index) else { return };
+    let was_ready = encryption.is_ready();
+    let flow = encryption.open(received, &mut plain);
+    let (is_ready, has_records) = (encryption.is_ready(), encryption.has_records());
+    if is_ready && !was_ready {
+        log_in_by_certificate(host, index);
+    }
+    if has_records {
+        host.schedule_send(index);
+    }
+    // After a failure within the first bytes it is not known who has sent them.
+    if !plain.is_empty() && (was_ready || is_ready) {
+        host.handle_input(index, &plain);
+    }
+    plain.clear();
+    state_mut(host).plain = plain;
+    match flow {
+        Ok(Flow::Open) => {}
+        // From now on the socket reads as ended, as if the peer had closed it.
+        Ok(Flow::Closed) => (host.core().facts.end_input)(host.core().clients[index as usize].descriptor),
+        Err(fault) => fail(host, index, &fault, was_ready),
+    }
+}
+
+#[cold]
+fn log_in_by_certificate(host: &mut impl Host, index: u32) {
+    let field = host.core().config.tls_auth_clients_user;
+    let names = encryption(host, index).and_then(|own| Some(own.session()?.peer_name(field))).unwrap_or_default();
+    accounts::log_in_by_certificate(host.core_mut(), index, &names);
+    host.carry_out_effects();
+}
+
+#[cold]
+fn fail(host: &mut impl Host, index: u32, fault: &Fault, was_established: bool) {
+    let what =
+        if was_established { "Error reading from a TLS connection" } else { "Error accepting a client connection" };
+    let (now_ms, client) = (host.now_ms(), &host.core().clients[index as usize]);
+    let line = format!("{what}: {fault} (addr={} laddr={})", client.peer, client.local);
+    match state_mut(host).warned_ms {
+        Some(warned_ms) if now_ms < warned_ms + SILENCE_MS => tracing::debug!("{line}"),
+        _ => {
+            state_mut(host).warned_ms = Some(now_ms);
+            tracing::warn!("{line}");
+        }
+    }
+    host.close(index, CloseReason::Peer);
+}
+
+/// Lends the session of a replica to a thread that sends it a snapshot. `None` if the replica has no TLS. Its connection
+/// must be drained. What it sends meanwhile waits.
+pub fn lend(host: &mut impl Host, replica: ClientRef) -> Option<Loan> {
+    let session = encryption(host, replica.index)?.lend()?;
+    let ((sender, receiver), waker) = (channel(), host.waker());
+    state_mut(host).loans.push((replica, receiver));
+    let give_back = move |session| {
+        _ = sender.send(session);
+        waker.wake();
+    };
+    Some(Loan::new(session, Box::new(give_back)))
+}
+
+fn take_sessions_back(host: &mut impl Host) -> bool {
+    let mut returned = Vec::new();
+    state_mut(host).loans.retain(|(replica, receiver)| match receiver.try_recv() {
+        Err(TryRecvError::Empty) => true,
+        session => {
+            returned.push((*replica, session.ok().flatten()));
+            false
+        }
+    });
+    let worked = !returned.is_empty();
+    for (replica, session) in returned {
+        if !is_served(host, replica) {
+            continue;
+        }
+        match session.zip(encryption(host, replica.index)) {
+            Some((session, encryption)) => encryption.take_back(session),
+            None => {
+                host.close(replica.index, CloseReason::Peer);
+                continue;
+            }
+        }
+        host.schedule_send(replica.index);
+        open_waiting(host, replica.index);
+    }
+    worked
+}

@@ -1,0 +1,130 @@
+//! The disk as a core's append-only file meets it: writes and fsyncs, and the seam where tests put faults in.
+//!
+//! `features::aof` gives it the operations of the core's recorder. They go through the core's backend, one write and one
+//! fsync at a time. The core makes the system call itself for a direct write, and while the kernel cannot start the threads
+//! that run the backend's file operations.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, RawFd};
+use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
+
+use super::backend::Backend;
+use crate::persistence::aof::fault::{DiskFault, DiskOperation, FaultKind};
+use crate::persistence::aof::recorder;
+
+/// Bytes of one write: the rest is another.
+const WRITE_BYTES_MAX: usize = 64 << 20;
+/// After the kernel has had no thread for an operation, the backend is not used for this long.
+const WITHOUT_THREADS: Duration = Duration::from_secs(30);
+
+/// An operation that has ended within [`Disk::begin`]. Errors are negated error numbers, as the backend reports them.
+#[derive(Clone, Copy, Debug)]
+pub enum Ended {
+    /// The number of bytes written, or an error.
+    Write(i32),
+    /// 0, or an error.
+    Sync(i32),
+}
+
+/// One core's way to its file.
+#[derive(Default)]
+pub struct Disk {
+    write_fault: Option<DiskFault>,
+    sync_fault: Option<DiskFault>,
+    /// An fsync that a fault holds back.
+    held_sync: Option<RawFd>,
+    /// When the kernel last cancelled an operation for lack of a thread.
+    cancelled: Option<Instant>,
+}
+
+impl Disk {
+    /// Begins an operation. Returns its result if it has ended already. Otherwise it ends with the backend's
+    /// `Operation::DiskWrite` or `Operation::DiskSync`.
+    ///
+    /// # Safety
+    /// The bytes of a write must stay where they are until it has ended.
+    pub unsafe fn begin(
+        &mut self,
+        backend: &mut dyn Backend,
+        operation: recorder::Operation<'_, File>,
+    ) -> Option<Ended> {
+        match operation {
+            recorder::Operation::Write { file, bytes, offset, is_direct } => {
+                let mut bytes = bytes.get(..WRITE_BYTES_MAX).unwrap_or(bytes);
+                match take(&mut self.write_fault) {
+                    FaultKind::Error(number) => return Some(Ended::Write(-number)),
+                    FaultKind::Short => bytes = bytes.get(..bytes.len().div_ceil(2)).unwrap_or(bytes),
+                    FaultKind::Hold | FaultKind::None => {}
+                }
+                if is_direct || self.lacks_threads() {
+                    return Some(Ended::Write(file.write_at(bytes, offset).map_or_else(negated, |count| count as i32)));
+                }
+                // SAFETY: as the caller promises.
+                unsafe { backend.write_file(file.as_raw_fd(), bytes, offset) };
+            }
+            recorder::Operation::Sync { file } => match take(&mut self.sync_fault) {
+                FaultKind::Error(number) => return Some(Ended::Sync(-number)),
+                FaultKind::Hold => self.held_sync = Some(file.as_raw_fd()),
+                _ if self.lacks_threads() => return Some(Ended::Sync(file.sync_data().map_or_else(negated, |()| 0))),
+                FaultKind::Short | FaultKind::None => backend.sync_file(file.as_raw_fd()),
+            },
+        }
+        None
+    }
+
+    /// Notes the result of a write or an fsync of the backend. The kernel cancels them if the process may start no more
+    /// threads (`pids.max`, `RLIMIT_NPROC`). The recorder then repeats the operation.
+    pub fn note_completion(&mut self, result: i32) {
+        if result == -libc::ECANCELED && !self.lacks_threads() {
+            tracing::warn!(
+                "The kernel cannot start a thread for the AOF file, so clients wait for the disk. Raise the limit of \
+                 threads (pids.max, TasksMax, RLIMIT_NPROC)."
+            );
+            self.cancelled = Some(Instant::now());
+        }
+    }
+
+    fn lacks_threads(&self) -> bool {
+        self.cancelled.is_some_and(|cancelled| cancelled.elapsed() < WITHOUT_THREADS)
+    }
+
+    /// An fsync is held back no longer, since nobody can say so any more.
+    pub fn release(&mut self, backend: &mut dyn Backend) {
+        self.sync_fault.take_if(|fault| fault.kind == FaultKind::Hold);
+        if let Some(descriptor) = self.held_sync.take() {
+            backend.sync_file(descriptor);
+        }
+    }
+
+    /// From now on the disk has this fault, instead of any other of the same operation.
+    pub fn inject(&mut self, backend: &mut dyn Backend, fault: DiskFault) {
+        let kept = (fault.kind != FaultKind::None).then_some(fault);
+        match fault.operation {
+            DiskOperation::Write => self.write_fault = kept,
+            DiskOperation::Fsync => {
+                self.sync_fault = kept;
+                if let Some(descriptor) = self.held_sync.take() {
+                    backend.sync_file(descriptor);
+                }
+            }
+        }
+    }
+}
+
+fn negated(error: io::Error) -> i32 {
+    -error.raw_os_error().unwrap_or(libc::EIO)
+}
+
+/// The fault for one operation.
+#[inline]
+fn take(fault: &mut Option<DiskFault>) -> FaultKind {
+    let Some(left) = fault else { return FaultKind::None };
+    let kind = left.kind;
+    left.times -= 1;
+    if left.times == 0 {
+        *fault = None;
+    }
+    kind
+}

@@ -1,0 +1,129 @@
+//! The socket of a client as a handle, and the calls on it that complete at once.
+//!
+//! Receives and sends go through the core's backend. The calls here are rare, and any core may make them.
+
+use std::io;
+use std::net::Shutdown;
+use std::os::fd::{BorrowedFd, IntoRawFd, OwnedFd, RawFd};
+
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use socket2::SockRef;
+
+/// How a backend carries out the calls on its sockets. All but `close` accept a descriptor that is negative or closed.
+pub struct SocketCalls {
+    /// Sends as many of the bytes as the socket takes at once, and drops the rest.
+    pub send_now: fn(RawFd, &[u8]),
+    /// Shuts down the receiving side. A receive then finds the end of the stream, and `has_ended` is true.
+    pub end_input: fn(RawFd),
+    /// Shuts down both sides.
+    pub shut_down: fn(RawFd),
+    /// Whether the peer has closed the socket or sends nothing more, even if its last bytes have not been read.
+    pub has_ended: fn(RawFd) -> bool,
+    /// Sets TCP_NODELAY. Has no effect on Unix sockets.
+    pub set_nodelay: fn(RawFd, bool),
+    /// Returns another descriptor of the socket, for a thread beside the cores.
+    pub duplicate: fn(RawFd) -> io::Result<OwnedFd>,
+    pub close: fn(RawFd),
+}
+
+/// An open socket. Dropping it closes it.
+pub struct Socket {
+    descriptor: RawFd,
+    calls: &'static SocketCalls,
+}
+
+impl Socket {
+    /// Takes ownership of a socket of the backend that has these `calls`.
+    pub fn new(descriptor: RawFd, calls: &'static SocketCalls) -> Socket {
+        Socket { descriptor, calls }
+    }
+
+    /// The number by which the backend knows this socket.
+    #[inline]
+    pub fn descriptor(&self) -> RawFd {
+        self.descriptor
+    }
+
+    /// See [`SocketCalls::send_now`].
+    pub fn send_now(&self, bytes: &[u8]) {
+        (self.calls.send_now)(self.descriptor, bytes);
+    }
+
+    /// Shuts down both directions.
+    pub fn shut_down(&self) {
+        (self.calls.shut_down)(self.descriptor);
+    }
+
+    /// See [`SocketCalls::set_nodelay`].
+    pub fn set_nodelay(&self, nodelay: bool) {
+        (self.calls.set_nodelay)(self.descriptor, nodelay);
+    }
+
+    /// See [`SocketCalls::duplicate`].
+    ///
+    /// # Errors
+    /// The process has no descriptors left.
+    pub fn duplicate(&self) -> io::Result<OwnedFd> {
+        (self.calls.duplicate)(self.descriptor)
+    }
+}
+
+impl From<OwnedFd> for Socket {
+    fn from(descriptor: OwnedFd) -> Socket {
+        Socket::new(descriptor.into_raw_fd(), &KERNEL_SOCKETS)
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        (self.calls.close)(self.descriptor);
+    }
+}
+
+/// The calls on real sockets. Failures are ignored: the next receive or send reports a broken socket.
+pub static KERNEL_SOCKETS: SocketCalls = SocketCalls {
+    send_now: |descriptor, bytes| {
+        let flags = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        _ = with_socket(descriptor, |socket| SockRef::from(&socket).send_with_flags(bytes, flags));
+    },
+    end_input: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Read)),
+    shut_down: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Both)),
+    has_ended: |descriptor| with_socket(descriptor, has_ended).unwrap_or(false),
+    set_nodelay: |descriptor, on| _ = with_socket(descriptor, |socket| SockRef::from(&socket).set_tcp_nodelay(on)),
+    duplicate: |descriptor| with_socket(descriptor, |socket| socket.try_clone_to_owned()),
+    close: |descriptor| _ = nix::unistd::close(descriptor),
+};
+
+fn with_socket<T>(descriptor: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> io::Result<T>) -> io::Result<T> {
+    if descriptor < 0 {
+        return Err(io::Error::from_raw_os_error(libc::EBADF));
+    }
+    // SAFETY: the descriptor is used only during this call. Only `has_ended` may get one that another core has closed or
+    // reused meanwhile. That does no harm, because it only polls and the client in question has gone.
+    call(unsafe { BorrowedFd::borrow_raw(descriptor) })
+}
+
+fn has_ended(socket: BorrowedFd<'_>) -> io::Result<bool> {
+    // Besides POLLRDHUP, poll reports only a hang-up and an error.
+    let mut polled = [PollFd::new(socket, PollFlags::from_bits_retain(libc::POLLRDHUP))];
+    Ok(poll(&mut polled, PollTimeout::ZERO)? > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn the_end_of_a_stream_is_seen_behind_unread_bytes() {
+        let has_ended = KERNEL_SOCKETS.has_ended;
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        theirs.write_all(b"GET k").unwrap();
+        assert!(!has_ended(ours.as_raw_fd()) && !has_ended(-1));
+        drop(theirs);
+        assert!(has_ended(ours.as_raw_fd()));
+    }
+}

@@ -1,0 +1,109 @@
+//! The requests that a connection has received and that have not begun.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use crate::resp::{ArgsBuf, RequestParser};
+
+/// `shrink` keeps buffers up to this size.
+const KEPT_BYTES: usize = 32 * 1024;
+
+/// First come the requests in `parsed`, then the bytes in the buffer.
+#[derive(Default)]
+pub struct Input {
+    pub parser: RequestParser,
+    /// The request that had to wait, and those that were parsed ahead with it.
+    pub parsed: VecDeque<ArgsBuf>,
+    buffer: Vec<u8>,
+    /// The bytes of `buffer` before this have been used.
+    start: usize,
+    /// The largest length of `buffer` since `shrink` was called.
+    peak_bytes: usize,
+}
+
+impl Input {
+    /// Whether the buffer has no unused bytes.
+    #[inline]
+    pub fn is_buffer_empty(&self) -> bool {
+        self.buffer.is_empty()
+    }
+
+    /// Whether there may be a request that has not begun.
+    pub fn has_requests(&self) -> bool {
+        !self.parsed.is_empty() || !self.buffer.is_empty()
+    }
+
+    #[inline]
+    pub fn append(&mut self, bytes: &[u8]) {
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// Lends the buffer, with the position of its first unused byte. It must come back with [`Input::give_back`].
+    pub fn lend(&mut self) -> (Vec<u8>, usize) {
+        self.peak_bytes = self.peak_bytes.max(self.buffer.len());
+        (std::mem::take(&mut self.buffer), std::mem::take(&mut self.start))
+    }
+
+    /// Takes the buffer back. Only the bytes in `unused` are still needed.
+    pub fn give_back(&mut self, mut buffer: Vec<u8>, unused: Range<usize>) {
+        buffer.truncate(unused.end);
+        // Moving the rest each time would be quadratic for a pipeline in which every request waits.
+        if unused.start >= unused.len() {
+            buffer.drain(..unused.start);
+        } else {
+            self.start = unused.start;
+        }
+        self.buffer = buffer;
+    }
+
+    /// The bytes of requests that are not parsed yet, including the collected part of a large argument.
+    #[inline]
+    pub fn len_bytes(&self) -> usize {
+        self.buffer.len() - self.start + self.parser.memory_bytes()
+    }
+
+    /// Like `len_bytes`, but counted as in Redis: while a large argument is being collected, only the arguments of its
+    /// request count.
+    pub fn query_buffer_bytes(&self) -> usize {
+        match self.parser.collected_bytes() {
+            0 => self.buffer.len() - self.start,
+            collected => collected,
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.buffer.capacity() + self.parser.memory_bytes()
+    }
+
+    /// Frees an empty buffer if it is far larger than the requests since the last call have needed.
+    pub fn shrink(&mut self) {
+        let peak_bytes = std::mem::take(&mut self.peak_bytes);
+        if self.buffer.capacity() > KEPT_BYTES && peak_bytes < self.buffer.capacity() / 2 {
+            self.release();
+        }
+    }
+
+    /// Frees the buffer if it is empty.
+    pub fn release(&mut self) {
+        if !self.has_requests() {
+            (self.buffer, self.parsed) = Default::default();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn used_bytes_are_removed_when_they_are_the_larger_part() {
+        let mut input = Input::default();
+        input.append(b"abcdef");
+        for (used, rest, length) in [(1, "bcdef", 6), (1, "cdef", 6), (1, "def", 3), (3, "", 0)] {
+            let (buffer, start) = input.lend();
+            let end = buffer.len();
+            input.give_back(buffer, start + used..end);
+            assert_eq!((&input.buffer[input.start..], input.buffer.len()), (rest.as_bytes(), length));
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The socket side of a client: its input, its output, and the state of its operations in the backend.
+
+mod encryption;
+mod input;
+mod pending;
+
+use std::os::fd::{OwnedFd, RawFd};
+
+pub use encryption::Encryption;
+use input::Input;
+use pending::PendingReplies;
+
+use crate::resp::ReplyBuffer;
+use crate::runtime::io::backend::Outgoing;
+use crate::runtime::io::socket::Socket;
+use crate::tls::Fault;
+
+/// Most pieces in one vectored send (the kernel's UIO_MAXIOV).
+const PIECES_MAX: usize = 1024;
+/// Most bytes in one send. Other clients wait while the kernel copies them, so a long reply is sent over several turns.
+const SEND_MAX_BYTES: usize = 256 * 1024;
+/// Messages of at least this many bytes are shared, not copied.
+const SHARED_MIN_BYTES: usize = 16 * 1024;
+
+/// If more requests of a client than this lack their replies, no further one begins until all have them.
+const UNANSWERED_MAX: usize = 32 * 1024;
+/// The same limit in bytes. It applies to the bytes received since no reply was pending, and to the replies that wait
+/// behind an earlier one.
+const UNANSWERED_BYTES_MAX: usize = 4 << 20;
+
+/// What a connection has in addition to its `Client`.
+pub struct Connection {
+    socket: Socket,
+    pub encryption: Option<Box<Encryption>>,
+    pub input: Input,
+    /// The client has a wait on its core, so no request begins.
+    pub is_waiting: bool,
+    pub pending: PendingReplies,
+    /// Bytes received since no reply was pending.
+    unanswered_bytes: usize,
+    /// What may be sent.
+    pub output: ReplyBuffer,
+    /// Output that is being sent, or that must be sent before `output`.
+    sending: ReplyBuffer,
+    /// Length of the send under way.
+    send_bytes: usize,
+    pieces: Vec<libc::iovec>,
+    message: Option<Box<libc::msghdr>>,
+    /// A receive is in the ring.
+    pub receiving: bool,
+    /// A send is in the ring.
+    pub is_sending: bool,
+    /// The socket was full, so the next send waits for room.
+    pub is_stalled: bool,
+    /// The connection is in the list of connections to flush.
+    pub is_dirty: bool,
+    /// The socket has been shut down. The connection is removed when its operations have completed.
+    pub is_shut: bool,
+    /// When the end of the input was seen during the current wait, in monotonic milliseconds.
+    pub input_ended_ms: Option<u64>,
+    /// The socket has failed, or the input ended long ago. The client's requests still run, but take no element that a
+    /// blocking command would return.
+    pub may_have_gone: bool,
+}
+
+/// A connection on its way from one core to another.
+pub struct ConnectionParts {
+    socket: Socket,
+    encryption: Option<Box<Encryption>>,
+    input: Input,
+}
+
+impl ConnectionParts {
+    /// Makes a connection of the parts on the new core.
+    pub fn assemble(self) -> Connection {
+        let ConnectionParts { socket, encryption, input } = self;
+        Connection { encryption, input, ..Connection::new(socket) }
+    }
+}
+
+impl Connection {
+    pub fn new(socket: Socket) -> Connection {
+        Connection {
+            socket,
+            encryption: None,
+            input: Input::default(),
+            is_waiting: false,
+            pending: PendingReplies::default(),
+            unanswered_bytes: 0,
+            output: ReplyBuffer::new(),
+            sending: ReplyBuffer::new(),
+            send_bytes: 0,
+            pieces: Vec::new(),
+            message: None,
+            receiving: false,
+            is_sending: false,
+            is_stalled: false,
+            is_dirty: false,
+            is_shut: false,
+            input_ended_ms: None,
+            may_have_gone: false,
+        }
+    }
+
+    pub fn encrypted(socket: Socket, encryption: Encryption) -> Connection {
+        Connection { encryption: Some(Box::new(encryption)), ..Connection::new(socket) }
+    }
+
+    pub fn descriptor(&self) -> RawFd {
+        self.socket.descriptor()
+    }
+
+    /// Takes the connection apart, so that it can go to another core. No operation may be under way. No reply may be
+    /// pending, except that to the request which moves the connection.
+    pub fn take_apart(self) -> ConnectionParts {
+        debug_assert!(!self.receiving && !self.is_sending && !self.has_output() && self.pending.len() <= 1);
+        let Connection { socket, encryption, input, .. } = self;
+        ConnectionParts { socket, encryption, input }
+    }
+
+    /// Sets TCP_NODELAY. Without effect on Unix sockets.
+    pub fn set_nodelay(&self, nodelay: bool) {
+        self.socket.set_nodelay(nodelay);
+    }
+
+    /// Returns another descriptor of the same socket.
+    ///
+    /// # Errors
+    /// The process has no descriptors left.
+    pub fn clone_socket(&self) -> std::io::Result<OwnedFd> {
+        self.socket.duplicate()
+    }
+
+    /// Notes that `received_bytes` have arrived and their requests have begun. Returns true if so much lacks a reply
+    /// that the client must wait. This limits the memory that it can fill while the disk or another core stalls.
+    #[inline]
+    pub fn has_too_many_pending(&mut self, received_bytes: usize) -> bool {
+        if self.pending.is_empty() {
+            self.unanswered_bytes = 0;
+            return false;
+        }
+        self.unanswered_bytes += received_bytes;
+        self.pending.len() > UNANSWERED_MAX
+            || self.unanswered_bytes.max(self.pending.len_bytes()) > UNANSWERED_BYTES_MAX
+    }
+
+    /// Takes the reply to the request with this sequence number: the first `length` bytes of `from`.
+    #[inline]
+    pub fn on_reply(&mut self, sequence: u32, length: usize, from: &mut ReplyBuffer) {
+        self.pending.fill(&mut self.output, sequence, length, from);
+        if self.pending.is_empty() {
+            self.unanswered_bytes = 0;
+        }
+    }
+
+    /// Lets `write` append the reply to a request that runs here and now.
+    #[inline(always)]
+    pub fn reply(&mut self, write: impl FnOnce(&mut ReplyBuffer)) {
+        self.pending.reply(&mut self.output, write);
+    }
+
+    /// Appends bytes that reply to no request (see `PendingReplies::push`).
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.pending.push(&mut self.output, |out| out.extend(bytes));
+    }
+
+    /// Like `push`, but does not copy a large message.
+    pub fn push_shared(&mut self, bytes: &bytes::Bytes) {
+        match bytes.len() < SHARED_MIN_BYTES {
+            true => self.push(bytes),
+            false => self.pending.push(&mut self.output, |out| out.push_shared(bytes.clone())),
+        }
+    }
+
+    /// The bytes of replies and pushes whose send has not begun.
+    #[inline]
+    pub fn unsent_bytes(&self) -> usize {
+        self.output.len_bytes() + self.pending.len_bytes()
+    }
+
+    /// Whether all requests have their replies and everything has been sent.
+    pub fn is_drained(&self) -> bool {
+        self.pending.is_empty() && !self.has_output() && !self.is_sending
+    }
+
+    /// Whether there is output that has not been sent completely.
+    pub fn has_output(&self) -> bool {
+        !self.output.is_empty()
+            || !self.sending.is_empty()
+            || self.encryption.as_ref().is_some_and(|own| own.has_records())
+    }
+
+    /// Prepares the next send, which may contain only the first part of the output. Returns `None` if a send is under
+    /// way or nothing can be sent.
+    ///
+    /// # Errors
+    /// The TLS session can send nothing any more.
+    pub fn prepare_send(&mut self) -> Result<Option<Outgoing<'_>>, Fault> {
+        if self.is_sending || !self.has_output() {
+            return Ok(None);
+        }
+        if self.encryption.is_none() {
+            return Ok(self.prepare_plain_send());
+        }
+        let records = self.encryption.as_mut().map_or(Ok(&[][..]), |own| own.next_flight(&mut self.output))?;
+        (self.is_sending, self.send_bytes) = (!records.is_empty(), records.len());
+        Ok(self.is_sending.then_some(Outgoing::One(records)))
+    }
+
+    fn prepare_plain_send(&mut self) -> Option<Outgoing<'_>> {
+        if self.sending.is_empty() {
+            std::mem::swap(&mut self.output, &mut self.sending);
+        }
+        self.is_sending = true;
+        self.send_bytes = self.sending.len_bytes().min(SEND_MAX_BYTES);
+        if self.sending.as_slice().is_some() {
+            return self.sending.as_slice().map(|all| Outgoing::One(&all[..self.send_bytes]));
+        }
+        let mut left = self.send_bytes;
+        let cut = self.sending.slices(PIECES_MAX).map_while(|piece| {
+            let piece = &piece[..piece.len().min(left)];
+            left -= piece.len();
+            (!piece.is_empty()).then_some(piece)
+        });
+        self.pieces.clear();
+        self.pieces.extend(cut.map(|piece| libc::iovec { iov_base: piece.as_ptr() as *mut _, iov_len: piece.len() }));
+        self.send_bytes -= left;
+        if self.pieces.len() == 1 {
+            let bytes = self.send_bytes;
+            return self.sending.slices(1).next().map(|piece| Outgoing::One(&piece[..bytes]));
+        }
+        // SAFETY: all-zero is a valid msghdr: no name, no control data, no pieces.
+        let message = self.message.get_or_insert_with(|| Box::new(unsafe { std::mem::zeroed() }));
+        message.msg_iov = self.pieces.as_mut_ptr();
+        message.msg_iovlen = self.pieces.len() as _;
+        Some(Outgoing::Many(&**message))
+    }
+
+    /// Whether there is output that the send under way does not contain.
+    pub fn has_more_than_is_sent(&self) -> bool {
+        match &self.encryption {
+            None => self.send_bytes < self.sending.len_bytes() || !self.output.is_empty(),
+            Some(encryption) => encryption.has_more(&self.output),
+        }
+    }
+
+    /// Handles a send that has moved `count` bytes. If these are fewer than requested, the socket is full. Returns
+    /// the bytes of replies that have left.
+    pub fn sent(&mut self, count: usize) -> usize {
+        self.is_sending = false;
+        self.is_stalled = count < self.send_bytes;
+        if let Some(encryption) = &mut self.encryption {
+            return encryption.sent(count);
+        }
+        self.sending.advance(count);
+        count
+    }
+
+    /// Handles a send that found the socket full.
+    pub fn send_stalled(&mut self) {
+        self.is_sending = false;
+        self.is_stalled = true;
+    }
+
+    /// Drops the output, because the peer is gone.
+    pub fn send_failed(&mut self) {
+        self.output.clear();
+        self.is_sending = false;
+        self.sending.clear();
+        self.encryption.iter_mut().for_each(|encryption| encryption.send_failed());
+    }
+
+    /// Shuts the socket down. A peer with TLS first gets the closing alert, as far as the socket takes it at once.
+    pub fn shut_down(&mut self) {
+        if let Some(alert) = self.encryption.as_mut().map(|own| own.last_words()).filter(|alert| !alert.is_empty()) {
+            self.socket.send_now(&alert);
+        }
+        self.socket.shut_down();
+        self.is_shut = true;
+    }
+
+    /// Bytes of output that have not been sent completely.
+    pub fn output_bytes(&self) -> usize {
+        let record_bytes = self.encryption.as_ref().map_or(0, |encryption| encryption.record_bytes());
+        self.unsent_bytes() + self.sending.len_bytes() + record_bytes
+    }
+
+    /// The memory that this output takes.
+    pub fn output_memory_bytes(&self) -> usize {
+        let of_tls = self.encryption.as_ref().map_or(0, |encryption| encryption.output_memory_bytes());
+        self.output.memory_bytes() + self.sending.memory_bytes() + self.pending.memory_bytes() + of_tls
+    }
+
+    /// The memory that requests take which have not run.
+    pub fn input_memory_bytes(&self) -> usize {
+        self.input.memory_bytes() + self.encryption.as_ref().map_or(0, |encryption| encryption.input_memory_bytes())
+    }
+
+    /// Releases what an idle connection does not need.
+    pub fn shrink(&mut self) {
+        self.input.release();
+        if self.is_drained() && self.sending.is_empty() {
+            self.output.release();
+            self.sending.release();
+            self.pieces = Vec::new();
+            self.message = None;
+            self.encryption.iter_mut().for_each(|encryption| encryption.shrink());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,299 @@
+//! Keeps the replies of a connection in the order of its requests.
+//!
+//! A request whose reply is not ready at once reserves a place. Replies and pushes that follow it are queued until it
+//! has arrived. All functions take the connection's `output`, to which they append what may be sent.
+
+use std::collections::VecDeque;
+
+use crate::resp::ReplyBuffer;
+
+/// What has become of a request whose reply has a place.
+enum Stage {
+    Running,
+    /// The request waits, so that pushes may pass its reply.
+    Waiting,
+    /// The request has run. Its reply, of this many bytes, waits for the disk.
+    HasRun(usize),
+    /// The reply has arrived before an earlier one.
+    Arrived(Box<ReplyBuffer>),
+}
+
+/// The place of one reply.
+struct Place {
+    stage: Stage,
+    /// How many bytes of `PendingReplies::queued` follow this reply.
+    following_bytes: usize,
+    /// False after CLIENT REPLY OFF: the reply is dropped.
+    is_wanted: bool,
+    /// No push may pass this place: it is an element of a larger reply, or a later request has its reply already.
+    is_fixed: bool,
+}
+
+/// The replies of one connection that cannot be sent yet.
+#[derive(Default)]
+pub struct PendingReplies {
+    places: VecDeque<Place>,
+    /// The sequence number of the first place.
+    first_sequence: u32,
+    /// How many places are `Running` or `Waiting`.
+    running_count: usize,
+    queued: ReplyBuffer,
+    /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
+    made_bytes: usize,
+}
+
+impl PendingReplies {
+    /// Whether all requests have their replies.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
+    /// How many replies have a place.
+    pub fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// The bytes of replies and pushes that wait for the disk or for an earlier reply.
+    #[inline]
+    pub fn len_bytes(&self) -> usize {
+        self.queued.len_bytes() + self.made_bytes
+    }
+
+    /// The memory of these bytes.
+    pub fn memory_bytes(&self) -> usize {
+        self.queued.memory_bytes() + self.made_bytes
+    }
+
+    /// Whether some request has not run to its end.
+    #[inline]
+    pub fn has_running(&self) -> bool {
+        self.running_count > 0
+    }
+
+    /// Whether the request with this sequence number has not run to its end.
+    pub fn is_running(&self, sequence: u32) -> bool {
+        self.places.get(self.position(sequence)).is_some_and(Place::is_running)
+    }
+
+    /// The sequence number of the last request, if that has not run to its end.
+    pub fn last_running(&self) -> Option<u32> {
+        self.places.back().filter(|last| last.is_running()).map(|_| self.next_sequence().wrapping_sub(1))
+    }
+
+    /// Whether a push would leave before the reply to the last request.
+    #[inline]
+    pub fn is_last_passed(&self) -> bool {
+        self.places.back().is_some_and(|last| matches!(last.stage, Stage::Waiting) && !last.is_fixed)
+    }
+
+    /// Reserves the place of a reply, and returns its sequence number.
+    #[inline]
+    pub fn reserve(&mut self, is_wanted: bool) -> u32 {
+        let sequence = self.next_sequence();
+        self.places.push_back(Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: false });
+        self.running_count += 1;
+        sequence
+    }
+
+    /// Reserves places for the elements of a reply that comes in parts. Returns the first of their sequence numbers.
+    pub fn reserve_elements(&mut self, count: usize, is_wanted: bool) -> u32 {
+        let first = self.next_sequence();
+        let element = || Place { stage: Stage::Running, following_bytes: 0, is_wanted, is_fixed: true };
+        self.places.extend(std::iter::repeat_with(element).take(count));
+        self.running_count += count;
+        first
+    }
+
+    /// Lets `write` append the reply to a request that runs here and now.
+    #[inline(always)]
+    pub fn reply(&mut self, output: &mut ReplyBuffer, write: impl FnOnce(&mut ReplyBuffer)) {
+        let Some(last) = self.places.back_mut() else { return write(output) };
+        let before = self.queued.len_bytes();
+        write(&mut self.queued);
+        last.following_bytes += self.queued.len_bytes() - before;
+        last.is_fixed = true;
+    }
+
+    /// Lets `write` append a push. It follows the replies to all requests so far, except to a last one that waits.
+    pub fn push(&mut self, output: &mut ReplyBuffer, write: impl FnOnce(&mut ReplyBuffer)) {
+        let preceding_count = self.places.len() - usize::from(self.is_last_passed());
+        let Some(position) = preceding_count.checked_sub(1) else { return write(output) };
+        let before = self.queued.len_bytes();
+        write(&mut self.queued);
+        self.places[position].following_bytes += self.queued.len_bytes() - before;
+    }
+
+    /// Notes that a request waits. If it is the last one, pushes leave before its reply, also those that are queued.
+    pub fn mark_waiting(&mut self, output: &mut ReplyBuffer, sequence: u32) {
+        let position = self.position(sequence);
+        let Some(place) = self.places.get_mut(position).filter(|place| place.is_running()) else { return };
+        place.stage = Stage::Waiting;
+        if position + 1 == self.places.len() && self.is_last_passed() {
+            let bytes = std::mem::take(&mut self.places[position].following_bytes);
+            match position.checked_sub(1) {
+                Some(before) => self.places[before].following_bytes += bytes,
+                None => self.queued.drain_into(output, bytes),
+            }
+        }
+    }
+
+    /// Notes that a request has run, although its reply of `reply_bytes` has not arrived.
+    pub fn mark_run(&mut self, sequence: u32, reply_bytes: usize) {
+        let position = self.position(sequence);
+        if let Some(place) = self.places.get_mut(position).filter(|place| place.is_running()) {
+            let kept = if place.is_wanted { reply_bytes } else { 0 };
+            place.stage = Stage::HasRun(kept);
+            self.made_bytes += kept;
+            self.running_count -= 1;
+        }
+    }
+
+    /// Takes the reply for a place: the first `length` bytes of `from`.
+    ///
+    /// # Panics
+    /// No place awaits a reply under this number. Cores reply to each request exactly once.
+    #[inline]
+    pub fn fill(&mut self, output: &mut ReplyBuffer, sequence: u32, length: usize, from: &mut ReplyBuffer) {
+        let position = self.position(sequence);
+        let place = self.places.get_mut(position).filter(|place| !matches!(place.stage, Stage::Arrived(_)));
+        let place = place.expect("a reply that nobody awaits");
+        match place.stage {
+            Stage::HasRun(bytes) => self.made_bytes -= bytes,
+            _ => self.running_count -= 1,
+        }
+        let kept = if place.is_wanted { length } else { 0 };
+        if position == 0 {
+            from.drain_into(output, kept);
+            self.release_first(output);
+        } else {
+            let mut reply = Box::new(ReplyBuffer::new());
+            from.drain_into(&mut reply, kept);
+            place.stage = Stage::Arrived(reply);
+            self.made_bytes += kept;
+        }
+        if kept < length {
+            from.advance(length);
+        }
+    }
+
+    /// Removes the first place, whose reply is in `output`, and appends all that has waited only for it.
+    #[inline]
+    fn release_first(&mut self, output: &mut ReplyBuffer) {
+        while let Some(first) = self.places.pop_front() {
+            self.first_sequence = self.first_sequence.wrapping_add(1);
+            if first.following_bytes > 0 {
+                self.queued.drain_into(output, first.following_bytes);
+            }
+            let Some(Place { stage: Stage::Arrived(reply), .. }) = self.places.front_mut() else { return };
+            let length = reply.len_bytes();
+            reply.drain_into(output, length);
+            self.made_bytes -= length;
+        }
+    }
+
+    #[inline]
+    fn next_sequence(&self) -> u32 {
+        self.first_sequence.wrapping_add(self.places.len() as u32)
+    }
+
+    #[inline]
+    fn position(&self, sequence: u32) -> usize {
+        sequence.wrapping_sub(self.first_sequence) as usize
+    }
+}
+
+impl Place {
+    #[inline]
+    fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Running | Stage::Waiting)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct Line {
+        pending: PendingReplies,
+        output: ReplyBuffer,
+    }
+
+    impl Line {
+        fn reply(&mut self, text: &str) {
+            self.pending.reply(&mut self.output, |out| out.extend(text.as_bytes()));
+        }
+
+        fn push(&mut self, text: &str) {
+            self.pending.push(&mut self.output, |out| out.extend(text.as_bytes()));
+        }
+
+        fn wait(&mut self, sequence: u32) {
+            self.pending.mark_waiting(&mut self.output, sequence);
+        }
+
+        fn fill(&mut self, sequence: u32, text: &str) -> String {
+            let mut reply = ReplyBuffer::new();
+            reply.extend(text.as_bytes());
+            self.pending.fill(&mut self.output, sequence, text.len(), &mut reply);
+            assert!(reply.is_empty());
+            String::from_utf8(self.output.to_vec()).unwrap()
+        }
+    }
+
+    #[test]
+    fn replies_leave_in_the_order_of_their_requests() {
+        let mut line = Line::default();
+        line.reply("1");
+        let second = line.pending.reserve(true);
+        line.reply("3");
+        let (fourth, unwanted) = (line.pending.reserve(true), line.pending.reserve(false));
+        line.reply("5");
+        assert_eq!(line.fill(fourth, "4"), "1");
+        assert_eq!(line.fill(unwanted, "x"), "1");
+        assert_eq!(line.pending.len_bytes(), 3);
+        assert_eq!(line.fill(second, "2"), "12345");
+        assert!(line.pending.is_empty() && !line.pending.has_running() && line.pending.len_bytes() == 0);
+    }
+
+    #[test]
+    fn a_push_passes_only_a_last_request_that_waits() {
+        let mut line = Line::default();
+        let (first, last) = (line.pending.reserve(true), line.pending.reserve(true));
+        line.push("a");
+        line.wait(last);
+        line.push("b");
+        assert_eq!(line.fill(first, "1"), "1ab");
+        line.push("c");
+        line.pending.mark_run(last, 1);
+        assert_eq!(line.pending.len_bytes(), 1);
+        line.push("d");
+        assert!(!line.pending.has_running());
+        assert_eq!(line.fill(last, "2"), "1abc2d");
+    }
+
+    #[test]
+    fn a_push_passes_neither_a_reply_nor_an_element_of_one() {
+        let mut line = Line::default();
+        let first = line.pending.reserve(true);
+        line.reply("2");
+        line.wait(first);
+        line.push("a");
+        let element = line.pending.reserve_elements(1, true);
+        line.wait(element);
+        line.push("b");
+        assert_eq!(line.fill(first, "1"), "12a");
+        assert_eq!(line.fill(element, "3"), "12a3b");
+    }
+
+    #[test]
+    #[should_panic(expected = "nobody awaits")]
+    fn a_second_reply_to_one_request_is_a_bug() {
+        let mut line = Line::default();
+        let first = line.pending.reserve(true);
+        line.pending.reserve(true);
+        line.fill(first, "1");
+        line.fill(first, "1");
+    }
+}

@@ -1,0 +1,13 @@
+//! Listening sockets, connections of clients, and links to other nodes.
+
+pub mod acceptor;
+pub mod admission;
+pub mod arrivals;
+pub mod connection;
+pub mod listen;
+pub mod peer_socket;
+pub mod read_budget;
+pub mod send_queue;
+pub mod starved;
+pub mod tcp;
+pub mod transport;

@@ -1,7 +1,0 @@
-//! The folder of append-only files: `folder` has the files and their manifest, once per node, and holds their `lock`.
-
-pub mod folder;
-pub mod lock;
-mod owner;
-
-pub use folder::{Folder, Loaded};

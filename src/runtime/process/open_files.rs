@@ -1,0 +1,67 @@
+//! The limit of open files: `maxclients` fits under it beside what the node itself opens. The connections of the cluster bus count as
+//! clients (`Worker::accept`).
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+use crate::config::Config;
+
+/// What a node has once: standard streams, log, signals, folder, locks, manifest, snapshot, and files that are read for a moment.
+const OF_NODE: u64 = 32;
+/// A core's ring or epoll instance, its eventfd, its append-only file, and the next one during a rewrite.
+const OF_CORE: u64 = 4;
+
+/// What the node opens beside clients, at most.
+fn reserve(config: &Config, cores_count: usize) -> u64 {
+    let cores_count = cores_count as u64;
+    let ports = 1 + if config.core_ports { cores_count } else { 0 };
+    // CONFIG SET port opens the new sockets before it closes the old ones. The bus has one for each address, too.
+    let listeners = config.bind.len() as u64 * (2 * ports + 1);
+    OF_NODE + OF_CORE * cores_count + listeners
+}
+
+/// Raises the limit of open files as far as the system lets it, and tells how many clients fit, `maxclients` at most.
+///
+/// # Errors
+/// When not even one client would fit.
+pub fn fit(config: &Config, cores_count: usize) -> Result<u32, String> {
+    let (maxclients, reserve) = (config.maxclients, reserve(config, cores_count));
+    let wanted = u64::from(maxclients) + reserve;
+    let read = || getrlimit(Resource::RLIMIT_NOFILE).map_err(|error| format!("getrlimit: {error}"));
+    let (soft, hard) = read()?;
+    for limit in [hard.max(wanted), hard] {
+        if soft >= limit || setrlimit(Resource::RLIMIT_NOFILE, limit, limit).is_ok() {
+            break;
+        }
+    }
+    let (soft, _) = read()?;
+    if soft >= wanted {
+        return Ok(maxclients);
+    }
+    if soft <= reserve {
+        return Err(format!(
+            "Your current 'ulimit -n' of {soft} is not enough for the server to start. Please increase your open file limit to at least {wanted}. Exiting."
+        ));
+    }
+    let fitting = (soft - reserve) as u32;
+    tracing::warn!(
+        "maxclients has been reduced to {fitting}: the limit of open files is {soft}. Raise 'ulimit -n' to {wanted} for {maxclients} clients."
+    );
+    Ok(fitting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_grows_with_cores_and_addresses() {
+        let config = |bind: &str, core_ports| Config {
+            bind: bind.split(' ').map(str::to_owned).collect(),
+            core_ports,
+            ..Config::default()
+        };
+        assert_eq!(reserve(&config("*", false), 1), 39);
+        assert_eq!(reserve(&config("*", false), 32), 163);
+        assert_eq!(reserve(&config("* ::1", true), 32), 294);
+    }
+}

@@ -1,0 +1,199 @@
+//! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary,
+//! CLIENT PAUSE, SCRIPT FLUSH, and transactions whose commands or watched keys concern several cores (`exec`).
+//!
+//! ```text
+//! one core    has such a request, and calls the barrier
+//! each core   arrives between two turns. Until the call ends, it serves no client and does no background work
+//! each core   handles messages until none is in flight. Now all have the same state, and know which cores are busy
+//! one core    passes the request through the gate again, and runs it or refuses it as a whole
+//! each core   handles messages until none is in flight. The next such request follows, or the call ends
+//! ```
+//!
+//! A transaction takes several such steps. Between them no key expires, and no blocked client is served. So no client
+//! and no snapshot sees the request done on only some cores. A transaction for one core is only checked here. That core
+//! runs it first thing afterwards, and the others do not wait for it.
+//!
+//! [`CoreServer::step_barrier`] never waits: the core sleeps in the turn loop, as it always does. Until a request has
+//! begun, a core may leave the barrier while another one runs a slow command (see `cores::barrier`).
+
+use super::CoreServer;
+use super::exec::Pieces;
+use super::message::Message;
+use super::waits::Until;
+use super::work::Work;
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::{Clock, TurnClock};
+use crate::engine::transactions::{self, Objection};
+use crate::runtime::cores::barrier::{Meeting, Report};
+use crate::runtime::features::aof::writer;
+use crate::runtime::features::{self, replication};
+
+/// How often a core polls a meeting before it sleeps. Most meetings take less time than a wake-up.
+const SPINS_MAX: u32 = 50;
+
+/// One core's requests for the barrier, and its part in the current call.
+#[derive(Default)]
+pub struct AtBarrier {
+    /// The request that this core is in the middle of.
+    pub amid: Option<Amid>,
+    /// A transaction to which no core has objected, and that this core runs as a whole before it does anything else.
+    pub checked: Option<Work>,
+    /// When this core stopped serving its clients. `None` while it serves them.
+    stopped_at: Option<Clock>,
+    /// How often this core has polled the current meeting.
+    polls_count: u32,
+}
+
+/// What the turn loop must do after [`CoreServer::step_barrier`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BarrierStep {
+    /// The core is no longer at the barrier. It goes on with an ordinary turn.
+    Left,
+    /// The core offers its CPU to other threads, and takes the next step.
+    Spin,
+    /// The core sleeps until it is woken, but at most for a nap, and takes the next step.
+    Sleep,
+}
+
+/// A request that continues when no more messages are in flight.
+pub enum Amid {
+    /// The cores have been asked for their objections to this client's transaction.
+    Checking(ClientRef),
+    Pieces(Pieces),
+}
+
+impl CoreServer {
+    /// Whether this core must call `step_barrier` before it serves clients.
+    #[inline]
+    pub fn is_barrier_due(&self) -> bool {
+        let barrier = &self.mesh.barrier;
+        barrier.is_at_meeting() || barrier.is_called() || self.wants_barrier() && !barrier.has_left()
+    }
+
+    #[inline]
+    fn wants_barrier(&self) -> bool {
+        self.waits.first(Until::Barrier).is_some()
+            || self.at_barrier.amid.is_some()
+            || replication::stream::is_flush_due(self)
+    }
+
+    /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
+    #[cold]
+    pub fn step_barrier(&mut self, clock: &mut TurnClock) -> BarrierStep {
+        let time_of_keys = self.core.keyspace.now();
+        self.set_clock(clock);
+        if self.core.pause.is_at_barrier {
+            self.core.set_time_of_keys(time_of_keys);
+        }
+        let Some(stopped_at) = self.at_barrier.stopped_at else {
+            self.at_barrier.stopped_at = Some(self.core.clock);
+            writer::recorder(self).hold_turn();
+            return self.arrive(true, clock);
+        };
+        // A transaction may have many steps, or a slow script on another core.
+        self.core.show_life(stopped_at);
+        match self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier) {
+            Meeting::Waiting => {
+                self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
+                if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
+            }
+            Meeting::Complete(all) if !all.ends_call() => {
+                if !all.has_messages {
+                    self.begin_step(all);
+                }
+                self.arrive(false, clock)
+            }
+            Meeting::Complete(_) | Meeting::Left => {
+                self.at_barrier.stopped_at = None;
+                self.end_moment();
+                BarrierStep::Left
+            }
+        }
+    }
+
+    /// No message is in flight, so the core that `all` names runs its request, or the next step of it.
+    fn begin_step(&mut self, all: Report) {
+        if !all.is_mid_request {
+            self.end_moment();
+        }
+        if all.has_transaction {
+            // The others may leave if it takes long, which they could not in the middle of the next request.
+            return;
+        }
+        self.core.pause.is_at_barrier = true;
+        if all.wanted_by == Some(self.core.id) {
+            self.run_alone();
+        }
+    }
+
+    /// Handles the messages that have come, and arrives at the next meeting. `has_served` is true if the core comes
+    /// from an ordinary turn, in which it may have sent messages.
+    fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
+        self.take_messages();
+        self.send_collected_invalidations();
+        replication::feed::flush_journal(self);
+        let report = Report {
+            has_messages: has_served || self.mesh.has_outgoing(),
+            has_transaction: self.at_barrier.checked.is_some(),
+            wanted_by: self.wants_barrier().then_some(self.core.id),
+            is_mid_request: self.at_barrier.amid.is_some(),
+        };
+        self.mesh.flush();
+        // The messages may have contained a slow command.
+        let (now, _) = clock.now(&mut self.core.nanos);
+        self.mesh.barrier.arrive(report, now.monotonic_us());
+        self.at_barrier.polls_count = 0;
+        BarrierStep::Spin
+    }
+
+    /// A request has ended on all cores. Keys expire again, and blocked clients are served.
+    fn end_moment(&mut self) {
+        if let Some(transaction) = self.at_barrier.checked.take() {
+            self.admit(transaction, false);
+        }
+        self.core.pause.is_at_barrier = false;
+        self.core.set_time_of_keys(self.core.clock.unix());
+        self.carry_out_effects();
+    }
+
+    /// Runs the next request that has waited for the barrier, or its next step.
+    fn run_alone(&mut self) {
+        match self.at_barrier.amid.take() {
+            Some(Amid::Pieces(pieces)) => return self.send_pieces(pieces),
+            Some(Amid::Checking(client)) => {
+                let transaction = self.core.clients[client.index as usize].transaction.as_mut();
+                let is_locked = |objection: &mut Objection| matches!(objection, Objection::KeysLocked);
+                if transaction.and_then(|checked| checked.objection.take_if(is_locked)).is_none() {
+                    return self.run_first_parsed(client);
+                }
+                self.stop_waiting(client);
+                return self.wait(client, Until::NextTick);
+            }
+            None => {}
+        }
+        // The wait may have been longer than this core may go without core 0.
+        features::begin_turn(self);
+        let Some(client) = self.waits.first(Until::Barrier) else {
+            return replication::stream::apply_with_flush(self);
+        };
+        let own = &mut self.core.clients[client.index as usize];
+        let caller = own.caller(self.core.id);
+        let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
+        transaction.objection = None;
+        let check = Box::new((caller, transaction.queue.clone()));
+        self.at_barrier.amid = Some(Amid::Checking(client));
+        self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));
+        if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {
+            self.on_objection(objection);
+        }
+    }
+
+    /// Notes the objection of a core to the transaction that this core is checking.
+    pub(super) fn on_objection(&mut self, objection: Objection) {
+        if let Some(Amid::Checking(client)) = self.at_barrier.amid
+            && let Some(transaction) = &mut self.core.clients[client.index as usize].transaction
+        {
+            transaction.object(objection);
+        }
+    }
+}

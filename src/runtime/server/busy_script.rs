@@ -1,0 +1,141 @@
+//! A script that is suspended after `busy-reply-threshold` (`engine::scripting::parked`), and its transaction.
+//!
+//! The busy core tells all others when the script is suspended and when it ends. Meanwhile their gates refuse commands
+//! of all cores, before any core has done its share. A share that had passed a gate before waits for the script, if it
+//! would disturb it. So does what a replica gets from its primary.
+
+use super::CoreServer;
+use super::exec::RunningExec;
+use super::message::{Message, Progress};
+use crate::base::client_ref::ClientRef;
+use crate::engine::core::{Core, Effect};
+use crate::engine::error::CommandError;
+use crate::engine::execute;
+use crate::engine::gate::late;
+use crate::engine::transactions;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::replication;
+
+/// What the server keeps about the suspended script of its core.
+#[derive(Default)]
+pub struct BusyScript {
+    /// The transaction that the script belongs to.
+    pub transaction: Option<RunningExec>,
+    /// Whether a script of that transaction has changed data.
+    has_written: bool,
+    /// The rest of the transaction must not write: since it began, the node has been a replica or got other data.
+    is_stale: bool,
+}
+
+impl BusyScript {
+    /// Keeps the transaction from using a client that has gone.
+    pub fn on_client_gone(&mut self, client: ClientRef) {
+        let running = self.transaction.iter_mut().filter(|running| running.target.client.id == client.id);
+        running.for_each(|running| running.exec.client_has_left());
+    }
+
+    /// Forbids the script and its transaction to write, because the node becomes a replica. What they have read must not
+    /// lead to a write later, when the node may be a primary again.
+    pub fn forbid_writes(&mut self, core: &mut Core) {
+        core.forbid_parked_writes();
+        self.is_stale = self.transaction.is_some();
+    }
+}
+
+impl CoreServer {
+    /// The script of the request with this target has just been suspended.
+    #[cold]
+    pub(super) fn on_script_suspended(&mut self, target: ReplyTarget) {
+        self.core.answer_parked_as(target.sequence);
+        self.mesh.send_to_others(|| Message::Busy(Some(self.core.busy_error())));
+        self.report(target, Progress::Delayed);
+    }
+
+    /// Runs the next slice of the suspended script. Returns false if there is none that may run.
+    pub(super) fn resume_script(&mut self) -> bool {
+        if !self.core.has_script_to_go_on_with() {
+            return false;
+        }
+        match self.busy_script.transaction.take() {
+            Some(running) => self.resume_transaction(running),
+            None => {
+                self.core.go_on_with_script();
+                if !self.core.is_busy() {
+                    // The reply is the last effect. It must precede the invalidations of keys that the script has read.
+                    self.core.effects.rotate_right(1);
+                }
+            }
+        }
+        self.core.set_time_of_keys(self.core.clock.unix());
+        let has_ended = !self.core.is_busy();
+        if has_ended {
+            // Before the reply, so that the client's next request finds no core that still answers BUSY.
+            self.mesh.send_to_others(|| Message::Busy(None));
+        }
+        self.carry_out_effects();
+        if has_ended {
+            self.busy_script = BusyScript::default();
+            self.run_deferred();
+            replication::stream::apply_with_flush(self);
+        }
+        true
+    }
+
+    /// Ends the suspended script, because this core is about to get other data.
+    pub(super) fn abort_script(&mut self) {
+        if self.core.is_busy() {
+            self.core.give_parked_script_up();
+            self.busy_script.is_stale = true;
+            self.resume_script();
+        }
+    }
+
+    /// Runs what other cores and the primary have sent and what waits for the script, even if that has not ended.
+    pub(super) fn run_deferred(&mut self) {
+        replication::apply::run_deferred(self);
+        self.run_deferred_shares();
+    }
+
+    /// Runs the next slice of a transaction's script. If the script ends, goes on with the transaction.
+    fn resume_transaction(&mut self, mut running: RunningExec) {
+        let (core, own) = (&mut self.core, &mut self.busy_script);
+        core.journal.begin_transaction();
+        let dirty = core.keyspace.stats.dirty;
+        core.go_on_with_script();
+        own.has_written |= core.keyspace.stats.dirty != dirty;
+        if core.is_busy() {
+            core.journal.end_transaction();
+            own.transaction = Some(running);
+            return;
+        }
+        let Some(Effect::Answer { reply: mut of_script, .. }) = core.effects.pop() else {
+            unreachable!("a script that has ended is answered")
+        };
+        let RunningExec { exec, reply, .. } = &mut running;
+        let length = of_script.len_bytes();
+        of_script.drain_into(reply, length);
+        exec.drop_needless_copy(core);
+        if !own.has_written {
+            // What the primary has sent meanwhile does not count.
+            exec.dirty_before = core.keyspace.stats.dirty;
+        }
+        // It does not matter whether the slot is open: no key has left this core while the script was suspended.
+        let verdict = match (own.is_stale || core.is_handing_over()) && exec.may_write() {
+            true => Err(CommandError::STATE_CHANGED),
+            false => late::judge_transaction(core, exec),
+        };
+        match verdict {
+            Ok(_) => {}
+            Err(error) if own.has_written => transactions::refuse_rest(core, exec, &error, reply),
+            Err(error) => {
+                // Nothing has changed, so the client can send the transaction again, here or elsewhere.
+                **reply = ReplyBuffer::new();
+                execute::refuse(core, Some(exec.command), &error, reply);
+                exec.queue.clear();
+            }
+        }
+        let ran = transactions::go_on(core, exec, reply);
+        self.after_exec_step(running, ran);
+    }
+}

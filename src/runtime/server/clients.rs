@@ -1,0 +1,128 @@
+//! The beginning and the end of a client on its core.
+
+use std::io;
+use std::os::fd::RawFd;
+
+use super::CoreServer;
+use super::message::{Departure, Message};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::accounts::UserId;
+use crate::engine::client::{Client, CloseReason, Endpoint};
+use crate::runtime::features;
+use crate::runtime::net::connection::{Connection, Encryption};
+use crate::runtime::net::listen::Accepted;
+use crate::runtime::net::transport::Transport;
+use crate::tls::Peer;
+
+impl CoreServer {
+    /// Gives an accepted connection to the core that will serve it, which may be this one.
+    pub fn assign(&mut self, core: CoreId, accepted: Accepted) {
+        if core != self.core.id {
+            return self.mesh.send(core, Message::Connection(Box::new(accepted)));
+        }
+        let (now, is_open) = (self.core.clock.unix(), self.core.accounts.is_open());
+        let mut connection = match accepted.is_tls {
+            true => {
+                let session = self.core.credentials().accept(Peer::Client);
+                Connection::encrypted(accepted.descriptor, Encryption::new(session, Vec::new()))
+            }
+            false => Connection::new(accepted.descriptor),
+        };
+        accepted.refusal.inspect(|text| connection.push(text.as_bytes()));
+        let client = self.add_client(connection, |index, descriptor| {
+            let mut client = Client::new(accepted.id, index, descriptor, accepted.peer, accepted.local, now);
+            (client.authenticated, client.is_on_core_port) = (is_open, accepted.port_of.is_some());
+            client
+        });
+        match accepted.refusal {
+            Some(_) => self.close(client.index, CloseReason::AfterReply),
+            None => self.core.stats.connections_received += 1,
+        }
+    }
+
+    /// Makes a socket that this node has connected a connection of this core. `prepare` says what it is for. What has
+    /// arrived already is appended to `rest`, which the caller must give to `input`.
+    ///
+    /// # Errors
+    /// The socket is not connected any more.
+    pub(super) fn add_link(
+        &mut self,
+        link: Transport,
+        rest: &mut Vec<u8>,
+        prepare: impl FnOnce(&mut Client),
+    ) -> io::Result<ClientRef> {
+        let (peer, local) = (Endpoint::Tcp(link.socket().peer_addr()?), Endpoint::Tcp(link.socket().local_addr()?));
+        let (connection, opened) = link.into_connection();
+        rest.extend(opened);
+        let (id, now) = (self.census.enter(self.core.id), self.core.clock.unix());
+        Ok(self.add_client(connection, |index, descriptor| {
+            let mut client = Client::new(id, index, descriptor, peer, local, now);
+            (client.user, client.authenticated) = (UserId::NODE, true);
+            prepare(&mut client);
+            client
+        }))
+    }
+
+    /// Begins to serve a connection. `client` gets its index and its descriptor.
+    pub(super) fn add_client(
+        &mut self,
+        connection: Connection,
+        client: impl FnOnce(u32, RawFd) -> Client,
+    ) -> ClientRef {
+        let entry = self.core.clients.vacant_entry();
+        let (index, is_tls) = (entry.key() as u32, connection.encryption.is_some());
+        let id = entry.insert(Client { is_tls, ..client(index, connection.descriptor()) }).id;
+        self.connections.insert(index, connection);
+        ClientRef { core: self.core.id, index, id }
+    }
+
+    /// Marks a client to be closed at the end of the turn.
+    pub fn close(&mut self, index: u32, reason: CloseReason) {
+        let Some(own) = self.core.clients.get_mut(index as usize) else { return };
+        if !self.connections.mark_closing(own, reason) || reason == CloseReason::AfterReply {
+            return;
+        }
+        if own.may_be_blocked() {
+            // From now on no core takes an element for it (`NodeFacts::has_gone`).
+            (self.core.facts.end_input)(own.descriptor);
+        }
+        // What another node has sent counts as received, so it must run.
+        if reason != CloseReason::Peer && !own.is_node() {
+            let client = ClientRef { core: self.core.id, index, id: own.id };
+            match own.has_footprint || self.connections.at(index).pending.has_running() {
+                true => self.announce(client, Departure::Killed),
+                false => self.on_departure(client, Departure::Killed),
+            }
+        }
+    }
+
+    /// Removes a client if its socket is shut down and its operations have completed.
+    pub fn remove_if_finished(&mut self, index: u32) {
+        if let Some((client, _)) = self.remove_client(index, |c| c.is_shut && !c.receiving && !c.is_sending) {
+            features::client_left(self, &client);
+            self.census.leave(self.core.id);
+        }
+    }
+
+    /// Removes a client from this core if `is_done` is true for its connection, and makes all cores forget it.
+    pub(super) fn remove_client(
+        &mut self,
+        index: u32,
+        is_done: impl FnOnce(&Connection) -> bool,
+    ) -> Option<(Client, Box<Connection>)> {
+        let connection = self.connections.remove_if(index, is_done)?;
+        let own = self.core.clients.remove(index as usize);
+        let client = ClientRef { core: self.core.id, index, id: own.id };
+        self.account_gone(&own);
+        if own.monitor {
+            self.monitor_left(client);
+        }
+        if own.has_footprint || connection.pending.has_running() {
+            self.announce(client, Departure::Gone);
+        } else if connection.is_waiting {
+            self.on_departure(client, Departure::Gone);
+        }
+        Some((own, connection))
+    }
+}

@@ -1,0 +1,310 @@
+//! Passes requests through the gate and to the cores that run them, and does the step that follows every request.
+
+use super::input::InputRun;
+use super::message::{Message, Progress};
+use super::replies::{replies_at_once, scope_of_call};
+use super::waits::Until;
+use super::work::{Work, awaits_keys};
+use super::{CoreServer, PREFETCH_MIN, tick};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::blocking;
+use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
+use crate::engine::execute::{self, Call};
+use crate::engine::gate::fast_path::{self, FastPath};
+use crate::engine::gate::order::{self, Order};
+use crate::engine::gate::{self, Awaited, Place, Verdict};
+use crate::engine::keys::likely_key;
+use crate::engine::monitor;
+use crate::engine::spec::{Flags, Group};
+use crate::keyspace::Key;
+use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::aof::writer;
+use crate::runtime::features::migration;
+
+impl CoreServer {
+    /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
+    #[inline(never)]
+    pub(super) fn run_ahead(&mut self, run: InputRun, ahead: &Lookahead, data: &[u8]) -> usize {
+        let index = run.client.index;
+        let mut keys = [None; LOOKAHEAD_MAX];
+        let keys = &mut keys[..ahead.len()];
+        if keys.len() >= PREFETCH_MIN {
+            for (place, key) in keys.iter_mut().enumerate() {
+                *key = likely_key(&ahead.request(place, data)).map(Key::new);
+            }
+            self.core.prefetch_keys(self.core.clients[index as usize].db as usize, keys.iter().flatten().copied());
+        }
+        let mut place = 0;
+        while place < keys.len() && (place == 0 || self.may_run(index)) {
+            let first = place;
+            // The fast path cannot make a reply wait for the disk, or a writer wait for room in the queue to core 0.
+            let holds_replies = writer::holds_replies(self);
+            let may_write = !(holds_replies || self.core.journal.is_fed() && self.mesh.is_full(CoreId::FIRST));
+            if !(holds_replies && writer::holds_reads(self))
+                && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
+            {
+                let (core, connection) = (&mut self.core, self.connections.at(index));
+                while let Some(key) = keys.get(place)
+                    && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
+                {
+                    debug_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
+                    debug_assert!(!awaits_keys(core, call) && !call.may_wait());
+                    note_begun(&mut self.begun_requests, run.client);
+                    let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
+                    client.last_command = Some(spec);
+                    client.has_written |= spec.flags.has_any(Flags::REPLICATES);
+                    place += 1;
+                    let has_more_to_do = if owner == core.id {
+                        connection.reply(|out| execute::run(core, call, out));
+                        core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
+                    } else {
+                        core.stats.requests_forwarded += 1;
+                        self.mesh.forward(owner, call, connection.pending.reserve(true))
+                    };
+                    if has_more_to_do {
+                        self.after_own_request(run, &call.caller, false);
+                        break;
+                    }
+                }
+            }
+            if place == first {
+                if !self.request(run, &ahead.request(place, data)) {
+                    break;
+                }
+                place += 1;
+            }
+        }
+        place
+    }
+
+    /// The step after every request, on the core that has run it: serves blocked clients and carries out the effects,
+    /// such as messages, invalidations and lines for monitors. If that has filled a queue to another core, the client's
+    /// next request here waits for room.
+    #[inline]
+    pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
+        self.carry_out_effects();
+        if may_write && self.core.journal.is_fed() {
+            // The journal goes to core 0 only at the end of the turn.
+            self.mesh.count(CoreId::FIRST, 0);
+        }
+        if let Some(full) = self.mesh.take_filled()
+            && !self.core.pause.is_at_barrier
+            // The steps of a migration count on its writes having run. Its source is slowed down instead.
+            && (caller.client.core == self.core.id || !caller.is_import)
+        {
+            self.wait(caller.client, Until::QueueHasRoom(full));
+        }
+    }
+
+    /// Like `after_request`, on the client's core. Also ends a run that has made much output.
+    fn after_own_request(&mut self, run: InputRun, caller: &Caller, may_write: bool) {
+        self.after_request(caller, may_write);
+        if self.connections.at(run.client.index).unsent_bytes() > run.output_max_bytes {
+            self.wait(run.client, Until::NextTurn);
+        }
+    }
+
+    /// Passes a request through the whole gate, and does what that says. Returns false if the request has not begun
+    /// and the client waits. It must be passed again then.
+    #[inline(never)]
+    pub(super) fn request(&mut self, run: InputRun, args: &Args<'_>) -> bool {
+        let (client, index) = (run.client, run.client.index);
+        if let Some(until) = self.earlier_requests(index, args) {
+            self.wait(client, until);
+            return false;
+        }
+        let is_import = self.core.clients[index as usize].migration.is_some();
+        let verdict = match is_import {
+            false => gate::check(&mut self.core, index, args),
+            true => migration::judge(self, index, args),
+        };
+        if let Verdict::Wait(awaited) = verdict {
+            self.wait(client, if awaited == Awaited::Barrier { Until::Barrier } else { Until::PauseEnds });
+            return false;
+        }
+        note_begun(&mut self.begun_requests, client);
+        let may_write =
+            matches!(verdict, Verdict::Run { command, .. } if command.spec().flags.has_any(Flags::REPLICATES));
+        let own = &mut self.core.clients[index as usize];
+        let (is_wanted, caller) = (own.reply_mode.advance(), own.caller(self.core.id));
+        match verdict {
+            Verdict::Run { command, place, slot, is_slot_open } => {
+                // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
+                let wants_reply = is_wanted || command.spec().is_subscription();
+                let caller = Caller { wants_reply, is_slot_open, is_import, must_not_wait: is_import, ..caller };
+                self.begin(&Call { command, caller, slot, args: *args }, place);
+            }
+            Verdict::Refused { error, command } if is_wanted => {
+                self.connections.at(index).reply(|out| execute::refuse(&mut self.core, command, &error, out));
+            }
+            Verdict::Refused { error, command } => {
+                execute::refuse(&mut self.core, command, &error, &mut ReplyBuffer::new());
+            }
+            Verdict::Queued if is_wanted => {
+                self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).simple("QUEUED"));
+            }
+            Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
+        }
+        self.after_own_request(run, &caller, may_write);
+        true
+    }
+
+    /// What a request must wait for because earlier requests of its client are under way.
+    #[inline]
+    fn earlier_requests(&mut self, index: u32, args: &Args<'_>) -> Option<Until> {
+        let pending = &self.connections.at(index).pending;
+        if pending.is_empty() {
+            return None;
+        }
+        match order::conflict(&self.core, &self.core.clients[index as usize], args)? {
+            Order::FenceAfterReplies => Some(Until::RepliesHaveArrived),
+            _ => pending.has_running().then_some(Until::RequestsHaveRun),
+        }
+    }
+
+    /// Begins a request that the gate has accepted. If later ones must not begin yet, the client waits.
+    #[inline]
+    fn begin(&mut self, call: &Call<'_>, place: Place) {
+        let (client, spec) = (call.caller.client, call.command.spec());
+        let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
+        let own = &mut self.core.clients[client.index as usize];
+        (own.last_command, own.asking) = (Some(spec), false);
+        own.has_written |= spec.flags.has_any(Flags::REPLICATES);
+        if order != Order::Unordered {
+            own.runs_keyless_scripts = order == Order::KeylessScript;
+        }
+        if own.tracking.is_some() {
+            own.note_request(spec);
+        }
+        let (is_here, may_wait) = (place == Place::Connection || place == Place::Core(self.core.id), call.may_wait());
+        if is_here && !may_wait && replies_at_once(self, call) && !awaits_keys(&self.core, call) {
+            return self.run_in_place(call);
+        }
+        let connection = self.connections.at(client.index);
+        if may_wait {
+            if connection.may_have_gone && spec.flags.has(Flags::BLOCKING.and(Flags::WRITE)) {
+                // Nobody may get the element that it takes.
+                return self.close(client.index, CloseReason::AfterReply);
+            }
+            // As in Redis, a client that waits in SHUTDOWN counts as blocked. MIGRATE and SAVE do not count, because
+            // Redis serves no other client meanwhile.
+            let own = &mut self.core.clients[client.index as usize];
+            own.has_footprint = true;
+            own.wait = match () {
+                () if spec.flags.has(Flags::BLOCKING) => WaitState::MayBlock,
+                () if spec.name == "shutdown" => WaitState::Blocked,
+                () => WaitState::None,
+            };
+        }
+        let sequence = connection.pending.reserve(call.caller.wants_reply);
+        self.send_to(place, call, sequence);
+        let pending = &self.connections.at(client.index).pending;
+        if order.is_fence() && pending.has_running() || may_wait && pending.is_running(sequence) {
+            self.wait(client, Until::RequestsHaveRun);
+        } else if may_wait {
+            self.core.clients[client.index as usize].wait = WaitState::None;
+        }
+    }
+
+    /// Runs a request here, or sends it to the cores that run it. Its reply has the place `sequence`.
+    #[inline]
+    pub(super) fn send_to(&mut self, place: Place, call: &Call<'_>, sequence: u32) {
+        match place {
+            Place::Transaction => self.begin_exec(call, sequence),
+            Place::Every => self.begin_gather(call, sequence),
+            Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
+            _ if awaits_keys(&self.core, call) => self.admit(Work::call(call, sequence), false),
+            Place::Core(_) => self.run_call(call, sequence, None),
+            Place::Connection => {
+                self.report_buffers(call);
+                self.run_call(call, sequence, None);
+            }
+        }
+    }
+
+    fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
+        self.core.stats.requests_forwarded += 1;
+        if self.core.monitors.is_empty() {
+            self.mesh.forward(core, call, sequence);
+        } else {
+            let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
+            self.mesh.send(core, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));
+        }
+    }
+
+    /// Updates what CLIENT INFO and similar commands show of the client's buffers.
+    #[inline]
+    fn report_buffers(&mut self, call: &Call<'_>) {
+        let (spec, index) = (call.command.spec(), call.caller.client.index);
+        if spec.group == Group::Connection && !spec.flags.has(Flags::FAST) {
+            tick::report(&mut self.core.clients[index as usize], self.connections.at(index));
+        }
+    }
+
+    /// Runs a request of a client of this core, and writes its reply straight to the connection.
+    #[inline]
+    fn run_in_place(&mut self, call: &Call<'_>) {
+        self.report_buffers(call);
+        let index = call.caller.client.index;
+        let (core, connection) = (&mut self.core, self.connections.at(index));
+        if call.caller.wants_reply {
+            connection.reply(|out| execute::run(core, call, out));
+        } else {
+            let mut scratch = ReplyBuffer::new();
+            execute::run(core, call, &mut scratch);
+            // CLIENT REPLY ON gets a reply although replies were off.
+            if core.clients[index as usize].reply_mode == ReplyMode::On {
+                let length = scratch.len_bytes();
+                connection.reply(|out| scratch.drain_into(out, length));
+            }
+        }
+        if !core.monitors.is_empty() {
+            monitor::feed(core, call, None);
+        }
+    }
+
+    /// Runs an admitted request whose reply has the place `sequence`. `peer` is the address of its client for monitors,
+    /// if that is on another core.
+    pub(super) fn run_call(&mut self, call: &Call<'_>, sequence: u32, peer: Option<&Endpoint>) {
+        let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        // Without an address, the request began before MONITOR had reached its client's core.
+        let is_monitored = !self.core.monitors.is_empty() && (peer.is_some() || target.client.core == self.core.id);
+        if spec.run.is_for_first_core() {
+            self.run_on_first(call, target);
+        } else {
+            let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
+            let has_ended = if spec.runs_script() {
+                is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
+                // In a transaction that runs in pieces, the next piece would overtake a suspended script.
+                self.core.scripting.may_park = !call.caller.must_not_wait;
+                execute::run(&mut self.core, call, &mut reply);
+                self.core.scripting.may_park = false;
+                !self.core.is_busy()
+            } else if call.may_wait() {
+                blocking::run(&mut self.core, call, sequence, &mut reply)
+            } else {
+                execute::run(&mut self.core, call, &mut reply);
+                true
+            };
+            match has_ended {
+                true => self.finish(scope, target, reply),
+                false if spec.runs_script() => self.on_script_suspended(target),
+                false => self.report(target, Progress::Blocked),
+            }
+        }
+        if is_monitored {
+            monitor::feed(&mut self.core, call, peer);
+        }
+    }
+}
+
+/// Tells a simulation that the client's next request begins: it has left the gate, and will not come back there.
+#[inline(always)]
+fn note_begun(begun_requests: &mut Option<Vec<u64>>, client: ClientRef) {
+    if let Some(begun) = begun_requests {
+        std::hint::cold_path();
+        begun.push(client.id);
+    }
+}

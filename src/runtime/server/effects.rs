@@ -1,0 +1,155 @@
+//! What handlers leave behind to be done beyond their core's data.
+
+use super::CoreServer;
+use super::message::{Departure, Message};
+use super::waits::Until;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::commands::acl::log::client_line;
+use crate::engine::accounts::log::Refusal;
+use crate::engine::blocking;
+use crate::engine::client::CloseReason;
+use crate::engine::core::Effect;
+use crate::engine::slowlog::SlowEntry;
+use crate::engine::tracking;
+use crate::persistence::aof::recorder::KeyScope;
+use crate::persistence::aof::waits::Waiter;
+use crate::replication::state::Hold;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::aof::{manager, writer};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{bus, migration, relocation, replication, shutdown, snapshots};
+
+impl CoreServer {
+    /// Serves the blocked clients whose keys have changed, and carries out what handlers have asked for.
+    #[inline]
+    pub(super) fn carry_out_effects(&mut self) {
+        if self.core.has_effects() {
+            self.drain_effects();
+        }
+    }
+
+    #[inline(never)]
+    fn drain_effects(&mut self) {
+        while self.core.has_effects() {
+            if self.core.has_waiters_to_serve() {
+                // A client that was killed earlier in the same transaction must not be served.
+                let is_kill = |effect: &mut Effect| matches!(effect, Effect::Close { reason: CloseReason::Killed, .. });
+                let kills: Vec<Effect> = self.core.effects.extract_if(.., is_kill).collect();
+                kills.into_iter().for_each(|effect| self.carry_out(effect));
+                blocking::serve(&mut self.core);
+            }
+            for effect in std::mem::take(&mut self.core.effects) {
+                self.carry_out(effect);
+            }
+        }
+    }
+
+    pub(super) fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Push { to, bytes } => self.pushes().push(to, bytes),
+            Effect::Deliver { to, delivery } => self.pushes().deliver(&to, &delivery),
+            Effect::MonitorLine { to, line } => self.pushes().monitor_line(to, line),
+            Effect::InvalidateAll => {
+                let told = tracking::invalidate_all_redirected(&mut self.core);
+                self.mesh.send_to_others(|| Message::InvalidateAll { told: told.clone() });
+                tracking::invalidate_all_here(&mut self.core, &told);
+            }
+            Effect::Redirect { client_id, redirect } => {
+                self.core.redirects.set(client_id, redirect.as_deref().copied());
+                self.mesh.send_to_others(|| Message::Redirect { client_id, redirect: redirect.clone() });
+            }
+            Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
+            Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
+            Effect::Gone(client) => self.on_departure(client, Departure::InputEnded),
+            Effect::Answer { to, sequence, reply, has_run } => {
+                let scope = match has_run {
+                    true => ReplyScope { start_position: 0, keys: KeyScope::Write(None) },
+                    false => ReplyScope::new(&self.core, KeyScope::None),
+                };
+                self.finish(scope, ReplyTarget { client: to, sequence }, reply);
+            }
+            Effect::Unwatch { client, cores } => self.unwatch(client.id, &cores),
+            Effect::Untrack { client, prefixes } => {
+                self.core.untrack(client, &prefixes);
+                self.mesh.send_to_others(|| Message::Untrack { client, prefixes: prefixes.clone() });
+            }
+            Effect::Left(client) => self.announce(client, Departure::Reset),
+            Effect::MonitorLeft(client) => self.monitor_left(client),
+            Effect::Script { digest, code } => {
+                self.mesh.send_to_others(|| Message::Script { digest, code: code.clone() });
+            }
+            Effect::Close { index, reason } => self.close(index, reason),
+            Effect::Slow { client, entry } => self.log_slow(client, entry),
+            Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),
+            Effect::PauseChanged => self.has_pause_changed = true,
+            Effect::Shutdown(options) => shutdown::begin(self, options, None),
+            Effect::CallShutdownOff => {
+                tracing::info!("Shutdown manually aborted.");
+                shutdown::cancel(self);
+            }
+            Effect::Save(purpose) => snapshots::ask(self, purpose, None),
+            Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
+            Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
+            Effect::Flushed => replication::feed::core_flushed(self),
+            Effect::Rewrite => manager::begin_rewrite(self),
+            Effect::Sync { client, request } => {
+                // The client's later requests wait for the answer to PSYNC.
+                let sequence = self.connections.at(client.index).pending.reserve(true);
+                self.wait(client, Until::RepliesHaveArrived);
+                replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
+            }
+            Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
+            Effect::AskReplicas(question) => replication::replicas::ask(self, question),
+            Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
+            Effect::CallFailoverOff => replication::holds::cancel_failover(self),
+            Effect::ForReplicas(bytes) => replication::feed::append(self, bytes),
+            Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
+            Effect::DiskFault(fault) => writer::add_fault(self, fault),
+            Effect::PurgeMemory => crate::runtime::process::allocator::purge(),
+            Effect::Follow(order) => replication::primary::follow(self, order),
+            Effect::Cluster(actions) => bus::act(self, actions),
+            Effect::Migration(order) => migration::carry_out(self, order),
+            Effect::Relocate { slots, to } => relocation::want(self, slots, to, None),
+            Effect::Broadcast { channel, message, is_sharded } if self.core.id == CoreId::FIRST => {
+                bus::broadcast(self, channel, message, is_sharded);
+            }
+            Effect::Broadcast { channel, message, is_sharded } => {
+                self.mesh.send(CoreId::FIRST, Message::Broadcast { channel, message, is_sharded });
+            }
+            Effect::Publish(update) => self.publish(vec![update], None),
+        }
+    }
+
+    /// Tells every core that a client of this one is no monitor any more.
+    pub fn monitor_left(&mut self, client: ClientRef) {
+        self.core.monitors.retain(|monitor| *monitor != client);
+        self.mesh.send_to_others(|| Message::MonitorLeft(client));
+    }
+
+    /// Takes a refusal to the core of its client, which describes the client, and from there to core 0, which keeps it.
+    pub fn log_refusal(&mut self, client: ClientRef, refusal: Box<Refusal>, line: Option<Vec<u8>>) {
+        let line = line.or_else(|| (client.core == self.core.id).then(|| client_line(&self.core, client)));
+        let (now, length_max) = (self.core.clock.unix(), self.core.config.acllog_max_len as usize);
+        match (line, &mut self.core.node) {
+            (Some(line), Some(node)) => node.refusals.add(*refusal, line, now, length_max),
+            (client_line, _) => {
+                let next = if client_line.is_some() { CoreId::FIRST } else { client.core };
+                self.mesh.send(next, Message::Refused { client, refusal, client_line });
+            }
+        }
+    }
+
+    /// Takes an entry of the slow log to the core of its client, which completes and keeps it.
+    pub fn log_slow(&mut self, client: ClientRef, mut entry: Box<SlowEntry>) {
+        if client.core != self.core.id {
+            return self.mesh.send(client.core, Message::Slow { client, entry });
+        }
+        if let Some(client) = self.core.own_client(client) {
+            entry.client_address = client.peer.to_string();
+            entry.client_name = client.name.clone();
+        }
+        let (core, cores_count) = (self.core.id.index(), self.core.facts.cores_count);
+        self.core.slowlog.add(*entry, core, cores_count);
+    }
+}

@@ -1,0 +1,220 @@
+//! EXEC on its way to the cores that run it (see `engine::transactions`).
+//!
+//! Most transactions run as a whole on one core. One with commands for several cores runs at the barrier, in *pieces*:
+//! the client's core sends each command on its own way. Commands for one core's keys follow each other at once. Any
+//! other piece waits until all cores are done with those before it.
+
+use super::CoreServer;
+use super::at_barrier::Amid;
+use super::message::Message;
+use super::work::Work;
+use crate::base::core_id::CoreId;
+use crate::engine::client::Caller;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call};
+use crate::engine::gate::{self, Place};
+use crate::engine::memory_limit;
+use crate::engine::spec::Flags;
+use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::{Reply, ReplyBuffer};
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::replies::ReplyScope;
+
+/// A transaction that has begun to run on this core.
+pub struct RunningExec {
+    /// Its queue has the commands that have not run.
+    pub exec: Box<Exec>,
+    pub target: ReplyTarget,
+    /// The replies so far.
+    pub reply: Box<ReplyBuffer>,
+    scope: ReplyScope,
+}
+
+/// The pieces of a transaction that have not been sent yet.
+pub struct Pieces {
+    exec: Box<Exec>,
+    queue: std::vec::IntoIter<Queued>,
+    /// The sequence number of the next piece.
+    sequence: u32,
+}
+
+impl CoreServer {
+    /// Begins a transaction that the gate has accepted, on its client's core. The client's watches end with it.
+    #[cold]
+    pub(super) fn begin_exec(&mut self, call: &Call<'_>, sequence: u32) {
+        let (target, core) = (ReplyTarget { client: call.caller.client, sequence }, &mut self.core);
+        let client = &mut core.clients[target.client.index as usize];
+        let mut transaction = client.transaction.take().expect("the gate has found a transaction");
+        let mut watch_cores = std::mem::take(&mut client.watch_cores);
+        client.watched_count = 0;
+        client.has_written |= transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
+        let lacks_memory = memory_limit::lacks_memory(core);
+        let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
+        let mut exec = Box::new(Exec {
+            caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, ..call.caller },
+            command: call.command,
+            queue: transaction.queue,
+            guest: None,
+            watches: false,
+            dirty_before: 0,
+        });
+        if plan.is_ok() {
+            core.stats.called(call.command, 0, false, false);
+        }
+        let mut reply = Box::new(ReplyBuffer::new());
+        match plan {
+            Err(error) => execute::refuse(core, Some(call.command), &error, &mut reply),
+            Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
+            Ok(Plan::OneCore) => {
+                let runs_on = transactions::running_core(core, &exec.queue, &watch_cores);
+                exec.watches = watch_cores.extract_if(.., |other| *other == runs_on).count() > 0;
+                self.unwatch(target.client.id, &watch_cores);
+                return self.send_exec(runs_on, exec, sequence);
+            }
+            Ok(Plan::Pieces) => {
+                self.unwatch(target.client.id, &watch_cores);
+                let pending = &mut self.connections.at(target.client.index).pending;
+                let sequence = pending.reserve_elements(exec.queue.len(), call.caller.wants_reply);
+                Reply::new(&mut reply, call.caller.resp).array(exec.queue.len());
+                self.answer(target, reply);
+                let queue = std::mem::take(&mut exec.queue).into_iter();
+                return self.send_pieces(Pieces { exec, queue, sequence });
+            }
+        }
+        self.unwatch(target.client.id, &watch_cores);
+        self.core.clients[target.client.index as usize].end_caching();
+        self.answer(target, reply);
+    }
+
+    fn send_exec(&mut self, runs_on: CoreId, mut exec: Box<Exec>, sequence: u32) {
+        let index = exec.caller.client.index as usize;
+        if runs_on == self.core.id {
+            self.take_work(Work::Exec { exec, sequence });
+        } else {
+            // Monitors are shown where a command came from.
+            if Exec::needs_client(&exec.queue) || !self.core.monitors.is_empty() {
+                exec.copy_client(&mut self.core);
+            }
+            self.core.stats.requests_forwarded += 1;
+            self.mesh.send(runs_on, Message::Work(Work::Exec { exec, sequence }));
+        }
+        self.core.clients[index].end_caching();
+    }
+
+    /// Ends a client's watches on these cores, whatever became of the keys.
+    pub(super) fn unwatch(&mut self, client_id: u64, cores: &[CoreId]) {
+        for core in cores {
+            match *core == self.core.id {
+                true => _ = transactions::end_watches(&mut self.core, client_id),
+                false => self.mesh.send(*core, Message::Unwatch { client_id }),
+            }
+        }
+    }
+
+    /// Runs or refuses a transaction on this core. `verdict` is whether its slot is open, or why it must not run.
+    pub(super) fn run_exec(&mut self, mut exec: Box<Exec>, sequence: u32, verdict: Result<bool, CommandError>) {
+        let (target, mut reply) = (ReplyTarget { client: exec.caller.client, sequence }, Box::new(ReplyBuffer::new()));
+        exec.caller.is_slot_open = *verdict.as_ref().unwrap_or(&exec.caller.is_slot_open);
+        let keys = match verdict {
+            _ if exec.caller.is_slot_open => KeyScope::Write(None),
+            Ok(_) if exec.may_write() => KeyScope::Write(None),
+            Ok(_) => KeyScope::Read(None),
+            Err(_) => KeyScope::None,
+        };
+        let scope = ReplyScope::new(&self.core, keys);
+        exec.drop_needless_copy(&mut self.core);
+        let ran = match verdict {
+            Ok(_) => transactions::run(&mut self.core, &mut exec, &mut reply),
+            Err(error) => {
+                transactions::refuse_late(&mut self.core, &exec, &error, &mut reply);
+                Ran::ToItsEnd
+            }
+        };
+        self.after_exec_step(RunningExec { exec, target, reply, scope }, ran);
+    }
+
+    /// Replies to a transaction that has ended, or keeps it while a script of it is suspended.
+    pub(super) fn after_exec_step(&mut self, mut running: RunningExec, ran: Ran) {
+        let target = running.target;
+        if ran == Ran::UpToScript {
+            running.exec.copy_client(&mut self.core);
+            self.busy_script.transaction = Some(running);
+            return self.on_script_suspended(target);
+        }
+        if let Some(guest) = running.exec.guest.take().filter(|_| target.client.core != self.core.id) {
+            self.mesh.send(target.client.core, Message::ClientChanged(guest));
+        }
+        self.finish_for_node(running.scope, target, running.reply);
+    }
+
+    /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
+    pub(super) fn send_pieces(&mut self, mut pieces: Pieces) {
+        let Caller { client, asking, lacks_memory, wants_reply, .. } = pieces.exec.caller;
+        let max_bytes = execute::reply_bytes_max(&self.core, &pieces.exec.caller);
+        while let Some(queued) = pieces.queue.next() {
+            let connection = self.connections.at(client.index);
+            if max_bytes.is_some_and(|max_bytes| connection.unsent_bytes() > max_bytes) {
+                // The transaction runs to its end, but its client is closed.
+                connection.output.clear();
+                self.close_for_output(client);
+            }
+            let now = self.core.clients[client.index as usize].caller(self.core.id);
+            let caller = Caller { must_not_wait: true, asking, lacks_memory, wants_reply, ..now };
+            let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
+            let (place, sequence) = (place_of(&self.core, &queued), pieces.sequence);
+            pieces.sequence = sequence.wrapping_add(1);
+            match transactions::admit_queued(&mut self.core, &call) {
+                Ok(()) => self.send_to(place, &call, sequence),
+                Err(error) => {
+                    let mut reply = Box::new(ReplyBuffer::new());
+                    execute::refuse(&mut self.core, Some(call.command), &error, &mut reply);
+                    self.answer(ReplyTarget { client, sequence }, reply);
+                }
+            }
+            self.after_request(&caller, false);
+            let follows_at_once = |next: &Queued| {
+                let are_for_owner = [next, &queued].iter().all(|piece| piece.command.spec().run.is_for_owner());
+                // With an output limit, each reply is counted before the next piece runs.
+                max_bytes.is_none() && are_for_owner && place_of(&self.core, next) == place
+            };
+            // Monitors see EXEC after the last piece.
+            let is_done = pieces.queue.as_slice().first().map_or(self.core.monitors.is_empty(), follows_at_once);
+            if place != Place::Connection && !is_done {
+                self.at_barrier.amid = Some(Amid::Pieces(pieces));
+                return;
+            }
+        }
+        transactions::feed_exec(&mut self.core, &pieces.exec);
+        self.core.clients[client.index as usize].end_caching();
+        self.carry_out_effects();
+    }
+}
+
+/// Decides where a transaction runs. Afterwards, an objection that is left means that a watched key has changed.
+///
+/// # Errors
+/// The reply to EXEC if the transaction is refused.
+fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction, lacks_memory: bool) -> Result<Plan, CommandError> {
+    let plan = transactions::plan(core, caller, transaction)?;
+    if lacks_memory && transaction.needs_memory() {
+        return Err(transactions::out_of_memory());
+    }
+    // Any core may have to run a piece.
+    if let Some(busy) = matches!(plan, Plan::Pieces).then(|| core.busy_error_of_any()).flatten() {
+        return Err(transactions::discarded(&busy));
+    }
+    match &transaction.objection {
+        Some(Objection::Refused(error)) => Err(error.clone()),
+        _ => Ok(plan),
+    }
+}
+
+fn place_of(core: &Core, piece: &Queued) -> Place {
+    let run = piece.command.spec().run;
+    match piece.slot.filter(|_| run.is_for_owner()) {
+        Some(slot) => Place::Core(core.owners.owner(slot)),
+        None => gate::place_without_keys(run),
+    }
+}

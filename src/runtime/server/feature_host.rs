@@ -1,0 +1,276 @@
+//! The server as the drivers of features see it (`features::host`). They reach it only through this file.
+
+use std::io;
+
+use bytes::Bytes;
+
+use super::CoreServer;
+use super::connections::Connections;
+use super::message::{Departure, Message};
+use super::replies::scope_of_call;
+use super::waits::Until;
+use super::work::Work;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::slot::SlotSet;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::{Core, Effect, StateUpdate};
+use crate::engine::execute::{Call, Share};
+use crate::engine::{blocking, flush};
+use crate::persistence::snapshots::cut::Cut;
+use crate::persistence::snapshots::saving::ShutdownOptions;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::host::{ClientOutputs, Clients, Cores, DetachedClient, Host, Pending, Requests};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{FeatureMessage, Features};
+use crate::runtime::io::wake::{Waker, Wakers};
+use crate::runtime::net::connection::Connection;
+use crate::runtime::net::transport::Transport;
+
+impl Host for CoreServer {
+    #[inline]
+    fn parts(&self) -> (&Core, &Features) {
+        (&self.core, &self.features)
+    }
+
+    #[inline]
+    fn parts_mut(&mut self) -> (&mut Core, &mut Features) {
+        (&mut self.core, &mut self.features)
+    }
+}
+
+impl Cores for CoreServer {
+    fn send(&mut self, to: CoreId, message: FeatureMessage) {
+        self.mesh.send(to, Message::Feature(Box::new(message)));
+    }
+
+    fn receive_messages(&mut self) {
+        self.take_messages();
+    }
+
+    fn publish(&mut self, updates: Vec<StateUpdate>, reply: Option<(ReplyTarget, Box<ReplyBuffer>)>) {
+        match reply {
+            Some((to, reply)) => self.publish_and_answer(updates, to, reply),
+            None => CoreServer::publish(self, updates, None),
+        }
+    }
+
+    fn publish_effects(&mut self) {
+        CoreServer::publish_effects(self);
+    }
+
+    fn is_publishing(&self) -> bool {
+        CoreServer::is_publishing(self)
+    }
+
+    fn cut(&self) -> Cut {
+        self.mesh.cut()
+    }
+
+    fn begin_cut(&mut self, cut: Cut) {
+        self.mesh.begin_cut(cut);
+    }
+
+    fn send_heartbeat(&mut self, has_replicas: bool) {
+        self.mesh.beat(self.now_ms(), has_replicas);
+    }
+
+    #[inline]
+    fn is_heartbeat_missing(&self) -> bool {
+        self.mesh.misses_first(self.now_ms())
+    }
+
+    fn is_heartbeat_fresh(&self) -> bool {
+        self.mesh.hears_first(self.now_ms())
+    }
+
+    fn waker(&self) -> Waker {
+        self.mesh.waker()
+    }
+
+    fn wakers(&self) -> Wakers {
+        self.mesh.wakers()
+    }
+
+    fn stop_node(&mut self, options: ShutdownOptions) {
+        self.mesh.send_to_others(|| Message::Stop);
+        self.stopped = Some(Some(options));
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.stopped.is_some()
+    }
+}
+
+impl Clients for CoreServer {
+    fn answer(&mut self, to: ReplyTarget, reply: Box<ReplyBuffer>) {
+        CoreServer::answer(self, to, reply);
+    }
+
+    fn push(&mut self, to: ClientRef, bytes: &Bytes) {
+        self.pushes().push(to, bytes.clone());
+    }
+
+    fn close(&mut self, index: u32, reason: CloseReason) {
+        CoreServer::close(self, index, reason);
+    }
+
+    fn connection(&self, index: u32) -> Option<&Connection> {
+        self.connections.get(index)
+    }
+
+    fn connection_mut(&mut self, index: u32) -> Option<&mut Connection> {
+        self.connections.get_mut(index)
+    }
+
+    fn schedule_send(&mut self, index: u32) {
+        self.connections.mark_dirty(index);
+    }
+
+    fn outputs(&mut self) -> (&mut Core, impl ClientOutputs) {
+        (&mut self.core, &mut self.connections)
+    }
+
+    fn handle_input(&mut self, index: u32, bytes: &[u8]) {
+        self.input(index, bytes);
+    }
+
+    fn pause_receiving(&mut self, index: u32) {
+        self.connections.paused.push(index);
+    }
+
+    fn resume_receiving(&mut self, index: u32) {
+        self.connections.resumed.push(index);
+    }
+
+    fn hold_output(&mut self, is_held: bool) {
+        self.connections.is_output_held = is_held;
+    }
+
+    fn is_output_held(&self) -> bool {
+        self.connections.is_output_held
+    }
+
+    fn add_link(
+        &mut self,
+        link: Transport,
+        rest: &mut Vec<u8>,
+        prepare: impl FnOnce(&mut Client),
+    ) -> io::Result<ClientRef> {
+        CoreServer::add_link(self, link, rest, prepare)
+    }
+
+    fn detach(&mut self, leaving: ClientRef) -> Option<DetachedClient> {
+        let is_idle = |c: &Connection| !c.receiving && !c.is_sending && !c.has_output() && c.pending.len() <= 1;
+        let (client, connection) = self.remove_client(leaving.index, is_idle)?;
+        self.census.move_to_first(self.core.id);
+        Some(DetachedClient { client, connection: connection.take_apart() })
+    }
+
+    fn attach(&mut self, DetachedClient { client, connection }: DetachedClient) -> ReplyTarget {
+        let mut connection = connection.assemble();
+        let sequence = connection.pending.reserve(true);
+        let client = self.add_client(connection, |index, _| Client {
+            index,
+            has_footprint: false,
+            accounted_bytes: 0,
+            ..client
+        });
+        self.wait(client, Until::RepliesHaveArrived);
+        ReplyTarget { client, sequence }
+    }
+
+    fn repeat_disconnect(&mut self, client: ClientRef, core: CoreId) {
+        let departure = if self.core.own_client(client).is_some() { Departure::InputEnded } else { Departure::Gone };
+        match core == self.core.id {
+            true => self.on_departure(client, departure),
+            false => self.mesh.send(core, Message::Departure(client, departure)),
+        }
+    }
+}
+
+impl Requests for CoreServer {
+    fn carry_out(&mut self, effect: Effect) {
+        CoreServer::carry_out(self, effect);
+    }
+
+    #[inline]
+    fn carry_out_effects(&mut self) {
+        CoreServer::carry_out_effects(self);
+    }
+
+    fn serve_blocked_clients(&mut self) {
+        blocking::serve(&mut self.core);
+        CoreServer::carry_out_effects(self);
+    }
+
+    fn run_call(&mut self, call: &Call<'_>, sequence: u32) {
+        self.run_at_once(Work::call(call, sequence));
+    }
+
+    fn run_share(&mut self, call: &Call<'_>) -> Share {
+        CoreServer::run_share(self, call)
+    }
+
+    fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
+        CoreServer::send_share(self, to, gather, share);
+    }
+
+    fn scope_of(&self, call: &Call<'_>) -> ReplyScope {
+        scope_of_call(&self.core, call)
+    }
+
+    fn finish_request(&mut self, scope: ReplyScope, to: ReplyTarget, reply: Box<ReplyBuffer>) {
+        self.finish(scope, to, reply);
+    }
+
+    fn has_pending(&self, work: Pending<'_>) -> bool {
+        match work {
+            Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
+            Pending::ForAllSlots => {
+                self.waits.with_work().flat_map(|wait| &wait.work).any(|work| matches!(work, Work::Share { .. }))
+            }
+            Pending::ForSlots(slots) => self.has_work_for(slots),
+        }
+    }
+
+    fn resume_key_waiters(&mut self) {
+        self.waits.end_all(|until| until == Until::KeysAreUnlocked);
+    }
+
+    fn resume_paused_clients(&mut self) {
+        self.has_pause_changed = true;
+    }
+
+    fn cancel_imports(&mut self, slots: &SlotSet) {
+        self.drop_imports(slots);
+    }
+
+    fn resume_script(&mut self) -> bool {
+        CoreServer::resume_script(self)
+    }
+
+    fn abort_script(&mut self) {
+        CoreServer::abort_script(self);
+    }
+
+    fn run_deferred(&mut self) {
+        CoreServer::run_deferred(self);
+    }
+
+    fn run_deferred_on_other_cores(&mut self) {
+        self.mesh.send_to_others(|| Message::RunDeferred);
+    }
+}
+
+impl ClientOutputs for &mut Connections {
+    fn unsent_bytes(&self, index: u32) -> Option<usize> {
+        Some(self.get(index)?.output_bytes())
+    }
+
+    fn write(&mut self, index: u32, bytes: &[u8]) {
+        self.get_mut(index).into_iter().for_each(|connection| connection.push(bytes));
+        self.mark_dirty(index);
+    }
+}

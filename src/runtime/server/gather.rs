@@ -1,0 +1,161 @@
+//! Commands that concern all cores. Each core does its share, and one core gathers the shares and merges them.
+
+use super::message::{Departure, Message, Progress};
+use super::replies::scope_of_call;
+use super::work::Work;
+use super::{CoreServer, tick};
+use crate::base::core_id::CoreId;
+use crate::commands::{self, debug};
+use crate::engine::client::WaitState;
+use crate::engine::core::Effect;
+use crate::engine::execute::{self, Call, Share};
+use crate::engine::monitor;
+use crate::engine::spec::{Group, Run};
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::aof::writer::{self, Unreleased};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::{loading, relocation, replication};
+use crate::runtime::process::allocator;
+
+/// A command whose shares this core gathers.
+pub struct Gather {
+    pub call: Box<OwnedCall>,
+    target: ReplyTarget,
+    /// By core.
+    shares: Vec<Option<Share>>,
+    missing_count: usize,
+}
+
+impl CoreServer {
+    /// Begins a command of all cores on its client's core.
+    pub(super) fn begin_gather(&mut self, call: &Call<'_>, sequence: u32) {
+        let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
+        let is_order = spec.name == "debug" && (debug::loads_again(&call.args) || debug::relocates(&call.args));
+        let scope = scope_of_call(&self.core, call);
+        let own = self.run_share(call);
+        if !self.core.monitors.is_empty() {
+            monitor::feed(&mut self.core, call, None);
+        }
+        if is_order || call.is_for_own_core() || self.core.facts.cores_count == 1 {
+            let mut reply = Box::new(ReplyBuffer::new());
+            execute::merge(&mut self.core, call, vec![own], &mut reply);
+            if !(is_order && self.hand_to_feature(target)) {
+                self.finish(scope, target, reply);
+            }
+            return;
+        }
+        if spec.name.ends_with("unsubscribe") {
+            // Other cores may still send messages, which must come before the confirmation.
+            self.report(target, Progress::Delayed);
+        }
+        self.ask_for_shares(call, target, own, scope);
+    }
+
+    /// If DEBUG has asked for a reload or a relocation, gives that order to its feature, which replies when it is done.
+    fn hand_to_feature(&mut self, target: ReplyTarget) -> bool {
+        let is_order = |effect: &mut Effect| matches!(effect, Effect::Reload(_) | Effect::Relocate { .. });
+        let Some(order) = self.core.effects.extract_if(.., is_order).next() else { return false };
+        self.core.clients[target.client.index as usize].wait = WaitState::Blocked;
+        self.report(target, Progress::Delayed);
+        match order {
+            Effect::Reload(order) => loading::request_reload(self, target, order),
+            Effect::Relocate { slots, to } => relocation::request(self, slots, to, target),
+            _ => unreachable!("only orders were extracted"),
+        }
+        true
+    }
+
+    /// Runs a command of core 0. If it concerns all cores, they do their shares first.
+    pub(super) fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget) {
+        let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
+        match call.command.spec().run {
+            Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {
+                prepare(&mut self.core, &call.args);
+                let updates = self.take_state_updates();
+                self.publish(updates, None);
+                let own = self.run_share(call);
+                return self.ask_for_shares(call, target, own, scope);
+            }
+            Run::OnFirstCoreAfterAll { .. } => {
+                let own = self.run_share(call);
+                execute::merge(&mut self.core, call, vec![own], &mut reply);
+            }
+            _ => execute::run(&mut self.core, call, &mut reply),
+        }
+        self.finish_for_node(scope, target, reply);
+    }
+
+    /// Asks the other cores for their shares. `scope` was taken before this core did its own.
+    fn ask_for_shares(&mut self, call: &Call<'_>, target: ReplyTarget, own: Share, scope: ReplyScope) {
+        let (to, missing_count) = (self.core.id, self.core.facts.cores_count);
+        let (call, shares) = (Box::new(OwnedCall::new(call)), (0..missing_count).map(|_| None).collect());
+        let gather = self.gathers.insert(Gather { call: call.clone(), target, shares, missing_count }) as u32;
+        self.finish_share(scope, to, gather, own);
+        self.mesh.send_to_others(|| Message::Work(Work::Share { call: call.clone(), to, gather }));
+    }
+
+    /// Does this core's share of a command.
+    pub(super) fn run_share(&mut self, call: &Call<'_>) -> Share {
+        let spec = call.command.spec();
+        self.core.gained_bytes = self.mesh.gained_bytes();
+        if commands::shows_client_buffers(spec, &call.args) {
+            for (index, client) in &mut self.core.clients {
+                tick::report(client, self.connections.at(index as u32));
+            }
+        }
+        writer::begin_share(self);
+        let (mut share, grown_bytes) = allocator::measure(|| execute::run_part(&mut self.core, call));
+        // Other commands also allocate and free what stays on this core.
+        if !spec.may_write() && !matches!(spec.group, Group::PubSub | Group::Scripting) {
+            share.counted_bytes = grown_bytes.max(0);
+        }
+        // The files and the replicas must learn of a flush before anything else is recorded.
+        if self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed)).next().is_some() {
+            replication::feed::core_flushed(self);
+        }
+        share
+    }
+
+    /// Releases this core's share: at once, or when the append-only file has what it has changed.
+    pub(super) fn finish_share(&mut self, scope: ReplyScope, to: CoreId, gather: u32, share: Share) {
+        match writer::end_share(self, scope) {
+            Some(position) => writer::hold(self, position, Unreleased::Share { to, gather, share }),
+            None => self.send_share(to, gather, share),
+        }
+    }
+
+    /// Sends this core's share to the core that gathers them, which may be this one.
+    pub(super) fn send_share(&mut self, to: CoreId, gather: u32, share: Share) {
+        match to == self.core.id {
+            true => self.on_share(to, gather, share),
+            false => self.mesh.send(to, Message::Share { gather, share }),
+        }
+    }
+
+    /// Takes the share of a core. After the last one, merges them and replies.
+    pub(super) fn on_share(&mut self, from: CoreId, gather: u32, share: Share) {
+        let waiting = &mut self.gathers[gather as usize];
+        waiting.shares[from.index()] = Some(share);
+        waiting.missing_count -= 1;
+        if waiting.missing_count > 0 {
+            return;
+        }
+        let Gather { call, target, shares, .. } = self.gathers.remove(gather as usize);
+        let (call, shares) = (call.as_call(), shares.into_iter().flatten().collect());
+        // The shares have waited for the disk already.
+        let (scope, mut reply) = (ReplyScope::new(&self.core, KeyScope::None), Box::new(ReplyBuffer::new()));
+        if call.command.spec().run.is_for_first_core() {
+            execute::merge(&mut self.core, &call, shares, &mut reply);
+            self.finish_for_node(scope, target, reply);
+        } else if self.core.own_client(target.client).is_some() {
+            execute::merge(&mut self.core, &call, shares, &mut reply);
+            self.finish(scope, target, reply);
+        } else if matches!(call.command.spec().group, Group::PubSub | Group::Connection) {
+            // A share may have subscribed the client, or made it track keys, after its core had forgotten it.
+            self.announce(target.client, Departure::Gone);
+        }
+        self.carry_out_effects();
+    }
+}

@@ -1,0 +1,171 @@
+//! The process and the system under the node, for core 0's commands.
+
+use std::cell::RefCell;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nix::sys::resource::{Usage, UsageWho, getrusage};
+use nix::sys::time::TimeVal;
+
+use crate::base::folder;
+use crate::config::{Config, LogLevel};
+use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
+use crate::runtime::cores::census::Census;
+use crate::runtime::features::aof::Folder;
+use crate::runtime::net::acceptor::Acceptor;
+use crate::runtime::process;
+use crate::runtime::process::log;
+use crate::runtime::process::open_files;
+
+/// This process.
+pub struct Process {
+    census: Arc<Census>,
+    acceptor: Rc<RefCell<dyn Acceptor>>,
+}
+
+impl Process {
+    pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
+        Process { census, acceptor }
+    }
+}
+
+impl Host for Process {
+    fn memory(&self) -> ProcessMemory {
+        ProcessMemory {
+            resident_bytes: kib_line("/proc/self/status", "VmRSS:"),
+            system_bytes: kib_line("/proc/meminfo", "MemTotal:"),
+            peak_allocated_bytes: self.census.ledger.allocated_peak_bytes(),
+        }
+    }
+
+    fn huge_pages_bytes(&self) -> u64 {
+        kib_line("/proc/self/smaps_rollup", "AnonHugePages:")
+    }
+
+    fn cpu_times(&self) -> CpuTimes {
+        CpuTimes {
+            process: cpu_time(UsageWho::RUSAGE_SELF),
+            children: cpu_time(UsageWho::RUSAGE_CHILDREN),
+            first_core: cpu_time(UsageWho::RUSAGE_THREAD),
+        }
+    }
+
+    fn set_log_level(&self, level: LogLevel) {
+        log::set_level(level);
+    }
+
+    fn show_title(&self, config: &Config) {
+        if let Err(error) = process::show_title(config, "") {
+            tracing::warn!("Can't change the title of the process: {error}");
+        }
+    }
+
+    fn change_folder(&self, folder: &str) -> io::Result<()> {
+        std::env::set_current_dir(folder)
+    }
+
+    fn try_append_folder(&self, config: &Config) -> Result<(), String> {
+        Folder::open(config).map(|_| ())
+    }
+
+    fn fit_open_files(&self, config: &Config) -> Result<(), u32> {
+        match open_files::fit(config, self.census.cores_count()) {
+            Ok(fitting) if fitting >= config.maxclients => Ok(()),
+            Ok(fitting) => Err(fitting),
+            Err(_) => Err(0),
+        }
+    }
+
+    fn listen(&self, config: &Config) -> Result<(), String> {
+        self.acceptor.borrow_mut().reopen_tcp(config, self.census.cores_count())
+    }
+
+    fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {
+        match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    fn replace_file(&self, path: &str, content: &[u8]) -> io::Result<()> {
+        let path = Path::new(path);
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let mut name = path.file_name().unwrap_or_default().to_owned();
+        name.push(format!(".{}.tmp", std::process::id()));
+        let temporary = folder.join(name);
+        let written = write_through(&temporary, path, content).and_then(|()| fs::rename(&temporary, path));
+        if written.is_err() {
+            let _ = fs::remove_file(&temporary);
+        }
+        written?;
+        folder::sync(folder)
+    }
+}
+
+/// Writes a new file to the disk, with the permissions of the one that it will replace. At no time can more users read it than can read
+/// that one: it may have passwords.
+fn write_through(path: &Path, like: &Path, content: &[u8]) -> io::Result<()> {
+    // One that a node which was killed has left behind has permissions of its own.
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let old = fs::metadata(like).ok();
+    let mode = if old.is_some() { 0o600 } else { 0o644 };
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    file.write_all(content)?;
+    if let Some(old) = old {
+        file.set_permissions(old.permissions())?;
+    }
+    file.sync_all()
+}
+
+/// The number of KiB behind a name in one of the kernel's tables, in bytes; 0 when it cannot be read.
+fn kib_line(path: &str, name: &str) -> u64 {
+    let text = fs::read_to_string(path).unwrap_or_default();
+    let value = text.lines().find_map(|line| line.strip_prefix(name));
+    value.and_then(|value| value.trim().trim_end_matches(" kB").parse::<u64>().ok()).unwrap_or(0) * 1024
+}
+
+fn cpu_time(who: UsageWho) -> CpuTime {
+    let micros = |time: TimeVal| time.tv_sec().max(0).unsigned_abs() * 1_000_000 + time.tv_usec().max(0).unsigned_abs();
+    let usage = |usage: Usage| CpuTime { user_us: micros(usage.user_time()), system_us: micros(usage.system_time()) };
+    getrusage(who).map_or_else(|_| CpuTime::default(), usage)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernel_s_tables_are_read() {
+        assert!(kib_line("/proc/self/status", "VmRSS:") > 1 << 20);
+        assert!(kib_line("/proc/meminfo", "MemTotal:") > 1 << 24);
+        assert_eq!(kib_line("/proc/self/status", "Nothing:"), 0);
+        assert_eq!(kib_line("/proc/nothing", "VmRSS:"), 0);
+    }
+
+    #[test]
+    fn a_file_that_is_replaced_is_written_where_nobody_else_can_read() {
+        use std::io::Read;
+        use std::os::unix::fs::PermissionsExt;
+        let folder = std::env::temp_dir().join(format!("slotcore-replace-{}", std::process::id()));
+        fs::create_dir_all(&folder).unwrap();
+        let (old, new) = (folder.join("node.conf"), folder.join("node.conf.tmp"));
+        fs::write(&old, "old").unwrap();
+        fs::set_permissions(&old, fs::Permissions::from_mode(0o600)).unwrap();
+        // Left behind by a node that was killed, and open in another process.
+        fs::write(&new, "").unwrap();
+        let mut reader = File::open(&new).unwrap();
+        write_through(&new, &old, b"requirepass secret").unwrap();
+        let mut seen = String::new();
+        reader.read_to_string(&mut seen).unwrap();
+        let mode = fs::metadata(&new).unwrap().permissions().mode();
+        assert_eq!((seen.as_str(), mode & 0o777), ("", 0o600));
+        fs::remove_dir_all(&folder).unwrap();
+    }
+}

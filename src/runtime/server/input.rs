@@ -1,0 +1,252 @@
+//! From received bytes to requests: parsing in place, reading ahead, and the end of a client's input.
+
+use super::CoreServer;
+use super::message::Departure;
+use super::waits::Until;
+use crate::base::client_ref::ClientRef;
+use crate::engine::client::{CloseReason, WaitState};
+use crate::resp::{
+    ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
+};
+use crate::runtime::features::replication;
+use crate::runtime::features::tls::encryption;
+
+/// When one run of a client's requests has made this much output, the rest waits for the next turn. So the output
+/// limits and `maxmemory-clients` apply before a pipeline can exceed them by far.
+const OUTPUT_PER_RUN_BYTES: usize = 1 << 20;
+
+/// A client that has closed its socket looks like one that has only ended its input. If it waits this long after that,
+/// others may have pushed elements meanwhile that it would take and never get.
+const GONE_AFTER_MS: u64 = 100;
+
+/// One run of a client's requests.
+#[derive(Clone, Copy)]
+pub struct InputRun {
+    pub client: ClientRef,
+    /// The run ends when `Connection::unsent_bytes` exceeds this.
+    pub output_max_bytes: usize,
+}
+
+impl CoreServer {
+    /// Takes bytes from a client's socket.
+    #[inline]
+    pub fn received(&mut self, index: u32, bytes: &[u8]) {
+        match self.core.clients.get(index as usize).is_some_and(|client| client.is_tls) {
+            true => encryption::input(self, index, bytes),
+            false => self.input(index, bytes),
+        }
+    }
+
+    /// Takes bytes that a client has sent, decrypted if it uses TLS, and runs the complete requests in them.
+    pub(super) fn input(&mut self, index: u32, chunk: &[u8]) {
+        let Some(own) = self.core.clients.get_mut(index as usize) else { return };
+        let (bytes, stats) = (chunk.len() as u64, &mut self.core.stats);
+        stats.received_bytes += bytes;
+        stats.reads_processed += 1;
+        own.last_interaction = self.core.clock.unix();
+        own.traffic.received_bytes += bytes;
+        let client = ClientRef { core: self.core.id, index, id: own.id };
+        if own.is_upstream {
+            stats.replication_received_bytes += bytes;
+            if own.closing.is_none() {
+                replication::stream::input(self, index, chunk);
+            }
+        } else if own.closing.is_none() {
+            let connection = self.connections.at(index);
+            if connection.is_waiting {
+                connection.input.append(chunk);
+            } else {
+                let run = self.begin_run(client);
+                self.parse(run, chunk);
+            }
+            self.end_run(client, chunk.len());
+        }
+    }
+
+    /// Runs the requests that a client has sent while it had to wait.
+    pub(super) fn resume_input(&mut self, client: ClientRef) {
+        let (now_ms, connection) = (self.core.clock.monotonic_us() / 1000, self.connections.at(client.index));
+        if let Some(ended_ms) = connection.input_ended_ms.take() {
+            connection.may_have_gone |= now_ms - ended_ms > GONE_AFTER_MS;
+        }
+        let run = self.begin_run(client);
+        while self.run_parsed(run) {}
+        if self.may_run(client.index) {
+            self.parse(run, &[]);
+        }
+        self.connections.resume_receiving(client.index);
+        self.end_run(client, 0);
+    }
+
+    /// Runs only the request that has waited for the barrier. The later ones run in the next turn.
+    pub(super) fn run_first_parsed(&mut self, client: ClientRef) {
+        self.stop_waiting(client);
+        let run = self.begin_run(client);
+        self.run_parsed(run);
+        self.wait(client, Until::NextTurn);
+        self.end_run(client, 0);
+    }
+
+    /// Whether the next request of a client may begin.
+    #[inline]
+    pub(super) fn may_run(&mut self, index: u32) -> bool {
+        !self.connections.at(index).is_waiting && self.core.clients[index as usize].closing.is_none()
+    }
+
+    #[inline]
+    fn begin_run(&mut self, client: ClientRef) -> InputRun {
+        self.mesh.take_filled();
+        InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
+    }
+
+    /// Applies the limits of a client's input, of which `received_bytes` are new, and schedules its output.
+    #[inline]
+    fn end_run(&mut self, client: ClientRef, received_bytes: usize) {
+        let index = client.index;
+        let connection = self.connections.at(index);
+        let (has_too_many, input_bytes) =
+            (connection.has_too_many_pending(received_bytes), connection.input.len_bytes());
+        if has_too_many {
+            self.wait(client, Until::RepliesHaveArrived);
+        }
+        if input_bytes > 0 {
+            if input_bytes as u64 > self.core.config.client_query_buffer_limit.min(REQUEST_BYTES_MAX) {
+                self.core.stats.client_query_buffer_limit_disconnections += 1;
+                self.close(index, CloseReason::QueryBufferLimit);
+            } else if !self.connections.may_receive(&self.core, index) {
+                self.connections.paused.push(index);
+            }
+        }
+        self.connections.mark_dirty(index);
+        self.account(index);
+        self.carry_out_effects();
+    }
+
+    /// Begins the first request that is parsed already. Returns false if there is none, or the client must wait.
+    fn run_parsed(&mut self, run: InputRun) -> bool {
+        let index = run.client.index;
+        let next = self.may_run(index).then(|| self.connections.at(index).input.parsed.pop_front());
+        let Some(request) = next.flatten() else { return false };
+        let has_begun = self.request(run, &request.as_args());
+        if !has_begun {
+            self.connections.at(index).input.parsed.push_front(request);
+        }
+        has_begun
+    }
+
+    /// Runs the complete requests in the client's buffer and in `chunk`. If the buffer is empty, they are not copied.
+    #[inline]
+    fn parse(&mut self, run: InputRun, chunk: &[u8]) {
+        let index = run.client.index;
+        let input = &mut self.connections.at(index).input;
+        let taken = input.parser.feed_large(chunk);
+        let chunk = &chunk[taken..];
+        if input.is_buffer_empty() && taken == 0 {
+            let unused = self.run_requests(run, chunk);
+            if !unused.is_empty() {
+                self.connections.at(index).input.append(&chunk[unused]);
+            }
+            return;
+        }
+        input.append(chunk);
+        let (buffer, start) = input.lend();
+        let unused = self.run_requests(run, &buffer[start..]);
+        self.connections.at(index).input.give_back(buffer, start + unused.start..start + unused.end);
+    }
+
+    /// Runs the complete requests in `data` until the client must wait or is closed. Returns the bytes that must be
+    /// kept. A few requests are parsed ahead, so that the CPU can load their keys at the same time.
+    fn run_requests(&mut self, run: InputRun, data: &[u8]) -> std::ops::Range<usize> {
+        let (index, mut at) = (run.client.index, 0);
+        let mut parser = std::mem::take(&mut self.connections.at(index).input.parser);
+        let mut ahead = std::mem::take(&mut self.ahead);
+        let end = loop {
+            let authenticated = self.core.clients[index as usize].authenticated;
+            // The limits for requests depend on AUTH. Before it, requests are parsed one at a time.
+            let count = if authenticated { LOOKAHEAD_MAX } else { 1 };
+            let limits = RequestLimits { bulk_bytes_max: self.core.config.proto_max_bulk_len, authenticated };
+            let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
+            let begun_count = self.run_ahead(run, &ahead, data);
+            if begun_count < ahead.len() {
+                let waiting = (begun_count..ahead.len()).map(|place| ArgsBuf::from(&ahead.request(place, data)));
+                self.connections.at(index).input.parsed.extend(waiting);
+            }
+            match stopped {
+                Stopped::Full => {}
+                Stopped::Single { bytes } => {
+                    let args = parser.args(&data[at..]);
+                    if !(args.is_empty() || self.may_run(index) && self.request(run, &args)) {
+                        self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
+                    }
+                    parser.next();
+                    at += bytes;
+                }
+                Stopped::Other(Parse::Incomplete { keep }) => break at + keep,
+                Stopped::Other(Parse::Request { .. }) => unreachable!("a complete request is kept or single"),
+                Stopped::Other(Parse::Error(error)) if self.may_run(index) => self.protocol_error(index, error),
+                // The error comes in its turn: the same bytes are parsed again when the earlier requests have run.
+                Stopped::Other(Parse::Error(_)) => parser = Default::default(),
+            }
+            if !self.may_run(index) {
+                // Nothing after QUIT or a protocol error is ever parsed.
+                break if self.core.clients[index as usize].closing.is_some() { at } else { data.len() };
+            }
+        };
+        self.connections.at(index).input.parser = parser;
+        self.ahead = ahead;
+        at.min(end)..end
+    }
+
+    #[cold]
+    fn protocol_error(&mut self, index: u32, error: ProtocolError) {
+        let text = error.text();
+        self.core.stats.error(&text);
+        self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).error(&text));
+        self.close(index, CloseReason::AfterReply);
+    }
+
+    /// Handles the end of a client's input. Its requests still run, and it may still read the replies.
+    ///
+    /// If the client waits, the core receives from it again when the wait is over, and then this is called again.
+    pub fn peer_ended(&mut self, index: u32) {
+        let is_tls = self.core.clients.get(index as usize).is_some_and(|client| client.is_tls);
+        if is_tls && !encryption::peer_ended(self, index) {
+            return self.close(index, CloseReason::Peer);
+        }
+        let Some(own) = self.core.clients.get(index as usize) else { return };
+        let client = ClientRef { core: self.core.id, index, id: own.id };
+        let wait = self.waits.get(client.id);
+        // The end of another node's connection counts at once, even if its requests wait.
+        if own.is_node() || wait.is_none() {
+            return self.close(index, if own.may_be_blocked() { CloseReason::Peer } else { CloseReason::AfterReply });
+        }
+        let is_paused =
+            own.wait == WaitState::Paused && wait.is_some_and(|wait| !wait.is_over() && wait.work.is_empty());
+        if is_paused && self.core.has_only_client_pause() && !self.has_pause_changed {
+            // As in Redis, requests that CLIENT PAUSE holds do not run if the client has gone.
+            self.close(index, CloseReason::AfterReply);
+        } else if own.may_be_blocked() {
+            self.announce(client, Departure::InputEnded);
+        } else {
+            self.connections.at(index).input_ended_ms.get_or_insert(self.core.clock.monotonic_us() / 1000);
+        }
+    }
+
+    /// Handles an error of a client's socket. Requests that only wait for earlier ones still run, because Redis would
+    /// have run them at once.
+    pub fn connection_broke(&mut self, index: u32) {
+        encryption::peer_ended(self, index);
+        let Some(own) = self.core.clients.get(index as usize) else { return };
+        let connection = self.connections.at(index);
+        if own.closing.is_none()
+            && own.wait == WaitState::None
+            && connection.is_waiting
+            && connection.input.has_requests()
+        {
+            connection.may_have_gone = true;
+            self.peer_ended(index);
+        } else {
+            self.close(index, CloseReason::Peer);
+        }
+    }
+}

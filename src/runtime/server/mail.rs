@@ -1,0 +1,146 @@
+//! Opens the envelopes of other cores: replies for this core's clients, requests to run, and all other messages.
+
+use super::message::Message;
+use super::replies::replies_at_once;
+use super::work::{Work, awaits_keys};
+use super::{CoreServer, PREFETCH_MIN};
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::execute;
+use crate::engine::gate::late;
+use crate::engine::keys::likely_key;
+use crate::engine::spec::Flags;
+use crate::engine::{tracking, transactions};
+use crate::keyspace::Key;
+use crate::resp::LOOKAHEAD_MAX;
+use crate::runtime::cores::batch::{ReplyTarget, RequestBatch};
+use crate::runtime::cores::mesh::Envelope;
+use crate::runtime::features::{self, bus, snapshots};
+
+impl CoreServer {
+    /// Handles what other cores have sent until now. Returns true if there was anything.
+    #[inline]
+    pub fn take_messages(&mut self) -> bool {
+        self.mesh.has_envelopes() && self.open_envelopes()
+    }
+
+    fn open_envelopes(&mut self) -> bool {
+        let mut worked = false;
+        self.mesh.collect();
+        while let Some((from, envelope)) = self.mesh.receive() {
+            worked = true;
+            self.open(from, envelope);
+        }
+        worked
+    }
+
+    fn open(&mut self, from: CoreId, mut envelope: Envelope<Message>) {
+        // The content may come after the sender's cut.
+        if envelope.cut.number > self.mesh.cut().number {
+            snapshots::begin_cut(self, envelope.cut);
+        }
+        if envelope.confirms_envelopes() {
+            self.tallies[from.index()].clear();
+        }
+        let core = self.core.id;
+        envelope.replies.drain(|index, id, sequence, length, buffer| {
+            self.on_reply(ReplyTarget { client: ClientRef { core, index, id }, sequence }, length, buffer);
+        });
+        for message in envelope.messages {
+            self.handle_message(from, message);
+            self.carry_out_effects();
+        }
+    }
+
+    fn handle_message(&mut self, from: CoreId, message: Message) {
+        match message {
+            Message::Requests(batch) => self.run_batch(from, &batch),
+            Message::Work(work) => {
+                self.core.stats.requests_for_others += u64::from(work.target().is_some());
+                self.take_work(work);
+            }
+            Message::Reply { target, reply } => self.answer(target, reply),
+            Message::Progress(target, progress) => self.report(target, progress),
+            Message::Share { gather, share } => self.on_share(from, gather, share),
+            Message::ClientChanged(copy) => {
+                let client = ClientRef { core: self.core.id, index: copy.index, id: copy.id };
+                self.core.own_client(client).into_iter().zip([*copy]).for_each(|(own, copy)| own.take_over(copy));
+            }
+            Message::Departure(client, departure) => self.on_departure(client, departure),
+            Message::Abandoned(client) => self.abandon(client),
+            Message::Overran(client) => self.close_for_output(client),
+            Message::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, client_id),
+            Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),
+            Message::MonitorLeft(client) => self.core.monitors.retain(|monitor| *monitor != client),
+            Message::CheckTransaction(check) => {
+                if let Some(objection) = transactions::objection(&self.core, &check.0, &check.1) {
+                    self.mesh.send(from, Message::Objection(objection));
+                }
+            }
+            Message::Objection(objection) => self.on_objection(objection),
+            Message::Push { to, bytes } => self.pushes().push(to, bytes),
+            Message::MonitorLine { to, line } => {
+                self.pushes().monitor_line(to, line.clone());
+                self.mesh.drop_from(from, line);
+            }
+            Message::Deliver { mut to, delivery } => {
+                self.pushes().deliver_late(&mut to, &delivery);
+                self.mesh.drop_from(from, (to, delivery));
+            }
+            Message::InvalidateAll { told } => tracking::invalidate_all_here(&mut self.core, &told),
+            Message::Redirect { client_id, redirect } => {
+                self.core.redirects.set(client_id, redirect.as_deref().copied())
+            }
+            Message::Broadcast { channel, message, is_sharded } => {
+                // The bus keeps them until the turn ends, so it gets copies of this core.
+                bus::broadcast(self, channel.to_vec().into(), message.to_vec().into(), is_sharded);
+                self.mesh.drop_from(from, (channel, message));
+            }
+            Message::Publish { ticket, update, .. } => {
+                self.apply_state_update(update);
+                self.mesh.send(from, Message::Published { ticket });
+            }
+            Message::Published { ticket } => self.published(ticket),
+            Message::Script { digest, code } => self.core.scripting.learn(digest, code),
+            Message::Busy(error) => self.core.note_busy(from, error),
+            Message::RunDeferred => self.run_deferred(),
+            Message::Slow { client, entry } => self.log_slow(client, entry),
+            Message::Refused { client, refusal, client_line } => self.log_refusal(client, refusal, client_line),
+            Message::FreeMemory => {}
+            Message::Feature(message) => features::receive(self, from, *message),
+            Message::Connection(accepted) => self.assign(self.core.id, *accepted),
+            Message::Stop => self.stopped = Some(None),
+        }
+    }
+
+    /// Runs requests of the clients of another core.
+    fn run_batch(&mut self, from: CoreId, batch: &RequestBatch) {
+        self.core.stats.requests_for_others += batch.len() as u64;
+        self.mesh.take_filled();
+        for (place, (call, sequence)) in batch.calls_from(0).enumerate() {
+            if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
+                let keys = batch.calls_from(place).take(LOOKAHEAD_MAX).filter_map(|(call, _)| {
+                    let bytes = likely_key(&call.args)?;
+                    Some(call.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+                });
+                self.core.prefetch_keys(call.caller.db as usize, keys);
+            }
+            // The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.
+            let needs_second_check = batch.state_version() != self.mesh.state_version()
+                || late::has_own_objections(&self.core)
+                || awaits_keys(&self.core, &call)
+                || self.waits.has_foreign(call.caller.client.id);
+            if needs_second_check {
+                self.admit(Work::call(&call, sequence), false);
+                continue;
+            }
+            if !call.may_wait() && replies_at_once(self, &call) {
+                let (core, target) = (&mut self.core, ReplyTarget { client: call.caller.client, sequence });
+                self.mesh.reply(from, target, |out| execute::run(core, &call, out));
+            } else {
+                self.run_call(&call, sequence, None);
+            }
+            self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
+        }
+    }
+}

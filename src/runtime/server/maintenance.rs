@@ -1,0 +1,110 @@
+//! Maintenance between turns: active expiry, lazy free and compaction.
+//!
+//! It runs after the replies of a turn have left. [`Upkeep`] decides how long it may take.
+
+use super::CoreServer;
+use super::tick;
+use super::upkeep::{SLICE_NS, Upkeep};
+use crate::keyspace::ExpireRound;
+use crate::runtime::process::allocator;
+
+/// Allocations freed between two looks at the clock: some microseconds.
+const FREED_PER_LOOK: usize = 64;
+/// Names told of keys that have left, the same.
+const TOLD_PER_LOOK: usize = 32;
+
+/// One core's state of this work.
+#[derive(Default)]
+pub struct Maintenance {
+    /// The pass through the keys with an expiry that is under way.
+    expiring: Option<ExpireRound>,
+    expiry_upkeep: Upkeep,
+    garbage_upkeep: Upkeep,
+}
+
+impl CoreServer {
+    /// Whether there is something to work off: the core does not sleep then.
+    #[inline]
+    pub fn needs_maintenance(&self) -> bool {
+        self.maintenance.expiring.is_some() || self.has_waste() || self.core.keyspace.is_compacting()
+    }
+
+    /// Whether there is memory to free.
+    #[inline]
+    fn has_waste(&self) -> bool {
+        self.core.keyspace.has_garbage() || self.core.keyspace.leaving_slots().next().is_some()
+    }
+
+    /// Works off what is due, for as long as requests may wait for it; `is_asked` when some do.
+    #[inline]
+    pub fn run_maintenance(&mut self, is_asked: bool) {
+        if self.needs_maintenance() {
+            self.pay(is_asked);
+        }
+    }
+
+    fn pay(&mut self, is_asked: bool) {
+        let turn_ns = self.core.nanos.now_ns().saturating_sub(self.core.stats.turn_begun_ns);
+        if self.maintenance.expiring.is_some() {
+            let allowed_ns = self.maintenance.expiry_upkeep.allowance_ns(turn_ns, is_asked);
+            if allowed_ns > 0 {
+                self.expire_for(allowed_ns);
+            }
+        }
+        if self.has_waste() {
+            let allowed_ns = self.maintenance.garbage_upkeep.allowance_ns(turn_ns, is_asked);
+            if allowed_ns > 0 {
+                self.free_for(allowed_ns);
+            }
+        }
+        if !is_asked {
+            allocator::compact(&mut self.core.keyspace);
+        }
+    }
+
+    /// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
+    pub fn begin_compacting(&mut self) {
+        self.core.keyspace.begin_compaction();
+        allocator::compact(&mut self.core.keyspace);
+    }
+
+    /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.
+    pub fn begin_expiring(&mut self) {
+        if self.maintenance.expiring.is_some() {
+            self.core.stats.expire_budget_reached += 1;
+        } else {
+            self.maintenance.expiring = Some(self.core.keyspace.begin_expire_round());
+        }
+        self.expire_for(SLICE_NS);
+    }
+
+    fn expire_for(&mut self, time_ns: u64) {
+        let Some(mut round) = self.maintenance.expiring.take() else { return };
+        let begun_ns = self.core.nanos.now_ns();
+        if tick::expire(&mut self.core, &mut round, time_ns) {
+            self.maintenance.expiring = Some(round);
+        }
+        self.core.settle();
+        self.carry_out_effects();
+        let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
+        // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
+        let keyspace = &self.core.keyspace;
+        let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db)).sum();
+        self.maintenance.expiry_upkeep.worked(spent_ns, if self.maintenance.expiring.is_some() { keys } else { 0 });
+    }
+
+    fn free_for(&mut self, time_ns: u64) {
+        let begun_ns = self.core.nanos.now_ns();
+        let spent_ns = loop {
+            match self.core.keyspace.has_garbage() {
+                true => _ = self.core.keyspace.free_slice(FREED_PER_LOOK),
+                false => _ = self.tell_dropped(TOLD_PER_LOOK),
+            }
+            let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
+            if !self.has_waste() || spent_ns >= time_ns {
+                break spent_ns;
+            }
+        };
+        self.maintenance.garbage_upkeep.worked(spent_ns, self.core.keyspace.garbage_bytes());
+    }
+}

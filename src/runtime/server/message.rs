@@ -1,0 +1,212 @@
+//! Everything that one core can tell another.
+
+use bytes::Bytes;
+
+use super::work::Work;
+use crate::base::client_ref::ClientRef;
+use crate::engine::accounts::log::Refusal;
+use crate::engine::client::{Caller, Client};
+use crate::engine::core::StateUpdate;
+use crate::engine::error::CommandError;
+use crate::engine::execute::Share;
+use crate::engine::pubsub::Delivery;
+use crate::engine::slowlog::SlowEntry;
+use crate::engine::tracking::Redirect;
+use crate::engine::transactions::{Exec, Objection, Queued};
+use crate::resp::{ArgsBuf, ReplyBuffer};
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget, RequestBatch};
+use crate::runtime::cores::mesh::Mail;
+use crate::runtime::features::FeatureMessage;
+use crate::runtime::net::listen::Accepted;
+use crate::runtime::process::allocator::{counted, counted_list};
+
+/// What has become of a request whose reply is not ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// It waits before or while it runs.
+    Delayed,
+    /// It has run and waits for something that may never come, as BLPOP does.
+    Blocked,
+    /// It has run. Its reply, of this many bytes, waits for the disk.
+    HasRun(usize),
+}
+
+/// How a client leaves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Departure {
+    /// It sends nothing more, but may still read replies.
+    InputEnded,
+    /// The node closes it. `Gone` follows.
+    Killed,
+    /// It has sent RESET, and stays as a new client would.
+    Reset,
+    Gone,
+}
+
+/// Everything except batches of replies, in order.
+pub enum Message {
+    /// Requests to run. The receiver sends the replies.
+    Requests(Box<RequestBatch>),
+    /// A request, a transaction or a share to run.
+    Work(Work),
+    /// The sender's share of a command that the receiver gathers under this number.
+    Share {
+        gather: u32,
+        share: Share,
+    },
+    /// A value from core 0 for every core. The receiver takes it over and sends `Published`.
+    Publish {
+        ticket: u32,
+        update: StateUpdate,
+        /// Its memory.
+        counted_bytes: i64,
+    },
+    Published {
+        ticket: u32,
+    },
+    /// A reply that was not ready at once, for example because every core had to do its share.
+    Reply {
+        target: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+    },
+    /// Bytes for a client of the receiver.
+    Push {
+        to: ClientRef,
+        bytes: Bytes,
+    },
+    /// A line for a client of the receiver in MONITOR mode.
+    MonitorLine {
+        to: ClientRef,
+        line: Bytes,
+    },
+    /// A client of the sender has left MONITOR mode.
+    MonitorLeft(ClientRef),
+    /// A new script in the sender's cache. The receiver must cache it, too.
+    Script {
+        digest: crate::script::Digest,
+        code: Bytes,
+    },
+    /// About a request of a client of the receiver.
+    Progress(ReplyTarget, Progress),
+    /// A client of the sender is leaving.
+    Departure(ClientRef, Departure),
+    /// The sender has cancelled the blocking command of this client of the receiver, whose input has ended.
+    Abandoned(ClientRef),
+    /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
+    Overran(ClientRef),
+    /// The receiver tells its tracking clients that all keys have gone, except those that the sender has told.
+    InvalidateAll {
+        told: Vec<u64>,
+    },
+    /// A message for clients of the receiver: of Pub/Sub or of client-side caching.
+    Deliver {
+        to: Vec<ClientRef>,
+        delivery: Delivery,
+    },
+    /// The new state of a client of the receiver, whose transaction has run on the sender.
+    ClientChanged(Box<Client>),
+    /// A script of the sender takes too long, and this is what it refuses requests with. `None`: not any more.
+    Busy(Option<CommandError>),
+    /// At the barrier: this client is about to run this transaction. The receiver sends its `Objection`, if it has one.
+    CheckTransaction(Box<(Caller, Vec<Queued>)>),
+    Objection(Objection),
+    /// A client of the sender no longer watches any keys.
+    Unwatch {
+        client_id: u64,
+    },
+    /// A client of the sender does not track these key prefixes after all.
+    Untrack {
+        client: ClientRef,
+        prefixes: Vec<Vec<u8>>,
+    },
+    /// A client of the sender redirects its invalidations in this way from now on, or no longer.
+    Redirect {
+        client_id: u64,
+        redirect: Option<Box<Redirect>>,
+    },
+    /// An entry of the slow log, for a client of the receiver.
+    Slow {
+        client: ClientRef,
+        entry: Box<SlowEntry>,
+    },
+    /// An entry of ACL LOG. The core of the client adds `client_line` and sends it on to core 0.
+    Refused {
+        client: ClientRef,
+        refusal: Box<Refusal>,
+        client_line: Option<Vec<u8>>,
+    },
+    /// The receiver runs what waits for its suspended script now.
+    RunDeferred,
+    /// About one of the `features`.
+    Feature(Box<FeatureMessage>),
+    /// A client of the sender has published this message. The receiver sends it to the other nodes.
+    Broadcast {
+        channel: Bytes,
+        message: Bytes,
+        is_sharded: bool,
+    },
+    /// Wakes the receiver, which must free memory at the end of its turn.
+    FreeMemory,
+    /// A new connection for the receiver.
+    Connection(Box<Accepted>),
+    /// The receiver must stop.
+    Stop,
+}
+
+impl Message {
+    /// About the memory of a message without its payload.
+    pub const OVERHEAD_BYTES: usize = size_of::<Message>() + 64;
+}
+
+impl Mail for Message {
+    fn of_requests(batch: Box<RequestBatch>) -> Message {
+        Message::Requests(batch)
+    }
+
+    #[inline]
+    fn as_requests(&mut self) -> Option<&mut RequestBatch> {
+        if let Message::Requests(batch) = self { Some(batch) } else { None }
+    }
+
+    fn queued_bytes(&self) -> usize {
+        let of_call = |call: &OwnedCall| call.args.as_args().total_bytes();
+        let payload_bytes = match self {
+            Message::Feature(message) => return message.queued_bytes(),
+            Message::Publish { .. } | Message::Published { .. } => return 0,
+            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => of_call(call),
+            Message::Work(Work::Exec { exec, .. }) => {
+                exec.queue.iter().map(|queued| queued.args.as_args().total_bytes() + size_of::<Queued>()).sum()
+            }
+            Message::Share { share, .. } => usize::try_from(share.counted_bytes).unwrap_or(0),
+            Message::Reply { reply, .. } => reply.len_bytes(),
+            // So the client's core applies the output limit before much more is made.
+            Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
+            Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
+            Message::Script { code, .. } => code.len(),
+            Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),
+            Message::Broadcast { channel, message, .. } => channel.len() + message.len(),
+            _ => 0,
+        };
+        Message::OVERHEAD_BYTES + payload_bytes
+    }
+
+    fn counted_bytes(&self) -> i64 {
+        let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
+        match self {
+            Message::Requests(batch) => counted(size_of::<RequestBatch>()) + batch.counted_bytes(),
+            Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
+                counted(size_of::<OwnedCall>()) + of_args(&call.args)
+            }
+            Message::Reply { reply, .. } => reply.allocations().chain([size_of::<ReplyBuffer>()]).map(counted).sum(),
+            Message::Work(Work::Exec { exec, .. }) => {
+                let args_bytes: i64 = exec.queue.iter().map(|queued| of_args(&queued.args)).sum();
+                counted(size_of::<Exec>()) + counted_list(&exec.queue) + args_bytes
+            }
+            Message::Share { share: Share { counted_bytes, .. }, .. } | Message::Publish { counted_bytes, .. } => {
+                *counted_bytes
+            }
+            Message::Feature(message) => counted(size_of::<FeatureMessage>()) + message.counted_bytes(),
+            _ => 0,
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! One core's server: its turn loop, and the way of a request from received bytes to the reply.
+//!
+//! [`CoreServer`] owns the core's data and its connections. It never waits and does not know the backend: the turn loop
+//! in `worker` calls it and moves the bytes. A request meets the submodules in this order:
+//!
+//! - `clients`, `connections`: who is connected
+//! - `input`: parsing
+//! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
+//! - `mail`, `message`, `work`: requests that run on another core, and their second check
+//! - `gather`, `state_updates`, `exec`, `at_barrier`: requests that concern several cores
+//! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
+//! - `effects`, `pushes`: what handlers leave to the runtime
+//! - `replies`, `output`: what clients are sent, and how much may wait for them
+//!
+//! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
+//! `feature_host`.
+
+pub mod at_barrier;
+mod busy_script;
+mod clients;
+mod connections;
+mod dispatch;
+mod effects;
+mod exec;
+mod feature_host;
+mod gather;
+pub mod host;
+mod input;
+mod limits;
+mod mail;
+mod maintenance;
+pub mod message;
+mod output;
+mod pushes;
+mod replies;
+mod state_updates;
+mod tick;
+mod upkeep;
+mod waiting;
+mod waits;
+mod work;
+pub mod worker;
+
+use std::sync::Arc;
+
+use slab::Slab;
+
+use at_barrier::AtBarrier;
+use busy_script::BusyScript;
+use connections::Connections;
+use gather::Gather;
+use limits::Limits;
+use maintenance::Maintenance;
+use message::Message;
+use state_updates::Publishing;
+use waits::Waits;
+
+use super::cores::census::Census;
+use super::cores::mesh::Mesh;
+use super::features::{self, Features, loading, migration};
+use crate::base::clock::TurnClock;
+use crate::engine::core::Core;
+use crate::engine::pubsub::Tally;
+use crate::engine::{blocking, flush, tracking};
+use crate::persistence::snapshots::saving::ShutdownOptions;
+use crate::resp::Lookahead;
+
+/// Prefetching keys is worth it from this many requests on.
+const PREFETCH_MIN: usize = 4;
+
+/// The server of one core.
+pub struct CoreServer {
+    pub core: Core,
+    pub mesh: Mesh<Message>,
+    features: Features,
+    pub census: Arc<Census>,
+    connections: Connections,
+    /// Requests that are read ahead. All connections use the same buffer.
+    ahead: Lookahead,
+    waits: Waits,
+    /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
+    has_pause_changed: bool,
+    gathers: Slab<Gather>,
+    publishing: Slab<Publishing>,
+    at_barrier: AtBarrier,
+    busy_script: BusyScript,
+    /// By core: the pushes for its clients that have gone into a full queue since it last confirmed envelopes.
+    tallies: Vec<Tally>,
+    limits: Limits,
+    maintenance: Maintenance,
+    /// When the last tick ran, in monotonic milliseconds. 0 before the first one.
+    ticked_ms: u64,
+    /// Set when the core must stop. Core 0 has the options of the shutdown here.
+    stopped: Option<Option<ShutdownOptions>>,
+    /// Only in a simulation: the id of the client of each request that has begun, in that order.
+    pub begun_requests: Option<Vec<u64>>,
+}
+
+impl CoreServer {
+    pub fn new(mut core: Core, mesh: Mesh<Message>, census: Arc<Census>) -> CoreServer {
+        core.startup_bytes = (core.memory)().allocated_bytes;
+        CoreServer {
+            waits: Waits::new(core.id),
+            tallies: (0..core.facts.cores_count).map(|_| Tally::default()).collect(),
+            core,
+            mesh,
+            features: Features::default(),
+            census,
+            connections: Connections::default(),
+            ahead: Lookahead::default(),
+            has_pause_changed: false,
+            gathers: Slab::new(),
+            publishing: Slab::new(),
+            at_barrier: AtBarrier::default(),
+            busy_script: BusyScript::default(),
+            limits: Limits::default(),
+            maintenance: Maintenance::default(),
+            ticked_ms: 0,
+            stopped: None,
+            begun_requests: None,
+        }
+    }
+
+    /// Sets the time for the requests that run next.
+    #[inline]
+    pub fn set_clock(&mut self, clock: &mut TurnClock) {
+        let (now, now_ns) = clock.now(&mut self.core.nanos);
+        self.core.set_clock(now);
+        self.core.stats.turn_begins(now_ns);
+    }
+
+    /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
+    /// invalidations that are collected for a turn.
+    pub fn settle(&mut self) {
+        features::after_poll(self);
+        self.resume_clients();
+        self.send_collected_invalidations();
+    }
+
+    /// Tells the clients that track prefixes which keys have changed. This must come before the mesh is flushed, so that
+    /// the invalidations leave no later than the replies to the writes.
+    #[inline]
+    fn send_collected_invalidations(&mut self) {
+        if self.core.tracking.has_news() {
+            tracking::broadcast(&mut self.core);
+            self.carry_out_effects();
+        }
+    }
+
+    /// Reports removed keys of slots that have left this node: `keys_max` of them, or all if the core is about to stop.
+    /// Returns true if there was anything to do.
+    pub fn tell_dropped(&mut self, keys_max: usize) -> bool {
+        let keys_max = if self.stopped.is_some() { usize::MAX } else { keys_max };
+        let worked = flush::tell_dropped(&mut self.core, keys_max);
+        if worked {
+            self.carry_out_effects();
+        }
+        worked | migration::import::report_dropped(self)
+    }
+
+    /// Whether a client waits on this core, or a request waits for other cores.
+    pub fn has_waits(&self) -> bool {
+        !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
+    }
+
+    /// Whether the next turn must follow at once.
+    pub fn has_more_to_do(&self) -> bool {
+        self.connections.has_work()
+            || self.waits.has_over()
+            || self.has_pause_changed
+            || self.limits.is_evicting
+            || self.needs_maintenance()
+            || features::has_work(self)
+            || self.is_barrier_due()
+    }
+
+    /// Announces that this core is about to sleep. Returns false if something has arrived meanwhile. The core must not
+    /// sleep then.
+    pub fn begin_wait(&mut self) -> bool {
+        self.mesh.begin_wait() && self.stays_waiting()
+    }
+
+    /// A thread that loads files wakes the core after it has left data for this core. So either the thread sees that
+    /// the core sleeps, or the core sees the data here.
+    fn stays_waiting(&mut self) -> bool {
+        let stays = !loading::has_more_to_load(self);
+        if !stays {
+            self.mesh.end_wait();
+        }
+        stays
+    }
+
+    /// Replies to blocked clients whose timeout has passed, and tells the features.
+    pub fn time_out(&mut self) {
+        blocking::time_out(&mut self.core);
+        features::time_out(self);
+        self.carry_out_effects();
+    }
+}

@@ -1,0 +1,141 @@
+//! Sends what is no reply to clients of any core: Pub/Sub messages, invalidations, and lines for monitors.
+
+use bytes::Bytes;
+
+use super::CoreServer;
+use super::connections::Connections;
+use super::message::Message;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::core::Core;
+use crate::engine::pubsub::{Delivery, Tally};
+use crate::engine::tracking::{self, Told};
+use crate::resp::RespVersion;
+use crate::runtime::cores::mesh::Mesh;
+
+/// The parts of a core that pushes need.
+pub struct Pushes<'a> {
+    core: &'a mut Core,
+    mesh: &'a mut Mesh<Message>,
+    connections: &'a mut Connections,
+    /// By core: what has been sent to its clients through a full queue since it last confirmed envelopes.
+    tallies: &'a mut [Tally],
+}
+
+impl CoreServer {
+    pub(super) fn pushes(&mut self) -> Pushes<'_> {
+        let CoreServer { core, mesh, connections, tallies, .. } = self;
+        Pushes { core, mesh, connections, tallies }
+    }
+}
+
+impl Pushes<'_> {
+    /// Sends bytes to a client, unless it is being closed.
+    pub fn push(&mut self, to: ClientRef, bytes: Bytes) {
+        match to.core == self.core.id {
+            true => self.push_here(to, &bytes),
+            false => self.mesh.send(to.core, Message::Push { to, bytes }),
+        }
+    }
+
+    /// Sends a line to a client, if it still is a monitor.
+    pub fn monitor_line(&mut self, to: ClientRef, line: Bytes) {
+        if to.core != self.core.id {
+            let limit_bytes = self.core.config.client_output_buffer_limit.normal.hard_bytes;
+            if !self.within_limit(to.core, vec![to], line.len(), limit_bytes).is_empty() {
+                self.mesh.send(to.core, Message::MonitorLine { to, line });
+            }
+        } else if self.core.own_client(to).is_some_and(|client| client.monitor) {
+            self.push_here(to, &line);
+        }
+    }
+
+    /// Sends a message or an invalidation to clients of this core and of others.
+    pub fn deliver(&mut self, to: &[ClientRef], delivery: &Delivery) {
+        let limits = &self.core.config.client_output_buffer_limit;
+        let limit_bytes = if delivery.is_about_copies() { limits.normal.hard_bytes } else { limits.pubsub.hard_bytes };
+        for core in self.mesh.others() {
+            let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
+            if !theirs.is_empty() {
+                let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
+                if !to.is_empty() {
+                    self.mesh.send(core, Message::Deliver { to, delivery: delivery.clone() });
+                }
+            }
+        }
+        self.deliver_here(to, delivery);
+    }
+
+    /// Delivers a message from another core, unless the end of the subscription has been confirmed meanwhile. A client
+    /// would take the message for the reply to its next request.
+    pub fn deliver_late(&mut self, to: &mut Vec<ClientRef>, delivery: &Delivery) {
+        if !delivery.is_about_copies() {
+            let is_subscribed = self.core.subscriptions.test_for(delivery);
+            let is_unsubscribing = |client: &ClientRef| {
+                // After RESET, a client no longer listens, whatever it sends next.
+                let own = self.core.clients.get(client.index as usize).filter(|own| own.is_listening());
+                let command = own.and_then(|own| own.last_command);
+                command.is_some_and(|spec| spec.is_subscription())
+                    && self.connections.get(client.index).is_some_and(|connection| connection.pending.is_last_passed())
+            };
+            to.retain(|client| is_subscribed(client.id) || is_unsubscribing(client));
+        }
+        self.deliver_here(to, delivery);
+    }
+
+    /// Returns those of a core's clients to which `bytes` more may be sent, and closes the others.
+    ///
+    /// A client that fills the queue to a slow core is slowed down. But many clients, the bus, a primary or expiry can
+    /// still send to it. So while the queue is full, what it gets counts against the output limit of each receiver.
+    fn within_limit(&mut self, core: CoreId, mut to: Vec<ClientRef>, bytes: usize, limit_bytes: u64) -> Vec<ClientRef> {
+        if !self.mesh.is_full(core) {
+            return to;
+        }
+        for client in self.tallies[core.index()].add(&mut to, bytes + Message::OVERHEAD_BYTES, limit_bytes) {
+            self.mesh.send(core, Message::Overran(client));
+        }
+        to
+    }
+
+    fn push_here(&mut self, to: ClientRef, bytes: &Bytes) {
+        if self.core.own_client(to).is_some_and(|client| client.closing.is_none())
+            && let Some(connection) = self.connections.of(self.core, to)
+        {
+            connection.push_shared(bytes);
+            self.connections.mark_dirty(to.index);
+        }
+    }
+
+    /// Delivers to those of the clients that are on this core. A message is encoded once for each version of RESP.
+    fn deliver_here(&mut self, to: &[ClientRef], delivery: &Delivery) {
+        let (me, mut resp2, mut resp3) = (self.core.id, None, None);
+        for client in to.iter().filter(|client| client.core == me) {
+            if delivery.is_about_copies() {
+                self.invalidate(*client, delivery);
+            } else if let Some(version) = self.core.own_client(*client).map(|client| client.resp) {
+                let encoded = if version == RespVersion::V2 { &mut resp2 } else { &mut resp3 };
+                self.push_here(*client, encoded.get_or_insert_with(|| delivery.encoded(version)));
+            }
+        }
+    }
+
+    /// Tells a tracking client of this core of a change, in the way that its options ask for.
+    fn invalidate(&mut self, to: ClientRef, delivery: &Delivery) {
+        let awaits_replies = self.connections.get(to.index).is_some_and(|connection| !connection.pending.is_empty());
+        let client = self.core.own_client(to).filter(|client| client.closing.is_none());
+        let told = match (client, delivery) {
+            (Some(client), Delivery::Redirected { .. }) => tracking::redirected(client, delivery),
+            (None, Delivery::Redirected { from, .. }) => {
+                Told::Redirected(*from, Delivery::RedirectBroken { to: to.id })
+            }
+            (Some(client), Delivery::RedirectBroken { .. }) => tracking::redirect_broken(client, delivery),
+            (Some(client), _) => tracking::receive(client, to, delivery, awaits_replies),
+            (None, _) => Told::Nothing,
+        };
+        match told {
+            Told::Nothing => {}
+            Told::Here(bytes) => self.push_here(to, &bytes),
+            Told::Redirected(to, delivery) => self.deliver(&[to], &delivery),
+        }
+    }
+}

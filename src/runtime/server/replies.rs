@@ -1,0 +1,119 @@
+//! Releases replies: when the append-only file allows it, in the order of their client's requests, and once.
+//!
+//! Most handlers write their reply straight to where it goes ([`replies_at_once`]). Every other reply to a request that
+//! has run goes through [`CoreServer::finish`].
+
+use super::CoreServer;
+use super::message::{Message, Progress};
+use crate::base::slot::{Slot, key_slot};
+use crate::engine::core::Core;
+use crate::engine::execute::Call;
+use crate::engine::spec::{Flags, Keys, Run};
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::aof::writer::{self, Unreleased};
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::features::shutdown;
+
+impl CoreServer {
+    /// Releases the reply to a request that has run: at once, or when the append-only file has what it tells about.
+    pub(super) fn finish(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        match writer::end_request(self, scope) {
+            Some(position) => {
+                self.report(target, Progress::HasRun(reply.len_bytes()));
+                writer::hold(self, position, Unreleased::Reply { target, reply });
+            }
+            None => self.answer(target, reply),
+        }
+    }
+
+    /// Like [`CoreServer::finish`], for a request that may have changed the node. Its reply first waits for the snapshot
+    /// or shutdown that it has asked for, or until every core has the new state.
+    pub(super) fn finish_for_node(&mut self, scope: ReplyScope, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        let updates = self.take_state_updates();
+        let Some((target, reply)) = shutdown::hold_reply(self, target, reply) else {
+            self.report(target, Progress::Delayed);
+            return self.publish(updates, None);
+        };
+        if !updates.is_empty() && self.core.facts.cores_count > 1 {
+            return self.publish(updates, Some((scope, target, reply)));
+        }
+        updates.into_iter().for_each(|update| self.apply_state_update(update));
+        self.finish(scope, target, reply);
+    }
+
+    /// Sends a reply that waits for nothing more to its client, on any core.
+    pub(super) fn answer(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
+        match target.client.core == self.core.id {
+            true => self.on_reply(target, reply.len_bytes(), &mut reply),
+            false => self.mesh.send(target.client.core, Message::Reply { target, reply }),
+        }
+    }
+
+    /// Gives a client of this core a reply: the first `length` bytes of `buffer`.
+    #[inline]
+    pub(super) fn on_reply(&mut self, target: ReplyTarget, length: usize, buffer: &mut ReplyBuffer) {
+        let Some(connection) = self.connections.of(&self.core, target.client) else { return buffer.advance(length) };
+        connection.on_reply(target.sequence, length, buffer);
+        let (is_waiting, is_dirty) = (connection.is_waiting, connection.is_dirty);
+        if is_waiting {
+            self.end_wait_for_requests(target.client);
+        }
+        if !is_dirty {
+            self.connections.mark_dirty(target.client.index);
+        }
+    }
+}
+
+/// Whether the reply is complete and may leave as soon as the handler returns. The call must not be one that may wait
+/// (`Call::may_wait`).
+#[inline]
+pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
+    let spec = call.command.spec();
+    let awaits_disk = writer::holds_replies(server) && may_await_disk(server, call);
+    !(awaits_disk || spec.run.is_for_first_core() || spec.runs_script())
+}
+
+fn may_await_disk(server: &CoreServer, call: &Call<'_>) -> bool {
+    acts_as_write(call) || writer::holds_reads(server) && writer::awaited_position(server, keys_of(call)).is_some()
+}
+
+/// The scope of the reply to a call that is about to run.
+pub fn scope_of_call(core: &Core, call: &Call<'_>) -> ReplyScope {
+    ReplyScope::new(core, keys_of(call))
+}
+
+/// Whether the reply must wait like that to a write. Any reply about an open slot must: it may redirect the client to a
+/// key that has just left. If this node came back from a crash with that key, it would hide what the other node has
+/// acknowledged.
+fn acts_as_write(call: &Call<'_>) -> bool {
+    let spec = call.command.spec();
+    spec.flags.has(Flags::WRITE) || spec.runs_script() && spec.may_write() || call.caller.is_slot_open
+}
+
+/// The keys that the reply to a call tells about.
+fn keys_of(call: &Call<'_>) -> KeyScope {
+    let spec = call.command.spec();
+    match () {
+        () if call.caller.is_slot_open => KeyScope::Write(None),
+        () if acts_as_write(call) => KeyScope::Write(only_slot(call)),
+        () if spec.flags.has(Flags::READONLY) && !matches!(spec.run, Run::Anywhere(_)) => {
+            KeyScope::Read(only_slot(call))
+        }
+        // CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
+        () if matches!(spec.keys, Keys::SlotNumber(_)) => KeyScope::Read(call.slot),
+        () => KeyScope::None,
+    }
+}
+
+/// The slot of all keys that a call can use, if it is known. Scripts and SORT can use keys that are not their arguments.
+fn only_slot(call: &Call<'_>) -> Option<Slot> {
+    let spec = call.command.spec();
+    match spec.keys {
+        _ if spec.runs_script() || spec.flags.has(Flags::SORTS) => None,
+        // Outside of cluster mode, the gate computes no slot.
+        Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
+        _ => call.slot,
+    }
+}

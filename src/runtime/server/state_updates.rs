@@ -1,0 +1,97 @@
+//! State updates: values that core 0 publishes to all cores, in one order (see `mesh`).
+
+use super::CoreServer;
+use super::message::Message;
+use crate::base::core_id::CoreId;
+use crate::engine::core::{Effect, StateUpdate};
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::replication;
+use crate::runtime::features::replies::ReplyScope;
+use crate::runtime::process::allocator;
+
+/// State updates that core 0 has sent, until every core has applied them.
+pub struct Publishing {
+    /// The reply that waits until then. `None` if no client waits.
+    answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>,
+    missing: usize,
+}
+
+impl CoreServer {
+    pub fn take_state_updates(&mut self) -> Vec<StateUpdate> {
+        let mut updates = Vec::new();
+        let effects = std::mem::take(&mut self.core.effects);
+        for effect in effects {
+            match effect {
+                Effect::Publish(update) => updates.push(update),
+                other => self.core.effects.push(other),
+            }
+        }
+        updates
+    }
+
+    /// Sends updates to every core. The reply leaves when all cores have them.
+    pub fn publish(&mut self, updates: Vec<StateUpdate>, answer: Option<(ReplyScope, ReplyTarget, Box<ReplyBuffer>)>) {
+        assert!(self.core.id == CoreId::FIRST || updates.is_empty(), "only core 0 gives state updates their order");
+        let others: Vec<CoreId> = self.mesh.others().collect();
+        let missing = updates.len() * others.len();
+        let ticket = (missing > 0).then(|| self.publishing.insert(Publishing { answer, missing }) as u32);
+        for update in updates {
+            for (core, ticket) in others.iter().zip(std::iter::repeat(ticket)) {
+                let ticket = ticket.expect("there are others");
+                let (update, counted_bytes) = allocator::measure(|| update.clone());
+                self.mesh.send(*core, Message::Publish { ticket, update, counted_bytes });
+            }
+            self.apply_state_update(update);
+        }
+    }
+
+    /// Like `publish`, with a reply that has recorded nothing. It is sent also if there are no other cores.
+    pub fn publish_and_answer(&mut self, updates: Vec<StateUpdate>, to: ReplyTarget, reply: Box<ReplyBuffer>) {
+        if self.mesh.others().next().is_some() {
+            return self.publish(updates, Some((ReplyScope::new(&self.core, KeyScope::None), to, reply)));
+        }
+        self.publish(updates, None);
+        self.answer(to, reply);
+    }
+
+    /// Publishes what work outside of a request has left as effects, and then carries out the other effects.
+    pub fn publish_effects(&mut self) {
+        let updates = self.take_state_updates();
+        self.publish(updates, None);
+        self.carry_out_effects();
+    }
+
+    /// Whether some core has not applied all state updates yet.
+    pub fn is_publishing(&self) -> bool {
+        !self.publishing.is_empty()
+    }
+
+    /// Applies a state update that core 0 has published.
+    pub fn apply_state_update(&mut self, update: StateUpdate) {
+        if let StateUpdate::Replication(view) = &update {
+            if view.role.is_replica() != self.core.replication.role.is_replica() {
+                if view.role.is_replica() {
+                    self.busy_script.forbid_writes(&mut self.core);
+                }
+                self.run_deferred();
+            }
+            // What this core has recorded in its old role belongs in the log, which may end for this core now.
+            replication::feed::flush_journal(self);
+        }
+        self.core.apply(update);
+        self.mesh.advance_state_version();
+    }
+
+    /// Another core has applied a state update.
+    pub fn published(&mut self, ticket: u32) {
+        let waiting = &mut self.publishing[ticket as usize];
+        waiting.missing -= 1;
+        if waiting.missing == 0
+            && let Some((scope, target, reply)) = self.publishing.remove(ticket as usize).answer
+        {
+            self.finish(scope, target, reply);
+        }
+    }
+}

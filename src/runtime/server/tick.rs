@@ -1,0 +1,126 @@
+//! The periodic work of one core that is not about a single request: expiry, idle clients, buffers that have grown.
+
+use super::CoreServer;
+use super::waits::Until;
+use crate::base::clock::thread_cpu_ns;
+use crate::base::core_id::CoreId;
+use crate::engine::client::{Client, CloseReason};
+use crate::engine::core::Core;
+use crate::engine::own_expiries::{self, OwnExpiries};
+use crate::keyspace::ExpireRound;
+use crate::runtime::features;
+use crate::runtime::net::connection::Connection;
+
+/// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.
+const LOOKS_PER_TICK: u64 = 20_000;
+/// It goes on while one in so many has: so that of all keys with a time to live about as many are dead at most.
+const ONE_DEAD_IN: u64 = 10;
+/// Looks between two at the clock.
+const LOOKS_AT_ONCE: usize = 500;
+/// A connection quiet for so long gives its buffers back.
+const SHRINK_AFTER_MS: i64 = 2_000;
+
+impl CoreServer {
+    /// Does the periodic work, `hz` times a second.
+    pub fn tick(&mut self) {
+        let now_ms = self.core.clock.monotonic_us() / 1000;
+        let unheard_ms = now_ms - std::mem::replace(&mut self.ticked_ms, now_ms);
+        let own_bytes = self.core.allocated_bytes();
+        self.core.ledger.note_peak(own_bytes);
+        self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
+        features::begin_tick(self);
+        self.waits.end_all(|until| until == Until::NextTick);
+        if self.core.paused_tick {
+            return;
+        }
+        let begun_ns = self.core.nanos.now_ns();
+        self.begin_expiring();
+        self.carry_out_effects();
+        self.begin_compacting();
+        let now = self.core.clock.unix();
+        let timeout_ms = i64::from(self.core.config.timeout) * 1000;
+        // What clients have sent since the last tick may not have been read: this core may have been busy.
+        let idle_ms = timeout_ms.saturating_add_unsigned(unheard_ms);
+        let mut idle = Vec::new();
+        for (index, client) in &mut self.core.clients {
+            let connection = self.connections.at(index as u32);
+            report(client, connection);
+            connection.input.shrink();
+            if now.since(client.last_interaction) > SHRINK_AFTER_MS {
+                connection.shrink();
+            }
+            let may_time_out = may_time_out(client, connection);
+            if client.traffic.output_bytes > 0 && !std::mem::replace(&mut connection.is_dirty, true) {
+                // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
+                self.connections.dirty.push(index as u32);
+            }
+            // A client has a tick more, in which a reply leaves that has just been made.
+            let is_idle = timeout_ms > 0
+                && !self.connections.is_output_held
+                && now.since(client.last_interaction) > idle_ms
+                && may_time_out;
+            if std::mem::replace(&mut client.was_idle, is_idle) && is_idle {
+                idle.push(index as u32);
+            }
+        }
+        self.account_all();
+        idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
+        self.core.stats.busy_ns = thread_cpu_ns();
+        self.core.stats.sample(self.core.clock.monotonic_us());
+        features::tick(self);
+        if self.core.id == CoreId::FIRST {
+            self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
+        }
+        self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
+    }
+}
+
+/// Goes on with a round through the keys with a time to live, for about so long, and deletes those whose time has come, unless they are
+/// loaded or CLIENT PAUSE keeps them as they are. A replica deletes its own ones alone. True when there is more to do before the next tick.
+pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
+    if core.disk.loading || !core.active_expire || core.is_busy() || core.pause.until(core.clock.unix()).is_some() {
+        return false;
+    }
+    if core.replication.role.is_replica() {
+        return own_expiries::expire(core, time_ns);
+    }
+    if !core.own_expiries.is_empty() {
+        // They expire like all others now.
+        core.own_expiries = OwnExpiries::default();
+    }
+    let (begun_ns, before) = (core.nanos.now_ns(), *round);
+    let (more, duration_ns) = loop {
+        let more = core.keyspace.expire_some(round, LOOKS_AT_ONCE, &mut |_, _, _| {});
+        let duration_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+        if !more || duration_ns >= time_ns {
+            break (more, duration_ns);
+        }
+    };
+    core.stats.expire_cycle_ns += duration_ns;
+    core.note_latency("expire-cycle", duration_ns);
+    let (looked, expired) = (round.looked - before.looked, round.expired - before.expired);
+    more && (round.looked < LOOKS_PER_TICK || expired * ONE_DEAD_IN >= looked)
+}
+
+/// Copies the connection's figures into its client.
+pub fn report(client: &mut Client, connection: &Connection) {
+    let traffic = &mut client.traffic;
+    traffic.query_buffer_bytes = connection.input.query_buffer_bytes();
+    let memory_bytes = connection.input_memory_bytes();
+    traffic.query_buffer_free_bytes = memory_bytes.saturating_sub(traffic.query_buffer_bytes);
+    traffic.output_bytes = connection.output_bytes();
+    traffic.output_memory_bytes = connection.output_memory_bytes();
+    traffic.elsewhere_count = connection.pending.len();
+    traffic.largest_query_buffer_bytes = traffic.largest_query_buffer_bytes.max(traffic.query_buffer_bytes);
+    traffic.largest_output_bytes = traffic.largest_output_bytes.max(traffic.output_bytes);
+}
+
+/// `timeout` spares other nodes, clients that only listen, and clients that wait.
+fn may_time_out(client: &Client, connection: &Connection) -> bool {
+    !client.monitor
+        && !client.is_node()
+        && !client.is_listening()
+        && !connection.is_waiting
+        && connection.pending.is_empty()
+        && client.closing.is_none()
+}

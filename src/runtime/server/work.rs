@@ -1,0 +1,267 @@
+//! Work that has left its connection: it has crossed to this core, or has waited here.
+//!
+//! The gate has accepted the work by the state of the node at that moment. [`CoreServer::admit`] checks it again by the
+//! same rules (`gate::late`). Then it runs, is refused, or waits.
+
+use super::CoreServer;
+use super::message::Departure;
+use super::replies::scope_of_call;
+use super::waits::Until;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::slot::{Slot, SlotSet};
+use crate::engine::accounts;
+use crate::engine::client::{Caller, Endpoint};
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::execute::{self, Call, Share};
+use crate::engine::gate::late;
+use crate::engine::large_writes;
+use crate::engine::spec::{Flags, Group};
+use crate::engine::transactions::Exec;
+use crate::keyspace::Key;
+use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::ReplyBuffer;
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::replies::ReplyScope;
+
+/// What a client wants a core to do.
+pub enum Work {
+    Call {
+        call: Box<OwnedCall>,
+        sequence: u32,
+        /// The client's address, if there are monitors and the client is on another core.
+        peer: Option<Box<Endpoint>>,
+    },
+    Exec {
+        exec: Box<Exec>,
+        sequence: u32,
+    },
+    /// This core's share of a command of all cores. The core `to` gathers the shares under the number `gather`.
+    Share {
+        call: Box<OwnedCall>,
+        to: CoreId,
+        gather: u32,
+    },
+}
+
+impl Work {
+    pub fn call(call: &Call<'_>, sequence: u32) -> Work {
+        Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer: None }
+    }
+
+    fn caller(&self) -> &Caller {
+        match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => &call.caller,
+            Work::Exec { exec, .. } => &exec.caller,
+        }
+    }
+
+    pub fn client(&self) -> ClientRef {
+        self.caller().client
+    }
+
+    /// Where the reply goes. `None` for a share.
+    pub fn target(&self) -> Option<ReplyTarget> {
+        let (Work::Call { sequence, .. } | Work::Exec { sequence, .. }) = *self else { return None };
+        Some(ReplyTarget { client: self.client(), sequence })
+    }
+
+    /// Whether this is a write of another node to a slot that is moving here.
+    pub fn is_import(&self) -> bool {
+        self.caller().is_import
+    }
+
+    /// Whether the work uses keys of these slots, or depends on watches of such keys.
+    pub fn concerns(&self, core: &Core, slots: &SlotSet) -> bool {
+        let is_among = |slot: Option<Slot>| slot.is_some_and(|slot| slots.contains(slot));
+        match self {
+            Work::Call { call, .. } => is_among(call.slot),
+            Work::Exec { exec, .. } => {
+                exec.queue.iter().any(|queued| is_among(queued.slot))
+                    || core.watches.has_keys_in(exec.caller.client.id, slots)
+            }
+            Work::Share { .. } => true,
+        }
+    }
+
+    /// Asks a snapshot to save the values first that the work waits for, and makes the work independent of its client,
+    /// which may go meanwhile.
+    pub fn prepare_to_wait(&mut self, core: &mut Core) {
+        let (db, keys) = self.unsaved_keys(core);
+        keys.into_iter().for_each(|key| core.keyspace.hurry_snapshot(db, key));
+        if let Work::Exec { exec, .. } = self {
+            exec.copy_client(core);
+        }
+    }
+
+    /// Whether work that waits for `until` must still run although its client is leaving. If so, removes the parts of
+    /// it that need the client.
+    pub fn survives(&mut self, departure: Departure, until: Until) -> bool {
+        // Redis serves nobody during MIGRATE or a script. So it would have run the work before it read a CLIENT KILL.
+        let precedes_kill = matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds);
+        match (self, departure) {
+            // Other cores have done their shares.
+            (Work::Share { .. }, _) | (_, Departure::Reset) => true,
+            (_, Departure::Killed) if !precedes_kill => false,
+            (Work::Call { call, .. }, _) if call.as_call().may_block() => false,
+            (_, Departure::InputEnded) => true,
+            (Work::Call { call, .. }, _) => call.command.spec().may_write(),
+            (Work::Exec { exec, .. }, _) => {
+                exec.client_has_left();
+                // The watches end with the client, so nothing could abort the transaction.
+                !exec.watches
+            }
+        }
+    }
+
+    /// Whether the work concerns only keys of this core. Other work involves all cores, which count on it to begin in
+    /// the order in which it was sent: a relocation would otherwise hide its slots from the shares.
+    fn is_for_keys(&self) -> bool {
+        match self {
+            Work::Call { call, .. } => call.command.spec().run.is_for_owner(),
+            Work::Exec { .. } => true,
+            Work::Share { .. } => false,
+        }
+    }
+
+    fn may_write(&self) -> bool {
+        match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => call.command.spec().may_write(),
+            Work::Exec { exec, .. } => exec.may_write(),
+        }
+    }
+
+    /// The keys that the work changes and whose large values a snapshot has not saved yet, and their database.
+    fn unsaved_keys(&self, core: &Core) -> (usize, Vec<Key<'_>>) {
+        let db = self.caller().db;
+        let keys = match self {
+            _ if !large_writes::may_wait(core, self.caller()) => Vec::new(),
+            Work::Call { call, .. } => large_writes::awaited_keys(core, db, call.command.spec(), call.args.as_args()),
+            Work::Exec { exec, .. } => (exec.queue.iter())
+                .flat_map(|one| large_writes::awaited_keys(core, db, one.command.spec(), one.args.as_args()))
+                .collect(),
+            Work::Share { .. } => Vec::new(),
+        };
+        (usize::from(db), keys)
+    }
+
+    /// Whether the work must wait for a suspended script. Other work gets BUSY then, or does not disturb the script.
+    fn follows_script(&self, core: &Core, has_waited: bool) -> bool {
+        let Work::Share { call, .. } = self else { return has_waited || core.is_busy_with(self.client().id) };
+        // A share cannot be refused, because other cores have done theirs.
+        let spec = call.command.spec();
+        let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
+        // A new monitor would see only the second half of the script.
+        (changes_script || spec.name == "monitor") && !spec.flags.has(Flags::ALLOW_BUSY)
+    }
+
+    /// What else the work must wait for, if the gate's rules accept it.
+    fn obstacle(&self, core: &Core, has_waited: bool) -> Option<Until> {
+        let is_locked = match self {
+            Work::Call { call, .. } => core.key_moves.is_active() && core.key_moves.holds(&call.as_call()),
+            Work::Exec { exec, .. } => core.key_moves.is_active() && core.key_moves.holds_transaction(exec),
+            Work::Share { .. } => return None,
+        };
+        // A pause begins when all work between the cores has run, but does not wait for work that waits.
+        let writes = self.may_write();
+        let is_paused = core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some();
+        match () {
+            () if has_waited && is_paused => Some(Until::PauseEnds),
+            () if is_locked => Some(Until::KeysAreUnlocked),
+            () => (!self.unsaved_keys(core).1.is_empty()).then_some(Until::ValuesAreSaved),
+        }
+    }
+
+    /// Applies the gate's rules again. Returns whether the slot is moving between nodes.
+    fn judge(&self, core: &Core) -> Result<bool, CommandError> {
+        match self {
+            Work::Call { call, .. } => late::judge_call(core, &call.as_call()),
+            Work::Exec { exec, .. } => late::judge_transaction(core, exec),
+            Work::Share { call, .. } => late::judge_share(core, &call.as_call()).map(|()| false),
+        }
+    }
+}
+
+/// Whether a call must wait for keys that MIGRATE or RESTORE has locked, or that a snapshot has to save first.
+#[inline]
+pub fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
+    core.key_moves.is_active() && core.key_moves.holds(call)
+        || large_writes::may_wait(core, &call.caller)
+            && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
+}
+
+impl CoreServer {
+    /// Takes work that has just left the gate of its client's core.
+    pub(super) fn take_work(&mut self, work: Work) {
+        match work {
+            Work::Exec { .. } if self.core.pause.is_at_barrier => self.at_barrier.checked = Some(work),
+            _ => self.admit(work, false),
+        }
+    }
+
+    /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
+    pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
+        let caller = *work.caller();
+        if let Some(wait) = self.waits.get(caller.client.id) {
+            // All cores wait for work at the barrier.
+            let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier;
+            if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
+                let until = wait.until;
+                return self.hold(work, until);
+            }
+        }
+        if self.core.is_busy() && work.follows_script(&self.core, has_waited) {
+            return self.hold(work, Until::ScriptEnds);
+        }
+        let verdict = work.judge(&self.core);
+        if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited)) {
+            return self.hold(work, until);
+        }
+        self.mesh.take_filled();
+        let may_write = work.may_write();
+        self.run_work(work, verdict);
+        self.after_request(&caller, may_write);
+    }
+
+    /// Runs or refuses work that must not wait. The caller carries out the effects.
+    pub(super) fn run_at_once(&mut self, work: Work) {
+        let verdict = work.judge(&self.core);
+        self.run_work(work, verdict);
+    }
+
+    /// `verdict` is that of `Work::judge`.
+    fn run_work(&mut self, work: Work, verdict: Result<bool, CommandError>) {
+        match work {
+            Work::Call { mut call, sequence, peer } => {
+                let may_run = |is_open| accounts::admit_again(&mut self.core, &call.as_call()).map(|()| is_open);
+                match verdict.and_then(may_run) {
+                    Ok(is_slot_open) => {
+                        call.caller.is_slot_open = is_slot_open;
+                        self.run_call(&call.as_call(), sequence, peer.as_deref());
+                    }
+                    Err(error) => self.refuse_call(&call.as_call(), sequence, &error),
+                }
+            }
+            Work::Exec { exec, sequence } => self.run_exec(exec, sequence, verdict),
+            Work::Share { call, to, gather } => match verdict {
+                Ok(_) => {
+                    let scope = scope_of_call(&self.core, &call.as_call());
+                    let share = self.run_share(&call.as_call());
+                    self.finish_share(scope, to, gather, share);
+                }
+                Err(error) => self.send_share(to, gather, Share { part: Err(error), duration_ns: 0, counted_bytes: 0 }),
+            },
+        }
+    }
+
+    #[cold]
+    fn refuse_call(&mut self, call: &Call<'_>, sequence: u32, error: &CommandError) {
+        // A redirection may lead to keys that have just left, so it waits like any reply about an open slot.
+        let is_slot_open = call.caller.is_slot_open || matches!(error, CommandError::Moved { .. });
+        let scope = ReplyScope::new(&self.core, if is_slot_open { KeyScope::Write(None) } else { KeyScope::None });
+        let mut reply = Box::new(ReplyBuffer::new());
+        execute::refuse_late(&mut self.core, call, error, &mut reply);
+        self.finish(scope, ReplyTarget { client: call.caller.client, sequence }, reply);
+    }
+}

@@ -1,0 +1,530 @@
+//! The turn loop of one core.
+//!
+//! One pass of the loop, [`Worker::step`], does this:
+//!
+//! 1. It takes the completions from the backend, and does a slice of background work.
+//! 2. It runs a turn: it parses the requests that have arrived and runs or forwards them, handles the messages of other
+//!    cores, and prepares replies and envelopes.
+//! 3. It submits all operations to the backend. If there is nothing left to do, the core sleeps there.
+//!
+//! While a core is at the barrier, a pass takes one step there instead of doing background work and a turn.
+//!
+//! These events wake a core: sockets, other cores and threads, the tick (`hz` times a second), the deadline of a blocked
+//! client, and the nap timer. All work that must continue in a moment shares the nap timer, because a timeout with every
+//! wait costs about 3 % of the core's time in small turns.
+//!
+//! Only this file is generic over the backend. `CoreServer` does not know the backend, and is compiled once.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::CoreServer;
+use super::at_barrier::BarrierStep;
+use crate::base::clock::TurnClock;
+use crate::engine::client::Client;
+use crate::engine::memory_limit;
+use crate::persistence::snapshots::saving::ShutdownOptions;
+use crate::runtime::features::{self, host::Host};
+use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
+use crate::runtime::net::acceptor::Acceptor;
+use crate::runtime::net::admission;
+use crate::runtime::net::connection::Connection;
+use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
+use crate::runtime::net::starved::Starved;
+
+/// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
+/// and a send that found its socket full.
+const NAP: Duration = Duration::from_millis(1);
+/// How often a core that is stopping checks whether its append-only file can be written again.
+const STOP_NAP: Duration = Duration::from_millis(20);
+/// If requests of a connection wait for the next turn, its replies wait too, until there are this many bytes.
+const GATHERED_BYTES: usize = 16 * 1024;
+/// How many keys of slots that have left this node are reported as removed in one turn. This takes about 0.2 ms.
+const DROPPED_KEYS_PER_TURN: usize = 512;
+
+/// The state of a core after a pass of its loop.
+#[derive(Clone, Copy)]
+pub enum Step {
+    Running,
+    /// The core has stopped, and must not be stepped again. Core 0 has the options of the shutdown here.
+    Stopped(Option<ShutdownOptions>),
+}
+
+/// The non-blocking sends of one turn. Each completes during the call that submits it.
+#[derive(Default)]
+struct TurnSends {
+    count: usize,
+    /// Whether one of them leaves output behind, which can be sent as soon as the send has completed.
+    has_more: bool,
+}
+
+/// One core and its backend.
+pub struct Worker<B> {
+    pub backend: B,
+    pub server: CoreServer,
+    /// Only core 0 has one.
+    acceptor: Option<Rc<RefCell<dyn Acceptor>>>,
+    /// Set while the core only waits until its append-only file has all writes. It is the value of `Step::Stopped`.
+    stopping: Option<Option<ShutdownOptions>>,
+    completions: Vec<Completion>,
+    /// Received bytes that wait for the next turn, in order.
+    deferred: Vec<Completion>,
+    starved: Starved,
+    read_budgets: ReadBudgets,
+    /// Accepting clients has failed. The next tick tries again.
+    accept_is_stuck: bool,
+    sends: TurnSends,
+    turn_clock: TurnClock,
+    /// Whether the nap timer is running.
+    is_napping: bool,
+    /// Whether other cores have been told that this core sleeps.
+    is_waiting: bool,
+    /// Whether the core waits for other cores, between two turns.
+    is_at_barrier: bool,
+    /// The earliest deadline for which a timer is running, in monotonic milliseconds.
+    deadline_ms: Option<u64>,
+}
+
+impl<B: Backend> Worker<B> {
+    /// Registers everything that can wake the core. `backend` must have been created on the calling thread.
+    pub fn new(mut backend: B, server: CoreServer, acceptor: Option<Rc<RefCell<dyn Acceptor>>>) -> Worker<B> {
+        backend.watch(Operation::Wake, server.mesh.wake_descriptor());
+        if let Some(acceptor) = &acceptor {
+            let acceptor = acceptor.borrow();
+            backend.watch(Operation::Signal, acceptor.signal_descriptor());
+            backend.await_input(Operation::Accept, acceptor.descriptor());
+        }
+        let mut worker = Worker {
+            backend,
+            server,
+            acceptor,
+            stopping: None,
+            completions: Vec::with_capacity(1024),
+            deferred: Vec::new(),
+            starved: Starved::default(),
+            read_budgets: ReadBudgets::default(),
+            accept_is_stuck: false,
+            sends: TurnSends::default(),
+            turn_clock: TurnClock::read(),
+            is_napping: false,
+            is_waiting: false,
+            is_at_barrier: false,
+            deadline_ms: None,
+        };
+        worker.start_tick_timer();
+        worker
+    }
+
+    /// Steps the core until it stops. Core 0 returns the options of the shutdown.
+    ///
+    /// # Errors
+    /// As [`Worker::step`].
+    pub fn run(mut self) -> io::Result<Option<ShutdownOptions>> {
+        loop {
+            if let Step::Stopped(options) = self.step()? {
+                return Ok(options);
+            }
+        }
+    }
+
+    /// Does one pass of the loop. Its last act is `Backend::submit`, where the core may sleep. So with a backend that
+    /// returns from there at once, one thread can step several cores: each counts as asleep until its next step.
+    ///
+    /// # Errors
+    /// The backend has failed, so the core cannot serve anything any more.
+    #[inline]
+    pub fn step(&mut self) -> io::Result<Step> {
+        if std::mem::take(&mut self.is_waiting) {
+            self.server.mesh.end_wait();
+        }
+        self.backend.reap(&mut self.completions);
+        if let Some(options) = self.stopping {
+            return self.continue_stop(options);
+        }
+        if !self.is_at_barrier {
+            self.work_between_turns();
+        }
+        let has_met = self.is_at_barrier || self.server.is_barrier_due();
+        if has_met && self.step_barrier()? {
+            return Ok(Step::Running);
+        }
+        let is_busy = self.turn(has_met);
+        if let Some(options) = self.server.stopped.take() {
+            return self.begin_stop(options);
+        }
+        self.submit(is_busy)?;
+        Ok(Step::Running)
+    }
+
+    /// Does a slice of background work. The replies of the last turn have been submitted, so it does not delay them.
+    fn work_between_turns(&mut self) {
+        let has_events = self.completions.iter().any(|event| !matches!(event.operation, Operation::Timer(Timer::Nap)));
+        self.server.run_maintenance(has_events);
+        features::work_between_turns(&mut self.server, has_events);
+    }
+
+    /// Takes one step at the barrier. Returns true if the core is still there, which ends this pass. Meanwhile its
+    /// completions are only collected.
+    #[cold]
+    fn step_barrier(&mut self) -> io::Result<bool> {
+        let step = self.server.step_barrier(&mut self.turn_clock);
+        self.is_at_barrier = !matches!(step, BarrierStep::Left);
+        match step {
+            BarrierStep::Left => {}
+            BarrierStep::Spin => {
+                self.backend.yield_cpu();
+                self.backend.submit(0)?;
+            }
+            BarrierStep::Sleep => {
+                let naps = self.completions.extract_if(.., |event| event.operation == Operation::Timer(Timer::Nap));
+                if naps.count() > 0 || !self.is_napping {
+                    self.start_nap_timer(NAP);
+                }
+                self.is_waiting = self.server.mesh.begin_wait();
+                self.backend.submit(usize::from(self.is_waiting))?;
+            }
+        }
+        Ok(self.is_at_barrier)
+    }
+
+    /// Does the work of one turn. `worked` is true if the core has just left the barrier. Returns true if there is more
+    /// to do at once.
+    fn turn(&mut self, mut worked: bool) -> bool {
+        self.set_clock();
+        features::begin_turn(&mut self.server);
+        // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
+        worked |= self.server.take_messages();
+        worked |= self.handle_completions();
+        worked |= self.server.take_messages();
+        worked |= features::poll(&mut self.server);
+        self.server.settle();
+        worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
+        if worked || self.server.limits.is_evicting {
+            worked = true;
+            self.server.keep_limits();
+        }
+        features::end_turn(&mut self.server);
+        features::write_journal(&mut self.server, &mut self.backend);
+        memory_limit::enter_spared(&mut self.server.core);
+        self.update_receives();
+        self.resume_starved();
+        self.close_connections();
+        self.flush_connections();
+        features::submit(&mut self.server, &mut self.backend);
+        if worked {
+            self.server.core.stats.turn_ends();
+        }
+        self.server.mesh.flush();
+        !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
+    }
+
+    fn set_clock(&mut self) {
+        self.server.set_clock(&mut self.turn_clock);
+    }
+
+    /// Submits all operations, and sleeps if the core has nothing else to do.
+    fn submit(&mut self, is_busy: bool) -> io::Result<()> {
+        self.start_deadline_timer();
+        let sends = std::mem::take(&mut self.sends);
+        if !self.is_napping && (sends.count > 0 || features::needs_short_timer(&self.server)) {
+            self.start_nap_timer(NAP);
+        }
+        // Each send of this turn completes within the call, so the core sleeps until there is one more event. If a
+        // socket was full, that event may be the end of the nap.
+        let want = sends.count + usize::from(!sends.has_more);
+        self.is_waiting = !is_busy && self.server.begin_wait();
+        self.backend.submit(if self.is_waiting { want } else { 0 })
+    }
+
+    /// Handles the completions of this turn. Returns true if there was any but the nap timer.
+    fn handle_completions(&mut self) -> bool {
+        let mut completions = std::mem::take(&mut self.completions);
+        let mut worked = false;
+        self.read_budgets.turn_begins();
+        for completion in completions.drain(..) {
+            worked |= !matches!(completion.operation, Operation::Timer(Timer::Nap));
+            self.handle(completion);
+        }
+        completions.append(&mut self.deferred);
+        self.completions = completions;
+        worked
+    }
+
+    fn handle(&mut self, completion: Completion) {
+        match completion.operation {
+            Operation::Receive(index) => {
+                match self.read_budgets.judge(index, completion.result.max(0) as u32, !completion.more) {
+                    Verdict::Take => return self.on_received(index, completion),
+                    Verdict::Defer => {}
+                    Verdict::DeferAndStop => self.backend.cancel(Operation::Receive(index)),
+                }
+                self.deferred.push(completion);
+            }
+            // The receive that replaces the cancelled one finds the end of the stream.
+            Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
+            Operation::Send(index) => self.on_sent(index, completion.result),
+            Operation::Accept => self.accept(),
+            Operation::Timer(Timer::Nap) => self.is_napping = false,
+            Operation::Timer(Timer::Tick) => {
+                self.start_tick_timer();
+                if std::mem::take(&mut self.accept_is_stuck) {
+                    self.accept();
+                }
+                self.server.tick();
+            }
+            Operation::Timer(Timer::Deadline) => {
+                self.deadline_ms = None;
+                self.server.time_out();
+            }
+            Operation::Signal => self.handle_signals(),
+            Operation::Wake | Operation::Cancel => {}
+            operation => features::on_completion(&mut self.server, &mut self.backend, operation, completion.result),
+        }
+    }
+
+    /// Starts a timer for the next deadline of a blocked client or of a feature.
+    fn start_deadline_timer(&mut self) {
+        let core = &self.server.core;
+        let next = core.blocked.next_deadline_ms().into_iter().chain(features::deadline_ms(&self.server)).min();
+        let Some(next_ms) = next else { return };
+        if self.deadline_ms.is_none_or(|started_ms| next_ms < started_ms) {
+            let delay_ms = next_ms.saturating_sub(self.server.now_ms());
+            self.deadline_ms = Some(next_ms);
+            self.backend.start_timer(Timer::Deadline, Duration::from_millis(delay_ms));
+        }
+    }
+
+    fn start_tick_timer(&mut self) {
+        let hz = self.server.core.config.hz.clamp(1, 500);
+        self.backend.start_timer(Timer::Tick, Duration::from_millis(1000 / u64::from(hz)));
+    }
+
+    fn start_nap_timer(&mut self, delay: Duration) {
+        self.is_napping = true;
+        self.backend.start_timer(Timer::Nap, delay);
+    }
+
+    /// Runs the requests in received bytes, and handles the end of a receive.
+    fn on_received(&mut self, index: u32, completion: Completion) {
+        if let Some(buffer) = completion.buffer {
+            let length = completion.result.max(0) as usize;
+            self.server.received(index, self.backend.received(buffer, length));
+            self.backend.recycle(buffer);
+        }
+        if completion.more {
+            return;
+        }
+        let Some(connection) = self.server.connections.get_mut(index) else { return };
+        connection.receiving = false;
+        match -completion.result {
+            libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
+            libc::ENOBUFS => self.starved.add_refused(index),
+            // The core had stopped receiving from this client.
+            libc::ECANCELED => self.resume_in_order(index),
+            0 => self.server.peer_ended(index),
+            _ if completion.result > 0 => self.resume_in_order(index),
+            _ => self.server.connection_broke(index),
+        }
+        self.server.remove_if_finished(index);
+    }
+
+    /// Lets the next connections that wait for buffers receive again.
+    fn resume_starved(&mut self) {
+        if self.starved.is_active() {
+            self.starved.take_next().into_iter().for_each(|index| self.resume_receiving(index));
+        }
+    }
+
+    /// Lets a connection receive again, but not before those that wait for buffers.
+    fn resume_in_order(&mut self, index: u32) {
+        if !self.starved.is_active() {
+            self.resume_receiving(index);
+        } else if self.server.connections.get_mut(index).is_some_and(|connection| !connection.receiving) {
+            self.starved.add(index);
+        }
+    }
+
+    fn resume_receiving(&mut self, index: u32) {
+        if self.server.connections.may_receive(&self.server.core, index)
+            && !features::pauses_receiving(&self.server, index)
+            && let Some(connection) = self.server.connections.get_mut(index).filter(|c| !c.is_shut && !c.receiving)
+        {
+            connection.receiving = true;
+            self.backend.receive(index, connection.descriptor());
+        }
+    }
+
+    fn on_send_failed(&mut self, index: u32) {
+        self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
+        self.server.connection_broke(index);
+    }
+
+    fn on_sent(&mut self, index: u32, result: i32) {
+        match usize::try_from(result) {
+            Ok(count) => self.server.connections.on_sent(&mut self.server.core, index, count),
+            Err(_) if result == -libc::EAGAIN => self.server.connections.on_send_stalled(index),
+            Err(_) => self.on_send_failed(index),
+        }
+        self.server.remove_if_finished(index);
+    }
+
+    /// Accepts waiting clients and assigns each to a core.
+    fn accept(&mut self) {
+        let Some(acceptor) = &self.acceptor else { return };
+        let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);
+        let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
+        for mut accepted in batch.accepted {
+            // `maxclients` limits descriptors, and the links to other nodes need some too.
+            let connections_count = server.census.clients_count() + features::sockets_count(server);
+            if let Some(refusal) = admission::refusal(&server.core, &accepted, connections_count) {
+                server.core.stats.connections_rejected += 1;
+                let has_room = connections_count < server.core.config.maxclients / 2;
+                let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
+                accepted = with_tls;
+            }
+            let core = server.census.place(accepted.port_of);
+            server.assign(core, accepted);
+        }
+        self.accept_is_stuck = batch.is_stuck;
+        if !batch.is_stuck {
+            self.backend.await_input(Operation::Accept, acceptor.descriptor());
+        }
+    }
+
+    /// Starts to receive from new connections, and resumes or stops it for others.
+    fn update_receives(&mut self) {
+        while let Some((index, descriptor)) = self.server.connections.added.pop() {
+            self.backend.receive(index, descriptor);
+            if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {
+                self.backend.await_end(index, descriptor);
+            }
+        }
+        while let Some(index) = self.server.connections.resumed.pop() {
+            self.resume_in_order(index);
+        }
+        while let Some(index) = self.server.connections.paused.pop() {
+            if self.server.connections.get_mut(index).is_some_and(|connection| connection.receiving) {
+                self.backend.cancel(Operation::Receive(index));
+            }
+        }
+    }
+
+    /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
+    /// turn, its short replies wait too, because each send wakes the client.
+    fn flush_connections(&mut self) {
+        if self.server.connections.is_output_held {
+            // The output grows meanwhile, so its limits still apply.
+            for place in 0..self.server.connections.dirty.len() {
+                self.server.check_output(self.server.connections.dirty[place]);
+            }
+            return;
+        }
+        let mut dirty = std::mem::take(&mut self.server.connections.dirty);
+        dirty.retain(|&index| {
+            // A connection that has exceeded its output limit just now is closed in the next turn.
+            if !self.server.check_output(index) {
+                return false;
+            }
+            let waits = self.read_budgets.is_behind(index)
+                && self
+                    .server
+                    .connections
+                    .get_mut(index)
+                    .is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
+            if !waits {
+                self.flush_connection(index);
+            }
+            waits
+        });
+        self.server.connections.dirty = dirty;
+    }
+
+    fn flush_connection(&mut self, index: u32) {
+        let Some(connection) = self.server.connections.get_mut(index) else { return };
+        connection.is_dirty = false;
+        if connection.is_shut {
+            return;
+        }
+        let descriptor = connection.descriptor();
+        let mode = if connection.is_stalled { SendMode::WaitForRoom } else { SendMode::NonBlocking };
+        let outgoing = match connection.prepare_send() {
+            Ok(Some(outgoing)) => outgoing,
+            Ok(None) => return,
+            Err(_) => return self.on_send_failed(index),
+        };
+        // SAFETY: the connection does not touch what is being sent, and it is removed only when the send has completed.
+        unsafe { self.backend.send(index, descriptor, outgoing, mode) };
+        if mode == SendMode::NonBlocking {
+            self.sends.count += 1;
+            self.sends.has_more |= connection.has_more_than_is_sent();
+        }
+    }
+
+    /// Shuts down the sockets of clients that must be closed. The clients are removed when their operations have
+    /// completed.
+    fn close_connections(&mut self) {
+        for index in self.server.connections.take_closable(&self.server.core) {
+            let Some(connection) = self.server.connections.get_mut(index) else { continue };
+            connection.shut_down();
+            if connection.receiving {
+                self.backend.cancel(Operation::Receive(index));
+            }
+            if connection.is_sending {
+                self.backend.cancel(Operation::Send(index));
+            }
+            self.server.remove_if_finished(index);
+        }
+    }
+
+    fn handle_signals(&mut self) {
+        while let Some(signal) = self.acceptor.as_ref().and_then(|acceptor| acceptor.borrow_mut().next_signal()) {
+            features::on_signal(&mut self.server, signal == libc::SIGINT);
+        }
+    }
+
+    /// Stops serving. The core then only completes the operations that are under way.
+    #[cold]
+    fn begin_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        features::begin_stop(&mut self.server, &mut self.backend);
+        self.stopping = Some(options);
+        self.await_files(options)
+    }
+
+    /// Does one pass of a core that is stopping.
+    #[cold]
+    fn continue_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        self.set_clock();
+        for completion in std::mem::take(&mut self.completions) {
+            use Operation::{DiskSync, DiskWrite, Send};
+            if matches!(completion.operation, DiskWrite | DiskSync | Send(_) | Operation::Timer(Timer::Nap)) {
+                self.handle(completion);
+            }
+        }
+        features::poll_stop(&mut self.server, &mut self.backend);
+        self.await_files(options)
+    }
+
+    /// Sleeps if the append-only file still lacks writes. Otherwise goes on with the stop.
+    fn await_files(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        if features::delays_stop(&self.server) {
+            if !self.is_napping {
+                self.start_nap_timer(STOP_NAP);
+            }
+            return self.backend.submit(1).map(|()| Step::Running);
+        }
+        self.send_last_replies(options)
+    }
+
+    /// Ends the features, and sends the last replies as far as the sockets take them at once.
+    fn send_last_replies(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
+        features::stop(&mut self.server);
+        // Short replies must not wait for more replies now.
+        self.read_budgets.turn_begins();
+        self.flush_connections();
+        self.backend.submit(0)?;
+        self.server.mesh.flush();
+        Ok(Step::Stopped(options))
+    }
+}

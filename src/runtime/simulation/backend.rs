@@ -1,0 +1,191 @@
+//! The backend of a simulated core. It never sleeps: it remembers what the core waits for, and the simulation asks
+//! whether that has come.
+//!
+//! The node has no peers, so a wait for the readiness of a descriptor never ends. Writes to files are real, and complete
+//! at once.
+
+use std::io;
+use std::os::fd::{BorrowedFd, RawFd};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use slab::Slab;
+
+use super::sockets::{self, MemorySocket};
+use crate::base::clock::monotonic_ns;
+use crate::runtime::io::backend::{
+    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
+};
+use crate::runtime::io::wake::WakeFd;
+
+/// Whether a core has been woken.
+#[derive(Clone, Default)]
+pub struct WakeFlag(Arc<AtomicBool>);
+
+impl WakeFd for WakeFlag {
+    fn descriptor(&self) -> RawFd {
+        -1
+    }
+
+    fn signal(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+}
+
+/// A send that has not completed.
+struct PendingSend {
+    connection: u32,
+    socket: RawFd,
+    bytes: Vec<u8>,
+    mode: SendMode,
+}
+
+/// The kernel of one simulated core.
+#[derive(Default)]
+pub struct SimulatedBackend {
+    pub wake_flag: WakeFlag,
+    completions: Vec<Completion>,
+    /// The connections that receive, with their sockets.
+    receives: Vec<(u32, RawFd)>,
+    sends: Vec<PendingSend>,
+    buffers: Slab<Vec<u8>>,
+    /// The running timers with their monotonic times, the earliest first.
+    timers: Vec<(u64, Timer)>,
+    /// How many completions the core waits for.
+    want: usize,
+}
+
+impl SimulatedBackend {
+    /// Whether a real `submit` would have returned by this monotonic time.
+    pub fn is_ready(&self, now_ns: u64) -> bool {
+        let is_readable = |(_, socket): &&(u32, RawFd)| sockets::with(*socket, |socket| socket.is_readable());
+        let is_writable = |send: &&PendingSend| sockets::with(send.socket, |socket| socket.is_writable());
+        let ready_count = self.completions.len()
+            + usize::from(self.wake_flag.0.load(Ordering::Acquire))
+            + self.timers.partition_point(|(due_ns, _)| *due_ns <= now_ns)
+            + self.receives.iter().filter(is_readable).count()
+            + self.sends.iter().filter(is_writable).count();
+        ready_count >= self.want
+    }
+
+    /// The monotonic time of the next timer.
+    pub fn next_timer_ns(&self) -> Option<u64> {
+        self.timers.first().map(|(due_ns, _)| *due_ns)
+    }
+
+    fn complete(&mut self, operation: Operation, result: i32) {
+        self.completions.push(Completion { operation, result, buffer: None, more: false });
+    }
+
+    /// Completes all that has arrived on a socket. Returns whether the receive goes on.
+    fn receive_from(&mut self, connection: u32, socket: &mut MemorySocket) -> bool {
+        let operation = Operation::Receive(connection);
+        while !socket.input.is_empty() {
+            if self.buffers.len() == usize::from(RECEIVE_BUFFERS_COUNT) {
+                self.complete(operation, -libc::ENOBUFS);
+                return false;
+            }
+            let bytes = socket.receive(RECEIVE_BUFFER_BYTES);
+            let (result, buffer) = (bytes.len() as i32, Some(self.buffers.insert(bytes) as u16));
+            self.completions.push(Completion { operation, result, buffer, more: true });
+        }
+        if socket.has_ended {
+            self.complete(operation, if socket.is_broken { -libc::ECONNRESET } else { 0 });
+        }
+        !socket.has_ended
+    }
+}
+
+impl Backend for SimulatedBackend {
+    fn receive(&mut self, connection: u32, socket: RawFd) {
+        self.receives.push((connection, socket));
+    }
+
+    fn received(&self, buffer: u16, length: usize) -> &[u8] {
+        &self.buffers[usize::from(buffer)][..length]
+    }
+
+    fn recycle(&mut self, buffer: u16) {
+        self.buffers.remove(usize::from(buffer));
+    }
+
+    unsafe fn send(&mut self, connection: u32, socket: RawFd, bytes: Outgoing<'_>, mode: SendMode) {
+        let bytes = match bytes {
+            Outgoing::One(bytes) => bytes.to_vec(),
+            // SAFETY: the caller keeps the message and its pieces until the completion.
+            Outgoing::Many(message) => unsafe {
+                let pieces = std::slice::from_raw_parts((*message).msg_iov, (*message).msg_iovlen as _).iter();
+                let pieces = pieces.map(|piece| std::slice::from_raw_parts(piece.iov_base.cast::<u8>(), piece.iov_len));
+                pieces.collect::<Vec<_>>().concat()
+            },
+        };
+        self.sends.push(PendingSend { connection, socket, bytes, mode });
+    }
+
+    unsafe fn write_file(&mut self, file: RawFd, bytes: &[u8], offset: u64) {
+        // SAFETY: the caller keeps the file open.
+        let written = nix::sys::uio::pwrite(unsafe { BorrowedFd::borrow_raw(file) }, bytes, offset.cast_signed());
+        self.complete(Operation::DiskWrite, written.map_or_else(|error| -(error as i32), |count| count as i32));
+    }
+
+    fn sync_file(&mut self, file: RawFd) {
+        // SAFETY: the caller keeps the file open.
+        let synced = nix::unistd::fdatasync(unsafe { BorrowedFd::borrow_raw(file) });
+        self.complete(Operation::DiskSync, synced.map_or_else(|error| -(error as i32), |()| 0));
+    }
+
+    fn watch(&mut self, _: Operation, _: RawFd) {}
+
+    fn await_input(&mut self, _: Operation, _: RawFd) {}
+
+    fn await_room(&mut self, _: Operation, _: RawFd) {}
+
+    fn start_timer(&mut self, timer: Timer, delay: Duration) {
+        let due_ns = monotonic_ns().saturating_add(u64::try_from(delay.as_nanos()).unwrap_or(u64::MAX));
+        self.timers.insert(self.timers.partition_point(|(other_ns, _)| *other_ns <= due_ns), (due_ns, timer));
+    }
+
+    fn cancel(&mut self, operation: Operation) {
+        let count = self.receives.len() + self.sends.len();
+        self.receives.retain(|(connection, _)| operation != Operation::Receive(*connection));
+        self.sends.retain(|send| operation != Operation::Send(send.connection));
+        if self.receives.len() + self.sends.len() < count {
+            self.complete(operation, -libc::ECANCELED);
+        }
+    }
+
+    fn submit(&mut self, want: usize) -> io::Result<()> {
+        for send in std::mem::take(&mut self.sends) {
+            match sockets::with(send.socket, |socket| socket.send(&send.bytes)) {
+                result if result == -libc::EAGAIN && send.mode == SendMode::WaitForRoom => self.sends.push(send),
+                result => self.complete(Operation::Send(send.connection), result),
+            }
+        }
+        self.want = want;
+        Ok(())
+    }
+
+    fn yield_cpu(&mut self) {}
+
+    fn reap(&mut self, into: &mut Vec<Completion>) {
+        if self.wake_flag.0.swap(false, Ordering::Acquire) {
+            self.completions.push(Completion { operation: Operation::Wake, result: 0, buffer: None, more: true });
+        }
+        let now_ns = monotonic_ns();
+        while self.next_timer_ns().is_some_and(|due_ns| due_ns <= now_ns) {
+            let (_, timer) = self.timers.remove(0);
+            self.complete(Operation::Timer(timer), 0);
+        }
+        for (connection, descriptor) in std::mem::take(&mut self.receives) {
+            if sockets::with(descriptor, |socket| self.receive_from(connection, socket)) {
+                self.receives.push((connection, descriptor));
+            }
+        }
+        // So that no connection always comes first.
+        if !self.receives.is_empty() {
+            self.receives.rotate_left(1);
+        }
+        into.append(&mut self.completions);
+    }
+}

@@ -1,0 +1,14 @@
+//! One real node with all its cores in one thread (`slotcore::runtime::simulation`).
+//!
+//! `oracle` compares random runs with a node that has one core. The other tests are scripts for single orders of events.
+
+mod barrier;
+mod oracle;
+mod order;
+mod pushes;
+mod queues;
+#[expect(dead_code, reason = "the black-box tests use the rest")]
+#[path = "../../blackbox/support/reply.rs"]
+mod reply;
+mod script;
+mod waits;

@@ -1,0 +1,148 @@
+//! What the clients have seen in one run, and when.
+
+use std::fmt::Write;
+
+use super::commands::SLOW_SCRIPT;
+use super::workload::{Action, Step};
+use crate::node::reply::Value;
+
+/// A moment of a run, as virtual nanoseconds. No two events have the same one.
+pub type Time = u64;
+
+/// One step of a client, as it went.
+#[derive(Clone)]
+pub struct Op {
+    pub step: Step,
+    /// Orders the ops of one client.
+    pub sequence: usize,
+    /// When the node had its last byte.
+    pub sent: Time,
+    /// When the node began it. This only suggests an order: no check relies on it.
+    pub begun: Option<Time>,
+    pub reply: Option<Frame>,
+}
+
+/// A reply or a push.
+#[derive(Clone)]
+pub struct Frame {
+    pub value: Value,
+    /// When the client had it.
+    pub time: Time,
+}
+
+#[derive(Default)]
+pub struct BurstHistory {
+    /// The ops that have begun in this burst, in that order.
+    pub order: Vec<usize>,
+    /// The pushes, with their clients.
+    pub pushes: Vec<(usize, Frame)>,
+    /// By client: whether its connection was closed when the burst ended.
+    pub closed: Vec<bool>,
+    pub end: Time,
+}
+
+#[derive(Default)]
+pub struct History {
+    pub ops: Vec<Op>,
+    pub bursts: Vec<BurstHistory>,
+    /// Everything that happened, for a reader.
+    pub log: String,
+}
+
+impl Op {
+    /// The words of the request. Other ops have none.
+    pub fn words(&self) -> &[String] {
+        if let Action::Request(words) = &self.step.action { words } else { &[] }
+    }
+
+    /// Whether the request begins with these words.
+    pub fn is(&self, prefix: &[&str]) -> bool {
+        self.words().len() >= prefix.len() && self.words().iter().zip(prefix).all(|(word, wanted)| word == wanted)
+    }
+
+    pub fn is_slow_script(&self) -> bool {
+        self.is(&["EVAL", SLOW_SCRIPT])
+    }
+
+    /// The timeout of a blocking command, in nanoseconds. 0 means none.
+    pub fn timeout_ns(&self) -> Option<u64> {
+        let number = |word: &String| word.parse::<f64>().expect("a timeout is a number");
+        match self.words().first()?.as_str() {
+            "BLPOP" | "BRPOP" | "BLMOVE" | "BZPOPMIN" => Some((number(self.words().last()?) * 1e9) as u64),
+            "XREAD" if self.is(&["XREAD", "BLOCK"]) => Some((number(&self.words()[2]) * 1e6) as u64),
+            _ => None,
+        }
+    }
+
+    /// When the reply came, or the end of time.
+    pub fn answered(&self) -> Time {
+        self.reply.as_ref().map_or(Time::MAX, |reply| reply.time)
+    }
+
+    /// The text of the reply if it is an error, and else nothing.
+    pub fn error(&self) -> &str {
+        if let Some(Frame { value: Value::Error(text), .. }) = &self.reply { text } else { "" }
+    }
+
+    pub fn overlaps(&self, other: &Op) -> bool {
+        self.sent < other.answered() && other.sent < self.answered()
+    }
+
+    /// Whether every valid order has this op before `later`: by real time, or by the order of their connection.
+    pub fn precedes(&self, later: &Op) -> bool {
+        let may_overtake = matches!((self.step.lane, later.step.lane), (Some(one), Some(other)) if one != other);
+        let may_overtake = may_overtake && self.timeout_ns().is_none();
+        // A connection can end before the timeout does.
+        let may_overtake = may_overtake || matches!(self.step.action, Action::TimeOut(_)) && later.words().is_empty();
+        let is_same_client = self.step.client == later.step.client;
+        // One core can run a request before a transaction of the same client only if that has not been queued yet.
+        let only_queues = self.is(&["MULTI"])
+            || self.reply.as_ref().is_some_and(|reply| reply.value == Value::Simple("QUEUED".into()));
+        if is_same_client && may_overtake && only_queues {
+            return false;
+        }
+        self.answered() < later.sent || is_same_client && self.sequence < later.sequence && !may_overtake
+    }
+}
+
+impl std::fmt::Display for Op {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let shown =
+            |word: &String| if word == SLOW_SCRIPT { "<slow script>".to_owned() } else { word.replace('\n', " ") };
+        write!(out, "client {}: ", self.step.client + 1)?;
+        match &self.step.action {
+            Action::Request(words) => write!(out, "{}", words.iter().map(shown).collect::<Vec<_>>().join(" ")),
+            Action::EndInput => write!(out, "(ends its input)"),
+            Action::Break => write!(out, "(breaks the connection)"),
+            Action::TimeOut(_) => write!(out, "(times out)"),
+            Action::AwaitBurst(_) => write!(out, "(lets keys expire)"),
+        }
+    }
+}
+
+impl History {
+    pub fn note(&mut self, time: Time, line: std::fmt::Arguments<'_>) {
+        writeln!(self.log, "{:>14.3} ms  {line}", time as f64 / 1e6).expect("a string takes anything");
+    }
+
+    /// Whether this client may have lost output by this time, because its connection broke or was killed.
+    pub fn is_cut_off(&self, client: usize, time: Time) -> bool {
+        let id = (client + 1).to_string();
+        let ends_it = |op: &Op| {
+            op.step.client == client && op.step.action == Action::Break || op.is(&["CLIENT", "KILL", "ID", &id])
+        };
+        self.ops.iter().any(|op| op.sent <= time && ends_it(op))
+    }
+}
+
+/// Whether a frame answers no request. The confirmation of a subscription counts as a reply.
+pub fn is_push(value: &Value) -> bool {
+    match value {
+        Value::Simple(line) => line.contains("] \""),
+        Value::Push(items) | Value::Array(items) => items.first().is_some_and(|kind| {
+            let kinds = ["message", "pmessage", "smessage", "invalidate", "tracking-redir-broken"];
+            matches!(kind, Value::Bulk(kind) if kinds.iter().any(|name| name.as_bytes() == kind))
+        }),
+        _ => false,
+    }
+}

@@ -1,0 +1,306 @@
+//! Draws what the clients of one seed send.
+//!
+//! A workload is a row of *bursts*. In a burst all clients send a few requests at the same time. Then the node comes to
+//! rest, and an observer asks for its state. So a difference shows in the burst that has caused it.
+
+use sha1::{Digest, Sha1};
+use slotcore::base::random::Random;
+use slotcore::base::slot::key_slot;
+use slotcore::base::words::split_words;
+use slotcore::cluster::view::SlotOwners;
+
+use super::commands::{ALONE, ANYWHERE, FEATURES, Feature, LISTENING, LOADED_SCRIPT, SLOW_SCRIPT};
+
+/// The client that only asks for the state of the node after each burst.
+pub const OBSERVER: usize = 0;
+
+/// What a client does.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    Request(Vec<String>),
+    /// Closes its sending side, and reads on.
+    EndInput,
+    /// Breaks the connection.
+    Break,
+    /// The timeout of this blocking request ends. Only histories have it.
+    TimeOut(usize),
+    /// Time passes until this burst is due, and keys expire. Only histories have it.
+    AwaitBurst(usize),
+}
+
+/// One action of one client.
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub client: usize,
+    pub action: Action,
+    /// The client first waits for the replies to all its earlier requests.
+    pub waits: bool,
+    /// Set for a command with keys. Requests of one client in different lanes may run in either order
+    /// (`Exception::PipelineOrder`).
+    pub lane: Option<usize>,
+}
+
+#[derive(Default)]
+pub struct Burst {
+    /// The cores of the clients that connect before it. Clients are numbered in this order, and ids are one higher.
+    pub new_clients: Vec<usize>,
+    pub steps: Vec<Step>,
+}
+
+pub struct Workload {
+    pub seed: u64,
+    pub cores_count: usize,
+    pub is_cluster: bool,
+    /// How many clients send requests at a time, besides the observer.
+    pub seats_count: usize,
+    pub features: Vec<Feature>,
+    pub bursts: Vec<Burst>,
+}
+
+/// A client that the generator still sends requests for.
+#[derive(Clone, Copy)]
+struct Seat {
+    client: usize,
+    /// It uses RESP2 and subscribes, so it can send little else.
+    only_listens: bool,
+    is_monitor: bool,
+}
+
+struct Generator {
+    random: Random,
+    workload: Workload,
+    owners: SlotOwners,
+    /// The hash tags of all keys.
+    tags: Vec<String>,
+    seats: Vec<Option<Seat>>,
+    clients_count: usize,
+    values_count: usize,
+    /// The percentage of requests before which a client waits for its replies.
+    waiting_percent: u64,
+    burst: Burst,
+}
+
+impl Workload {
+    pub fn draw(seed: u64) -> Workload {
+        let mut random = Random::new(seed);
+        let is_cluster = random.below(4) > 0;
+        // With few features, their rare combinations come often.
+        let end = [100, 100, 200][random.below(3) as usize];
+        let mut features: Vec<Feature> =
+            FEATURES.iter().filter(|(_, percent)| random.below(end) < *percent).map(|(feature, _)| *feature).collect();
+        let has = |features: &[Feature], feature| features.contains(&feature);
+        if !ANYWHERE.iter().any(|(feature, _)| has(&features, *feature)) {
+            features.push(Feature::Strings);
+        }
+        let has_slow_scripts = has(&features, Feature::SlowScripts);
+        features.retain(|feature| match feature {
+            Feature::ScriptKill => has_slow_scripts,
+            Feature::Relocation => is_cluster,
+            _ => true,
+        });
+        let seats_count = [1, 2, 3, 3, 4, 5][random.below(6) as usize];
+        let cores_count = [2, 4, 8][(seed % 3) as usize];
+        let mut generator = Generator {
+            tags: (0..1 + random.below(4)).map(|_| format!("{{{}}}", random.below(1000))).collect(),
+            waiting_percent: [0, 20, 60][random.below(3) as usize],
+            random,
+            workload: Workload { seed, cores_count, is_cluster, seats_count, features, bursts: Vec::new() },
+            owners: SlotOwners::striped(cores_count),
+            seats: vec![None; seats_count],
+            clients_count: 0,
+            values_count: 0,
+            burst: Burst::default(),
+        };
+        generator.connect();
+        (0..8).for_each(|_| generator.add_burst());
+        generator.workload
+    }
+
+    pub fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// The directives of the node, one a line.
+    pub fn directives(&self) -> String {
+        let cluster = if self.is_cluster { "yes" } else { "no" };
+        let events = if self.has(Feature::Notifications) { "KA" } else { "\"\"" };
+        format!("cluster-enabled {cluster}\ndatabases 2\nbusy-reply-threshold 1\nnotify-keyspace-events {events}")
+    }
+}
+
+impl Generator {
+    fn below(&mut self, end: usize) -> usize {
+        self.random.below(end as u64) as usize
+    }
+
+    fn chance(&mut self, percent: u64) -> bool {
+        self.random.below(100) < percent
+    }
+
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())].clone()
+    }
+
+    fn has(&self, feature: Feature) -> bool {
+        self.workload.has(feature)
+    }
+
+    fn connect(&mut self) -> usize {
+        let core = self.below(self.workload.cores_count);
+        self.burst.new_clients.push(core);
+        self.clients_count += 1;
+        self.clients_count - 1
+    }
+
+    fn add_burst(&mut self) {
+        for place in 0..self.seats.len() {
+            if self.seats[place].is_none() {
+                self.seats[place] = Some(self.new_seat(place));
+            }
+        }
+        let requests_max = 2 + 12 / self.seats.len();
+        for (place, seat) in self.seats.clone().into_iter().flatten().enumerate() {
+            (0..self.below(requests_max + 1)).for_each(|_| self.add_requests(seat));
+            if self.has(Feature::Disconnects) && self.chance(20) {
+                let end = self.pick(&[Action::EndInput, Action::Break, Action::Request(vec!["QUIT".to_owned()])]);
+                self.push(seat.client, end, None);
+                self.seats[place] = None;
+            }
+        }
+        let killed = |seat: &mut Seat| {
+            let kill = ["CLIENT", "KILL", "ID", &(seat.client + 1).to_string()].map(str::to_owned);
+            self.burst.steps.iter().any(|step| step.action == Action::Request(kill.to_vec()))
+        };
+        self.seats.iter_mut().for_each(|seat| _ = seat.take_if(killed));
+        self.workload.bursts.push(std::mem::take(&mut self.burst));
+    }
+
+    fn new_seat(&mut self, place: usize) -> Seat {
+        let client = self.connect();
+        let is_resp3 = self.chance(if self.has(Feature::Tracking) { 80 } else { 50 });
+        let is_monitor = place == 1 && self.has(Feature::Monitor);
+        if is_resp3 {
+            self.add(client, "HELLO 3", "");
+        }
+        if is_monitor {
+            self.add(client, "MONITOR", "");
+        } else if is_resp3 && self.has(Feature::Tracking) {
+            let mode = self.pick(&["CLIENT TRACKING ON", "CLIENT TRACKING ON", "CLIENT TRACKING ON BCAST"]);
+            self.add(client, mode, "");
+        }
+        Seat { client, only_listens: !is_resp3 && place > 0 && self.chance(40), is_monitor }
+    }
+
+    /// One of the templates whose feature is on.
+    fn template(&mut self, tables: &[&[(Feature, &'static str)]]) -> Option<&'static str> {
+        let rows = || tables.iter().copied().flatten();
+        let mut features = self.workload.features.clone();
+        features.retain(|feature| rows().any(|(other, _)| other == feature));
+        let feature = (!features.is_empty()).then(|| self.pick(&features))?;
+        Some(self.pick(&rows().filter(|(other, _)| *other == feature).collect::<Vec<_>>()).1)
+    }
+
+    /// Adds a request, or a transaction.
+    fn add_requests(&mut self, seat: Seat) {
+        let tag = self.pick(&self.tags.clone());
+        let has_transactions = self.has(Feature::Transactions) || self.has(Feature::Watch);
+        let template = if seat.is_monitor {
+            self.chance(20).then_some("PING")
+        } else if let Some(template) = self.template(&[LISTENING]).filter(|_| seat.only_listens || self.chance(6)) {
+            Some(template)
+        } else if has_transactions && self.chance(25) {
+            return self.add_transaction(seat.client, &tag);
+        } else {
+            self.template(&[ANYWHERE, ALONE])
+        };
+        template.inspect(|template| self.add(seat.client, template, &tag));
+    }
+
+    fn add_transaction(&mut self, client: usize, tag: &str) {
+        let first = self.burst.steps.len();
+        for _ in 0..if self.has(Feature::Watch) { self.below(3) } else { 0 } {
+            let watched = self.pick(&self.tags.clone());
+            self.add(client, "WATCH $s", &watched);
+        }
+        self.add(client, "MULTI", tag);
+        for _ in 0..1 + self.below(3) {
+            let template = match self.below(10) {
+                0..3 if self.has(Feature::Watch) => Some("APPEND $s $v"),
+                4..7 if self.has(Feature::Blocking) => Some("RPUSH $l $v"),
+                3 if self.has(Feature::SlowScripts) && !self.has(Feature::ScriptKill) => {
+                    Some("EVAL $slow 1 $s $slow_ms $v")
+                }
+                _ => self.template(&[ANYWHERE]),
+            };
+            template.inspect(|template| self.add(client, template, tag));
+        }
+        let end = if self.chance(92) { "EXEC" } else { "DISCARD" };
+        self.add(client, end, tag);
+        // Without watches, a transaction whose commands all have keys is ordered like one of them.
+        let steps = &mut self.burst.steps[first..];
+        let queued = &steps[1..steps.len() - 1];
+        let lane = queued[0].lane.filter(|_| queued.iter().all(|step| step.lane.is_some()));
+        steps.iter_mut().for_each(|step| step.lane = lane);
+        // What comes right behind a transaction must find its effects complete.
+        if self.has(Feature::Blocking) && self.chance(50) {
+            self.add(client, "LPOP $l", tag);
+        }
+    }
+
+    fn add(&mut self, client: usize, template: &str, tag: &str) {
+        let mut words = Vec::new();
+        for word in split_words(template.as_bytes()).expect("a template has balanced quotes") {
+            let word = String::from_utf8(word).expect("a template is text");
+            let choice = self.pick(&word.split('|').collect::<Vec<_>>());
+            words.push(self.fill(choice, tag));
+        }
+        let has_keys = !tag.is_empty() && words.iter().any(|word| word.starts_with(tag));
+        let is_plain = has_keys && !template.contains("$shard");
+        let slot = key_slot(tag.as_bytes());
+        let lane = match self.has(Feature::Relocation) {
+            true => slot.index(),
+            false if self.workload.is_cluster => self.owners.owner(slot).index(),
+            false => 0,
+        };
+        self.push(client, Action::Request(words), is_plain.then_some(lane));
+    }
+
+    fn push(&mut self, client: usize, action: Action, lane: Option<usize>) {
+        let waits = self.chance(self.waiting_percent);
+        self.burst.steps.push(Step { client, action, waits, lane });
+    }
+
+    fn fill(&mut self, word: &str, tag: &str) -> String {
+        match word {
+            "$s" | "$l" | "$h" | "$e" | "$z" | "$x" | "$p" | "$g" => {
+                format!("{tag}{}{}", &word[1..], self.pick(&["", "", "", "2"]))
+            }
+            "$k" => format!("{tag}{}", self.pick(&["s", "s", "s2", "l", "l", "h", "z", "x"])),
+            "$v" => {
+                self.values_count += 1;
+                format!("v{}", self.values_count)
+            }
+            "$n" => self.below(10).to_string(),
+            "$m" => format!("m{}", self.below(3)),
+            "$c" => format!("channel{}", self.below(2)),
+            "$shard" => format!("{tag}channel"),
+            "$id" => {
+                let clients: Vec<usize> = self.seats.iter().flatten().map(|seat| seat.client).collect();
+                (self.pick(&clients) + 1).to_string()
+            }
+            "$t" => self.pick(&["0", "0.005", "0.02", "0.05", "0.05"]).to_owned(),
+            "$ms" => self.pick(&["0", "5", "20", "50", "50"]).to_owned(),
+            "$slot" => key_slot(tag.as_bytes()).index().to_string(),
+            "$core" => self.below(self.workload.cores_count).to_string(),
+            "$slow" => SLOW_SCRIPT.to_owned(),
+            "$slow_ms" => self.pick(&["2", "5", "9"]).to_owned(),
+            "$script" => LOADED_SCRIPT.to_owned(),
+            "$digest" => Sha1::digest(LOADED_SCRIPT).iter().map(|byte| format!("{byte:02x}")).collect(),
+            "$library" => format!(
+                "#!lua name=library\nredis.register_function('version', function() return '{}' end)",
+                self.fill("$v", tag)
+            ),
+            _ => word.to_owned(),
+        }
+    }
+}

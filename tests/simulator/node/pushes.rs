@@ -1,0 +1,87 @@
+//! Pushes arrive before anything that follows the reply to their cause, however slow a core is.
+
+use super::script::TestNode;
+
+#[test]
+fn an_invalidation_does_not_wait_for_the_end_of_a_call_of_the_barrier() {
+    let mut node = TestNode::new(3, "");
+    let (listener, caller, key) = (node.client(0), node.client(2), node.key(1, "k"));
+    node.call(listener, "HELLO 3");
+    node.expect(listener, "CLIENT TRACKING ON BCAST", &["+OK"]);
+    node.send(listener, &format!("SET {key} 1"));
+    node.step(0);
+    // Core 2 calls the barrier, and is slow afterwards. Core 1 runs SET at the barrier, and core 0 leaves it first.
+    node.send(caller, "MULTI\nDBSIZE\nEXEC");
+    (0..2).for_each(|_| _ = node.step(2));
+    node.step(1);
+    (1..3).for_each(|core| node.hold(core));
+    node.expect(listener, "", &["+OK"]);
+    node.expect(listener, "PING", &[&format!(">['invalidate', ['{key}']]"), "+PONG"]);
+}
+
+#[test]
+fn a_redirected_invalidation_does_not_wait_for_the_core_of_the_tracking_client() {
+    for (directives, write, keys) in
+        [("", "SET {k} 1", "['{k}']"), ("cluster-enabled no", "EVAL \"redis.call('FLUSHDB')\" 0", "null")]
+    {
+        let mut node = TestNode::new(3, directives);
+        let (writer, reader, receiver, key) = (node.client(0), node.client(1), node.client(2), node.key(0, "k"));
+        node.call(receiver, "HELLO 3");
+        node.call(reader, "HELLO 3");
+        let requests = format!("CLIENT TRACKING ON REDIRECT {}\nGET {key}", receiver.number);
+        node.expect(reader, &requests, &["+OK", "null"]);
+        node.hold(1);
+        assert!(!node.call(writer, &write.replace("{k}", &key)).is_error());
+        node.expect(receiver, "PING", &[&format!(">['invalidate', {}]", keys.replace("{k}", &key)), "+PONG"]);
+        node.release(1);
+        node.settle();
+        assert!(node.frames(receiver).is_empty() && node.frames(reader).is_empty());
+
+        node.call(reader, &format!("GET {key}"));
+        node.break_connection(receiver);
+        node.settle();
+        node.hold(2);
+        node.expect(writer, &format!("SET {key} 2"), &["+OK"]);
+        node.expect(reader, "PING", &[&format!(">['tracking-redir-broken', :{}]", receiver.number), "+PONG"]);
+    }
+}
+
+#[test]
+fn a_new_monitor_does_not_see_half_of_a_slow_script() {
+    let mut node = TestNode::new(2, "busy-reply-threshold 1");
+    let (runner, monitor, key) = (node.client(1), node.client(1), node.key(0, "k"));
+    let script = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
+        local last = now() + 5 while now() < last do end return redis.call('INCR', KEYS[1])";
+    node.send(runner, &format!("EVAL \"{script}\" 1 {key}"));
+    node.step(1);
+    // MONITOR passes the gate before the script has begun, and finds it suspended.
+    node.send(monitor, "MONITOR");
+    node.step(1);
+    node.settle();
+    assert_eq!(node.frames(runner), [":1"]);
+    assert_eq!(node.frames(monitor), ["+OK"]);
+}
+
+#[test]
+fn a_killed_subscriber_is_no_receiver_once_client_kill_has_answered() {
+    let mut node = TestNode::new(2, "");
+    let (killer, subscriber) = (node.client(0), node.client(1));
+    node.call(subscriber, "SUBSCRIBE news");
+    node.send(killer, &format!("CLIENT KILL ID {}\nPUBLISH news late", subscriber.number));
+    [0, 1].into_iter().for_each(|core| _ = node.step(core));
+    node.hold(1);
+    node.expect(killer, "", &[":1", ":0"]);
+}
+
+#[test]
+fn no_message_follows_the_reply_to_reset() {
+    let mut node = TestNode::new(2, "notify-keyspace-events KA");
+    let (writer, subscriber, key) = (node.client(0), node.client(0), node.key(1, "k"));
+    node.call(subscriber, "PSUBSCRIBE *");
+    node.send(writer, &format!("SET {key} 1"));
+    node.step(0);
+    // The message of that write comes back from core 1 while PUNSUBSCRIBE is under way.
+    node.send(subscriber, "RESET\nPUNSUBSCRIBE *");
+    node.step(0);
+    node.expect(subscriber, "", &["+RESET", "['punsubscribe', '*', :0]"]);
+}

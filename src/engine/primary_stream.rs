@@ -171,6 +171,12 @@ impl Stream {
         data.get(group.begin..).unwrap_or_default().to_vec()
     }
 
+    /// Forgets what was read of the unit that is not complete, and keeps its bytes. The next [`Stream::read`] finds the
+    /// destinations of its commands again, by the routes that it is given.
+    pub fn forget_destinations(&mut self) {
+        *self = Stream { pending: std::mem::take(&mut self.pending), ..Stream::new(self.unit_db) };
+    }
+
     /// The group's items are done.
     pub fn pass(&mut self) {
         let spans_end =
@@ -386,6 +392,27 @@ mod tests {
         let (said, whole, stream) = read(&bytes, |left| left.min(10));
         assert_eq!((said, whole), (vec!["1:SET a 1".to_owned()], bytes_of(&["SELECT 1", "SET a 1"]).len()));
         assert_eq!((stream.db(), stream.pending_bytes()), (1, bytes.len() - whole));
+    }
+
+    #[test]
+    fn a_half_received_transaction_goes_to_the_new_owners() {
+        let bytes = bytes_of(&["MULTI", "SET a 1", "SET b 1", "SET c 1", "EXEC"]);
+        let old = Routes { in_cluster: true, ..routes() };
+        let new = Routes { owners: SlotOwners::striped(4), ..old };
+        for cut in 1..bytes.len() {
+            let (first, second) = bytes.split_at(cut);
+            let mut stream = Stream::new(0);
+            stream.read(first, &old).unwrap();
+            stream.pass();
+            stream.keep(Data::Chunk(first));
+            stream.forget_destinations();
+            let data = stream.joined(second).unwrap();
+            let group = stream.read(&data, &new).unwrap();
+            assert_eq!((group.begin, group.end, stream.items(&data).count()), (0, bytes.len(), 3));
+            for (item, args) in stream.items(&data) {
+                assert_eq!(item.action, Action::Data(new.destination(&args).unwrap()), "cut at {cut}");
+            }
+        }
     }
 
     #[test]

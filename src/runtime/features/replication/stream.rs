@@ -64,6 +64,17 @@ pub(super) fn begin(host: &mut impl Host) {
     dealer.batches.resize_with(core.facts.cores_count, ApplyBatch::default);
 }
 
+/// Slots have changed their core. Everything that has not gone to a core yet goes to the new owners.
+///
+/// Call this on core 0 at the barrier, when no batch is in flight, right after `Core::owners` has changed.
+pub fn owners_changed(host: &mut impl Host) {
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    if let Some(routes) = &mut dealer.routes {
+        routes.owners = core.owners.clone();
+        dealer.stream.forget_destinations();
+    }
+}
+
 /// Bytes have come over a connection to a primary.
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };

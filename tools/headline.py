@@ -1,7 +1,7 @@
-"""The figures of docs/performance.md in one table: `tools/bench --only headline --rounds 5`, about 20 minutes.
+"""The figures of docs/performance.md in one table: `tools/bench --only headline --rounds 5`.
 
 Each row is measured on all servers, one after the other, and their order turns from round to round. A ratio is taken within a round. The
-table has the median ratio to redis-server with the lowest and the highest one, and the median ratio to valkey-server if .venv has one.
+table has the median ratio to redis-server with the lowest and the highest one, and the median ratio to valkey-server if there is one.
 `--command TEXT` picks the rows whose title contains TEXT.
 """
 
@@ -17,6 +17,7 @@ import statistics
 import time
 
 import reshard_bench
+from benchmark.programs import PEERS
 from persistence import ask, info
 from scaling import request
 
@@ -121,7 +122,7 @@ def calm_save_s(server):
 
 
 class Run:
-    """The rounds of all rows. `tools` has `start`, `drive`, `paced` and `memory` of tools/bench."""
+    """The rounds of all rows. `tools` has `start`, `drive`, `paced`, `memory` and `system_redis` of tools/bench."""
 
     def __init__(self, tools, servers, options):
         self.tools, self.servers, self.options = tools, servers, options
@@ -177,7 +178,7 @@ class Run:
     def others(self, ordered):
         """The rows that need a new server."""
         memory, save = "key of 16 + 16: resident bytes", f"BGSAVE of {SAVED_KEYS:,} keys at {SAVE_RATE} requests/s: s"
-        reshard = f"redis-cli reshard of {reshard_bench.SLOTS} slots from redis-server: s"
+        reshard = f"redis-cli reshard of {reshard_bench.SLOTS} slots from the redis-server on PATH: s"
         for name, template, cluster in ordered:
             if cluster:
                 continue
@@ -187,9 +188,11 @@ class Run:
             if self.wants(save):
                 with self.tools.start(name, f"{template} --enable-debug-command yes", False) as server:
                     self.record(save, name, calm_save_s(server))
-            # Valkey 9 and Redis 7.0 are not made for one cluster.
-            if self.wants(reshard) and name != "valkey":
-                self.record(reshard, name, reshard_bench.take_over(self.tools.start, self.servers[0][:2], (name, template), MOVED_KEYS))
+            # The source is the redis-server on PATH. The other peers are not made for one cluster with Redis 7.0.
+            source = self.tools.system_redis
+            if self.wants(reshard) and (name == source[0] or name not in PEERS):
+                target = source if name == source[0] else (name, template)
+                self.record(reshard, name, reshard_bench.take_over(self.tools.start, source, target, MOVED_KEYS))
 
     def table(self):
         baseline = self.servers[0][0]

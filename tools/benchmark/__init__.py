@@ -1,0 +1,1 @@
+"""The parts of tools/bench: servers, peers, the load generator, and the measurements of several cores."""

@@ -1,0 +1,84 @@
+"""Throughput on 1, 2, 4, ... CPUs: the curve of `tools/bench --only scaling`.
+
+slotcore is a cluster of one node with as many cores as CPUs. The peers have as many `io-threads`. Up to half of the
+machine, the load generator has the other half. At the points beyond that, it shares the server's CPUs.
+"""
+
+import argparse
+import itertools
+import pathlib
+import statistics
+
+from benchmark import chart, programs
+from benchmark.load import Load, measure
+from benchmark.programs import CPUS, WITH_IO_THREADS
+from benchmark.rounds import Report, in_order, median_and_range, ratios
+from benchmark.server import Server, cpu_list
+
+# With fewer CPUs, the curve is measured only on request.
+CPUS_MIN = 4
+LOADS = (("GET", 1), ("GET", 64), ("script", 8))
+CONNECTIONS_PER_CPU = 16
+
+
+def is_wanted(options: argparse.Namespace) -> bool:
+    return bool(options.chart) or ("curve" in options.rows if options.rows else len(CPUS) >= CPUS_MIN)
+
+
+def halves() -> tuple[list[int], list[int]]:
+    """The CPUs of the server and of the generator. Each list has one thread of every physical core first."""
+    physical: dict[str, list[int]] = {}
+    for cpu in CPUS:
+        siblings = pathlib.Path(f"/sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list")
+        physical.setdefault(siblings.read_text() if siblings.exists() else str(cpu), []).append(cpu)
+    cores = list(physical.values()) if len(physical) > 1 else [[cpu] for cpu in CPUS]
+
+    def spread(cores: list[list[int]]) -> list[int]:
+        return [cpu for threads in itertools.zip_longest(*cores) for cpu in threads if cpu is not None]
+
+    return spread(cores[: len(cores) // 2]), spread(cores[len(cores) // 2 :])
+
+
+def throughput(name: str, template: str, load: Load, cpus_count: int, seconds: float) -> float:
+    server_cpus, load_cpus = halves()
+    threads = max(1, min(cpus_count, len(load_cpus)))
+    if cpus_count > len(server_cpus):
+        server_cpus, load_cpus = server_cpus + load_cpus, CPUS
+    is_peer = name != "slotcore"
+    template = programs.with_io_threads(template, cpus_count) if is_peer else f"{template} --cores {cpus_count}"
+    with Server(name, template, not is_peer, cpu_list(server_cpus[:cpus_count])) as server:
+        return measure([server], load, seconds, threads, cpu_list(load_cpus))["requests/s"]
+
+
+def table(options: argparse.Namespace, slotcore: str, peers: dict[str, str]) -> Report:
+    """Measures the curve, and draws it if `--chart` names a file."""
+    # slotcore and the peers take at most 128 threads.
+    counts = sorted({min(1 << exponent, len(CPUS)) for exponent in range(8)})
+    own_cpus_max = len(halves()[0])
+    templates = {"slotcore": slotcore}
+    templates |= {name + WITH_IO_THREADS: line for name, line in peers.items() if not name.endswith(WITH_IO_THREADS)}
+    # All points have the same load, which is enough for the largest one.
+    connections = max(options.clients, CONNECTIONS_PER_CPU * counts[-1])
+    loads = [Load(kind, pipeline, connections, keys=options.keyspace) for kind, pipeline in LOADS]
+    runs = list(itertools.product(loads, templates, counts))
+    results: dict[tuple[Load, str, int], list[float]] = {run: [] for run in runs}
+    for number in range(options.rounds):
+        for load, name, count in in_order(runs, number):
+            value = throughput(name, templates[name], load, count, options.seconds)
+            results[load, name, count].append(value)
+            print(f"curve: round {number + 1}  {load}  {name}  CPUs {count}  requests/s {value:,.0f}", flush=True)
+
+    lines: list[tuple[str, ...]] = [("load", "server", "CPUs", "requests/s (range)", "to one CPU (range)", "")]
+    json_rows: list[dict[str, object]] = []
+    for (load, name, count), values in results.items():
+        gain = median_and_range(ratios(values, results[load, name, 1]))
+        note = "shares its CPUs with the load" if count > own_cpus_max else ""
+        lines.append((str(load), name, str(count), median_and_range(values, 0), gain, note))
+        json_rows.append({"test": "curve", "parameter": str(load), "server": name, "cpus": count, "rounds": values})
+    if options.chart:
+        panels = {
+            str(load): {name: [statistics.median(results[load, name, count]) for count in counts] for name in templates}
+            for load in loads
+        }
+        pathlib.Path(options.chart).write_text(chart.draw(panels, counts, own_cpus_max))
+    return lines, json_rows

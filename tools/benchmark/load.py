@@ -1,0 +1,213 @@
+"""The loads of the measurements of several cores, and the process that generates them (load.rs)."""
+
+import argparse
+import contextlib
+import dataclasses
+import functools
+import hashlib
+import os
+import pathlib
+import shutil
+import subprocess
+import time
+from collections.abc import Sequence
+from typing import NamedTuple, Self
+
+from benchmark.programs import CPUS, ROOT, TARGET
+from benchmark.server import VALUE, Failure, Server, request, wait_until
+
+COUNT_TO_8000 = "local sum = 0 for i = 1, 8000 do sum = sum + 1 end"
+# Lists and sorted sets: the number of keys, and of elements in each.
+COLLECTIONS_COUNT, ELEMENTS_COUNT = 1000, 100
+# The values of one load take at most this much memory.
+VALUES_BYTES_MAX = 100 << 20
+# A node that chooses its active cores needs up to a second of load to spread. Other servers need less time.
+SPREAD_S, WARM_UP_S = 1.2, 0.2
+# The warm-up also lasts until each connection has had about this many pipelines, so that its buffers have grown.
+WARM_PIPELINES_COUNT = 5
+THREADS_DEFAULT = max(1, min(4, len(CPUS) // 4))
+# The generator ends by itself this long after its planned time.
+GRACE_S = 60
+
+
+@dataclasses.dataclass(frozen=True)
+class Load:
+    """Each connection sends `pipeline` requests for random keys, waits for their replies, and repeats that."""
+
+    # GET, SET, script, writing script, ZADD or LRANGE.
+    kind: str
+    pipeline: int = 1
+    connections: int = 50
+    value_bytes: int = len(VALUE)
+    # Of GET, SET and the scripts.
+    keys: int = 100_000
+
+    def __str__(self) -> str:
+        unit, name = (1 << 20, "MB") if self.value_bytes >= 1 << 20 else (1 << 10, "KB")
+        size = f" of {self.value_bytes // unit} {name}" if self.value_bytes >= unit else ""
+        connections = f", {self.connections} connections" if self.connections != Load.connections else ""
+        return f"{self.kind}{size} P={self.pipeline}{connections}"
+
+    def keys_count(self, nodes_count: int) -> int:
+        """The keys of each node. Separate nodes divide the keys among them, as cores do."""
+        if self.kind in ("ZADD", "LRANGE"):
+            return COLLECTIONS_COUNT // nodes_count
+        return max(1, min(self.keys, VALUES_BYTES_MAX // self.value_bytes) // nodes_count)
+
+    def words(self, nodes_count: int) -> list[str]:
+        """The request, as load.rs takes it."""
+        key = f"<random:{self.keys_count(nodes_count)}>"
+        return {
+            "GET": ["GET", f"key:{key}"],
+            "SET": ["SET", f"key:{key}", f"<bytes:{self.value_bytes}>"],
+            "script": ["EVAL", f"{COUNT_TO_8000} return sum", "1", f"key:{key}"],
+            "writing script": ["EVAL", f"{COUNT_TO_8000} return redis.call('SET', KEYS[1], sum)", "1", f"key:{key}"],
+            "ZADD": ["ZADD", f"zset:{key}", "<random:1000000>", f"<random:{ELEMENTS_COUNT}>"],
+            "LRANGE": ["LRANGE", f"list:{key}", "0", str(ELEMENTS_COUNT - 1)],
+        }[self.kind]
+
+    def fill(self, nodes: Sequence[Server]) -> None:
+        """Makes all keys that the load uses, so that the data does not grow during a measurement."""
+        count = self.keys_count(len(nodes))
+        for node in nodes:
+            if self.kind in ("GET", "SET"):
+                node.load(count, b"v" * self.value_bytes)
+            elif self.kind in ("ZADD", "LRANGE"):
+                node.send_all(collection_requests(self.kind)[:count])
+
+
+@functools.cache
+def collection_requests(kind: str) -> list[bytes]:
+    if kind == "LRANGE":
+        return [request("RPUSH", f"list:{key:012d}", *[VALUE] * ELEMENTS_COUNT) for key in range(COLLECTIONS_COUNT)]
+    pairs = [word for member in range(ELEMENTS_COUNT) for word in (member * 10_000, f"{member:012d}")]
+    return [request("ZADD", f"zset:{key:012d}", *pairs) for key in range(COLLECTIONS_COUNT)]
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("the load of --only scaling and steps")
+    group.add_argument("--seconds", type=float, help="of one measurement, after its warm-up (default 2; --quick 0.5)")
+    group.add_argument(
+        "--load-threads",
+        type=int,
+        default=THREADS_DEFAULT,
+        help="of the generator, except in the curve (default: a quarter of the CPUs, 1 to 4)",
+    )
+
+
+@functools.cache
+def generator_program() -> pathlib.Path:
+    """Compiles load.rs, unless this version of it is compiled already."""
+    source = pathlib.Path(__file__).with_suffix(".rs")
+    program = TARGET / "bench" / f"load-{hashlib.sha256(source.read_bytes()).hexdigest()[:16]}"
+    if not program.exists():
+        if shutil.which("rustc") is None:
+            raise Failure("rustc is not installed; the load generator needs it")
+        program.parent.mkdir(parents=True, exist_ok=True)
+        unfinished = program.with_name(f"{program.name}-{os.getpid()}")
+        if subprocess.run(["rustc", "-O", "--edition", "2024", "-o", unfinished, source], cwd=ROOT).returncode != 0:
+            raise Failure(f"rustc cannot compile {source}")
+        unfinished.replace(program)
+    return program
+
+
+class Sample(NamedTuple):
+    at_s: float
+    # Since the start of the generator.
+    replies: int
+    # The longest time that a pipeline took since the sample before.
+    longest_ms: float
+
+
+class Generator:
+    """The generator's process. It sends its load to `nodes` until the end of its `with` block."""
+
+    def __init__(
+        self,
+        nodes: Sequence[Server],
+        load: Load,
+        planned_s: float,
+        threads: int = 1,
+        pin: str | None = None,
+        pause_us: int | None = None,
+    ) -> None:
+        self.title, self.nodes = f"{load} on {nodes[0].name}", nodes
+        command: list[object] = [] if pin is None else ["taskset", "-c", pin]
+        command += [generator_program(), "--connections", load.connections, "--pipeline", load.pipeline]
+        command += ["--threads", threads, "--limit-s", int(planned_s) + GRACE_S]
+        command += [word for node in nodes for word in ("--port", node.port)]
+        command += [] if pause_us is None else ["--pause-us", pause_us]
+        command += ["--", *load.words(len(nodes))]
+        pipe = subprocess.PIPE
+        self.process = subprocess.Popen(list(map(str, command)), stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
+        self.read_line()
+
+    def read_line(self) -> bytes:
+        assert self.process.stdout and self.process.stderr
+        line = self.process.stdout.readline()
+        if not line:
+            reason = self.process.stderr.read().decode(errors="replace")
+            raise Failure(f"{self.title}: {reason}{self.nodes[0].log()}")
+        return line
+
+    def sample(self) -> Sample:
+        """Raises Failure if the generator has ended, as it does after an error reply."""
+        assert self.process.stdin
+        with contextlib.suppress(BrokenPipeError):  # `read_line` reports the reason.
+            self.process.stdin.write(b"\n")
+        replies, longest_us = map(int, self.read_line().split())
+        return Sample(time.monotonic(), replies, longest_us / 1000)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.process.kill()
+        self.process.communicate()
+
+
+def measure(
+    nodes: Sequence[Server],
+    load: Load,
+    seconds: float,
+    threads: int,
+    pin: str | None = None,
+    replica: Server | None = None,
+) -> dict[str, float]:
+    """Fills `nodes`, warms them up with `load`, and measures it for `seconds` on the same connections.
+
+    Returns "requests/s", "CPU us" per request of all nodes, and the "longest ms" of a pipeline. With a replica it
+    also returns, for "primary" and "replica", all CPU time divided by that of core 0.
+    """
+    load.fill(nodes)
+    first_node = nodes[0]
+    may_spread = b"auto" in first_node.ask("CONFIG", "GET", "active-cores") and any(
+        name == "core-1" for name, _ in first_node.threads_cpu_ns()
+    )
+    warm_up_s = SPREAD_S if may_spread else WARM_UP_S
+    roles = {"primary": first_node, "replica": replica} if replica else {}
+
+    def cpu_ns() -> dict[str, int]:
+        used = {"nodes": sum(node.cpu_ns() for node in nodes)}
+        for role, node in roles.items():
+            threads_ns = node.threads_cpu_ns()
+            used[role] = sum(used_ns for _, used_ns in threads_ns)
+            used[f"{role}'s core 0"] = sum(used_ns for name, used_ns in threads_ns if name == "core-0")
+        return used
+
+    with Generator(nodes, load, warm_up_s + seconds, threads, pin) as generator:
+        time.sleep(warm_up_s)
+        warm_replies = WARM_PIPELINES_COUNT * load.connections * load.pipeline
+        wait_until(lambda: generator.sample().replies >= warm_replies, f"{generator.title}: no end of the warm-up")
+        first, before = generator.sample(), cpu_ns()
+        time.sleep(seconds)
+        last, after = generator.sample(), cpu_ns()
+    replies, used = last.replies - first.replies, {what: after[what] - before[what] for what in after}
+    if not replies or not all(used.values()):
+        raise Failure(f"{generator.title}: {replies} replies in {seconds} s, CPU time in ns: {used}")
+    return {
+        "requests/s": replies / (last.at_s - first.at_s),
+        "CPU us": used["nodes"] / replies / 1000,
+        "longest ms": last.longest_ms,
+        **{role: used[role] / used[f"{role}'s core 0"] for role in roles},
+    }

@@ -88,11 +88,18 @@ struct Filling {
     length: usize,
     /// Bytes of the line end behind it that have come, of two.
     line_end: usize,
+    /// The length and the capacity of `bytes` while they are lent out.
+    lent: Option<(usize, usize)>,
 }
 
 impl Filling {
     fn new(length: usize) -> Filling {
-        Filling { bytes: Vec::with_capacity(length.min(RESERVED_BYTES_MAX)), length, line_end: 0 }
+        Filling { bytes: Vec::with_capacity(length.min(RESERVED_BYTES_MAX)), length, line_end: 0, lent: None }
+    }
+
+    /// The bytes that have arrived, and the bytes that are allocated.
+    fn sizes(&self) -> (usize, usize) {
+        self.lent.unwrap_or((self.bytes.len(), self.bytes.capacity()))
     }
 
     fn is_complete(&self) -> bool {
@@ -101,6 +108,7 @@ impl Filling {
 
     /// Takes what belongs to it; returns how many bytes that is.
     fn feed(&mut self, chunk: &[u8]) -> usize {
+        assert!(self.lent.is_none() || chunk.is_empty(), "no other bytes arrive while the buffer is lent out");
         let wanted = self.length - self.bytes.len();
         let taken = wanted.min(chunk.len());
         if self.bytes.capacity() < self.bytes.len() + taken {
@@ -189,13 +197,13 @@ impl RequestParser {
 
     /// Memory beyond the connection's own buffer.
     pub fn memory_bytes(&self) -> usize {
-        let filling = self.filling.as_ref().map_or(0, |f| f.bytes.capacity());
+        let filling = self.filling.as_ref().map_or(0, |filling| filling.sizes().1);
         filling + self.large.iter().map(Bytes::len).sum::<usize>() + self.spans.capacity() * size_of::<Span>()
     }
 
     /// Bytes of large arguments that have come so far.
     pub fn collected_bytes(&self) -> usize {
-        let filling = self.filling.as_ref().map_or(0, |filling| filling.bytes.len());
+        let filling = self.filling.as_ref().map_or(0, |filling| filling.sizes().0);
         filling + self.large.iter().map(Bytes::len).sum::<usize>()
     }
 
@@ -203,6 +211,35 @@ impl RequestParser {
     /// it took: 0 when none is.
     pub fn feed_large(&mut self, chunk: &[u8]) -> usize {
         self.filling.as_mut().map_or(0, |filling| filling.feed(chunk))
+    }
+
+    /// The announced length of the large argument that is being collected, or 0.
+    pub fn large_length(&self) -> usize {
+        self.filling.as_ref().map_or(0, |filling| filling.length)
+    }
+
+    /// Lends out the buffer of the large argument that is being collected, with the number of bytes that the caller may
+    /// append. They fit into its capacity. Nothing may be fed until [`RequestParser::return_large`].
+    ///
+    /// `kept_bytes` is the length of the data that the caller holds for `parse`. Returns `None` if some of that data
+    /// must be fed first, or if there is room for fewer than `room_bytes_min` bytes.
+    pub fn lend_large(&mut self, kept_bytes: usize, room_bytes_min: usize) -> Option<(Vec<u8>, usize)> {
+        let filling = self.filling.as_mut().filter(|filling| kept_bytes == self.at && filling.lent.is_none())?;
+        let room_bytes = filling.bytes.capacity().min(filling.length) - filling.bytes.len();
+        (room_bytes >= room_bytes_min).then(|| {
+            filling.lent = Some(filling.sizes());
+            (std::mem::take(&mut filling.bytes), room_bytes)
+        })
+    }
+
+    /// Takes back the buffer of `lend_large`. That completes no request, because the line end is still to come.
+    ///
+    /// # Panics
+    /// No buffer is lent out, or too much was appended.
+    pub fn return_large(&mut self, bytes: Vec<u8>) {
+        let filling = self.filling.as_mut().expect("an argument is being collected");
+        assert!(filling.lent.take().is_some() && bytes.len() <= filling.length);
+        filling.bytes = bytes;
     }
 
     /// Reads on in `data`, which begins where the current request begins.
@@ -479,6 +516,21 @@ mod tests {
         data.extend(std::iter::repeat_n(b'v', 3 * RESERVED_BYTES_MAX));
         assert!(matches!(parser.parse(&data, &LIMITS), Parse::Incomplete { .. }));
         assert!(parser.memory_bytes() < 8 * RESERVED_BYTES_MAX, "{}", parser.memory_bytes());
+    }
+
+    #[test]
+    fn a_lent_buffer_still_counts_and_has_no_more_room_than_is_reserved() {
+        let mut parser = RequestParser::new();
+        let data = b"*1\r\n$400000000\r\nabc";
+        let Parse::Incomplete { keep } = parser.parse(data, &LIMITS) else { panic!("the request is incomplete") };
+        let sizes = (parser.collected_bytes(), parser.memory_bytes());
+        assert!(parser.lend_large(keep + 1, 1).is_none(), "a byte that waits would be overtaken");
+        let (mut buffer, room_bytes) = parser.lend_large(keep, 1).unwrap();
+        assert_eq!(parser.parse(&data[..keep], &LIMITS), Parse::Incomplete { keep });
+        assert_eq!((room_bytes, (parser.collected_bytes(), parser.memory_bytes())), (RESERVED_BYTES_MAX - 3, sizes));
+        buffer.resize(RESERVED_BYTES_MAX, b'v');
+        parser.return_large(buffer);
+        assert!(parser.collected_bytes() == RESERVED_BYTES_MAX && parser.lend_large(keep, 1).is_none());
     }
 
     #[test]

@@ -35,6 +35,7 @@ mod hyperloglog;
 mod instructions;
 mod journal;
 mod keys;
+mod large_arguments;
 mod large_values;
 mod leaks;
 mod limits;

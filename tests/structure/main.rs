@@ -48,6 +48,7 @@ const UNSAFE_FILES: &[&str] = &[
     "keyspace/entry.rs",
     "runtime/process/allocator.rs",
     "runtime/net/connection/mod.rs",
+    "runtime/net/connection/receive.rs",
     "runtime/process/forbidden.rs",
     "runtime/net/listen.rs",
     "runtime/process/log.rs",

@@ -7,6 +7,7 @@
 //! work without the kernel. A core reads the time from `base::clock`, which a simulation replaces for its thread.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
@@ -80,6 +81,17 @@ pub enum SendMode {
     WaitForRoom,
 }
 
+/// Where a receive puts its bytes. For backends that make the receives themselves.
+#[derive(Clone, Copy)]
+pub enum ReceiveTarget {
+    /// See [`Backend::receive`].
+    Buffers,
+    /// See [`Backend::receive_once`].
+    OneBuffer,
+    /// See [`Backend::receive_into`].
+    Memory(*mut [MaybeUninit<u8>]),
+}
+
 /// The bytes of a send.
 #[derive(Clone, Copy)]
 pub enum Outgoing<'a> {
@@ -96,6 +108,15 @@ pub trait Backend {
     /// Receives from a client. Each completion with bytes names a buffer. The last one has `more` unset, and its result
     /// is 0 (end of the stream), ENOBUFS (no free buffer), ECANCELED, another error, or bytes.
     fn receive(&mut self, connection: u32, socket: RawFd);
+
+    /// Like `receive`, but the first completion is the last.
+    fn receive_once(&mut self, connection: u32, socket: RawFd);
+
+    /// Like `receive_once`, but writes to the beginning of `into`, which must not be empty, and names no buffer.
+    ///
+    /// # Safety
+    /// `into` must stay allocated, and nothing else may use it, until the completion.
+    unsafe fn receive_into(&mut self, connection: u32, socket: RawFd, into: &mut [MaybeUninit<u8>]);
 
     /// Completes once with `PeerEnded` when the peer of a Unix socket sends nothing more. A backend whose receives never
     /// miss the end of a stream does nothing.

@@ -10,6 +10,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::RawFd;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -109,6 +110,18 @@ impl Ring {
 impl Backend for Ring {
     fn receive(&mut self, connection: u32, socket: RawFd) {
         let entry = opcode::RecvMulti::new(Fd(socket), BUFFER_GROUP);
+        self.push(entry.build().user_data(encode(Operation::Receive(connection))));
+    }
+
+    fn receive_once(&mut self, connection: u32, socket: RawFd) {
+        let entry = opcode::Recv::new(Fd(socket), std::ptr::null_mut(), RECEIVE_BUFFER_BYTES as u32);
+        let entry = entry.buf_group(BUFFER_GROUP).build().flags(squeue::Flags::BUFFER_SELECT);
+        self.push(entry.user_data(encode(Operation::Receive(connection))));
+    }
+
+    unsafe fn receive_into(&mut self, connection: u32, socket: RawFd, into: &mut [MaybeUninit<u8>]) {
+        let length = u32::try_from(into.len()).unwrap_or(u32::MAX);
+        let entry = opcode::Recv::new(Fd(socket), into.as_mut_ptr().cast(), length);
         self.push(entry.build().user_data(encode(Operation::Receive(connection))));
     }
 

@@ -1,6 +1,7 @@
 //! The contract of `Backend`, checked on io_uring and on epoll.
 
 use std::io::{Read, Write};
+use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
@@ -82,6 +83,31 @@ fn a_receive_gives_the_bytes_and_ends_when_cancelled_or_with_the_stream() {
         fixture.backend.receive(7, ours.as_raw_fd());
         let last = fixture.next(Operation::Receive(7));
         assert_eq!((last.result, last.more), (0, false));
+    });
+}
+
+#[test]
+fn a_single_receive_takes_what_fits_and_leaves_the_rest() {
+    on_each_backend(|fixture| {
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        let into = Box::leak(Box::new([MaybeUninit::new(0u8); 4]));
+        // SAFETY: the memory is never freed, and is read only after the completions.
+        let mut receive_into =
+            |fixture: &mut Fixture| unsafe { fixture.backend.receive_into(7, ours.as_raw_fd(), into) };
+        receive_into(fixture);
+        fixture.backend.submit(0).unwrap();
+        fixture.backend.cancel(Operation::Receive(7));
+        assert_eq!(fixture.next(Operation::Receive(7)).result, -libc::ECANCELED);
+        receive_into(fixture);
+        theirs.write_all(b"PINGrest").unwrap();
+        let first = fixture.next(Operation::Receive(7));
+        assert_eq!((first.result, first.buffer, first.more), (4, None, false));
+        // SAFETY: the bytes were initialised from the beginning.
+        assert_eq!(&into.map(|byte| unsafe { byte.assume_init() }), b"PING");
+        fixture.backend.receive_once(7, ours.as_raw_fd());
+        let second = fixture.next(Operation::Receive(7));
+        assert!(!second.more);
+        assert_eq!(fixture.backend.received(second.buffer.unwrap(), second.result as usize), b"rest");
     });
 }
 

@@ -11,6 +11,8 @@ use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 const BUDGET_BYTES: u32 = 64 * 1024;
 /// With so much in one turn a connection is no longer received from for now.
 const STOP_BYTES: u32 = 4 * BUDGET_BYTES;
+/// The receives in place that start in one turn each get this, divided by their number so far.
+const IN_PLACE_SHARED_BYTES: usize = 4 << 20;
 
 /// What becomes of bytes that were received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ struct Seen {
 #[derive(Default)]
 pub struct ReadBudgets {
     turn: u32,
+    /// The receives in place that have started in this turn.
+    in_place_count: usize,
     /// By the connection's index.
     seen: Vec<Seen>,
 }
@@ -44,6 +48,14 @@ pub struct ReadBudgets {
 impl ReadBudgets {
     pub fn turn_begins(&mut self) {
         self.turn = self.turn.wrapping_add(1);
+        self.in_place_count = 0;
+    }
+
+    /// Returns how many bytes a receive in place may take that starts now. The bytes are only copied, so a connection
+    /// may have more than its budget. No supply of buffers limits these receives, so each gets less if there are many.
+    pub fn grant_in_place(&mut self) -> usize {
+        self.in_place_count += 1;
+        (IN_PLACE_SHARED_BYTES / self.in_place_count).clamp(RECEIVE_BUFFER_BYTES, STOP_BYTES as usize)
     }
 
     /// Decides about a completion of the connection's receive with `bytes` bytes; `is_last`: none comes after it. They are told in

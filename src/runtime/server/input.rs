@@ -37,17 +37,31 @@ impl CoreServer {
         }
     }
 
+    /// Counts bytes that the backend has appended to a client's large argument, and applies the limits.
+    pub fn received_in_place(&mut self, index: u32, length: usize) {
+        let Some(client) = self.count_input(index, length) else { return };
+        if self.core.clients[index as usize].closing.is_none() {
+            self.end_run(client, length);
+        }
+    }
+
+    /// Adds received bytes to the statistics. Returns the client, if it exists.
+    #[inline(always)]
+    fn count_input(&mut self, index: u32, length: usize) -> Option<ClientRef> {
+        let own = self.core.clients.get_mut(index as usize)?;
+        self.core.stats.received_bytes += length as u64;
+        self.core.stats.reads_processed += 1;
+        own.last_interaction = self.core.clock.unix();
+        own.traffic.received_bytes += length as u64;
+        Some(ClientRef { core: self.core.id, index, id: own.id })
+    }
+
     /// Takes bytes that a client has sent, decrypted if it uses TLS, and runs the complete requests in them.
     pub(super) fn input(&mut self, index: u32, chunk: &[u8]) {
-        let Some(own) = self.core.clients.get_mut(index as usize) else { return };
-        let (bytes, stats) = (chunk.len() as u64, &mut self.core.stats);
-        stats.received_bytes += bytes;
-        stats.reads_processed += 1;
-        own.last_interaction = self.core.clock.unix();
-        own.traffic.received_bytes += bytes;
-        let client = ClientRef { core: self.core.id, index, id: own.id };
+        let Some(client) = self.count_input(index, chunk.len()) else { return };
+        let own = &self.core.clients[index as usize];
         if own.is_upstream {
-            stats.replication_received_bytes += bytes;
+            self.core.stats.replication_received_bytes += chunk.len() as u64;
             if own.closing.is_none() {
                 replication::stream::input(self, index, chunk);
             }

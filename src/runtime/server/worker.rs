@@ -27,7 +27,7 @@ use crate::engine::client::Client;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
-use crate::runtime::io::backend::{Backend, Completion, Operation, SendMode, Timer};
+use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES, SendMode, Timer};
 use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::admission;
 use crate::runtime::net::connection::Connection;
@@ -314,10 +314,19 @@ impl<B: Backend> Worker<B> {
             self.backend.recycle(buffer);
         }
         if completion.more {
+            // Bytes that arrive slowly are cheapest in a stream, whatever they belong to.
+            let is_full = completion.result == RECEIVE_BUFFER_BYTES as i32;
+            if is_full && self.server.connections.get_mut(index).is_some_and(Connection::must_end_stream) {
+                self.backend.cancel(Operation::Receive(index));
+            }
             return;
         }
         let Some(connection) = self.server.connections.get_mut(index) else { return };
-        connection.receiving = false;
+        // SAFETY: this is the last completion of the connection's receive.
+        let in_place_bytes = unsafe { connection.end_receive(completion.result) };
+        if in_place_bytes > 0 {
+            self.server.received_in_place(index, in_place_bytes);
+        }
         match -completion.result {
             libc::ENOBUFS if self.read_budgets.has_received(index) => self.starved.add(index),
             libc::ENOBUFS => self.starved.add_refused(index),
@@ -351,8 +360,7 @@ impl<B: Backend> Worker<B> {
             && !features::pauses_receiving(&self.server, index)
             && let Some(connection) = self.server.connections.get_mut(index).filter(|c| !c.is_shut && !c.receiving)
         {
-            connection.receiving = true;
-            self.backend.receive(index, connection.descriptor());
+            connection.start_receive(&mut self.backend, index, &mut self.read_budgets);
         }
     }
 

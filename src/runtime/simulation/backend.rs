@@ -5,6 +5,7 @@
 //! at once.
 
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,8 @@ use slab::Slab;
 use super::sockets::{self, MemorySocket};
 use crate::base::clock::monotonic_ns;
 use crate::runtime::io::backend::{
-    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
+    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget, SendMode,
+    Timer,
 };
 use crate::runtime::io::wake::WakeFd;
 
@@ -47,7 +49,7 @@ pub struct SimulatedBackend {
     pub wake_flag: WakeFlag,
     completions: Vec<Completion>,
     /// The connections that receive, with their sockets.
-    receives: Vec<(u32, RawFd)>,
+    receives: Vec<(u32, RawFd, ReceiveTarget)>,
     sends: Vec<PendingSend>,
     buffers: Slab<Vec<u8>>,
     /// The running timers with their monotonic times, the earliest first.
@@ -59,7 +61,7 @@ pub struct SimulatedBackend {
 impl SimulatedBackend {
     /// Whether a real `submit` would have returned by this monotonic time.
     pub fn is_ready(&self, now_ns: u64) -> bool {
-        let is_readable = |(_, socket): &&(u32, RawFd)| sockets::with(*socket, |socket| socket.is_readable());
+        let is_readable = |(_, socket, _): &&(u32, RawFd, _)| sockets::with(*socket, |socket| socket.is_readable());
         let is_writable = |send: &&PendingSend| sockets::with(send.socket, |socket| socket.is_writable());
         let ready_count = self.completions.len()
             + usize::from(self.wake_flag.0.load(Ordering::Acquire))
@@ -78,17 +80,28 @@ impl SimulatedBackend {
         self.completions.push(Completion { operation, result, buffer: None, more: false });
     }
 
-    /// Completes all that has arrived on a socket. Returns whether the receive goes on.
-    fn receive_from(&mut self, connection: u32, socket: &mut MemorySocket) -> bool {
+    /// Completes what has arrived on a socket, as far as `target` takes it. Returns whether the receive goes on.
+    fn receive_from(&mut self, connection: u32, socket: &mut MemorySocket, target: ReceiveTarget) -> bool {
         let operation = Operation::Receive(connection);
         while !socket.input.is_empty() {
+            if let ReceiveTarget::Memory(into) = target {
+                let bytes = socket.receive(into.len());
+                // SAFETY: the bytes fit, and the caller of `receive_into` keeps the memory until the completion.
+                unsafe { into.cast::<u8>().copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+                self.complete(operation, bytes.len() as i32);
+                return false;
+            }
             if self.buffers.len() == usize::from(RECEIVE_BUFFERS_COUNT) {
                 self.complete(operation, -libc::ENOBUFS);
                 return false;
             }
             let bytes = socket.receive(RECEIVE_BUFFER_BYTES);
             let (result, buffer) = (bytes.len() as i32, Some(self.buffers.insert(bytes) as u16));
-            self.completions.push(Completion { operation, result, buffer, more: true });
+            let more = matches!(target, ReceiveTarget::Buffers);
+            self.completions.push(Completion { operation, result, buffer, more });
+            if !more {
+                return false;
+            }
         }
         if socket.has_ended {
             self.complete(operation, if socket.is_broken { -libc::ECONNRESET } else { 0 });
@@ -99,7 +112,15 @@ impl SimulatedBackend {
 
 impl Backend for SimulatedBackend {
     fn receive(&mut self, connection: u32, socket: RawFd) {
-        self.receives.push((connection, socket));
+        self.receives.push((connection, socket, ReceiveTarget::Buffers));
+    }
+
+    fn receive_once(&mut self, connection: u32, socket: RawFd) {
+        self.receives.push((connection, socket, ReceiveTarget::OneBuffer));
+    }
+
+    unsafe fn receive_into(&mut self, connection: u32, socket: RawFd, into: &mut [MaybeUninit<u8>]) {
+        self.receives.push((connection, socket, ReceiveTarget::Memory(into)));
     }
 
     fn received(&self, buffer: u16, length: usize) -> &[u8] {
@@ -148,7 +169,7 @@ impl Backend for SimulatedBackend {
 
     fn cancel(&mut self, operation: Operation) {
         let count = self.receives.len() + self.sends.len();
-        self.receives.retain(|(connection, _)| operation != Operation::Receive(*connection));
+        self.receives.retain(|(connection, ..)| operation != Operation::Receive(*connection));
         self.sends.retain(|send| operation != Operation::Send(send.connection));
         if self.receives.len() + self.sends.len() < count {
             self.complete(operation, -libc::ECANCELED);
@@ -177,9 +198,9 @@ impl Backend for SimulatedBackend {
             let (_, timer) = self.timers.remove(0);
             self.complete(Operation::Timer(timer), 0);
         }
-        for (connection, descriptor) in std::mem::take(&mut self.receives) {
-            if sockets::with(descriptor, |socket| self.receive_from(connection, socket)) {
-                self.receives.push((connection, descriptor));
+        for (connection, descriptor, target) in std::mem::take(&mut self.receives) {
+            if sockets::with(descriptor, |socket| self.receive_from(connection, socket, target)) {
+                self.receives.push((connection, descriptor, target));
             }
         }
         // So that no connection always comes first.

@@ -12,6 +12,7 @@ mod waiters;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,8 @@ use files::FileThreads;
 use waiters::{Waiters, Wanted};
 
 use super::backend::{
-    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, SendMode, Timer,
+    Backend, Completion, Operation, Outgoing, RECEIVE_BUFFER_BYTES, RECEIVE_BUFFERS_COUNT, ReceiveTarget, SendMode,
+    Timer,
 };
 use super::wake::Waker;
 
@@ -69,7 +71,7 @@ pub struct Epoll {
     /// Sends that the next `submit` makes.
     sends: Vec<PendingSend>,
     /// Connections, with their sockets, that this `submit` must receive from.
-    readable: Vec<(u32, RawFd)>,
+    readable: Vec<(u32, RawFd, ReceiveTarget)>,
     /// The waiters of one event. Only kept for its capacity.
     woken: Vec<(Operation, Wanted)>,
     /// The memory of all receive buffers. Untouched pages cost nothing.
@@ -156,7 +158,7 @@ impl Epoll {
         woken.extend(self.waiters.woken_by(descriptor, flags));
         for (operation, wanted) in woken.drain(..) {
             match wanted {
-                Wanted::Receive(connection) => self.readable.push((connection, descriptor)),
+                Wanted::Receive(connection, target) => self.readable.push((connection, descriptor, target)),
                 Wanted::Send(send) => match send.attempt() {
                     result if result == -libc::EAGAIN => {}
                     result => self.end_wait(operation, result),
@@ -173,38 +175,58 @@ impl Epoll {
     /// Receives from the readable connections in rounds, so that none gets a second buffer before each has one.
     fn make_receives(&mut self) {
         let mut readable = std::mem::take(&mut self.readable);
-        readable.retain(|&(connection, socket)| self.receive_once(connection, socket));
+        readable.retain(|&receive| self.attempt_receive(receive));
         for _ in 1..RECEIVES_MAX {
-            readable
-                .retain(|&(connection, socket)| !self.free_buffers.is_empty() && self.receive_once(connection, socket));
+            readable.retain(|&receive| !self.free_buffers.is_empty() && self.attempt_receive(receive));
         }
         readable.clear();
         self.readable = readable;
     }
 
-    /// Receives into one buffer. Returns true if that has filled it, so that the socket probably has more.
-    fn receive_once(&mut self, connection: u32, socket: RawFd) -> bool {
+    /// Makes one call of `recv`. Returns true if the receive goes on, and the socket probably has more.
+    fn attempt_receive(&mut self, (connection, socket, target): (u32, RawFd, ReceiveTarget)) -> bool {
         let operation = Operation::Receive(connection);
-        let Some(&buffer) = self.free_buffers.last() else {
-            self.end_wait(operation, -libc::ENOBUFS);
-            return false;
+        let (into, length, buffer) = match (target, self.free_buffers.last()) {
+            (ReceiveTarget::Memory(into), _) => (into.cast(), into.len(), None),
+            (_, Some(&buffer)) => {
+                let into = &mut self.buffers[usize::from(buffer) * RECEIVE_BUFFER_BYTES..][..RECEIVE_BUFFER_BYTES];
+                (into.as_mut_ptr().cast(), into.len(), Some(buffer))
+            }
+            (_, None) => {
+                self.end_wait(operation, -libc::ENOBUFS);
+                return false;
+            }
         };
-        let into = &mut self.buffers[usize::from(buffer) * RECEIVE_BUFFER_BYTES..][..RECEIVE_BUFFER_BYTES];
-        // SAFETY: the kernel writes at most the length of `into` there.
-        let result = result_of(unsafe { libc::recv(socket, into.as_mut_ptr().cast(), into.len(), libc::MSG_DONTWAIT) });
+        // SAFETY: the kernel writes at most `length` bytes, to a free buffer or to the memory of `receive_into`.
+        let result = result_of(unsafe { libc::recv(socket, into, length, libc::MSG_DONTWAIT) });
+        let more = matches!(target, ReceiveTarget::Buffers);
         if result > 0 {
-            self.free_buffers.pop();
-            self.completions.push(Completion { operation, result, buffer: Some(buffer), more: true });
+            if buffer.is_some() {
+                self.free_buffers.pop();
+            }
+            if !more {
+                self.waiters.remove(operation);
+            }
+            self.completions.push(Completion { operation, result, buffer, more });
         } else if result != -libc::EAGAIN {
             self.end_wait(operation, result);
         }
-        result == RECEIVE_BUFFER_BYTES as i32
+        more && result == RECEIVE_BUFFER_BYTES as i32
     }
 }
 
 impl Backend for Epoll {
     fn receive(&mut self, connection: u32, socket: RawFd) {
-        self.begin_wait(Operation::Receive(connection), socket, Wanted::Receive(connection));
+        self.begin_wait(Operation::Receive(connection), socket, Wanted::Receive(connection, ReceiveTarget::Buffers));
+    }
+
+    fn receive_once(&mut self, connection: u32, socket: RawFd) {
+        self.begin_wait(Operation::Receive(connection), socket, Wanted::Receive(connection, ReceiveTarget::OneBuffer));
+    }
+
+    unsafe fn receive_into(&mut self, connection: u32, socket: RawFd, into: &mut [MaybeUninit<u8>]) {
+        let wanted = Wanted::Receive(connection, ReceiveTarget::Memory(into));
+        self.begin_wait(Operation::Receive(connection), socket, wanted);
     }
 
     #[inline]

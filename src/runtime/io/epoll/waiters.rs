@@ -14,13 +14,13 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 
 use super::PendingSend;
 use crate::base::sparse::Sparse;
-use crate::runtime::io::backend::Operation;
+use crate::runtime::io::backend::{Operation, ReceiveTarget};
 
 /// What an operation waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Wanted {
     /// Bytes for this connection.
-    Receive(u32),
+    Receive(u32, ReceiveTarget),
     /// Room for this send.
     Send(PendingSend),
     Input,
@@ -32,7 +32,7 @@ pub(super) enum Wanted {
 impl Wanted {
     fn flags(&self) -> EpollFlags {
         match self {
-            Wanted::Receive(_) | Wanted::Input => EpollFlags::EPOLLIN,
+            Wanted::Receive(..) | Wanted::Input => EpollFlags::EPOLLIN,
             Wanted::Send(_) | Wanted::Room => EpollFlags::EPOLLOUT,
             Wanted::EachInput => EpollFlags::EPOLLIN | EpollFlags::EPOLLET,
         }

@@ -56,6 +56,11 @@ impl Input {
         self.buffer = buffer;
     }
 
+    /// See [`RequestParser::lend_large`].
+    pub fn lend_large(&mut self, room_bytes_min: usize) -> Option<(Vec<u8>, usize)> {
+        self.parser.lend_large(self.buffer.len() - self.start, room_bytes_min)
+    }
+
     /// The bytes of requests that are not parsed yet, including the collected part of a large argument.
     #[inline]
     pub fn len_bytes(&self) -> usize {

@@ -3,12 +3,14 @@
 mod encryption;
 mod input;
 mod pending;
+mod receive;
 
 use std::os::fd::{OwnedFd, RawFd};
 
 pub use encryption::Encryption;
 use input::Input;
 use pending::PendingReplies;
+use receive::ReceiveState;
 
 use crate::resp::ReplyBuffer;
 use crate::runtime::io::backend::Outgoing;
@@ -46,8 +48,9 @@ pub struct Connection {
     send_bytes: usize,
     pieces: Vec<libc::iovec>,
     message: Option<Box<libc::msghdr>>,
-    /// A receive is in the ring.
+    /// A receive is in the ring. When none is, all received bytes are in `input` or in `encryption`.
     pub receiving: bool,
+    receive: ReceiveState,
     /// A send is in the ring.
     pub is_sending: bool,
     /// The socket was full, so the next send waits for room.
@@ -93,6 +96,7 @@ impl Connection {
             pieces: Vec::new(),
             message: None,
             receiving: false,
+            receive: ReceiveState::default(),
             is_sending: false,
             is_stalled: false,
             is_dirty: false,

@@ -1,0 +1,80 @@
+//! Chooses how a connection receives: as a stream into the backend's buffers, or in place into a large argument.
+//!
+//! A stream is cheapest for ordinary requests, but each of its bytes must be copied into a large argument. So a long
+//! argument ends the stream, and its rest is received in place. A stream would also take most of the next long argument
+//! before the core has seen its length, so the next few receives take one buffer each.
+//!
+//! A connection has at most one receive under way, and each kind is `Operation::Receive`. With TLS it is always a stream.
+
+use std::mem::ManuallyDrop;
+
+use super::Connection;
+use crate::runtime::io::backend::{Backend, RECEIVE_BUFFER_BYTES};
+use crate::runtime::net::read_budget::ReadBudgets;
+
+/// The shortest argument that is received in place. For shorter ones, the additional turns cost more than the copy.
+const LONG_BYTES_MIN: usize = 128 * 1024;
+/// How many receives after a long argument take one buffer each. They all cost less than the copy of one such argument.
+const SINGLES_AFTER_LONG: u8 = 8;
+
+/// How a connection receives.
+#[derive(Default)]
+pub(super) struct ReceiveState {
+    /// The number of single receives before the next stream. 0 during a stream that has not been cancelled.
+    singles_count: u8,
+    /// The buffer of the parser's large argument, while the kernel may write to it. If a core stops meanwhile, the
+    /// buffer is never freed.
+    in_place: Option<ManuallyDrop<Vec<u8>>>,
+}
+
+impl Connection {
+    /// Starts the next receive. None may be under way. `index` is the index of this connection.
+    pub fn start_receive(&mut self, backend: &mut impl Backend, index: u32, budgets: &mut ReadBudgets) {
+        assert!(!self.receiving, "a connection has one receive at a time");
+        self.receiving = true;
+        let socket = self.descriptor();
+        if self.has_long_argument() {
+            self.receive.singles_count = SINGLES_AFTER_LONG;
+            // One buffer takes a short rest together with the bytes after it.
+            let Some((buffer, room_bytes)) = self.input.lend_large(RECEIVE_BUFFER_BYTES) else {
+                return backend.receive_once(index, socket);
+            };
+            let room = self.receive.in_place.insert(ManuallyDrop::new(buffer)).spare_capacity_mut();
+            // SAFETY: only `end_receive` touches or frees `in_place`, and it is called after the completion.
+            unsafe { backend.receive_into(index, socket, &mut room[..room_bytes.min(budgets.grant_in_place())]) };
+        } else if self.receive.singles_count > 0 {
+            self.receive.singles_count -= 1;
+            backend.receive_once(index, socket);
+        } else {
+            backend.receive(index, socket);
+        }
+    }
+
+    /// Returns true, once per stream, if the stream must be cancelled because a long argument has begun.
+    pub fn must_end_stream(&mut self) -> bool {
+        let must_end = self.receive.singles_count == 0 && self.has_long_argument();
+        if must_end {
+            self.receive.singles_count = SINGLES_AFTER_LONG;
+        }
+        must_end
+    }
+
+    /// Handles the last completion of a receive. Returns the number of bytes that it has received in place.
+    ///
+    /// # Safety
+    /// `result` must be the result of that completion.
+    pub unsafe fn end_receive(&mut self, result: i32) -> usize {
+        self.receiving = false;
+        let Some(mut buffer) = self.receive.in_place.take().map(ManuallyDrop::into_inner) else { return 0 };
+        let count = usize::try_from(result).unwrap_or(0);
+        assert!(count <= buffer.capacity() - buffer.len());
+        // SAFETY: the backend has written `count` bytes to the beginning of the spare capacity.
+        unsafe { buffer.set_len(buffer.len() + count) };
+        self.input.parser.return_large(buffer);
+        count
+    }
+
+    fn has_long_argument(&self) -> bool {
+        self.encryption.is_none() && self.input.parser.large_length() >= LONG_BYTES_MIN
+    }
+}

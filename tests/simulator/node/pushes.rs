@@ -85,3 +85,28 @@ fn no_message_follows_the_reply_to_reset() {
     node.step(0);
     node.expect(subscriber, "", &["+RESET", "['punsubscribe', '*', :0]"]);
 }
+
+#[test]
+fn a_published_message_goes_only_to_cores_that_have_a_subscriber() {
+    for (directives, subscribe, publish) in [
+        ("", "SUBSCRIBE news", "PUBLISH"),
+        ("", "PSUBSCRIBE n*", "PUBLISH"),
+        ("cluster-enabled no", "SUBSCRIBE news", "PUBLISH"),
+        ("cluster-enabled no", "SSUBSCRIBE news", "SPUBLISH"),
+    ] {
+        let mut node = TestNode::new(4, directives);
+        let (publisher, subscriber, other) = (node.client(1), node.client(2), node.client(3));
+        node.call(subscriber, subscribe);
+        node.call(other, "SUBSCRIBE weather");
+        // Just after a tick, so that no timer wakes a core.
+        node.jump(std::time::Duration::from_secs(1));
+        node.settle();
+        node.send(publisher, &format!("{publish} news hello"));
+        node.step(1);
+        // In a cluster, core 0 gets the message for the other nodes.
+        let expected = [directives.is_empty(), true, false];
+        assert_eq!([0, 2, 3].map(|core| node.is_awake(core)), expected, "{directives} {subscribe}");
+        node.expect(publisher, "", &[":1"]);
+        assert!(node.reply(subscriber).to_string().contains("hello"));
+    }
+}

@@ -7,6 +7,8 @@ pub struct CoreId(u8);
 impl CoreId {
     /// The core that owns configuration, cluster state and the bus.
     pub const FIRST: CoreId = CoreId(0);
+    /// The core that accepts clients while core 0 is busy, if the node has several.
+    pub const STANDBY: CoreId = CoreId(1);
     /// Most cores of one node; a core's number fits a byte in the slot map.
     pub const COUNT_MAX: usize = 128;
 

@@ -5,6 +5,7 @@
 
 mod support;
 
+mod accepting;
 mod accounts;
 mod admin;
 mod append_only;

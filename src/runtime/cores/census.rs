@@ -11,6 +11,7 @@ pub struct Census {
     pub ledger: Arc<NodeLedger>,
     connected: Vec<AtomicU32>,
     next_client_id: AtomicU64,
+    links_count: AtomicU32,
 }
 
 impl Census {
@@ -19,12 +20,28 @@ impl Census {
             connected: (0..cores_count).map(|_| AtomicU32::new(0)).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
             next_client_id: AtomicU64::new(1),
+            links_count: AtomicU32::new(0),
         })
     }
 
     /// Clients of the whole node.
     pub fn clients_count(&self) -> u32 {
         self.connected.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
+    /// Links of the cluster bus, as core 0 has last counted them.
+    pub fn links_count(&self) -> u32 {
+        self.links_count.load(Ordering::Relaxed)
+    }
+
+    pub fn set_links_count(&self, count: u32) {
+        self.links_count.store(count, Ordering::Relaxed);
+    }
+
+    /// The core with the fewest clients, apart from core 0. The node must have several cores.
+    pub fn emptiest_after_first(&self) -> CoreId {
+        let emptiest = (1..self.connected.len()).min_by_key(|index| self.connected[*index].load(Ordering::Relaxed));
+        CoreId::new(emptiest.expect("the node has several cores"))
     }
 
     pub fn cores_count(&self) -> usize {

@@ -20,7 +20,7 @@ pub const RECEIVE_BUFFERS_COUNT: u16 = 128;
 /// What a completion belongs to. The number is the index of a connection or of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// Clients wait to be accepted (core 0 only).
+    /// Clients wait to be accepted (cores 0 and 1).
     Accept,
     Receive(u32),
     /// The peer of a Unix socket sends nothing more.
@@ -58,6 +58,8 @@ pub enum Timer {
     Deadline,
     /// The periodic work of the cluster bus.
     BusTick,
+    /// Core 1 checks whether core 0 accepts clients.
+    Standby,
 }
 
 /// The result of an operation, or one of the results of a receive or a watch.

@@ -31,7 +31,7 @@ const COMPLETION_ENTRIES: u32 = 8192;
 /// the limit of lockable memory, for all rings of a user together.
 pub const RING_BYTES: usize = 256 * 1024;
 /// All timers, in the order of their declaration.
-const TIMERS: [Timer; 4] = [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick];
+const TIMERS: [Timer; 5] = [Timer::Tick, Timer::Nap, Timer::Deadline, Timer::BusTick, Timer::Standby];
 
 /// The ring of one core.
 pub struct Ring {

@@ -30,6 +30,12 @@ impl Arrivals {
         Ok(self.epoll.add(listener, EpollEvent::new(EpollFlags::EPOLLIN, index as u64))?)
     }
 
+    /// Forgets a listener that another thread may still hold open.
+    pub fn remove(&self, listener: impl AsFd) {
+        // This fails only if the listener was not added.
+        _ = self.epoll.delete(listener);
+    }
+
     /// The listeners at which somebody waits.
     pub fn waiting(&self) -> Vec<usize> {
         let mut events = [EpollEvent::empty(); TOLD_MAX];

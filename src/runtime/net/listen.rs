@@ -34,7 +34,7 @@ pub struct Listener {
     pub is_tls: bool,
 }
 
-/// A connection that core 0 has accepted, on its way to the core that serves it.
+/// An accepted connection on its way to the core that serves it.
 pub struct Accepted {
     pub descriptor: socket::Socket,
     pub peer: Endpoint,

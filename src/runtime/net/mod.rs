@@ -8,6 +8,7 @@ pub mod listen;
 pub mod peer_socket;
 pub mod read_budget;
 pub mod send_queue;
+pub mod standby;
 pub mod starved;
 pub mod tcp;
 pub mod transport;

@@ -109,6 +109,7 @@ impl CoreServer {
             Message::FreeMemory => {}
             Message::Feature(message) => features::receive(self, from, *message),
             Message::Connection(accepted) => self.assign(self.core.id, *accepted),
+            Message::Standby(message) => self.on_standby_message(message),
             Message::Stop => self.stopped = Some(None),
         }
     }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::accepting::StandbyMessage;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::accounts::log::Refusal;
@@ -149,6 +150,8 @@ pub enum Message {
     FreeMemory,
     /// A new connection for the receiver.
     Connection(Box<Accepted>),
+    /// About accepting clients while core 0 is busy.
+    Standby(StandbyMessage),
     /// The receiver must stop.
     Stop,
 }

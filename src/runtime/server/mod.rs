@@ -3,7 +3,7 @@
 //! [`CoreServer`] owns the core's data and its connections. It never waits and does not know the backend: the turn loop
 //! in `worker` calls it and moves the bytes. A request meets the submodules in this order:
 //!
-//! - `clients`, `connections`: who is connected
+//! - `accepting`, `clients`, `connections`: who is connected
 //! - `input`: parsing
 //! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
@@ -15,6 +15,7 @@
 //! `limits`, `maintenance` and `tick` work beside the requests. The drivers of features see the server in
 //! `feature_host`.
 
+mod accepting;
 pub mod at_barrier;
 mod busy_script;
 mod clients;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 
 use slab::Slab;
 
+use accepting::StandbyAcceptor;
 use at_barrier::AtBarrier;
 use busy_script::BusyScript;
 use connections::Connections;
@@ -74,6 +76,8 @@ pub struct CoreServer {
     pub mesh: Mesh<Message>,
     features: Features,
     pub census: Arc<Census>,
+    /// Only core 1 has one.
+    standby: Option<StandbyAcceptor>,
     connections: Connections,
     /// Requests that are read ahead. All connections use the same buffer.
     ahead: Lookahead,
@@ -106,6 +110,7 @@ impl CoreServer {
             mesh,
             features: Features::default(),
             census,
+            standby: None,
             connections: Connections::default(),
             ahead: Lookahead::default(),
             has_pause_changed: false,

@@ -69,6 +69,7 @@ impl CoreServer {
         self.core.stats.sample(self.core.clock.monotonic_us());
         features::tick(self);
         if self.core.id == CoreId::FIRST {
+            self.count_links();
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);

@@ -29,7 +29,6 @@ use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::runtime::features::{self, host::Host};
 use crate::runtime::io::backend::{Backend, Completion, Operation, RECEIVE_BUFFER_BYTES, SendMode, Timer};
 use crate::runtime::net::acceptor::Acceptor;
-use crate::runtime::net::admission;
 use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
 use crate::runtime::net::starved::Starved;
@@ -89,13 +88,13 @@ pub struct Worker<B> {
 
 impl<B: Backend> Worker<B> {
     /// Registers everything that can wake the core. `backend` must have been created on the calling thread.
-    pub fn new(mut backend: B, server: CoreServer, acceptor: Option<Rc<RefCell<dyn Acceptor>>>) -> Worker<B> {
+    pub fn new(mut backend: B, mut server: CoreServer, acceptor: Option<Rc<RefCell<dyn Acceptor>>>) -> Worker<B> {
         backend.watch(Operation::Wake, server.mesh.wake_descriptor());
         if let Some(acceptor) = &acceptor {
-            let acceptor = acceptor.borrow();
-            backend.watch(Operation::Signal, acceptor.signal_descriptor());
-            backend.await_input(Operation::Accept, acceptor.descriptor());
+            backend.watch(Operation::Signal, acceptor.borrow().signal_descriptor());
+            server.begin_accepting(&mut backend, &mut *acceptor.borrow_mut());
         }
+        server.begin_standby(&mut backend);
         let mut worker = Worker {
             backend,
             server,
@@ -266,6 +265,7 @@ impl<B: Backend> Worker<B> {
             Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
             Operation::Send(index) => self.on_sent(index, completion.result),
             Operation::Accept => self.accept(),
+            Operation::Timer(Timer::Standby) => self.server.check_first_core(&mut self.backend),
             Operation::Timer(Timer::Nap) => self.is_napping = false,
             Operation::Timer(Timer::Tick) => {
                 self.start_tick_timer();
@@ -380,21 +380,10 @@ impl<B: Backend> Worker<B> {
 
     /// Accepts waiting clients and assigns each to a core.
     fn accept(&mut self) {
-        let Some(acceptor) = &self.acceptor else { return };
+        let Some(acceptor) = &self.acceptor else { return self.server.accept_as_standby(&mut self.backend) };
         let (mut acceptor, server) = (acceptor.borrow_mut(), &mut self.server);
         let batch = acceptor.accept(&mut || server.census.next_id(), server.core.config.tcp_keepalive);
-        for mut accepted in batch.accepted {
-            // `maxclients` limits descriptors, and the links to other nodes need some too.
-            let connections_count = server.census.clients_count() + features::sockets_count(server);
-            if let Some(refusal) = admission::refusal(&server.core, &accepted, connections_count) {
-                server.core.stats.connections_rejected += 1;
-                let has_room = connections_count < server.core.config.maxclients / 2;
-                let Some(with_tls) = admission::refuse(accepted, refusal, has_room) else { continue };
-                accepted = with_tls;
-            }
-            let core = server.census.place(accepted.port_of);
-            server.assign(core, accepted);
-        }
+        server.admit_clients(batch.accepted);
         self.accept_is_stuck = batch.is_stuck;
         if !batch.is_stuck {
             self.backend.await_input(Operation::Accept, acceptor.descriptor());

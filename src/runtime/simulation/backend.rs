@@ -1,8 +1,8 @@
 //! The backend of a simulated core. It never sleeps: it remembers what the core waits for, and the simulation asks
 //! whether that has come.
 //!
-//! The node has no peers, so a wait for the readiness of a descriptor never ends. Writes to files are real, and complete
-//! at once.
+//! The node has no peers, so only the wait for new clients ever finds its descriptor ready. Writes to files are real,
+//! and complete at once.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use slab::Slab;
 
+use super::listener;
 use super::sockets::{self, MemorySocket};
 use crate::base::clock::monotonic_ns;
 use crate::runtime::io::backend::{
@@ -51,6 +52,7 @@ pub struct SimulatedBackend {
     /// The connections that receive, with their sockets.
     receives: Vec<(u32, RawFd, ReceiveTarget)>,
     sends: Vec<PendingSend>,
+    awaits_clients: bool,
     buffers: Slab<Vec<u8>>,
     /// The running timers with their monotonic times, the earliest first.
     timers: Vec<(u64, Timer)>,
@@ -65,6 +67,7 @@ impl SimulatedBackend {
         let is_writable = |send: &&PendingSend| sockets::with(send.socket, |socket| socket.is_writable());
         let ready_count = self.completions.len()
             + usize::from(self.wake_flag.0.load(Ordering::Acquire))
+            + usize::from(self.awaits_clients && listener::do_clients_wait())
             + self.timers.partition_point(|(due_ns, _)| *due_ns <= now_ns)
             + self.receives.iter().filter(is_readable).count()
             + self.sends.iter().filter(is_writable).count();
@@ -158,7 +161,9 @@ impl Backend for SimulatedBackend {
 
     fn watch(&mut self, _: Operation, _: RawFd) {}
 
-    fn await_input(&mut self, _: Operation, _: RawFd) {}
+    fn await_input(&mut self, operation: Operation, _: RawFd) {
+        self.awaits_clients |= operation == Operation::Accept;
+    }
 
     fn await_room(&mut self, _: Operation, _: RawFd) {}
 
@@ -192,6 +197,10 @@ impl Backend for SimulatedBackend {
     fn reap(&mut self, into: &mut Vec<Completion>) {
         if self.wake_flag.0.swap(false, Ordering::Acquire) {
             self.completions.push(Completion { operation: Operation::Wake, result: 0, buffer: None, more: true });
+        }
+        if self.awaits_clients && listener::do_clients_wait() {
+            self.awaits_clients = false;
+            self.complete(Operation::Accept, 0);
         }
         let now_ns = monotonic_ns();
         while self.next_timer_ns().is_some_and(|due_ns| due_ns <= now_ns) {

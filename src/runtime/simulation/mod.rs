@@ -8,24 +8,22 @@
 //! simulated. A cluster node keeps its nodes.conf in a temporary folder.
 
 mod backend;
+mod listener;
 mod sockets;
 
-use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use backend::SimulatedBackend;
+use listener::MemoryListener;
 use sockets::MEMORY_SOCKETS;
 
 use super::assembly::{self, FirstCore, NodeSetup};
 use super::cores::mesh::Mesh;
 use super::features::bus::links::Bus;
-use super::io::socket::Socket;
 use super::io::wake::Wakers;
-use super::net::acceptor::{AcceptBatch, Acceptor};
-use super::net::listen::Accepted;
 use super::process::allocator;
 use super::server::worker::{Step, Worker};
 use crate::base::clock::Clock;
@@ -36,7 +34,6 @@ use crate::cluster::membership::Membership;
 use crate::cluster::view::ClusterView;
 use crate::commands::FAMILIES;
 use crate::config::{self, Config, Loaded, Sources};
-use crate::engine::client::Endpoint;
 use crate::engine::table;
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
@@ -97,6 +94,7 @@ impl Node {
     pub fn start(options: &Options<'_>) -> Result<Node, String> {
         let environment = Environment::enter(options.seed, options.clock_reading_ns);
         sockets::clear();
+        listener::clear();
         table::build_once(FAMILIES);
         let directives = [DIRECTIVES, options.directives].concat();
         let Loaded { mut config, users, .. } =
@@ -113,7 +111,8 @@ impl Node {
         let setup = NodeSetup::new(config, users, None, facts, cluster, &mut random);
         let backends: Vec<SimulatedBackend> = (0..options.cores_count).map(|_| SimulatedBackend::default()).collect();
         let meshes = Mesh::with_wakers(Wakers::of(backends.iter().map(|backend| backend.wake_flag.clone())));
-        let mut first = Some(FirstCore { membership, bus, ..FirstCore::new(NoListeners) });
+        let mut first =
+            Some(FirstCore { membership, bus, ..FirstCore::new(MemoryListener { port: setup.config.port }) });
         let assemble = |(index, (backend, mesh))| {
             let (id, mut allocated_bytes) = (CoreId::new(index), 0);
             let mut worker = counted_in(&mut allocated_bytes, || {
@@ -144,22 +143,26 @@ impl Node {
 
     /// Connects a client to a core. It is served when core 0 and that core have taken a step.
     pub fn connect(&mut self, core: usize) -> ClientId {
-        let socket = sockets::open(self.has_short_io.then(Random::from_entropy));
+        let client = self.new_client();
         let SimulatedCore { worker, allocated_bytes, .. } = &mut self.cores[0];
-        let client = ClientId { number: worker.server.census.next_id(), socket };
-        let address = |port| Endpoint::Tcp(SocketAddr::from(([127, 0, 0, 1], port)));
-        let accepted = Accepted {
-            descriptor: Socket::new(socket, &MEMORY_SOCKETS),
-            peer: address(10_000 + (client.number % 50_000) as u16),
-            local: address(worker.server.core.config.port),
-            id: client.number,
-            port_of: None,
-            is_tls: false,
-            refusal: None,
-        };
+        let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
         let core = worker.server.census.place(Some(CoreId::new(core)));
         counted_in(allocated_bytes, || worker.server.assign(core, accepted));
         worker.server.mesh.waker().wake();
+        client
+    }
+
+    /// Lets a client wait at the node's port, or at the port of a core. The node accepts or refuses it, and chooses its
+    /// core.
+    pub fn arrive(&mut self, port_of: Option<usize>) -> ClientId {
+        let client = self.new_client();
+        listener::push(client, port_of.map(CoreId::new));
+        client
+    }
+
+    fn new_client(&mut self) -> ClientId {
+        let socket = sockets::open(self.has_short_io.then(Random::from_entropy));
+        let client = ClientId { number: self.cores[0].worker.server.census.next_id(), socket };
         self.clients.push(client);
         client
     }
@@ -310,31 +313,6 @@ fn counted_in<R>(balance: &mut i64, work: impl FnOnce() -> R) -> R {
     *balance = allocator::count(0);
     allocator::count(outside_bytes - *balance);
     result
-}
-
-/// Clients come through [`Node::connect`], and there are no signals.
-struct NoListeners;
-
-impl Acceptor for NoListeners {
-    fn descriptor(&self) -> RawFd {
-        -1
-    }
-
-    fn accept(&mut self, _: &mut dyn FnMut() -> u64, _: u32) -> AcceptBatch {
-        AcceptBatch { accepted: Vec::new(), is_stuck: false }
-    }
-
-    fn reopen_tcp(&mut self, _: &Config, _: usize) -> Result<(), String> {
-        Err("A simulated node does not listen.".to_owned())
-    }
-
-    fn signal_descriptor(&self) -> RawFd {
-        -1
-    }
-
-    fn next_signal(&mut self) -> Option<i32> {
-        None
-    }
 }
 
 /// A temporary folder, which is removed when it is dropped.

@@ -1,0 +1,81 @@
+//! Core 1 accepts clients while core 0 is busy, and only then.
+
+use std::time::Duration;
+
+use slotcore::runtime::simulation::ClientId;
+
+use super::script::TestNode;
+
+const CORES_COUNT: usize = 3;
+/// Core 1 takes over within this time.
+const TAKEOVER: Duration = Duration::from_millis(70);
+
+fn started(directives: &str) -> TestNode {
+    let mut node = TestNode::new(CORES_COUNT, directives);
+    node.advance(TAKEOVER);
+    node
+}
+
+/// Lets a new client send PING, and returns the core that has answered within `time`.
+fn core_of_new_client(node: &mut TestNode, port_of: Option<usize>, time: Duration) -> (ClientId, Option<usize>) {
+    let client = node.arrive(port_of);
+    node.send(client, "PING");
+    // Core 1 gets the first chance.
+    node.step(1);
+    node.advance(time);
+    let is_answered = node.frames(client) == ["+PONG"];
+    (client, (0..CORES_COUNT).find(|core| is_answered && node.take_begun(*core).contains(&client)))
+}
+
+#[test]
+fn core_1_accepts_until_core_0_is_back() {
+    let (mut node, moment) = (started(""), Duration::from_millis(2));
+    node.hold(0);
+    assert_eq!(core_of_new_client(&mut node, None, TAKEOVER).1, Some(1));
+    assert_eq!(core_of_new_client(&mut node, None, moment).1, Some(2));
+    assert_eq!(core_of_new_client(&mut node, Some(2), moment).1, Some(2));
+    let (of_first, core) = core_of_new_client(&mut node, Some(0), moment);
+    assert_eq!(core, None);
+    node.release(0);
+    node.expect(of_first, "QUIT", &["+PONG", "+OK"]);
+    node.settle();
+    assert_eq!(core_of_new_client(&mut node, None, moment).1, Some(0));
+}
+
+#[test]
+fn a_short_delay_of_core_0_or_a_stop_of_all_cores_changes_no_placement() {
+    for stop in [Duration::ZERO, Duration::from_secs(1)] {
+        let mut node = started("");
+        node.hold(0);
+        let (client, core) = core_of_new_client(&mut node, None, Duration::from_millis(30));
+        assert_eq!(core, None);
+        node.jump(stop);
+        node.settle();
+        node.release(0);
+        node.expect(client, "", &["+PONG"]);
+        assert_eq!(node.take_begun(0), [client]);
+    }
+}
+
+#[test]
+fn core_1_applies_maxclients() {
+    let mut node = started("maxclients 1");
+    node.client(0);
+    node.hold(0);
+    let client = node.arrive(None);
+    node.expect(client, "", &["-ERR max number of clients reached"]);
+}
+
+#[test]
+fn nobody_accepts_for_a_core_0_that_hangs() {
+    let mut node = started("");
+    node.hold(0);
+    assert_eq!(core_of_new_client(&mut node, None, Duration::from_secs(6)).1, Some(1));
+    let (client, core) = core_of_new_client(&mut node, None, Duration::from_secs(1));
+    assert_eq!(core, None);
+    node.release(0);
+    node.expect(client, "", &["+PONG"]);
+    node.advance(TAKEOVER);
+    node.hold(0);
+    assert_eq!(core_of_new_client(&mut node, None, TAKEOVER).1, Some(2), "the next delay is a new one");
+}

@@ -1,24 +1,28 @@
 //! A primary's stream: from bytes, however they are cut, to what is to be done for each command in them.
 //!
 //! A *unit* is a command, or all from MULTI to EXEC: it is applied whole or not at all, and the replica's place in the history only
-//! counts whole units. [`Stream`] keeps the bytes of a unit that is not complete; what is complete it gives out as a [`Group`] of
-//! items, and as the raw bytes that they came in, which this node's own replicas are sent unchanged.
+//! counts whole units. [`Stream`] copies what is received into its buffer, and gives the complete units out as a [`Group`] of
+//! items. Afterwards their bytes leave the buffer unchanged, for this node's own replicas and for the other cores.
 //!
 //! Owned by core 0, whose runtime hands in what was received and runs the items. No I/O, no core's data.
+
+use std::ops::Range;
 
 use super::arguments::is_word;
 use super::flush;
 use super::replay::{Destination, Routes};
 use super::table::{CommandId, table};
+use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::format::{CommandReader, Step};
+use crate::replication::log::{BLOCK_BYTES, Block, Piece};
 use crate::resp::{Args, Span};
 
-/// Items of one group, if its last unit is not longer.
-const GROUP_ITEMS: usize = 16;
-/// Room that is kept while nothing waits.
-const KEPT_BYTES_MAX: usize = 64 << 10;
+/// A group ends with the unit that brings it to so many items for core 0, whose keys are prefetched together.
+const GROUP_OWN_ITEMS: usize = 16;
+/// The same limit for all items, which should stay in the CPU's cache.
+const GROUP_ITEMS: usize = 128;
 
 /// What is to be done for a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +41,12 @@ pub enum Action {
     Wrong(String),
 }
 
+impl Action {
+    fn is_flush(&self) -> bool {
+        matches!(self, Action::Data(Destination::EveryCore(command)) if flush::drops_all_keys(command.spec()))
+    }
+}
+
 /// A command of a group.
 #[derive(Clone, Debug)]
 pub struct Item {
@@ -45,207 +55,236 @@ pub struct Item {
     /// It belongs to a transaction, and is the last of it.
     pub in_transaction: bool,
     pub ends_transaction: bool,
-    /// Where it begins in the data.
+    /// Where it begins in the buffer.
     pub start: usize,
-    /// Where its words end in the stream's list of them.
-    spans_end: usize,
+    /// Where its words are in the stream's list of them.
+    spans: Range<usize>,
 }
 
 /// Units that are complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Where their bytes lie in the data.
-    pub begin: usize,
-    pub end: usize,
-    /// Nothing more can be had of these data.
+    /// The buffer has no further complete unit.
     pub is_last: bool,
-    /// The database that is selected at their beginning.
+    /// It has FLUSHALL or FLUSHDB.
+    pub has_flush: bool,
+}
+
+/// A place between two commands.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    /// In the buffer.
+    at: usize,
+    /// The database that is selected there.
     db: u16,
 }
 
 /// Where the replica stands in its primary's stream.
 #[derive(Default)]
 pub struct Stream {
+    buffer: Vec<u8>,
     reader: CommandReader,
-    /// Bytes from the start of the first unit that is not complete.
-    pending: Vec<u8>,
-    /// From there, or in the data being read: where that unit begins, and the next command.
-    unit_at: usize,
-    at: usize,
-    /// The database that the next command is for, and the one at the start of the unit.
-    next_db: u16,
-    unit_db: u16,
+    /// The end of the groups that have been passed.
+    passed: Position,
+    /// The end of the complete units.
+    whole: Position,
+    /// The beginning of the next command.
+    next: Position,
+    /// Whether `next` is within a transaction.
     is_open: bool,
+    /// The commands from `passed` to `next`, and the words of those that concern core 0.
     items: Vec<Item>,
     spans: Vec<Span>,
-    /// How many of those belong to complete units.
+    /// How many of the items belong to complete units.
     whole_items: usize,
+    /// The indexes of the first item that is a flush, and of the first that cannot be run.
+    first_flush: Option<usize>,
+    first_wrong: Option<usize>,
 }
 
 impl Stream {
     /// A stream that goes on with this database selected.
     pub fn new(db: u16) -> Stream {
-        Stream { next_db: db, unit_db: db, ..Stream::default() }
+        let start = Position { at: 0, db };
+        Stream { passed: start, whole: start, next: start, ..Stream::default() }
     }
 
-    /// The database that was selected at the end of the last complete unit.
+    /// The database that is selected behind the groups that have been passed.
     pub fn db(&self) -> u16 {
-        self.unit_db
+        self.passed.db
     }
 
-    /// Bytes of a unit that is not complete.
+    /// The bytes in the buffer that no passed group has.
     pub fn pending_bytes(&self) -> usize {
-        self.pending.len()
+        self.buffer.len() - self.passed.at
     }
 
-    /// Memory of those.
-    pub fn memory_bytes(&self) -> usize {
-        self.pending.capacity() + self.spans.capacity() * size_of::<Span>() + self.items.capacity() * size_of::<Item>()
+    /// How many more bytes fill the buffer. With more than that, it grows.
+    pub fn room_bytes(&self) -> usize {
+        self.buffer.capacity().max(BLOCK_BYTES) - self.buffer.len()
     }
 
-    /// The data to read when `chunk` has come: what was pending with the chunk behind it, to be given back by
-    /// [`Stream::keep`]. None when nothing was: then the chunk itself is to be read.
-    pub fn joined(&mut self, chunk: &[u8]) -> Option<Vec<u8>> {
-        if self.pending.is_empty() {
-            return None;
+    /// Appends received bytes to the buffer.
+    pub fn receive(&mut self, bytes: &[u8]) {
+        if self.buffer.capacity() == 0 {
+            self.buffer.reserve_exact(BLOCK_BYTES);
         }
-        let mut data = std::mem::take(&mut self.pending);
-        data.extend_from_slice(chunk);
-        Some(data)
+        self.buffer.extend_from_slice(bytes);
     }
 
-    /// Reads complete units of `data` until there are enough for a group.
+    /// Reads complete units until there are enough for a group. The last group must have been passed.
     ///
     /// # Errors
     /// What is no command, for the log; nothing can be read any more.
-    pub fn read(&mut self, data: &[u8], routes: &Routes) -> Result<Group, String> {
-        let (begin, db) = (self.unit_at, self.unit_db);
-        while self.whole_items < GROUP_ITEMS {
-            let rest = data.get(self.at..).unwrap_or_default();
-            match self.reader.next(rest) {
+    pub fn read(&mut self, routes: &Routes) -> Result<Group, String> {
+        let mut own_items = 0;
+        let is_last = loop {
+            if !self.is_open && (own_items >= GROUP_OWN_ITEMS || self.items.len() >= GROUP_ITEMS) {
+                break false;
+            }
+            match self.reader.next(self.buffer.get(self.next.at..).unwrap_or_default()) {
                 Ok(Step::Command { bytes }) => {
-                    self.command(rest, bytes, routes);
+                    own_items += usize::from(self.add_command(bytes, routes));
                     self.reader.pass();
                 }
-                Ok(Step::Incomplete) => return Ok(Group { begin, end: self.unit_at, is_last: true, db }),
+                Ok(Step::Incomplete) => break true,
                 Ok(Step::Annotation { .. }) => return Err("a line that is no command".to_owned()),
                 Err(damage) => return Err(damage.reason.to_owned()),
             }
-        }
-        Ok(Group { begin, end: self.unit_at, is_last: false, db })
-    }
-
-    /// The items of the group that was just read, with their words.
-    pub fn items<'a>(&'a self, data: &'a [u8]) -> impl Iterator<Item = (&'a Item, Args<'a>)> {
-        let mut spans_begin = 0;
-        self.items.iter().take(self.whole_items).map(move |item| {
-            let spans = self.spans.get(spans_begin..item.spans_end).unwrap_or_default();
-            spans_begin = item.spans_end;
-            (item, Args::from_parts(data.get(item.start..).unwrap_or_default(), spans, &[]))
-        })
-    }
-
-    /// Like [`Stream::items`], up to the first one that cannot be run. The commands before that one in its transaction
-    /// are left out, so that the transaction is not applied in part.
-    pub fn runnable_items<'a>(&'a self, data: &'a [u8]) -> impl Iterator<Item = (&'a Item, Args<'a>)> {
-        let whole = self.items.get(..self.whole_items).unwrap_or_default();
-        let wrong = whole.iter().position(|item| matches!(item.action, Action::Wrong(_))).unwrap_or(whole.len());
-        let is_open = |item: &&Item| item.in_transaction && !item.ends_transaction;
-        let unit_begin = wrong - whole.iter().take(wrong).rev().take_while(is_open).count();
-        let items = self.items(data).enumerate();
-        items.filter(move |(at, _)| *at < unit_begin || *at == wrong).map(|(_, item)| item)
-    }
-
-    /// Whether the group that was just read has FLUSHALL or FLUSHDB.
-    pub fn has_flush(&self) -> bool {
-        let is_flush = |item: &Item| match item.action {
-            Action::Data(Destination::EveryCore(command)) => flush::drops_all_keys(command.spec()),
-            _ => false,
         };
-        self.items.iter().take(self.whole_items).any(is_flush)
+        Ok(Group { is_last, has_flush: self.first_flush.is_some_and(|index| index < self.whole_items) })
     }
 
-    /// Goes back to the beginning of the group that was just read. Returns the data from there on, which must be handed in again.
-    pub fn take_back(&mut self, data: &[u8], group: Group) -> Vec<u8> {
-        *self = Stream::new(group.db);
-        data.get(group.begin..).unwrap_or_default().to_vec()
+    /// The items of the group that was just read, up to the first one that cannot be run. The commands before that one
+    /// in its transaction are left out, so that the transaction is not applied in part.
+    pub fn runnable_items(&self) -> impl Iterator<Item = &Item> + Clone {
+        let whole = &self.items[..self.whole_items];
+        let Some(wrong) = self.first_wrong.filter(|index| *index < whole.len()) else {
+            return whole.iter().chain(None);
+        };
+        let is_open = |item: &&Item| item.in_transaction && !item.ends_transaction;
+        let unit_begin = wrong - whole[..wrong].iter().rev().take_while(is_open).count();
+        whole[..unit_begin].iter().chain(whole.get(wrong))
     }
 
-    /// Forgets what was read of the unit that is not complete, and keeps its bytes. The next [`Stream::read`] finds the
-    /// destinations of its commands again, by the routes that it is given.
-    pub fn forget_destinations(&mut self) {
-        *self = Stream { pending: std::mem::take(&mut self.pending), ..Stream::new(self.unit_db) };
+    /// The words of an item of that group. A write for another core has none: that core finds them itself.
+    #[inline]
+    pub fn args(&self, item: &Item) -> Args<'_> {
+        Args::from_parts(&self.buffer[item.start..], &self.spans[item.spans.clone()], &[])
     }
 
     /// The group's items are done.
     pub fn pass(&mut self) {
-        let spans_end =
-            self.whole_items.checked_sub(1).and_then(|last| self.items.get(last)).map_or(0, |i| i.spans_end);
-        self.items.drain(..self.whole_items);
-        self.spans.drain(..spans_end);
-        self.items.iter_mut().for_each(|item| item.spans_end -= spans_end);
-        self.whole_items = 0;
-    }
-
-    /// All groups of `data` are done: keeps what belongs to a unit that is not complete. `owned`: whether `data` is what
-    /// [`Stream::joined`] gave, whose room is used again.
-    pub fn keep(&mut self, data: Data<'_>) {
-        let begin = self.unit_at;
-        self.pending = match data {
-            Data::Chunk(chunk) => chunk.get(begin..).unwrap_or_default().to_vec(),
-            Data::Joined(mut data) => {
-                data.drain(..begin);
-                if data.is_empty() && data.capacity() > KEPT_BYTES_MAX { Vec::new() } else { data }
-            }
-        };
-        self.at -= begin;
-        self.unit_at = 0;
-        self.items.iter_mut().for_each(|item| item.start -= begin);
-    }
-
-    fn command(&mut self, rest: &[u8], bytes: usize, routes: &Routes) {
-        let args = self.reader.args(rest);
-        let name = args.get(0).unwrap_or_default();
-        let start = self.at;
-        self.at += bytes;
-        if !self.is_open && is_word(name, "MULTI") {
-            self.is_open = true;
+        let count = std::mem::take(&mut self.whole_items);
+        if count == 0 {
+            // A long transaction may be arriving, whose items should not be visited each time.
+            self.passed = self.whole;
             return;
         }
-        if self.is_open && is_word(name, "EXEC") {
+        let spans_count = self.items[count - 1].spans.end;
+        self.items.drain(..count);
+        self.spans.drain(..spans_count);
+        for item in &mut self.items {
+            item.spans = item.spans.start - spans_count..item.spans.end - spans_count;
+        }
+        self.first_flush = self.items.iter().position(|item| item.action.is_flush());
+        self.first_wrong = self.items.iter().position(|item| matches!(item.action, Action::Wrong(_)));
+        self.passed = self.whole;
+    }
+
+    /// Forgets what was read behind the passed groups, and keeps those bytes. The next [`Stream::read`] reads them again,
+    /// by the routes that it is given.
+    pub fn rewind(&mut self) {
+        let (buffer, passed) = (std::mem::take(&mut self.buffer), self.passed);
+        *self = Stream { buffer, passed, whole: passed, next: passed, ..Stream::default() };
+    }
+
+    /// Removes the bytes of the passed groups from the buffer, and gives them to `take`, unless there are none. The
+    /// `start` of their items is an index into them. They are a block if `needs_block` is true, or if the buffer itself
+    /// can become one without much waste.
+    pub fn take_passed(&mut self, needs_block: bool, take: impl FnOnce(Piece<'_>)) {
+        let (length, capacity) = (self.passed.at, self.buffer.capacity());
+        if length == 0 {
+            return;
+        }
+        let has_grown = capacity > BLOCK_BYTES;
+        if length >= capacity / 4 * 3 && (needs_block || !has_grown) {
+            let mut full = std::mem::take(&mut self.buffer);
+            self.receive(&full[length..]);
+            full.truncate(length);
+            take(Block::from(full).into());
+        } else {
+            let bytes = &self.buffer[..length];
+            take(if needs_block { Block::from(bytes.to_vec()).into() } else { bytes.into() });
+            // A buffer that has grown is kept only while large units keep coming.
+            if has_grown && (self.buffer.len() == length || self.buffer.len() < capacity / 4) {
+                let large = std::mem::take(&mut self.buffer);
+                self.receive(&large[length..]);
+            } else {
+                self.buffer.drain(..length);
+            }
+        }
+        [&mut self.passed, &mut self.whole, &mut self.next].into_iter().for_each(|position| position.at -= length);
+        self.items.iter_mut().for_each(|item| item.start -= length);
+    }
+
+    /// Adds the command that the reader has found. Returns false if it is for another core.
+    #[inline]
+    fn add_command(&mut self, bytes: usize, routes: &Routes) -> bool {
+        let mut is_own = true;
+        match routes.destination_of_write(&self.reader.args(&self.buffer[self.next.at..])) {
+            Some(destination) => {
+                is_own = matches!(destination, Destination::Core { core: CoreId::FIRST, .. });
+                self.add_item(Action::Data(destination), is_own);
+            }
+            None => self.add_other_command(routes),
+        }
+        self.next.at += bytes;
+        if !self.is_open {
+            (self.whole, self.whole_items) = (self.next, self.items.len());
+        }
+        is_own
+    }
+
+    /// Adds a command that is no valid write to keys.
+    fn add_other_command(&mut self, routes: &Routes) {
+        let args = self.reader.args(&self.buffer[self.next.at..]);
+        let name = args.get(0).unwrap_or_default();
+        if !self.is_open && is_word(name, "MULTI") {
+            self.is_open = true;
+        } else if self.is_open && is_word(name, "EXEC") {
             self.is_open = false;
             if let Some(last) = self.items.last_mut().filter(|item| item.in_transaction) {
                 last.ends_transaction = true;
             }
-            return self.unit_ends();
+        } else if let Some(action) = action(&args, routes) {
+            let mut db = self.next.db;
+            match action {
+                Action::Data(Destination::Select(selected)) => db = selected,
+                Action::Wrong(_) => _ = self.first_wrong.get_or_insert(self.items.len()),
+                _ if action.is_flush() => _ = self.first_flush.get_or_insert(self.items.len()),
+                _ => {}
+            }
+            self.add_item(action, true);
+            self.next.db = db;
         }
-        if let Some(action) = action(&args, routes) {
-            let selected = if let Action::Data(Destination::Select(db)) = action { Some(db) } else { None };
+    }
+
+    #[inline(always)]
+    fn add_item(&mut self, action: Action, keeps_words: bool) {
+        let spans_begin = self.spans.len();
+        if keeps_words {
             self.spans.extend_from_slice(self.reader.spans());
-            self.items.push(Item {
-                action,
-                db: self.next_db,
-                in_transaction: self.is_open,
-                ends_transaction: false,
-                start,
-                spans_end: self.spans.len(),
-            });
-            self.next_db = selected.unwrap_or(self.next_db);
         }
-        if !self.is_open {
-            self.unit_ends();
-        }
+        self.items.push(Item {
+            action,
+            db: self.next.db,
+            in_transaction: self.is_open,
+            ends_transaction: false,
+            start: self.next.at,
+            spans: spans_begin..self.spans.len(),
+        });
     }
-
-    fn unit_ends(&mut self) {
-        (self.unit_at, self.unit_db, self.whole_items) = (self.at, self.next_db, self.items.len());
-    }
-}
-
-/// Data that were read.
-pub enum Data<'a> {
-    Chunk(&'a [u8]),
-    Joined(Vec<u8>),
 }
 
 /// What a command asks for; nothing for one that changes nothing.
@@ -294,7 +333,7 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
     use crate::cluster::view::SlotOwners;
-    use crate::resp::write_request;
+    use crate::resp::{ArgsBuf, write_request};
 
     fn routes() -> Routes {
         Routes { owners: SlotOwners::all_first(), in_cluster: false, databases: 16 }
@@ -315,15 +354,12 @@ mod tests {
         let (mut said, mut whole, mut at) = (Vec::new(), Vec::new(), 0);
         while at < bytes.len() {
             let end = at + cut(bytes.len() - at);
-            let chunk = &bytes[at..end];
-            let joined = stream.joined(chunk);
-            let data = joined.as_deref().unwrap_or(chunk);
+            stream.receive(&bytes[at..end]);
             loop {
-                let group = stream.read(data, &routes).unwrap();
-                whole.extend_from_slice(&data[group.begin..group.end]);
-                let is_seen = |item: &Item| !matches!(item.action, Action::Data(Destination::Select(_)));
-                for (item, args) in stream.items(data).filter(|(item, _)| is_seen(item)) {
-                    let words: Vec<_> = args.iter().map(String::from_utf8_lossy).collect();
+                let group = stream.read(&routes).unwrap();
+                let is_seen = |item: &&Item| !matches!(item.action, Action::Data(Destination::Select(_)));
+                for item in stream.runnable_items().filter(is_seen) {
+                    let words: Vec<_> = stream.args(item).iter().map(String::from_utf8_lossy).collect();
                     let mark = match (item.in_transaction, item.ends_transaction) {
                         (false, _) => "",
                         (true, false) => "+",
@@ -336,10 +372,7 @@ mod tests {
                     break;
                 }
             }
-            stream.keep(match joined {
-                Some(data) => Data::Joined(data),
-                None => Data::Chunk(chunk),
-            });
+            stream.take_passed(end % 2 == 0, |piece| whole.extend_from_slice(&piece));
             at = end;
         }
         assert_eq!(whole, bytes[..whole.len()]);
@@ -375,10 +408,10 @@ mod tests {
 
     #[test]
     fn commands_are_the_same_however_the_bytes_are_cut() {
-        let bytes = bytes_of(&LINES.repeat(9));
-        let all: Vec<&str> = ITEMS.repeat(9);
+        let bytes = bytes_of(&LINES.repeat(300));
+        let all: Vec<&str> = ITEMS.repeat(300);
         let mut random = Random::new(2);
-        for most in [1, 2, 7, 60, 400, 100_000] {
+        for most in [1, 2, 7, 60, 400, 60_000, 1_000_000] {
             let (said, whole, stream) = read(&bytes, |left| left.min(1 + random.below(most) as usize));
             // The first round begins in database 0, but selects before it changes anything.
             assert_eq!(said, all, "chunks of up to {most}");
@@ -394,56 +427,92 @@ mod tests {
         assert_eq!((stream.db(), stream.pending_bytes()), (1, bytes.len() - whole));
     }
 
+    fn stream_with(bytes: &[u8]) -> Stream {
+        let mut stream = Stream::new(0);
+        stream.receive(bytes);
+        stream
+    }
+
     #[test]
     fn a_half_received_transaction_goes_to_the_new_owners() {
-        let bytes = bytes_of(&["MULTI", "SET a 1", "SET b 1", "SET c 1", "EXEC"]);
+        let (before, bytes) = (bytes_of(&["SET z 1"]), bytes_of(&["MULTI", "SET a 1", "SET b 1", "SET c 1", "EXEC"]));
         let old = Routes { in_cluster: true, ..routes() };
         let new = Routes { owners: SlotOwners::striped(4), ..old };
+        let expected = ["a", "b", "c"].map(|key| {
+            let args: ArgsBuf = ["SET", key, "1"].into_iter().collect();
+            Action::Data(new.destination(&args.as_args()).unwrap())
+        });
         for cut in 1..bytes.len() {
-            let (first, second) = bytes.split_at(cut);
-            let mut stream = Stream::new(0);
-            stream.read(first, &old).unwrap();
+            let mut stream = stream_with(&[&before, &bytes[..cut]].concat());
+            stream.read(&old).unwrap();
             stream.pass();
-            stream.keep(Data::Chunk(first));
-            stream.forget_destinations();
-            let data = stream.joined(second).unwrap();
-            let group = stream.read(&data, &new).unwrap();
-            assert_eq!((group.begin, group.end, stream.items(&data).count()), (0, bytes.len(), 3));
-            for (item, args) in stream.items(&data) {
-                assert_eq!(item.action, Action::Data(new.destination(&args).unwrap()), "cut at {cut}");
-            }
+            stream.take_passed(false, |piece| assert_eq!(*piece, before));
+            stream.rewind();
+            stream.receive(&bytes[cut..]);
+            stream.read(&new).unwrap();
+            assert!(stream.runnable_items().map(|item| &item.action).eq(&expected), "cut at {cut}");
         }
     }
 
     #[test]
+    fn a_full_buffer_becomes_a_block_without_a_copy() {
+        let command = bytes_of(&["SET key value"]);
+        let mut stream = Stream::new(0);
+        stream.receive(&command.repeat(BLOCK_BYTES)[..stream.room_bytes()]);
+        let address = stream.buffer.as_ptr();
+        while !stream.read(&routes()).unwrap().is_last {
+            stream.pass();
+        }
+        stream.pass();
+        let mut taken = None;
+        stream.take_passed(false, |piece| taken = Some((matches!(piece, Piece::Shared(_)), piece.as_ptr())));
+        assert_eq!((taken, stream.pending_bytes()), (Some((true, address)), BLOCK_BYTES % command.len()));
+    }
+
+    #[test]
+    fn the_buffer_shrinks_after_a_large_command() {
+        let large = format!("SET a {}", "v".repeat(20 * BLOCK_BYTES));
+        let bytes = bytes_of(&[&large, "SET b 1"]);
+        let (said, whole, stream) = read(&bytes, |left| left.min(16 << 10));
+        assert_eq!((said.len(), whole, stream.buffer.capacity()), (2, bytes.len(), BLOCK_BYTES));
+    }
+
+    #[test]
+    fn a_flush_counts_for_the_group_that_completes_its_transaction() {
+        let mut stream = stream_with(&bytes_of(&["SET a 1", "MULTI", "SET b 1", "FLUSHALL"]));
+        assert!(!stream.read(&routes()).unwrap().has_flush);
+        stream.pass();
+        stream.receive(&bytes_of(&["EXEC"]));
+        assert!(stream.read(&routes()).unwrap().has_flush);
+        stream.pass();
+        assert!(!stream.read(&routes()).unwrap().has_flush);
+    }
+
+    #[test]
     fn a_large_transaction_is_one_group() {
-        let mut lines = vec!["MULTI"];
-        lines.extend(["SET a 1"; 100]);
-        lines.push("EXEC");
-        let bytes = bytes_of(&lines);
-        let (mut stream, routes) = (Stream::new(0), routes());
-        let group = stream.read(&bytes, &routes).unwrap();
-        assert_eq!((group.begin, group.end, stream.items(&bytes).count()), (0, bytes.len(), 100));
+        let mut stream = stream_with(&bytes_of(&[&["MULTI"][..], &["SET a 1"; 1000], &["EXEC"]].concat()));
+        stream.read(&routes()).unwrap();
+        assert_eq!(stream.runnable_items().count(), 1000);
     }
 
     #[test]
     fn nothing_runs_of_a_transaction_with_a_command_that_cannot_be_run() {
         let lines = ["MULTI", "SET a 1", "EXEC", "MULTI", "SET b 1", "NOSUCH c", "SET d 1", "EXEC", "SET e 1"];
-        let (bytes, mut stream) = (bytes_of(&lines), Stream::new(0));
-        stream.read(&bytes, &routes()).unwrap();
-        let keys: Vec<Vec<u8>> = stream.runnable_items(&bytes).map(|(_, args)| args[1].to_vec()).collect();
+        let mut stream = stream_with(&bytes_of(&lines));
+        stream.read(&routes()).unwrap();
+        let keys: Vec<Vec<u8>> = stream.runnable_items().map(|item| stream.args(item)[1].to_vec()).collect();
         assert_eq!(keys, [b"a", b"c"]);
     }
 
     #[test]
     fn what_cannot_be_run_is_said_and_what_is_no_command_ends_it() {
-        let bytes = bytes_of(&["NOSUCH a", "SET a", "SELECT 99"]);
-        let (mut stream, routes) = (Stream::new(0), routes());
-        stream.read(&bytes, &routes).unwrap();
-        let wrong = |item: &Item| matches!(item.action, Action::Wrong(_));
-        assert!(stream.items(&bytes).all(|(item, _)| wrong(item)) && stream.items(&bytes).count() == 3);
-        for damaged in [&b"#TS:1\r\n"[..], b"PING\r\n", b"*1\r\n$-1\r\n", b"*1\r\n:1\r\n"] {
-            assert!(Stream::new(0).read(damaged, &routes).is_err(), "{}", damaged.escape_ascii());
+        for line in ["NOSUCH a", "SET a", "SELECT 99"] {
+            let mut stream = stream_with(&bytes_of(&[line]));
+            stream.read(&routes()).unwrap();
+            assert!(stream.runnable_items().any(|item| matches!(item.action, Action::Wrong(_))), "{line}");
+        }
+        for damaged in [&b"#TS:1\r\n"[..], b"PING\r\n", b"*1\r\n$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n$1\r\nabc"] {
+            assert!(stream_with(damaged).read(&routes()).is_err(), "{}", damaged.escape_ascii());
         }
     }
 }

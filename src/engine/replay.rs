@@ -67,6 +67,15 @@ impl Routes {
         }
     }
 
+    /// Like [`Routes::destination`], but faster, and only for a valid write to keys. `None` for every other command.
+    #[inline]
+    pub fn destination_of_write(&self, args: &Args<'_>) -> Option<Destination> {
+        let command = table().find(args.get(0)?)?;
+        let spec = command.spec();
+        let is_write = spec.flags.has(Flags::WRITE) && matches!(spec.run, Run::OnKeys(_) | Run::OnOwner(_));
+        if is_write && spec.arity.accepts(args.len()) { self.owner(command, spec, args).ok() } else { None }
+    }
+
     /// A database that this node has.
     ///
     /// # Errors
@@ -84,6 +93,7 @@ impl Routes {
         })
     }
 
+    #[inline]
     fn owner(&self, command: CommandId, spec: &CommandSpec, args: &Args<'_>) -> Result<Destination, String> {
         if !self.in_cluster {
             return Ok(Destination::Core { command, core: CoreId::FIRST, slot: None });
@@ -92,6 +102,10 @@ impl Routes {
             let slot = key_slot(args.get(at).unwrap_or_default());
             return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
         }
+        self.owner_of_keys(command, spec, args)
+    }
+
+    fn owner_of_keys(&self, command: CommandId, spec: &CommandSpec, args: &Args<'_>) -> Result<Destination, String> {
         let (mut found, mut has_one_slot) = (None, true);
         keys::for_each_key(spec, args, &mut |key| {
             let slot = key_slot(key);
@@ -136,7 +150,9 @@ mod tests {
 
     fn destination(routes: &Routes, line: &str) -> Result<Destination, String> {
         let args: ArgsBuf = line.split(' ').collect();
-        routes.destination(&args.as_args())
+        let destination = routes.destination(&args.as_args());
+        assert!(routes.destination_of_write(&args.as_args()).is_none_or(|fast| Ok(fast) == destination), "{line}");
+        destination
     }
 
     #[test]

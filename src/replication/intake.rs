@@ -14,7 +14,7 @@
 
 use std::collections::VecDeque;
 
-use super::log::Log;
+use super::log::{Log, Piece};
 
 /// What stands for a flush.
 const FLUSH: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
@@ -56,8 +56,8 @@ impl Intake {
     }
 
     /// A core has recorded these.
-    pub fn put(&mut self, log: &mut Log, core: usize, bytes: &[u8]) {
-        let last_cut = self.last_cut[core];
+    pub fn put<'a>(&mut self, log: &mut Log, core: usize, bytes: impl Into<Piece<'a>>) {
+        let (last_cut, bytes) = (self.last_cut[core], bytes.into());
         match self.passed[core].checked_sub(1).and_then(|last| self.flushes.get_mut(last)) {
             Some(flush) => {
                 flush.held.push_back((last_cut, bytes.to_vec()));
@@ -68,15 +68,15 @@ impl Intake {
     }
 
     /// Bytes that flushes do not concern: a primary's stream, which has its own.
-    pub fn put_stream(&mut self, log: &mut Log, core: usize, bytes: &[u8]) {
+    pub fn put_stream<'a>(&mut self, log: &mut Log, core: usize, bytes: impl Into<Piece<'a>>) {
         let last_cut = self.last_cut[core];
         self.append(log, last_cut, bytes);
     }
 
     /// Appends what came from a core that had passed this cut.
-    fn append(&mut self, log: &mut Log, last_cut: u64, bytes: &[u8]) {
+    fn append<'a>(&mut self, log: &mut Log, last_cut: u64, bytes: impl Into<Piece<'a>>) {
         match &mut self.cut {
-            Some(cut) if cut.number == last_cut || cut.takes_all => cut.held.extend_from_slice(bytes),
+            Some(cut) if cut.number == last_cut || cut.takes_all => cut.held.extend_from_slice(&bytes.into()),
             _ => log.append(bytes),
         }
     }
@@ -263,7 +263,7 @@ mod tests {
             }
             assert_eq!((model.intake.held_bytes(), model.intake.memory_bytes()), (0, 0), "seed {seed}");
             for (snapshot, place) in model.snapshots {
-                let rest: Vec<u8> = model.log.pieces_from(place).flatten().copied().collect();
+                let rest: Vec<u8> = model.log.pieces_from(place).flat_map(|piece| piece.to_vec()).collect();
                 assert_eq!(replayed(snapshot, &rest), model.data, "seed {seed}, from {place}");
             }
         }

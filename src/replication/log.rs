@@ -3,29 +3,115 @@
 //! Bytes are appended at the end and stay in blocks until they are neither within the backlog's size nor wanted by any
 //! replica. A replica is a place in the log: what it has not been sent is here, once for all of them, so that its limit
 //! (`client-output-buffer-limit replica`) is a distance.
+//!
+//! The log keeps a large [`Block`] that it is given, and the connections of replicas send from it, so core 0 does not
+//! copy those bytes. Small pieces are copied together, which keeps the memory per byte and the pieces per send low.
 
 use std::collections::VecDeque;
+use std::ops::{Deref, Range};
 
-/// Bytes of a block. A larger append is cut into several.
-const BLOCK_BYTES: usize = 16 << 10;
+use bytes::{Bytes, BytesMut};
+
+use crate::base::block_size::block_bytes;
+
+/// The size of the blocks into which a producer divides many bytes. The allocator wastes nothing on it.
+pub const BLOCK_BYTES: usize = 64 << 10;
+/// Fewer bytes are copied and not shared.
+const SHARED_BYTES_MIN: usize = 4 << 10;
+/// A larger block is copied too: it would stay in memory as a whole while only its end is needed.
+const SHARED_BYTES_MAX: usize = 4 * BLOCK_BYTES;
+/// The least that is allocated for copied bytes, and the step in which old bytes are given up.
+const STEP_BYTES: usize = 16 << 10;
+
+/// Bytes that never change, and that the log, connections and other cores can refer to.
+#[derive(Clone, Debug)]
+pub struct Block {
+    bytes: Bytes,
+    memory_bytes: usize,
+}
+
+impl Block {
+    /// The memory that the block keeps allocated.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// The bytes, without a copy.
+    pub fn into_bytes(self) -> Bytes {
+        self.bytes
+    }
+
+    fn slice(&self, range: Range<usize>) -> Block {
+        Block { bytes: self.bytes.slice(range), memory_bytes: self.memory_bytes }
+    }
+
+    /// Whether the log keeps the block itself. At most a third of its memory is unused then.
+    fn is_worth_sharing(&self) -> bool {
+        (SHARED_BYTES_MIN..=SHARED_BYTES_MAX).contains(&self.len()) && self.memory_bytes <= self.len() * 3 / 2
+    }
+}
+
+impl From<Vec<u8>> for Block {
+    fn from(bytes: Vec<u8>) -> Block {
+        Block { memory_bytes: block_bytes(bytes.capacity()), bytes: bytes.into() }
+    }
+}
+
+impl Deref for Block {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Bytes on their way into or out of the log.
+pub enum Piece<'a> {
+    /// The receiver must copy them.
+    Borrowed(&'a [u8]),
+    /// The receiver may keep them.
+    Shared(Block),
+}
+
+impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Piece<'a> {
+    fn from(bytes: &'a T) -> Piece<'a> {
+        Piece::Borrowed(bytes.as_ref())
+    }
+}
+
+impl From<Block> for Piece<'_> {
+    fn from(block: Block) -> Self {
+        Piece::Shared(block)
+    }
+}
+
+impl Deref for Piece<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Piece::Borrowed(bytes) => bytes,
+            Piece::Shared(block) => block,
+        }
+    }
+}
 
 /// The bytes that are kept of a history, and how many there were in all.
 #[derive(Debug, Default)]
 pub struct Log {
     /// Bytes are kept: there is, or was lately, somebody to read them.
     is_kept: bool,
-    blocks: VecDeque<Box<Block>>,
+    /// Each block with the place behind its last byte.
+    blocks: VecDeque<(u64, Block)>,
+    blocks_memory_bytes: usize,
+    /// The copied bytes behind the last block. They become a block when other bytes cannot be added to them.
+    tail: BytesMut,
     /// The place of the first byte that is kept.
     begin: u64,
     /// The place behind the last byte.
     end: u64,
-}
-
-#[derive(Debug)]
-struct Block {
-    /// The place of its first byte.
-    begin: u64,
-    bytes: Vec<u8>,
 }
 
 impl Log {
@@ -55,53 +141,78 @@ impl Log {
 
     /// Gives up what is kept. The place stays.
     pub fn drop_kept(&mut self) {
-        (self.is_kept, self.begin) = (false, self.end);
-        self.blocks = VecDeque::new();
+        self.is_kept = false;
+        self.restart_at(self.end);
     }
 
     /// Goes on at another place, with nothing kept from before it.
     pub fn restart_at(&mut self, place: u64) {
-        self.blocks.clear();
-        (self.begin, self.end) = (place, place);
+        *self = Log { is_kept: self.is_kept, begin: place, end: place, ..Log::default() };
     }
 
     /// What was appended so far stands behind `place`, which was not known before.
     pub fn put_behind(&mut self, place: u64) {
         (self.begin, self.end) = (self.begin + place, self.end + place);
-        self.blocks.iter_mut().for_each(|block| block.begin += place);
+        self.blocks.iter_mut().for_each(|(end, _)| *end += place);
     }
 
-    /// Appends bytes: whole commands.
-    pub fn append(&mut self, bytes: &[u8]) {
+    /// Appends bytes. Nobody must read the log before they end with a whole command.
+    pub fn append<'a>(&mut self, piece: impl Into<Piece<'a>>) {
+        match piece.into() {
+            piece if !self.is_kept => {
+                self.end += piece.len() as u64;
+                self.begin = self.end;
+            }
+            Piece::Shared(block) if block.is_worth_sharing() => {
+                self.close_tail();
+                self.end += block.len() as u64;
+                self.push_block(block);
+            }
+            piece => self.copy(&piece),
+        }
+    }
+
+    fn copy(&mut self, bytes: &[u8]) {
         let mut rest = bytes;
-        while self.is_kept && !rest.is_empty() {
-            let room = self.blocks.back().map_or(0, |block| BLOCK_BYTES - block.bytes.len());
-            if room == 0 {
-                let begin = self.end + (bytes.len() - rest.len()) as u64;
-                self.blocks.push_back(Box::new(Block { begin, bytes: Vec::with_capacity(BLOCK_BYTES) }));
-                continue;
+        while !rest.is_empty() {
+            if self.tail.len() == self.tail.capacity() {
+                self.close_tail();
+                self.tail = BytesMut::with_capacity(rest.len().clamp(STEP_BYTES, BLOCK_BYTES).next_power_of_two());
             }
-            let (now, later) = rest.split_at(rest.len().min(room));
-            if let Some(block) = self.blocks.back_mut() {
-                block.bytes.extend_from_slice(now);
-            }
+            let (now, later) = rest.split_at(rest.len().min(self.tail.capacity() - self.tail.len()));
+            self.tail.extend_from_slice(now);
+            self.end += now.len() as u64;
             rest = later;
         }
-        self.end += bytes.len() as u64;
-        if !self.is_kept {
-            self.begin = self.end;
+        // Readers would have to copy the tail.
+        if bytes.len() >= SHARED_BYTES_MIN {
+            self.close_tail();
         }
     }
 
-    /// Lets go what is neither among the last `size_bytes` nor behind `wanted`, the place of the replica that has read least: by
-    /// whole blocks, so that up to a block more is kept.
+    /// Makes a block of the tail. The rest of its allocation takes the next bytes that are copied.
+    fn close_tail(&mut self) {
+        if !self.tail.is_empty() {
+            let bytes = self.tail.split().freeze();
+            self.push_block(Block { memory_bytes: bytes.len(), bytes });
+        }
+    }
+
+    /// Adds the block that ends at the end of the log.
+    fn push_block(&mut self, block: Block) {
+        self.blocks_memory_bytes += block.memory_bytes;
+        self.blocks.push_back((self.end, block));
+    }
+
+    /// Gives up what is neither among the last `size_bytes` nor behind `wanted`, the place of the replica that has read
+    /// least. Up to 16 KiB more stay readable.
     pub fn trim(&mut self, size_bytes: u64, wanted: Option<u64>) {
         let keep_from = self.end.saturating_sub(size_bytes).min(wanted.unwrap_or(u64::MAX));
-        while let Some(block) = self.blocks.front()
-            && self.blocks.len() > 1
-            && block.begin + block.bytes.len() as u64 <= keep_from
+        self.begin = self.begin.max(keep_from - keep_from % STEP_BYTES as u64);
+        while let Some((end, block)) = self.blocks.front()
+            && *end <= self.begin
         {
-            self.begin = block.begin + block.bytes.len() as u64;
+            self.blocks_memory_bytes -= block.memory_bytes;
             self.blocks.pop_front();
         }
     }
@@ -111,14 +222,26 @@ impl Log {
         self.is_kept && (self.begin..=self.end).contains(&place)
     }
 
-    /// The bytes from `place` on, piece by piece. `place` must be one that is reached.
-    pub fn pieces_from(&self, place: u64) -> impl Iterator<Item = &[u8]> {
+    /// The first piece of the bytes from `place` on, with at most `max_bytes`. `None` if it would be empty. The log must
+    /// reach back to `place`.
+    pub fn piece_at(&self, place: u64, max_bytes: usize) -> Option<Piece<'_>> {
         debug_assert!(self.reaches_back_to(place) || place == self.end, "the bytes are gone");
-        let first = self.blocks.partition_point(|block| block.begin + block.bytes.len() as u64 <= place);
-        self.blocks.range(first..).map(move |block| {
-            let skipped = usize::try_from(place.saturating_sub(block.begin)).unwrap_or(usize::MAX);
-            block.bytes.get(skipped..).unwrap_or_default()
-        })
+        let range = |end: u64, length: usize| {
+            let left = usize::try_from(end.checked_sub(place)?).ok()?;
+            let first = length.checked_sub(left)?;
+            Some(first..first + left.min(max_bytes)).filter(|range| !range.is_empty())
+        };
+        if place >= self.end - self.tail.len() as u64 {
+            return Some(Piece::Borrowed(&self.tail[range(self.end, self.tail.len())?]));
+        }
+        let (end, block) = self.blocks.get(self.blocks.partition_point(|(end, _)| *end <= place))?;
+        Some(Piece::Shared(block.slice(range(*end, block.len())?)))
+    }
+
+    /// The bytes from `place` on, piece by piece.
+    #[cfg(test)]
+    pub(super) fn pieces_from(&self, mut place: u64) -> impl Iterator<Item = Piece<'_>> {
+        std::iter::from_fn(move || self.piece_at(place, usize::MAX).inspect(|piece| place += piece.len() as u64))
     }
 
     /// Bytes that can be read: `repl_backlog_histlen`.
@@ -128,7 +251,7 @@ impl Log {
 
     /// Memory of the blocks.
     pub fn memory_bytes(&self) -> usize {
-        self.blocks.len() * (BLOCK_BYTES + size_of::<Block>())
+        self.blocks_memory_bytes + self.tail.capacity() + self.blocks.capacity() * size_of::<(u64, Block)>()
     }
 }
 
@@ -138,7 +261,7 @@ mod tests {
     use crate::base::random::Random;
 
     fn read(log: &Log, place: u64) -> Vec<u8> {
-        log.pieces_from(place).flatten().copied().collect()
+        log.pieces_from(place).flat_map(|piece| piece.to_vec()).collect()
     }
 
     #[test]
@@ -149,8 +272,12 @@ mod tests {
         log.keep();
         for round in 0..2000 {
             let bytes: Vec<u8> = (0..random.below(200) * random.below(200)).map(|_| random.below(256) as u8).collect();
-            log.append(&bytes);
             all.extend_from_slice(&bytes);
+            if random.below(2) == 0 {
+                log.append(&bytes)
+            } else {
+                log.append(Block::from(bytes))
+            }
             let slowest = (round % 3 == 0).then(|| log.begin() + random.below(1 + log.kept_bytes()));
             log.trim(100_000, slowest);
             assert_eq!(log.end(), 6 + all.len() as u64);
@@ -158,9 +285,49 @@ mod tests {
             assert!(log.kept_bytes() >= kept_at_least && log.reaches_back_to(slowest.unwrap_or(log.begin())));
             let place = log.begin() + random.below(1 + log.kept_bytes());
             assert_eq!(read(&log, place), all[(place - 6) as usize..]);
+            assert!(log.piece_at(place, 100).is_none_or(|piece| piece.len() <= 100));
+            assert!(log.memory_bytes() as u64 >= log.kept_bytes());
         }
-        assert!(log.kept_bytes() < 100_000 + 2 * BLOCK_BYTES as u64, "{}", log.kept_bytes());
+        assert!(log.kept_bytes() < 100_000 + 2 * STEP_BYTES as u64, "{}", log.kept_bytes());
         assert!(!log.reaches_back_to(log.begin() - 1) && !log.reaches_back_to(log.end() + 1));
+    }
+
+    #[test]
+    fn a_large_block_is_read_where_it_was_written() {
+        let mut log = Log::default();
+        log.keep();
+        let block = Block::from(vec![7; SHARED_BYTES_MIN]);
+        log.append(b"small");
+        log.append(block.clone());
+        assert!(matches!(log.piece_at(6, 10), Some(Piece::Shared(read)) if std::ptr::eq(&*read, &block[1..11])));
+        assert!(log.piece_at(6, 0).is_none());
+    }
+
+    #[test]
+    fn no_mix_of_blocks_takes_much_memory_or_many_pieces() {
+        const SIZE_BYTES: usize = 1 << 20;
+        // Each block as its length and its capacity.
+        let mixes: [&[(usize, usize)]; 5] = [
+            &[(30, 30)],
+            &[(30, 30), (SHARED_BYTES_MIN + 1, SHARED_BYTES_MIN + 1)],
+            &[(SHARED_BYTES_MIN, BLOCK_BYTES)],
+            &[(BLOCK_BYTES * 3 / 4, BLOCK_BYTES)],
+            &[(8 * SIZE_BYTES, 8 * SIZE_BYTES)],
+        ];
+        for mix in mixes {
+            let mut log = Log::default();
+            log.keep();
+            while log.end() < 3 * SIZE_BYTES as u64 {
+                for (length, capacity) in mix {
+                    let mut bytes = Vec::with_capacity(*capacity);
+                    bytes.resize(*length, 7);
+                    log.append(Block::from(bytes));
+                    log.trim(SIZE_BYTES as u64, None);
+                }
+            }
+            assert!(log.memory_bytes() < SIZE_BYTES * 3 / 2, "{mix:?}: {}", log.memory_bytes());
+            assert!(log.pieces_from(log.begin()).count() <= 2 * SIZE_BYTES / SHARED_BYTES_MIN + 16, "{mix:?}");
+        }
     }
 
     #[test]
@@ -171,7 +338,8 @@ mod tests {
         log.trim(1, Some(10));
         assert!(log.reaches_back_to(10));
         log.trim(1, None);
-        assert_eq!(log.kept_bytes(), BLOCK_BYTES as u64);
+        assert_eq!(log.kept_bytes(), STEP_BYTES as u64);
+        assert!(log.memory_bytes() < 2 * BLOCK_BYTES);
         assert_eq!(read(&log, log.end()), b"");
     }
 

@@ -111,7 +111,7 @@ fn small_request(data: &[u8], spans: &mut Vec<Span>) -> Option<usize> {
 
 /// Reads a line of `mark` and a number of one to four digits. Returns the number, and what follows the line.
 #[inline(always)]
-fn small_number(data: &[u8], mark: u8) -> Option<(usize, &[u8])> {
+pub fn small_number(data: &[u8], mark: u8) -> Option<(usize, &[u8])> {
     let digit = |byte: u8| usize::from(byte - b'0');
     match *data.strip_prefix(&[mark])? {
         [a @ b'0'..=b'9', b'\r', b'\n', ref rest @ ..] => Some((digit(a), rest)),

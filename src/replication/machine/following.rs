@@ -252,7 +252,7 @@ impl Following {
     /// that its data have come.
     pub fn linked(&mut self, cx: &mut Context<'_>, client: ClientRef, awaits_ack: bool) {
         (self.stage, self.obstacle) = (Stage::Linked(client), None);
-        self.applying.begin(cx.cores_count, cx.books.place_of_all());
+        self.applying.begin();
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
         let applied = self.applying.place(cx.books.place_of_all());
         if let Some(upstream) = &mut cx.books.upstream {

@@ -14,7 +14,7 @@ mod holds;
 mod serving;
 mod waits;
 
-pub use applying::Applying;
+pub use applying::{Applying, Ticket};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
 pub use serving::{Delivery, Outputs, Serving, feed};

@@ -9,6 +9,7 @@ use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::replication::log::Piece;
 use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
 use crate::replication::state::{Hold, Replication, Role};
 use crate::resp::write_request;
@@ -30,7 +31,8 @@ pub trait Outputs {
     /// The bytes that have not been sent to a replica. `None` if its connection is being closed.
     fn unsent_bytes(&self, replica: ClientRef) -> Option<usize>;
 
-    fn push(&mut self, replica: ClientRef, bytes: &[u8]);
+    /// Appends a piece of the log to the output of a replica.
+    fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
 
     /// So many bytes wait for this replica, in its connection and in the log.
     fn note_waiting(&mut self, replica: &Replica, bytes: u64);
@@ -285,14 +287,10 @@ pub fn feed(books: &mut Replication, backlog_bytes: u64, outputs: &mut impl Outp
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
         if replica.state == ReplicaState::Online {
-            for piece in log.pieces_from(replica.place) {
-                let piece = piece.get(..WINDOW_BYTES.saturating_sub(unsent_bytes)).unwrap_or(piece);
-                if piece.is_empty() {
-                    break;
-                }
-                outputs.push(replica.client, piece);
+            while let Some(piece) = log.piece_at(replica.place, WINDOW_BYTES.saturating_sub(unsent_bytes)) {
                 replica.place += piece.len() as u64;
                 unsent_bytes += piece.len();
+                outputs.push(replica.client, piece);
             }
         }
         outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);

@@ -253,6 +253,9 @@ pub trait ClientOutputs {
 
     /// Appends bytes, which are sent at the end of the turn.
     fn write(&mut self, index: u32, bytes: &[u8]);
+
+    /// Like `write`, without a copy. Each call adds a piece to the send.
+    fn write_shared(&mut self, index: u32, bytes: Bytes);
 }
 
 /// A client on its way to another core.

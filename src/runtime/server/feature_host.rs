@@ -273,4 +273,11 @@ impl ClientOutputs for &mut Connections {
         self.get_mut(index).into_iter().for_each(|connection| connection.push(bytes));
         self.mark_dirty(index);
     }
+
+    fn write_shared(&mut self, index: u32, bytes: Bytes) {
+        if let Some(connection) = self.get_mut(index) {
+            connection.push_piece(bytes);
+        }
+        self.mark_dirty(index);
+    }
 }

@@ -3,6 +3,7 @@
 
 use super::nodes::{Info, SYNC_LIMIT, follow, node, settle, wait_for_replicas};
 use super::seed;
+use crate::cluster::nodes as cluster;
 use crate::support::random::Random;
 use crate::support::server::cores;
 use crate::support::{Client, Kind, Server, holds_within};
@@ -84,6 +85,45 @@ fn what_all_cores_write_and_flush_comes_to_a_replica_in_order() {
     writers.into_iter().for_each(|writer| writer.join().expect("a writer"));
     assert_same(&primary, &replica);
     assert_same(&primary, &late);
+}
+
+/// Small commands are copied together, large ones span several blocks, and transactions span the ends of blocks.
+#[test]
+fn commands_of_all_sizes_reach_the_cores_of_a_replica_and_its_own_replica() {
+    const BACKLOG_BYTES: i64 = 1 << 20;
+    let mut random = Random::new(seed("sizes"));
+    let args = ["--cores", "4", "--repl-backlog-size", "1mb"];
+    let [primary, replica] = [(); 2].map(|()| cluster::patient_node(&args));
+    cluster::join(&[&primary]);
+    cluster::meet(&primary, &[&replica]);
+    cluster::replicate(&[&primary, &replica], &replica, &primary);
+    let last = node(Kind::Redis, &[]);
+    follow(&last, replica.port);
+    settle(&replica, &last);
+    let mut client = primary.connect();
+    for round in 0..60 {
+        let mut lines = Vec::new();
+        for _ in 0..1 + random.below(30) {
+            let (key, most_bytes) =
+                (random.below(200), [10, 10, 1000, 5000, 40_000, 400_000][random.below(6) as usize]);
+            let set = format!("SET {{{key}}}:value {round}{}", "v".repeat(random.below(most_bytes) as usize));
+            let push = format!("RPUSH {{{key}}}:list {round}");
+            match random.chance(30) {
+                true => lines.extend(["MULTI".to_owned(), set, push, "EXEC".to_owned()]),
+                false => lines.extend([set, push]),
+            }
+        }
+        lines.extend((round == 20).then(|| "FLUSHALL".to_owned()));
+        client.pipeline(&lines);
+    }
+    assert_same(&primary, &replica);
+    assert_same(&primary, &last);
+    for server in [&primary, &replica] {
+        let memory_bytes = || Info::of(server).number("mem_replication_backlog");
+        let is_trimmed = || (BACKLOG_BYTES..2 * BACKLOG_BYTES).contains(&memory_bytes());
+        assert!(holds_within(SYNC_LIMIT, is_trimmed), "{}", memory_bytes());
+        assert_eq!(Info::of(server).number("sync_full"), 1);
+    }
 }
 
 /// A connection of any core may become a replica's: it goes to the core that has the log.

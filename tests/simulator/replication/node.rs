@@ -10,8 +10,9 @@ use slotcore::config::{Config, Primary};
 use slotcore::replication::failover::{Failover, Stage};
 use slotcore::replication::handshake::{Handshake, Introduction, Next};
 use slotcore::replication::history::HistoryFacts;
+use slotcore::replication::log::Piece;
 use slotcore::replication::machine::{
-    self, Action, Context, Delivery, Following, FullSync, HoldMessage, Holds, LogMark, Outputs, Serving, Waits,
+    self, Action, Context, Delivery, Following, FullSync, HoldMessage, Holds, LogMark, Outputs, Serving, Ticket, Waits,
     hand_over,
 };
 use slotcore::replication::payload::{Form, Payload, Taken};
@@ -52,11 +53,11 @@ enum Attempt {
     Received(Vec<u8>, bool),
 }
 
-/// A write that core 1 must apply, with the places at which it begins and ends.
+/// A write that core 1 must apply, with the place at which it begins.
 struct Unapplied {
     write: u32,
     begin: u64,
-    end: u64,
+    ticket: Ticket,
 }
 
 pub struct Node {
@@ -239,9 +240,9 @@ impl Node {
     /// The messages between the cores arrive.
     fn settle_cores(&mut self) {
         self.books.intake.put(&mut self.books.log, 1, &std::mem::take(&mut self.unfed));
-        for Unapplied { write, begin, end } in self.unapplied.drain(..) {
+        for Unapplied { write, ticket, .. } in self.unapplied.drain(..) {
             self.data[1].push(write);
-            self.machines.following.applying.applied(CoreId::new(1), end, end - begin);
+            self.machines.following.applying.applied(ticket);
         }
     }
 
@@ -451,8 +452,8 @@ impl Node {
                 if (write as usize).is_multiple_of(CORES) {
                     return self.data[0].push(write);
                 }
-                self.machines.following.applying.sent(CoreId::new(1), end - begin);
-                self.unapplied.push_back(Unapplied { write, begin, end });
+                let ticket = self.machines.following.applying.sent(begin, end - begin, 1);
+                self.unapplied.push_back(Unapplied { write, begin, ticket });
             }
             name => assert_eq!(name, "PING"),
         }
@@ -549,8 +550,8 @@ impl Outputs for Wires<'_> {
         link.is_open_at_primary.then(|| link.down.unsent_bytes())
     }
 
-    fn push(&mut self, replica: ClientRef, bytes: &[u8]) {
-        self.0[replica.id as usize].down.send(bytes);
+    fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
+        self.0[replica.id as usize].down.send(&piece);
     }
 
     fn note_waiting(&mut self, _: &Replica, _: u64) {}

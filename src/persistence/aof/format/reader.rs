@@ -6,7 +6,7 @@
 //!
 //! Used by loading and by `slotcore check-aof`. Opens no file and knows no command but MULTI and EXEC.
 
-use crate::resp::{Args, Span};
+use crate::resp::{Args, Span, small_number};
 
 /// Longest line of a count or a length: a mark, the largest number, CR LF.
 const LINE_BYTES_MAX: usize = 23;
@@ -53,7 +53,31 @@ impl CommandReader {
     ///
     /// # Errors
     /// The first place that cannot be part of a command.
+    #[inline]
     pub fn next(&mut self, data: &[u8]) -> Result<Step, Damage> {
+        if self.at == 0 {
+            if let Some(bytes) = self.small_command(data) {
+                (self.at, self.missing) = (bytes, Some(0));
+                return Ok(Step::Command { bytes });
+            }
+            self.spans.clear();
+        }
+        self.any_command(data)
+    }
+
+    /// Reads the most common kind of command, which is complete and has only small numbers, and returns its length.
+    #[inline(always)]
+    fn small_command(&mut self, data: &[u8]) -> Option<usize> {
+        let (count, mut rest) = small_number(data, b'*').filter(|(count, _)| *count > 0)?;
+        for _ in 0..count {
+            let (length, word) = small_number(rest, b'$')?;
+            rest = word.get(length..)?.strip_prefix(b"\r\n")?;
+            self.spans.push(Span::of(data.len() - word.len(), length));
+        }
+        Some(data.len() - rest.len())
+    }
+
+    fn any_command(&mut self, data: &[u8]) -> Result<Step, Damage> {
         if data.first() == Some(&b'#') {
             return annotation(data);
         }
@@ -90,6 +114,7 @@ impl CommandReader {
     }
 
     /// Goes on to the next command.
+    #[inline]
     pub fn pass(&mut self) {
         (self.at, self.missing, self.length) = (0, None, None);
         self.spans.clear();

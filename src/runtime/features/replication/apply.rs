@@ -3,37 +3,56 @@
 //! A command that fails ends the stream: the core runs nothing more of it, and core 0 halts the link
 //! (`Following::halt`). Other cores may have applied later commands by then, but these are never acknowledged.
 
+use std::mem::take;
+
 use super::{ReplicationDriver, ReplicationMessage, state_mut};
+use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
 use crate::config::{AppendFsync, PropagationErrorBehavior};
+use crate::engine::client::Caller;
 use crate::engine::execute::{self, Call};
 use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
 use crate::engine::replay::Destination;
 use crate::engine::spec::{Flags, Run};
+use crate::engine::table::CommandId;
+use crate::keyspace::Key;
+use crate::persistence::aof::format::{CommandReader, Step};
 use crate::persistence::aof::recorder::KeyScope;
+use crate::replication::log::Block;
+use crate::replication::machine::Ticket;
 use crate::replication::upstream::Halt;
-use crate::resp::ReplyBuffer;
-use crate::runtime::cores::batch::RequestBatch;
+use crate::resp::{Args, LOOKAHEAD_MAX, ReplyBuffer, Span};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{Driver, Host};
 use crate::runtime::process;
-use crate::runtime::process::allocator::{counted, counted_list};
 
 /// The log says so often that the disk does not take what is applied.
 const WITHOUT_DISK_EVERY_S: i64 = 10;
+/// Room for more words than this is not kept after a batch.
+const KEPT_SPANS_MAX: usize = 4096;
 
-/// What one core must apply of a piece of the stream.
-#[derive(Default)]
+/// What one core must apply of a block of the stream. It counts as memory of core 0, which gets it back.
 pub struct ApplyBatch {
-    calls: RequestBatch,
-    marks: Vec<Mark>,
-    origin: Origin,
-    /// Up to here the core has everything afterwards.
-    place: u64,
-    /// About how many bytes of the stream it stands for.
-    bytes: u64,
+    pub(super) block: Block,
+    pub(super) commands: Box<[Routed]>,
+    /// The link to the primary.
+    pub(super) client: ClientRef,
+    pub(super) origin: Origin,
+    pub(super) ticket: Ticket,
+}
+
+/// A command of a batch. Core 0 has checked its format, its name and its number of arguments.
+#[derive(Clone, Copy)]
+pub(super) struct Routed {
+    /// Where it begins in the block.
+    pub start: usize,
+    pub command: CommandId,
+    pub slot: Option<Slot>,
+    pub db: u16,
+    pub mark: Mark,
 }
 
 /// The stream that a command belongs to.
@@ -53,34 +72,34 @@ pub(super) enum Mark {
     Last,
 }
 
-impl ApplyBatch {
-    /// Adds a call from a piece of `piece_bytes`. Returns false if the batch is full.
-    pub(super) fn push(&mut self, call: &Call<'_>, mark: Mark, piece_bytes: u64) -> bool {
-        self.calls.push(call, 0);
-        self.marks.push(mark);
-        self.bytes += if self.bytes == 0 { piece_bytes.max(1) } else { call.args.total_bytes() as u64 };
-        self.calls.has_room()
-    }
+/// The words of a few commands of a batch, whose keys are prefetched together.
+#[derive(Default)]
+struct Words {
+    reader: CommandReader,
+    spans: Vec<Span>,
+    /// The spans of command `n` are those from `bounds[n]` to `bounds[n + 1]`.
+    bounds: [usize; LOOKAHEAD_MAX + 1],
+}
 
-    /// A transaction has ended, which the batch may have part in.
-    pub(super) fn end_transaction(&mut self) {
-        if let Some(last @ Mark::Within) = self.marks.last_mut() {
-            *last = Mark::Last;
+impl Words {
+    /// Finds the words of at most [`LOOKAHEAD_MAX`] commands, and returns each command with them.
+    fn split<'a>(
+        &'a mut self,
+        block: &'a [u8],
+        commands: &'a [Routed],
+    ) -> impl Iterator<Item = (&'a Routed, Args<'a>)> + Clone {
+        self.spans.clear();
+        for (routed, end) in commands.iter().zip(&mut self.bounds[1..]) {
+            let step = self.reader.next(&block[routed.start..]);
+            assert!(matches!(step, Ok(Step::Command { .. })), "core 0 has read the same bytes");
+            self.spans.extend_from_slice(self.reader.spans());
+            self.reader.pass();
+            *end = self.spans.len();
         }
-    }
-
-    /// Returns what has been gathered, which is everything for its core up to `place`.
-    pub(super) fn take(&mut self, origin: Origin, place: u64) -> Option<Box<ApplyBatch>> {
-        (!self.marks.is_empty()).then(|| Box::new(ApplyBatch { origin, place, ..std::mem::take(self) }))
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
-    }
-
-    /// The memory of the batch in its box, as the allocator counts it.
-    pub(super) fn counted_bytes(&self) -> i64 {
-        counted(size_of::<ApplyBatch>()) + self.calls.counted_bytes() + counted_list(&self.marks)
+        let spans = &self.spans;
+        commands.iter().zip(self.bounds.windows(2)).map(move |(routed, bounds)| {
+            (routed, Args::from_parts(&block[routed.start..], &spans[bounds[0]..bounds[1]], &[]))
+        })
     }
 }
 
@@ -93,49 +112,82 @@ pub(super) struct Applier {
     failed: Option<Origin>,
     /// When the log last said that the disk does not take what is applied.
     without_disk_s: i64,
+    /// Buffers that one batch leaves to the next.
+    words: Words,
+    scratch: ReplyBuffer,
 }
 
 /// Applies a batch, unless it must wait for a script.
 pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
     match host.core().is_busy() {
         true => state_mut(host).applier.put_off.push(batch),
-        false => apply_batch(host, &batch),
+        false => apply_batch(host, batch),
     }
 }
 
 /// Applies the batches that have waited for a script, whether it has ended or not.
 pub fn run_deferred(host: &mut impl Host) {
-    for batch in std::mem::take(&mut state_mut(host).applier.put_off) {
-        apply_batch(host, &batch);
+    for batch in take(&mut state_mut(host).applier.put_off) {
+        apply_batch(host, batch);
     }
 }
 
-fn apply_batch(host: &mut impl Host, batch: &ApplyBatch) {
-    let mut scratch = ReplyBuffer::new();
-    let mut is_open = false;
-    for ((next, _), mark) in batch.calls.calls_from(0).zip(&batch.marks) {
-        if state_mut(host).applier.failed.is_some_and(|failed| failed.failures_count == batch.origin.failures_count) {
-            break;
+fn apply_batch(host: &mut impl Host, batch: ApplyBatch) {
+    let origin = batch.origin;
+    let applier = &mut state_mut(host).applier;
+    if applier.failed.is_none_or(|failed| failed.failures_count != origin.failures_count) {
+        let (mut words, mut scratch) = (take(&mut applier.words), take(&mut applier.scratch));
+        let outcome = run_commands(host, &batch, &mut words, &mut scratch);
+        let applier = &mut state_mut(host).applier;
+        if words.spans.capacity() <= KEPT_SPANS_MAX {
+            applier.words = words;
         }
-        if *mark == Mark::Within && !is_open {
-            is_open = true;
-            host.core_mut().journal.begin_transaction();
-        }
-        let outcome = call(host, &next, &mut scratch);
-        if *mark == Mark::Last || is_open && outcome.is_err() {
-            is_open = false;
-            end_transaction(host);
-        }
-        if !is_open && host.core().blocked.has_ready() {
-            host.serve_blocked_clients();
-        }
+        scratch.clear();
+        applier.scratch = scratch;
         if let Err(halt) = outcome {
-            state_mut(host).applier.failed = Some(batch.origin);
-            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Failed { origin: batch.origin, halt });
+            applier.failed = Some(origin);
+            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Failed { origin, halt });
         }
     }
-    let applied = ReplicationMessage::Applied { place: batch.place, bytes: batch.bytes };
-    ReplicationDriver::send(host, CoreId::FIRST, applied);
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Applied(batch));
+}
+
+/// Runs the commands of a batch, up to the first one that fails.
+fn run_commands(
+    host: &mut impl Host,
+    batch: &ApplyBatch,
+    words: &mut Words,
+    scratch: &mut ReplyBuffer,
+) -> Result<(), Box<Halt>> {
+    let mut is_open = false;
+    for commands in batch.commands.chunks(LOOKAHEAD_MAX) {
+        let split = words.split(&batch.block, commands);
+        let keys = split.clone().filter_map(|(routed, args)| key_to_prefetch(&args, routed.slot));
+        host.core().prefetch_keys(usize::from(commands[0].db), keys);
+        for (&Routed { command, slot, db, mark, .. }, args) in split {
+            if mark != Mark::Alone && !is_open {
+                is_open = true;
+                host.core_mut().journal.begin_transaction();
+            }
+            let outcome = call(host, &Call { command, caller: Caller::of_node(batch.client, db), slot, args }, scratch);
+            if mark == Mark::Last || is_open && outcome.is_err() {
+                is_open = false;
+                end_transaction(host);
+            }
+            if !is_open && host.core().blocked.has_ready() {
+                host.serve_blocked_clients();
+            }
+            outcome?;
+        }
+    }
+    Ok(())
+}
+
+/// The key that a command probably uses. `slot` is that of its keys, if it is known.
+#[inline]
+pub(super) fn key_to_prefetch<'a>(args: &Args<'a>, slot: Option<Slot>) -> Option<Key<'a>> {
+    let bytes = args.get(1)?;
+    Some(slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
 }
 
 /// Runs a command of the primary, or this core's share of one. It sees expired keys, because the primary removes them.

@@ -1,7 +1,8 @@
 //! From the journals of the cores to the log, and from the log to the connections of replicas.
 //!
 //! At the end of a turn each core sends core 0 what its journal has, in whole units. Core 0 puts that in one order
-//! (`replication::intake`), and gives the connections of replicas as much of the log as their sockets take.
+//! (`replication::intake`), and gives the connections of replicas as much of the log as their sockets take. Each core
+//! copies its own bytes into blocks, which the log and the connections refer to.
 
 use slab::Slab;
 
@@ -14,6 +15,7 @@ use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::journal::JournalReader;
 use crate::persistence::aof::orders::SwitchKind;
+use crate::replication::log::{BLOCK_BYTES, Block, Piece};
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
 use crate::runtime::features::aof::writer;
@@ -34,8 +36,8 @@ fn flush_journal_now(host: &mut impl Host) {
     match node {
         Some(node) => node.replication.intake.put(&mut node.replication.log, 0, journal.feed()),
         None => {
-            let bytes = Uncounted::from(journal.feed().to_vec());
-            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(bytes));
+            let blocks = journal.feed().chunks(BLOCK_BYTES).map(|bytes| Uncounted::from(bytes.to_vec())).collect();
+            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(blocks));
         }
     }
 }
@@ -44,7 +46,7 @@ fn flush_journal_now(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         flush_journal(host);
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(Uncounted::from(bytes)));
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)]));
     }
 }
 
@@ -72,9 +74,12 @@ pub fn core_flushed(host: &mut impl Host) {
     }
 }
 
-pub(super) fn fed(host: &mut impl Host, from: CoreId, bytes: &[u8]) {
+/// Gives the log the blocks of a core. They count as memory of core 0 from now on, which also frees them.
+pub(super) fn fed(host: &mut impl Host, from: CoreId, blocks: Vec<Uncounted>) {
     let books = &mut host.core_mut().node().replication;
-    books.intake.put(&mut books.log, from.index(), bytes);
+    for bytes in blocks {
+        books.intake.put(&mut books.log, from.index(), Block::from(bytes.into_counted()));
+    }
 }
 
 pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64) {
@@ -144,8 +149,11 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         self.connections.unsent_bytes(replica.index)
     }
 
-    fn push(&mut self, replica: ClientRef, bytes: &[u8]) {
-        self.connections.write(replica.index, bytes);
+    fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
+        match piece {
+            Piece::Borrowed(bytes) => self.connections.write(replica.index, bytes),
+            Piece::Shared(block) => self.connections.write_shared(replica.index, block.into_bytes()),
+        }
     }
 
     fn note_waiting(&mut self, replica: &Replica, bytes: u64) {

@@ -32,12 +32,12 @@ use crate::replication::machine::{
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::process::allocator::Uncounted;
+use crate::runtime::process::allocator::{Uncounted, counted_list};
 
 /// What the cores tell each other about replication.
 pub enum ReplicationMessage {
-    /// What the sender has recorded, for the log.
-    Feed(Uncounted),
+    /// What the sender has recorded, for the log. The blocks together are whole units.
+    Feed(Vec<Uncounted>),
     /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
     FlushPassed {
         term: u64,
@@ -50,12 +50,9 @@ pub enum ReplicationMessage {
     /// A client of the sender wants to become a replica, and moves to the receiver.
     Arrival(Box<arrivals::Arrival>),
     /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
-    Apply(Box<apply::ApplyBatch>),
-    /// The sender has applied everything up to this place. The batch was about `bytes` bytes of the stream.
-    Applied {
-        place: u64,
-        bytes: u64,
-    },
+    Apply(apply::ApplyBatch),
+    /// The sender has applied this batch. It comes back so that core 0 frees it, whose memory it is.
+    Applied(apply::ApplyBatch),
     /// A command of this stream has failed on the sender, which runs no more of it. `Applied` still follows.
     Failed {
         origin: apply::Origin,
@@ -90,16 +87,16 @@ impl Feature for ReplicationDriver {
     type Message = ReplicationMessage;
 
     fn queued_bytes(message: &ReplicationMessage) -> usize {
-        if let ReplicationMessage::Feed(bytes) = message { bytes.len() } else { 0 }
+        if let ReplicationMessage::Feed(blocks) = message { blocks.iter().map(|block| block.len()).sum() } else { 0 }
     }
 
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
-        if let ReplicationMessage::Apply(batch) = message { batch.counted_bytes() } else { 0 }
+        if let ReplicationMessage::Feed(blocks) = message { counted_list(blocks) } else { 0 }
     }
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::Feed(bytes) => feed::fed(host, from, &bytes),
+            ReplicationMessage::Feed(blocks) => feed::fed(host, from, blocks),
             ReplicationMessage::FlushPassed { term } => feed::flush_passed(host, from, term),
             ReplicationMessage::MarkLog(mark) => {
                 feed::flush_journal(host);
@@ -108,8 +105,8 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::LogMarked(mark) => step(host, |machines, cx| machines.waits.marked(cx, mark)),
             ReplicationMessage::Count(count) => count.tell(host.core_mut()),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
-            ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, *batch),
-            ReplicationMessage::Applied { place, bytes } => stream::core_applied(host, from, place, bytes),
+            ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
+            ReplicationMessage::Applied(batch) => stream::batch_applied(host, batch),
             ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
         }

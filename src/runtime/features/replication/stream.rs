@@ -1,27 +1,32 @@
 //! The primary's stream on its way to the cores (core 0).
 //!
-//! `engine::primary_stream` finds the units in it. Core 0 runs those for its own keys at once. Each other core gets one
-//! batch for what has come in one piece. Cores apply their batches in order, and report how far they are.
+//! `engine::primary_stream` finds the units in it. Core 0 runs those for its own keys at once. The bytes then become a
+//! block, which the log refers to. Each other core gets one batch that says where its commands begin in the block. Cores
+//! apply their batches in order, and send them back.
 //!
 //! Only a primary without slots can send a transaction over keys of several cores. Each core applies its part as one.
 
-use super::apply::{self, ApplyBatch, Mark, Origin};
+use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::execute::Call;
-use crate::engine::primary_stream::{Action, Data, Group, Item, Stream};
+use crate::engine::primary_stream::{Action, Item, Stream};
 use crate::engine::replay::{Destination, Routes};
-use crate::engine::table::table;
+use crate::engine::table::{CommandId, table};
 use crate::engine::{flush, monitor};
+use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer};
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::{Driver, Host, bus};
+use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 
 /// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
 const UNIT_BYTES_MAX: u64 = 2 << 30;
+/// The list of one core keeps room for so many commands from one block to the next.
+const KEPT_COMMANDS_MAX: usize = 1024;
 
 /// What has come of the stream, and has not gone to the cores.
 #[derive(Default)]
@@ -29,10 +34,10 @@ pub(super) struct Dealer {
     stream: Stream,
     routes: Option<Routes>,
     origin: Origin,
-    /// What is being gathered for each core.
-    batches: Vec<ApplyBatch>,
-    /// What has come while this node's own files are loaded, or a script of core 0 takes long. It is applied afterwards.
-    put_aside: Vec<u8>,
+    gathered: Gathered,
+    /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
+    /// node's own files, for a slow script of core 0, or for the barrier.
+    aside_bytes: usize,
     /// Those bytes begin with a flush, which waits for the barrier.
     awaits_barrier: bool,
 }
@@ -41,12 +46,56 @@ impl Dealer {
     /// The stream has ended somewhere. What is not complete comes again.
     pub fn cut_off(&mut self) {
         self.stream = Stream::new(self.stream.db());
-        (self.put_aside, self.awaits_barrier) = (Vec::new(), false);
+        (self.aside_bytes, self.awaits_barrier) = (0, false);
     }
 
     #[inline]
     pub fn aside_bytes(&self) -> usize {
-        self.put_aside.len()
+        self.aside_bytes
+    }
+}
+
+/// The commands of the next block that other cores must apply.
+#[derive(Default)]
+struct Gathered {
+    /// By core.
+    lists: Vec<Vec<Routed>>,
+    /// The cores whose lists are not empty.
+    cores: Vec<CoreId>,
+}
+
+impl Gathered {
+    #[inline]
+    fn push(&mut self, core: CoreId, command: CommandId, item: &Item) {
+        let list = &mut self.lists[core.index()];
+        if list.is_empty() {
+            self.cores.push(core);
+        }
+        let mark = if item.in_transaction { Mark::Within } else { Mark::Alone };
+        list.push(Routed { start: item.start, command, slot: item.slot(), db: item.db, mark });
+    }
+
+    /// A transaction has ended, in which any core may have part.
+    fn end_transaction(&mut self) {
+        for core in &self.cores {
+            if let Some(Routed { mark: mark @ Mark::Within, .. }) = self.lists[core.index()].last_mut() {
+                *mark = Mark::Last;
+            }
+        }
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.cores.iter().map(|core| size_of::<ApplyBatch>() + size_of_val(&self.lists[core.index()][..])).sum()
+    }
+
+    /// Removes the commands of one core.
+    fn pop(&mut self) -> Option<(CoreId, Box<[Routed]>)> {
+        let core = self.cores.pop()?;
+        let list = &mut self.lists[core.index()];
+        let commands = list.as_slice().into();
+        list.clear();
+        list.shrink_to(KEPT_COMMANDS_MAX);
+        Some((core, commands))
     }
 }
 
@@ -61,7 +110,8 @@ pub(super) fn begin(host: &mut impl Host) {
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
-    dealer.batches.resize_with(core.facts.cores_count, ApplyBatch::default);
+    dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
+    dealer.aside_bytes = 0;
 }
 
 /// Slots have changed their core. Everything that has not gone to a core yet goes to the new owners.
@@ -71,27 +121,39 @@ pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     if let Some(routes) = &mut dealer.routes {
         routes.owners = core.owners.clone();
-        dealer.stream.forget_destinations();
+        dealer.stream.rewind();
     }
 }
 
 /// Bytes have come over a connection to a primary.
 pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
     let Some(client) = primary::following(host).client().filter(|client| client.index == index) else { return };
-    if may_apply(host) && dealer(host).put_aside.is_empty() {
-        return deal(host, client, chunk, true);
-    }
-    // Receiving goes on, because what has been received is there if the primary fails.
-    dealer(host).put_aside.extend_from_slice(chunk);
-    let aside_bytes = dealer(host).aside_bytes();
-    if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
-        primary::pause(host);
+    // Behind a full receive buffer more is likely to come in this turn, and fewer and larger batches cost less.
+    let expects_more = chunk.len() >= RECEIVE_BUFFER_BYTES;
+    let mut rest = chunk;
+    while !rest.is_empty() {
+        let may_deal = may_apply(host) && !dealer(host).awaits_barrier;
+        let room_bytes = dealer(host).stream.room_bytes();
+        let fills_block = may_deal && (1..=rest.len()).contains(&room_bytes);
+        let (now, later) = rest.split_at(if fills_block { room_bytes } else { rest.len() });
+        dealer(host).stream.receive(now);
+        dealer(host).aside_bytes += now.len();
+        rest = later;
+        if !may_deal {
+            // Receiving goes on, because what has been received is there if the primary fails.
+            let aside_bytes = dealer(host).aside_bytes;
+            if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
+                primary::pause(host);
+            }
+        } else if (fills_block || !expects_more) && !deal(host, client, true) {
+            return;
+        }
     }
 }
 
 /// A core has applied a batch.
-pub(super) fn core_applied(host: &mut impl Host, core: CoreId, place: u64, bytes: u64) {
-    state_mut(host).machines.following.applying.applied(core, place, bytes);
+pub(super) fn batch_applied(host: &mut impl Host, batch: ApplyBatch) {
+    state_mut(host).machines.following.applying.applied(batch.ticket);
     primary::resume_if_caught_up(host);
     note_applied(host);
 }
@@ -116,7 +178,7 @@ pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
 #[inline]
 pub(super) fn apply_if_due(host: &mut impl Host) -> bool {
     let dealer = dealer(host);
-    let is_due = !dealer.put_aside.is_empty() && !dealer.awaits_barrier && may_apply(host);
+    let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
     if is_due {
         deal_put_aside(host, true);
     }
@@ -126,7 +188,7 @@ pub(super) fn apply_if_due(host: &mut impl Host) -> bool {
 /// Applies what was put aside, also a flush. Either all cores stand at the barrier, or a slow script of this core has
 /// ended. The next script might begin before the barrier does, and the one after that too.
 pub fn apply_with_flush(host: &mut impl Host) {
-    if !dealer(host).put_aside.is_empty() && may_apply(host) {
+    if dealer(host).aside_bytes > 0 && may_apply(host) {
         deal_put_aside(host, false);
         primary::resume_if_caught_up(host);
     }
@@ -154,54 +216,60 @@ fn may_apply(host: &impl Host) -> bool {
 fn deal_put_aside(host: &mut impl Host, may_wait: bool) {
     let (client, dealer) = (primary::following(host).client(), dealer(host));
     dealer.awaits_barrier = false;
-    if let Some(client) = client.filter(|_| !dealer.put_aside.is_empty()) {
-        let bytes = std::mem::take(&mut dealer.put_aside);
-        deal(host, client, &bytes, may_wait);
+    if let Some(client) = client.filter(|_| dealer.aside_bytes > 0) {
+        deal(host, client, may_wait);
     }
 }
 
 // ---- dealing ---------------------------------------------------------------------------------------------------------
 
-/// With `may_wait`, a flush and everything behind it are put aside until all cores stand at the barrier.
-fn deal(host: &mut impl Host, client: ClientRef, chunk: &[u8], may_wait: bool) {
-    let Some(routes) = dealer(host).routes.take() else { return };
+/// Runs the complete units that have come, or sends them to their cores. With `may_wait`, a flush and everything behind
+/// it are put aside until all cores stand at the barrier. Returns false if the stream has ended with an error.
+fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
+    let Some(routes) = dealer(host).routes.take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
+    let begin = host.core_mut().node().replication.place_of_all();
     let mut stream = std::mem::take(&mut dealer(host).stream);
-    let joined = stream.joined(chunk);
-    let data = joined.as_deref().unwrap_or(chunk);
-    let mut halt = None;
-    let outcome = loop {
-        match stream.read(data, &routes) {
-            Ok(group) if flush_waits && stream.has_flush() => {
+    dealer(host).aside_bytes = 0;
+    let (mut halt, mut scratch) = (None, ReplyBuffer::new());
+    let mut is_readable = true;
+    loop {
+        match stream.read(&routes) {
+            Ok(group) if flush_waits && group.has_flush => {
+                stream.rewind();
                 let dealer = dealer(host);
-                (dealer.put_aside, dealer.awaits_barrier) = (stream.take_back(data, group), true);
-                break Ok(());
+                (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
+                break;
             }
             Ok(group) => {
-                halt = deal_group(host, client, &stream, data, group).err();
+                halt = deal_group(host, client, &stream, begin, &mut scratch).err();
                 stream.pass();
                 if group.is_last || halt.is_some() {
-                    break Ok(());
+                    break;
                 }
             }
-            Err(reason) => break Err(reason),
+            Err(reason) => {
+                tracing::warn!("Protocol error from the master ({reason}): the link is given up");
+                is_readable = false;
+                break;
+            }
         }
-    };
-    send_batches(host);
-    if let Err(reason) = outcome {
-        tracing::warn!("Protocol error from the master ({reason}): the link is given up");
-        give_link_up(host, client, CloseReason::Killed);
-    } else if !dealer(host).awaits_barrier {
-        stream.keep(joined.map_or(Data::Chunk(chunk), Data::Joined));
     }
+    hand_on(host, client, &mut stream, begin);
     let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
-    if stream.pending_bytes() as u64 > limit {
+    let is_too_long = stream.pending_bytes() as u64 > limit;
+    let dealer = dealer(host);
+    (dealer.stream, dealer.routes) = (stream, Some(routes));
+    let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && halt.is_none());
+    if !goes_on {
+        dealer.cut_off();
+    }
+    if !is_readable {
+        give_link_up(host, client, CloseReason::Killed);
+    } else if is_too_long {
         tracing::warn!("The master sends more than {limit} bytes without an end: the link is given up");
         give_link_up(host, client, CloseReason::QueryBufferLimit);
     }
-    let dealer = dealer(host);
-    (dealer.stream, dealer.routes) = (stream, Some(routes));
-    let origin = dealer.origin;
     if let Some(halt) = halt {
         fail(host, origin, *halt);
     }
@@ -210,6 +278,7 @@ fn deal(host: &mut impl Host, client: ClientRef, chunk: &[u8], may_wait: bool) {
     }
     note_applied(host);
     host.carry_out_effects();
+    goes_on
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
@@ -218,40 +287,41 @@ fn give_link_up(host: &mut impl Host, client: ClientRef, reason: CloseReason) {
     host.close(client.index, reason);
 }
 
-/// Runs the commands of a group, or gathers them for their cores. Stops at the first one that fails here.
+/// Runs the commands of the group that was just read, or gathers them for their cores. Stops at the first one that fails
+/// here. The stream's buffer begins at the place `begin`.
 fn deal_group(
     host: &mut impl Host,
     client: ClientRef,
     stream: &Stream,
-    data: &[u8],
-    group: Group,
+    begin: u64,
+    scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    let Some(raw) = data.get(group.begin..group.end).filter(|raw| !raw.is_empty()) else { return Ok(()) };
-    let books = &mut host.core_mut().node().replication;
-    let begin = books.place_of_all();
-    books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), raw);
-    books.stream_db = stream.db();
-    let runs_here = |item: &Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
-    if let Some((first, _)) = stream.items(data).find(|(item, _)| runs_here(item)) {
-        let here = stream.items(data).filter(|(item, _)| runs_here(item) && item.db == first.db);
-        host.core_mut().prefetch(usize::from(first.db), here.map(|(_, args)| args));
+    let runs_here = |item: &&Item| matches!(item.action, Action::Data(Destination::Core { core: CoreId::FIRST, .. }));
+    let mut here = stream.runnable_items().filter(runs_here).peekable();
+    if let Some(db) = here.peek().map(|first| first.db) {
+        let keys = here.filter_map(|item| apply::key_to_prefetch(&stream.args(item), item.slot()));
+        host.core().prefetch_keys(usize::from(db), keys);
     }
-    let mut scratch = ReplyBuffer::new();
     let mut is_open = false;
-    for (item, args) in stream.runnable_items(data) {
+    for item in stream.runnable_items() {
+        if host.core().disk.refusal.is_some() {
+            apply::without_disk(host, &item.action);
+        }
         if item.in_transaction && !is_open {
             is_open = true;
             host.core_mut().journal.begin_transaction();
         }
-        if item.action == Action::Acknowledge {
-            // As in Redis, what is acknowledged ends where the question begins.
-            state_mut(host).machines.following.ack_is_wanted(begin + (item.start - group.begin) as u64);
-        }
-        let outcome = deal_item(host, client, item, &args, raw.len() as u64, &mut scratch);
+        let outcome = match item.action {
+            Action::Data(Destination::Core { command, core, .. }) if core != CoreId::FIRST => {
+                dealer(host).gathered.push(core, command, item);
+                Ok(())
+            }
+            _ => run_item(host, client, item, &stream.args(item), begin, scratch),
+        };
         if item.ends_transaction || is_open && outcome.is_err() {
             is_open = false; // a group has whole units
             apply::end_transaction(host);
-            dealer(host).batches.iter_mut().for_each(ApplyBatch::end_transaction);
+            dealer(host).gathered.end_transaction();
         }
         if !is_open && host.core().blocked.has_ready() {
             host.serve_blocked_clients();
@@ -261,34 +331,27 @@ fn deal_group(
     Ok(())
 }
 
-fn deal_item(
+/// Does what an item asks of core 0.
+fn run_item(
     host: &mut impl Host,
     client: ClientRef,
     item: &Item,
     args: &Args<'_>,
-    raw: u64,
+    begin: u64,
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    if host.core().disk.refusal.is_some() {
-        apply::without_disk(host, &item.action);
-    }
     if let Some(client) = host.core_mut().own_client(client) {
         client.db = item.db;
     }
-    let (caller, mark) =
-        (Caller::of_node(client, item.db), if item.in_transaction { Mark::Within } else { Mark::Alone });
-    let call = |command| Call { command, caller, slot: item.slot(), args: *args };
+    let call = |command| Call { command, caller: Caller::of_node(client, item.db), slot: item.slot(), args: *args };
     match &item.action {
-        Action::Data(Destination::Core { command, core, .. }) if *core != CoreId::FIRST => {
-            gather_for(host, *core, &call(*command), mark, raw);
-        }
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
             apply::call(host, &call(*command), scratch)?;
         }
         Action::Data(Destination::EveryCore(command)) => {
             apply::call(host, &call(*command), scratch)?;
             for core in (1..host.core().facts.cores_count).map(CoreId::new) {
-                gather_for(host, core, &call(*command), mark, raw);
+                dealer(host).gathered.push(core, *command, item);
             }
         }
         Action::Data(Destination::Select(_)) => {
@@ -299,7 +362,9 @@ fn deal_item(
         }
         Action::SlotState => cluster::follow_set_slot(host, args),
         Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
-        Action::Data(Destination::Nowhere) | Action::Acknowledge => {}
+        // As in Redis, what is acknowledged ends where the question begins.
+        Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
+        Action::Data(Destination::Nowhere) => {}
         Action::Wrong(reason) => {
             let error = format!("ERR {reason}");
             return Err(apply::note_failure(host, args.get(0).unwrap_or_default(), error.as_bytes()));
@@ -308,21 +373,27 @@ fn deal_item(
     Ok(())
 }
 
-fn gather_for(host: &mut impl Host, core: CoreId, call: &Call<'_>, mark: Mark, raw: u64) {
-    let has_room = dealer(host).batches[core.index()].push(call, mark, raw);
-    if !has_room && mark == Mark::Alone {
-        send_batches(host);
-    }
+/// Gives the bytes that were dealt to the log, and to the cores for which commands were gathered. They begin at the place
+/// `begin`.
+fn hand_on(host: &mut impl Host, client: ClientRef, stream: &mut Stream, begin: u64) {
+    host.core_mut().node().replication.stream_db = stream.db();
+    let has_batches = !dealer(host).gathered.cores.is_empty();
+    stream.take_passed(has_batches, |piece| {
+        if has_batches && let Piece::Shared(block) = &piece {
+            send_batches(host, client, block, begin);
+        }
+        let books = &mut host.core_mut().node().replication;
+        books.intake.put_stream(&mut books.log, CoreId::FIRST.index(), piece);
+    });
 }
 
-/// Sends the cores what was gathered for them.
-fn send_batches(host: &mut impl Host) {
-    let (origin, place) = (dealer(host).origin, host.core_mut().node().replication.place_of_all());
-    for core in (1..host.core().facts.cores_count).map(CoreId::new) {
-        if let Some(batch) = dealer(host).batches[core.index()].take(origin, place) {
-            state_mut(host).machines.following.applying.sent(core, batch.bytes());
-            ReplicationDriver::send(host, core, ReplicationMessage::Apply(batch));
-        }
+fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64) {
+    let ReplicationDriver { dealer: Dealer { gathered, origin, .. }, machines, .. } = state_mut(host);
+    let memory_bytes = (block.memory_bytes() + gathered.memory_bytes()) as u64;
+    let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, gathered.cores.len()));
+    while let Some((core, commands)) = dealer(host).gathered.pop() {
+        let batch = ApplyBatch { block: block.clone(), commands, client, origin, ticket };
+        ReplicationDriver::send(host, core, ReplicationMessage::Apply(batch));
     }
 }
 

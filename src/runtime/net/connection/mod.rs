@@ -172,8 +172,13 @@ impl Connection {
     pub fn push_shared(&mut self, bytes: &bytes::Bytes) {
         match bytes.len() < SHARED_MIN_BYTES {
             true => self.push(bytes),
-            false => self.pending.push(&mut self.output, |out| out.push_shared(bytes.clone())),
+            false => self.push_piece(bytes.clone()),
         }
+    }
+
+    /// Like `push`, but never copies. Each call adds a piece to the send.
+    pub fn push_piece(&mut self, bytes: bytes::Bytes) {
+        self.pending.push(&mut self.output, |out| out.push_shared(bytes));
     }
 
     /// The bytes of replies and pushes whose send has not begun.

@@ -23,3 +23,72 @@ impl CoreId {
         self.0 as usize
     }
 }
+
+/// A set of cores. Iterating over it gives them in ascending order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CoreSet(u128);
+
+const _: () = assert!(CoreId::COUNT_MAX == u128::BITS as usize);
+
+impl CoreSet {
+    /// The set with core `n` for each bit `n` that is set.
+    pub const fn from_bits(bits: u128) -> CoreSet {
+        CoreSet(bits)
+    }
+
+    #[inline]
+    pub const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    pub const fn contains(self, core: CoreId) -> bool {
+        self.0 >> core.0 & 1 == 1
+    }
+
+    #[inline]
+    pub const fn insert(&mut self, core: CoreId) {
+        self.0 |= 1 << core.0;
+    }
+
+    pub const fn remove(&mut self, core: CoreId) {
+        self.0 &= !(1 << core.0);
+    }
+
+    /// Adds all cores of another set.
+    pub const fn extend(&mut self, other: CoreSet) {
+        self.0 |= other.0;
+    }
+
+    pub fn iter(self) -> CoreSetIter {
+        CoreSetIter(self.0)
+    }
+}
+
+impl FromIterator<CoreId> for CoreSet {
+    fn from_iter<I: IntoIterator<Item = CoreId>>(cores: I) -> CoreSet {
+        CoreSet(cores.into_iter().fold(0, |bits, core| bits | 1 << core.0))
+    }
+}
+
+impl IntoIterator for CoreSet {
+    type Item = CoreId;
+    type IntoIter = CoreSetIter;
+
+    fn into_iter(self) -> CoreSetIter {
+        self.iter()
+    }
+}
+
+/// The cores of a [`CoreSet`].
+pub struct CoreSetIter(u128);
+
+impl Iterator for CoreSetIter {
+    type Item = CoreId;
+
+    #[inline]
+    fn next(&mut self) -> Option<CoreId> {
+        let core = (self.0 != 0).then(|| CoreId(self.0.trailing_zeros() as u8))?;
+        self.0 &= self.0 - 1;
+        Some(core)
+    }
+}

@@ -29,15 +29,12 @@ struct RequestHead {
 
 /// Small arguments that one batch gathers before the next begins.
 const DATA_BYTES_MAX: usize = 1 << 30;
-
-/// The requests or replies that a new batch has room for, and their bytes. Most batches then never grow.
-const FIRST_ROOM_COUNT: usize = 16;
-const FIRST_ROOM_BYTES: usize = 1024;
+/// A batch that is cleared keeps buffers of up to this size.
+const KEPT_BYTES: usize = 64 * 1024;
 
 /// Requests of one core's clients that another core runs.
 #[derive(Default)]
 pub struct RequestBatch {
-    state_version: u64,
     heads: Vec<RequestHead>,
     spans: Vec<Span>,
     data: Vec<u8>,
@@ -45,24 +42,8 @@ pub struct RequestBatch {
 }
 
 impl RequestBatch {
-    /// A batch whose sender has this version of the node's state.
-    pub fn at_state_version(state_version: u64) -> RequestBatch {
-        RequestBatch {
-            state_version,
-            heads: Vec::with_capacity(FIRST_ROOM_COUNT),
-            spans: Vec::with_capacity(FIRST_ROOM_COUNT * 4),
-            data: Vec::with_capacity(FIRST_ROOM_BYTES),
-            large: Vec::new(),
-        }
-    }
-
-    /// The state version by which the gate has checked the first request. The others had this version or a later one.
-    #[inline]
-    pub fn state_version(&self) -> u64 {
-        self.state_version
-    }
-
     /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.
+    #[inline]
     pub fn push(&mut self, call: &Call<'_>, sequence: u32) -> usize {
         let (data_before, large_before) = (self.data.len(), self.large.len());
         call.args.copy_into(&mut self.data, &mut self.spans, &mut self.large, large_before);
@@ -82,6 +63,19 @@ impl RequestBatch {
         self.heads.len()
     }
 
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+
+    /// Removes all requests.
+    pub fn clear(&mut self) {
+        clear(&mut self.heads);
+        clear(&mut self.spans);
+        clear(&mut self.data);
+        clear(&mut self.large);
+    }
+
     /// The memory of the requests, as the allocator counts it.
     pub fn counted_bytes(&self) -> i64 {
         let large_bytes: i64 = self.large.iter().map(|bytes| counted(bytes.len())).sum();
@@ -94,6 +88,7 @@ impl RequestBatch {
 
     /// Whether one more request may be appended: places in the data are numbered with 32 bits, and a request is bounded by
     /// client-query-buffer-limit.
+    #[inline]
     pub fn has_room(&self) -> bool {
         self.data.len() < DATA_BYTES_MAX
     }
@@ -103,7 +98,7 @@ impl RequestBatch {
         let before = place.checked_sub(1).and_then(|last| self.heads.get(last));
         let (mut spans_begin, mut large_begin) =
             before.map_or((0, 0), |h| (h.spans_end as usize, h.large_end as usize));
-        self.heads.iter().skip(place).map(move |head| {
+        self.heads.get(place..).unwrap_or_default().iter().map(move |head| {
             let spans = &self.spans[spans_begin..head.spans_end as usize];
             let large = &self.large[large_begin..head.large_end as usize];
             (spans_begin, large_begin) = (head.spans_end as usize, head.large_end as usize);
@@ -113,11 +108,12 @@ impl RequestBatch {
     }
 }
 
-struct ReplyHead {
-    client_index: u32,
-    sequence: u32,
-    client_id: u64,
-    length: usize,
+/// Whose reply this is, and how many bytes it has.
+pub struct ReplyHead {
+    pub client_index: u32,
+    pub sequence: u32,
+    pub client_id: u64,
+    pub length: usize,
 }
 
 /// Replies to requests of another core's clients, one after the other in one buffer.
@@ -128,8 +124,10 @@ pub struct ReplyBatch {
 }
 
 impl ReplyBatch {
-    pub fn is_empty(&self) -> bool {
-        self.heads.is_empty()
+    /// Removes all replies.
+    pub fn clear(&mut self) {
+        clear(&mut self.heads);
+        self.buffer.clear();
     }
 
     /// The memory of the replies, as the allocator counts it.
@@ -140,10 +138,6 @@ impl ReplyBatch {
     /// Lets `write` append one reply. Returns about how many bytes it takes.
     #[inline]
     pub fn push(&mut self, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> usize {
-        if self.heads.capacity() == 0 {
-            self.heads.reserve_exact(FIRST_ROOM_COUNT);
-            self.buffer.append(|bytes| bytes.reserve(FIRST_ROOM_BYTES));
-        }
         let before = self.buffer.len_bytes();
         write(&mut self.buffer);
         let length = self.buffer.len_bytes() - before;
@@ -156,13 +150,21 @@ impl ReplyBatch {
         size_of::<ReplyHead>() + length
     }
 
-    /// Hands each reply to `deliver`, which must take exactly `length` bytes out of the buffer, to wherever.
-    pub fn drain(&mut self, mut deliver: impl FnMut(u32, u64, u32, usize, &mut ReplyBuffer)) {
-        for head in self.heads.drain(..) {
-            let left = self.buffer.len_bytes() - head.length;
-            deliver(head.client_index, head.client_id, head.sequence, head.length, &mut self.buffer);
-            assert_eq!(self.buffer.len_bytes(), left, "a reply is taken whole");
+    /// Hands each series of replies for one client to `deliver`, which must take all their bytes out of the buffer.
+    #[inline]
+    pub fn drain(&mut self, mut deliver: impl FnMut(&[ReplyHead], &mut ReplyBuffer)) {
+        for heads in self.heads.chunk_by(|one, next| one.client_id == next.client_id) {
+            deliver(heads, &mut self.buffer);
         }
+        assert!(self.buffer.is_empty(), "replies are taken whole");
+    }
+}
+
+/// Empties a list, and frees it if it has grown large.
+fn clear<T>(list: &mut Vec<T>) {
+    list.clear();
+    if list.capacity() * size_of::<T>() > KEPT_BYTES {
+        *list = Vec::new();
     }
 }
 

@@ -31,7 +31,8 @@ impl WakeFd for EventFd {
     }
 }
 
-/// What is needed to wake one core.
+/// What is needed to wake one core, on a cache line of its own.
+#[repr(align(128))]
 struct Sleeper {
     wake_fd: Box<dyn WakeFd>,
     /// Whether the core sleeps, or is about to, and nobody has signalled it yet.

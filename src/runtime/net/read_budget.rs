@@ -72,7 +72,7 @@ impl ReadBudgets {
         let before = seen.bytes;
         seen.bytes = before.saturating_add(bytes);
         // The rest of what a socket had is not worth a turn.
-        if before < BUDGET_BYTES || !seen.deferred && bytes < RECEIVE_BUFFER_BYTES as u32 {
+        if !seen.deferred && (before < BUDGET_BYTES || bytes < RECEIVE_BUFFER_BYTES as u32) {
             seen.stopped &= !is_last;
             return Verdict::Take;
         }
@@ -82,6 +82,15 @@ impl ReadBudgets {
         }
         seen.stopped = true;
         Verdict::DeferAndStop
+    }
+
+    /// Defers the rest of a connection's bytes, if some were taken in this turn. Returns false if none were.
+    pub fn use_up(&mut self, connection: u32) -> bool {
+        let has_received = self.has_received(connection);
+        if has_received {
+            self.seen[connection as usize].deferred = true;
+        }
+        has_received
     }
 
     /// Whether bytes of this connection were taken or deferred in this turn.

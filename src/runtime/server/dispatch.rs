@@ -48,6 +48,7 @@ impl CoreServer {
                 let (core, connection) = (&mut self.core, self.connections.at(index));
                 while let Some(key) = keys.get(place)
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
+                    && (owner == core.id || self.mesh.can_forward(owner))
                 {
                     debug_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
                     debug_assert!(!awaits_keys(core, call) && !call.may_wait());
@@ -226,7 +227,7 @@ impl CoreServer {
 
     fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
         self.core.stats.requests_forwarded += 1;
-        if self.core.monitors.is_empty() {
+        if self.core.monitors.is_empty() && self.mesh.can_forward(core) {
             self.mesh.forward(core, call, sequence);
         } else {
             let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
@@ -274,7 +275,7 @@ impl CoreServer {
         if spec.run.is_for_first_core() {
             self.run_on_first(call, target);
         } else {
-            let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
+            let (scope, mut reply) = (scope_of_call(&self.core, call), self.new_reply());
             let has_ended = if spec.runs_script() {
                 is_monitored.then(|| monitor::feed_script(&mut self.core, call, peer));
                 // In a transaction that runs in pieces, the next piece would overtake a suspended script.

@@ -1,12 +1,15 @@
 //! Opens the envelopes of other cores: replies for this core's clients, requests to run, and all other messages.
 
+use std::ops::Range;
+
 use super::message::Message;
 use super::replies::replies_at_once;
 use super::work::{Work, awaits_keys};
 use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::engine::execute;
+use crate::engine::core::Core;
+use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
 use crate::engine::keys::likely_key;
 use crate::engine::spec::Flags;
@@ -27,14 +30,21 @@ impl CoreServer {
     fn open_envelopes(&mut self) -> bool {
         let mut worked = false;
         self.mesh.collect();
-        while let Some((from, envelope)) = self.mesh.receive() {
+        // A batch with few requests cannot prefetch for itself.
+        let mut calls = (self.mesh.collected_requests())
+            .filter(|batch| batch.len() < PREFETCH_MIN)
+            .flat_map(|batch| batch.calls_from(0));
+        while prefetch(&self.core, &mut calls) {}
+        drop(calls);
+        while let Some((from, mut envelope)) = self.mesh.receive() {
             worked = true;
-            self.open(from, envelope);
+            self.open(from, &mut envelope);
+            self.mesh.give_back(from, envelope);
         }
         worked
     }
 
-    fn open(&mut self, from: CoreId, mut envelope: Envelope<Message>) {
+    fn open(&mut self, from: CoreId, envelope: &mut Envelope<Message>) {
         // The content may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
             snapshots::begin_cut(self, envelope.cut);
@@ -42,19 +52,19 @@ impl CoreServer {
         if envelope.confirms_envelopes() {
             self.tallies[from.index()].clear();
         }
-        let core = self.core.id;
-        envelope.replies.drain(|index, id, sequence, length, buffer| {
-            self.on_reply(ReplyTarget { client: ClientRef { core, index, id }, sequence }, length, buffer);
-        });
-        for message in envelope.messages {
+        let Envelope { replies, requests, messages, checked_version, .. } = envelope;
+        replies.drain(|heads, buffer| self.on_replies(heads, buffer));
+        let mut begin = 0;
+        for (end, message) in messages.drain(..) {
+            self.run_batch(from, requests, std::mem::replace(&mut begin, end)..end, *checked_version);
             self.handle_message(from, message);
             self.carry_out_effects();
         }
+        self.run_batch(from, requests, begin..requests.len(), *checked_version);
     }
 
     fn handle_message(&mut self, from: CoreId, message: Message) {
         match message {
-            Message::Requests(batch) => self.run_batch(from, &batch),
             Message::Work(work) => {
                 self.core.stats.requests_for_others += u64::from(work.target().is_some());
                 self.take_work(work);
@@ -114,20 +124,16 @@ impl CoreServer {
         }
     }
 
-    /// Runs requests of the clients of another core.
-    fn run_batch(&mut self, from: CoreId, batch: &RequestBatch) {
-        self.core.stats.requests_for_others += batch.len() as u64;
+    /// Runs these requests of the clients of another core. Its gate has checked them by the state `checked_version`.
+    fn run_batch(&mut self, from: CoreId, batch: &RequestBatch, places: Range<usize>, checked_version: u64) {
+        self.core.stats.requests_for_others += places.len() as u64;
         self.mesh.take_filled();
-        for (place, (call, sequence)) in batch.calls_from(0).enumerate() {
+        for (place, (call, sequence)) in places.clone().zip(batch.calls_from(places.start)) {
             if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
-                let keys = batch.calls_from(place).take(LOOKAHEAD_MAX).filter_map(|(call, _)| {
-                    let bytes = likely_key(&call.args)?;
-                    Some(call.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
-                });
-                self.core.prefetch_keys(call.caller.db as usize, keys);
+                prefetch(&self.core, &mut batch.calls_from(place));
             }
             // The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.
-            let needs_second_check = batch.state_version() != self.mesh.state_version()
+            let needs_second_check = checked_version != self.mesh.state_version()
                 || late::has_own_objections(&self.core)
                 || awaits_keys(&self.core, &call)
                 || self.waits.has_foreign(call.caller.client.id);
@@ -144,4 +150,17 @@ impl CoreServer {
             self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
         }
     }
+}
+
+/// Loads the keys of the next [`LOOKAHEAD_MAX`] calls into the CPU's cache. Returns false if there was no call.
+#[inline]
+fn prefetch<'a>(core: &Core, calls: &mut impl Iterator<Item = (Call<'a>, u32)>) -> bool {
+    let Some((first, _)) = calls.next() else { return false };
+    let db = usize::from(first.caller.db);
+    let keys = [first].into_iter().chain(calls.map(|(call, _)| call)).take(LOOKAHEAD_MAX).filter_map(|call| {
+        let bytes = likely_key(&call.args)?;
+        Some(call.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+    });
+    core.prefetch_keys(db, keys);
+    true
 }

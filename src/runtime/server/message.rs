@@ -15,7 +15,7 @@ use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
-use crate::runtime::cores::batch::{OwnedCall, ReplyTarget, RequestBatch};
+use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::cores::mesh::Mail;
 use crate::runtime::features::FeatureMessage;
 use crate::runtime::net::listen::Accepted;
@@ -44,10 +44,8 @@ pub enum Departure {
     Gone,
 }
 
-/// Everything except batches of replies, in order.
+/// Everything except the batches of requests and replies, in order.
 pub enum Message {
-    /// Requests to run. The receiver sends the replies.
-    Requests(Box<RequestBatch>),
     /// A request, a transaction or a share to run.
     Work(Work),
     /// The sender's share of a command that the receiver gathers under this number.
@@ -162,15 +160,6 @@ impl Message {
 }
 
 impl Mail for Message {
-    fn of_requests(batch: Box<RequestBatch>) -> Message {
-        Message::Requests(batch)
-    }
-
-    #[inline]
-    fn as_requests(&mut self) -> Option<&mut RequestBatch> {
-        if let Message::Requests(batch) = self { Some(batch) } else { None }
-    }
-
     fn queued_bytes(&self) -> usize {
         let of_call = |call: &OwnedCall| call.args.as_args().total_bytes();
         let payload_bytes = match self {
@@ -196,7 +185,6 @@ impl Mail for Message {
     fn counted_bytes(&self) -> i64 {
         let of_args = |args: &ArgsBuf| args.allocations().map(counted).sum::<i64>();
         match self {
-            Message::Requests(batch) => counted(size_of::<RequestBatch>()) + batch.counted_bytes(),
             Message::Work(Work::Call { call, .. } | Work::Share { call, .. }) => {
                 counted(size_of::<OwnedCall>()) + of_args(&call.args)
             }

@@ -65,10 +65,14 @@ use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
 use crate::persistence::snapshots::saving::ShutdownOptions;
-use crate::resp::Lookahead;
+use crate::resp::{Lookahead, ReplyBuffer};
 
 /// Prefetching keys is worth it from this many requests on.
 const PREFETCH_MIN: usize = 4;
+/// A turn takes no more input when it has collected so many requests and replies for other cores, or has some and has
+/// lasted so long. Shorter turns cost more than the others gain.
+const HOPS_PER_TURN: usize = 512;
+const HOPS_DELAY_NS: u64 = 200_000;
 
 /// The server of one core.
 pub struct CoreServer {
@@ -81,6 +85,8 @@ pub struct CoreServer {
     connections: Connections,
     /// Requests that are read ahead. All connections use the same buffer.
     ahead: Lookahead,
+    /// An empty buffer, so that a reply which cannot be written in place needs no allocation.
+    spare_reply: Option<Box<ReplyBuffer>>,
     waits: Waits,
     /// A pause or a hold has changed, so the clients that wait for its end must be checked again.
     has_pause_changed: bool,
@@ -113,6 +119,7 @@ impl CoreServer {
             standby: None,
             connections: Connections::default(),
             ahead: Lookahead::default(),
+            spare_reply: None,
             has_pause_changed: false,
             gathers: Slab::new(),
             publishing: Slab::new(),
@@ -166,6 +173,13 @@ impl CoreServer {
     /// Whether a client waits on this core, or a request waits for other cores.
     pub fn has_waits(&self) -> bool {
         !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
+    }
+
+    /// Whether this turn should end before it takes more input, so that other cores get their work and their replies.
+    #[inline]
+    pub fn delays_other_cores(&self) -> bool {
+        let (hops_count, stats) = (self.mesh.hops_count(), &self.core.stats);
+        hops_count > 0 && (hops_count >= HOPS_PER_TURN || stats.last_instant_ns > stats.turn_begun_ns + HOPS_DELAY_NS)
     }
 
     /// Whether the next turn must follow at once.

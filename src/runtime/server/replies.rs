@@ -5,13 +5,14 @@
 
 use super::CoreServer;
 use super::message::{Message, Progress};
+use crate::base::client_ref::ClientRef;
 use crate::base::slot::{Slot, key_slot};
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
 use crate::engine::spec::{Flags, Keys, Run};
 use crate::persistence::aof::recorder::KeyScope;
-use crate::resp::ReplyBuffer;
-use crate::runtime::cores::batch::ReplyTarget;
+use crate::resp::{ReplyBuffer, SHARED_BYTES_MIN};
+use crate::runtime::cores::batch::{ReplyHead, ReplyTarget};
 use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::shutdown;
@@ -43,25 +44,42 @@ impl CoreServer {
         self.finish(scope, target, reply);
     }
 
-    /// Sends a reply that waits for nothing more to its client, on any core.
-    pub(super) fn answer(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
-        match target.client.core == self.core.id {
-            true => self.on_reply(target, reply.len_bytes(), &mut reply),
-            false => self.mesh.send(target.client.core, Message::Reply { target, reply }),
-        }
+    /// Returns an empty buffer for a reply that goes to [`CoreServer::finish`].
+    #[inline]
+    pub(super) fn new_reply(&mut self) -> Box<ReplyBuffer> {
+        self.spare_reply.take().unwrap_or_default()
     }
 
-    /// Gives a client of this core a reply: the first `length` bytes of `buffer`.
+    /// Sends a reply that waits for nothing more to its client, on any core.
+    pub(super) fn answer(&mut self, target: ReplyTarget, mut reply: Box<ReplyBuffer>) {
+        let (ClientRef { core, index, id }, length) = (target.client, reply.len_bytes());
+        if core == self.core.id {
+            let head = ReplyHead { client_index: index, sequence: target.sequence, client_id: id, length };
+            self.on_replies(&[head], &mut reply);
+        } else if length < SHARED_BYTES_MIN && !self.mesh.has_messages_for(core) {
+            self.mesh.reply(core, target, |out| reply.drain_into(out, length));
+        } else {
+            return self.mesh.send(core, Message::Reply { target, reply });
+        }
+        self.spare_reply = Some(reply);
+    }
+
+    /// Gives one client of this core the replies with these heads, which are the first bytes of `buffer`.
     #[inline]
-    pub(super) fn on_reply(&mut self, target: ReplyTarget, length: usize, buffer: &mut ReplyBuffer) {
-        let Some(connection) = self.connections.of(&self.core, target.client) else { return buffer.advance(length) };
-        connection.on_reply(target.sequence, length, buffer);
+    pub(super) fn on_replies(&mut self, heads: &[ReplyHead], buffer: &mut ReplyBuffer) {
+        let client = ClientRef { core: self.core.id, index: heads[0].client_index, id: heads[0].client_id };
+        let Some(connection) = self.connections.of(&self.core, client) else {
+            return buffer.advance(heads.iter().map(|head| head.length).sum());
+        };
+        for head in heads {
+            connection.on_reply(head.sequence, head.length, buffer);
+        }
         let (is_waiting, is_dirty) = (connection.is_waiting, connection.is_dirty);
         if is_waiting {
-            self.end_wait_for_requests(target.client);
+            self.end_wait_for_requests(client);
         }
         if !is_dirty {
-            self.connections.mark_dirty(target.client.index);
+            self.connections.mark_dirty(client.index);
         }
     }
 }

@@ -50,6 +50,7 @@ impl CoreServer {
                 connection.shrink();
             }
             let may_time_out = may_time_out(client, connection);
+            connection.is_overdue = connection.has_output();
             if client.traffic.output_bytes > 0 && !std::mem::replace(&mut connection.is_dirty, true) {
                 // `check_output` must measure a slow client's time above the soft limit even if there is no new output.
                 self.connections.dirty.push(index as u32);
@@ -64,6 +65,7 @@ impl CoreServer {
             }
         }
         self.account_all();
+        self.mesh.release_spares();
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());

@@ -196,7 +196,9 @@ impl<B: Backend> Worker<B> {
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
         worked |= self.server.take_messages();
         worked |= self.handle_completions();
-        worked |= self.server.take_messages();
+        if !self.server.delays_other_cores() {
+            worked |= self.server.take_messages();
+        }
         worked |= features::poll(&mut self.server);
         self.server.settle();
         worked |= self.server.tell_dropped(DROPPED_KEYS_PER_TURN);
@@ -242,10 +244,21 @@ impl<B: Backend> Worker<B> {
         let mut completions = std::mem::take(&mut self.completions);
         let mut worked = false;
         self.read_budgets.turn_begins();
-        for completion in completions.drain(..) {
+        let mut takes_input = true;
+        completions.retain(|&completion| {
             worked |= !matches!(completion.operation, Operation::Timer(Timer::Nap));
+            let Operation::Receive(index) = completion.operation else {
+                self.handle(completion);
+                return false;
+            };
+            // Connections that have had nothing of this turn come first in the next one.
+            if !takes_input && !self.read_budgets.use_up(index) {
+                return true;
+            }
             self.handle(completion);
-        }
+            takes_input &= !self.server.delays_other_cores();
+            false
+        });
         completions.append(&mut self.deferred);
         self.completions = completions;
         worked
@@ -409,7 +422,7 @@ impl<B: Backend> Worker<B> {
     }
 
     /// Sends the output that connections have collected in this turn. If a connection's requests wait for the next
-    /// turn, its short replies wait too, because each send wakes the client.
+    /// turn or run on other cores, its short replies wait for theirs, because each send wakes the client.
     fn flush_connections(&mut self) {
         if self.server.connections.is_output_held {
             // The output grows meanwhile, so its limits still apply.
@@ -424,16 +437,15 @@ impl<B: Backend> Worker<B> {
             if !self.server.check_output(index) {
                 return false;
             }
-            let waits = self.read_budgets.is_behind(index)
-                && self
-                    .server
-                    .connections
-                    .get_mut(index)
-                    .is_some_and(|connection| connection.output_bytes() < GATHERED_BYTES);
-            if !waits {
-                self.flush_connection(index);
+            let is_behind = self.read_budgets.is_behind(index);
+            let connection = self.server.connections.at(index);
+            if (is_behind || connection.awaits_more_output()) && connection.output_bytes() < GATHERED_BYTES {
+                // The reply from another core makes the connection dirty again.
+                connection.is_dirty = is_behind;
+                return is_behind;
             }
-            waits
+            self.flush_connection(index);
+            false
         });
         self.server.connections.dirty = dirty;
     }
@@ -518,6 +530,11 @@ impl<B: Backend> Worker<B> {
     fn send_last_replies(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
         features::stop(&mut self.server);
         // Short replies must not wait for more replies now.
+        let indexes: Vec<usize> = self.server.core.clients.iter().map(|(index, _)| index).collect();
+        for index in indexes {
+            self.server.connections.at(index as u32).is_overdue = true;
+            self.server.connections.mark_dirty(index as u32);
+        }
         self.read_budgets.turn_begins();
         self.flush_connections();
         self.backend.submit(0)?;

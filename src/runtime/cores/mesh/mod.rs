@@ -15,30 +15,34 @@
 //! Each queue has a limit in bytes. Sending never fails or waits, because that would break the order. Instead the mesh
 //! says when a queue is full, and the server lets the client wait that has filled it.
 //!
-//! A core that sends to a sleeping one wakes it ([`Wakers`]).
+//! Between busy cores, an envelope costs no allocation and no system call, and a turn does not look at the queues of
+//! cores that have sent nothing. A core that sends to a sleeping one wakes it ([`Wakers`]).
 
+mod envelope;
 mod queue;
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+pub use envelope::{Envelope, Mail};
 use queue::{Receiver, Sender};
+use rtrb::{Consumer, Producer, RingBuffer};
 
 use super::barrier::Barrier;
-use super::batch::{ReplyBatch, ReplyTarget, RequestBatch};
+use super::batch::{ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
 use crate::base::clock::monotonic_ns;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::execute::Call;
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
 use crate::runtime::io::wake::{Waker, Wakers};
-use crate::runtime::process::allocator::{counted_list, measure};
+use crate::runtime::process::allocator::measure;
 
 /// Envelopes in one ring of a queue. A queue that needs more continues in another ring.
-const RING_ENVELOPES: usize = 256;
+const RING_ENVELOPES: usize = 32;
 /// A queue is full when the receiver has not confirmed this many bytes of requests, replies and pushes.
 const QUEUE_MAX_BYTES: usize = 4 << 20;
 /// A receiver confirms the envelopes that it has opened when they add up to this many bytes.
@@ -46,68 +50,41 @@ const CONFIRMED_AT_BYTES: usize = QUEUE_MAX_BYTES / 4;
 /// About the memory of an envelope without its content.
 const ENVELOPE_BYTES: usize = 2048;
 
-/// What the mesh must know about the messages that it carries.
-pub trait Mail {
-    fn of_requests(batch: Box<RequestBatch>) -> Self;
+/// The cores that have sent envelopes to one core since it last looked: a bit each, on a cache line of their own.
+#[derive(Default)]
+#[repr(align(128))]
+struct Senders([AtomicU64; 2]);
 
-    fn as_requests(&mut self) -> Option<&mut RequestBatch>;
-
-    /// The bytes that the message counts against the limit of its queue.
-    fn queued_bytes(&self) -> usize;
-
-    /// The memory that goes to the receiver with the message, as the allocator counts it. Rare and small parts may be missing.
-    fn counted_bytes(&self) -> i64;
-}
-
-/// Everything that one core sends to another at the end of a turn.
-pub struct Envelope<M> {
-    /// The last cut that the sender had begun when it sent the envelope.
-    pub cut: Cut,
-    /// The last state update that the sender had applied by then.
-    state_version: u64,
-    /// When it was sent (see `Mesh::now`).
-    sent: Option<u64>,
-    /// What the envelope counts against the limit of its queue.
-    queued_bytes: usize,
-    /// The `queued_bytes` of envelopes in the other direction that the sender has opened.
-    confirmed_bytes: usize,
-    /// The memory that the sender has allocated for it, and the receiver will free.
-    counted_bytes: i64,
-    pub replies: ReplyBatch,
-    pub messages: Vec<M>,
-}
-
-impl<M> Default for Envelope<M> {
-    fn default() -> Self {
-        let (cut, replies) = Default::default();
-        Envelope {
-            cut,
-            state_version: 0,
-            sent: None,
-            queued_bytes: 0,
-            confirmed_bytes: 0,
-            counted_bytes: 0,
-            replies,
-            messages: Vec::new(),
-        }
-    }
-}
-
-impl<M> Envelope<M> {
-    /// Whether the sender says that it has opened envelopes of the receiver.
-    pub fn confirms_envelopes(&self) -> bool {
-        self.confirmed_bytes > 0
+impl Senders {
+    fn add(&self, core: CoreId) {
+        self.0[core.index() / 64].fetch_or(1 << (core.index() % 64), Ordering::Release);
     }
 
+    #[inline]
     fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.replies.is_empty() && self.confirmed_bytes == 0
+        self.0[0].load(Ordering::Relaxed) | self.0[1].load(Ordering::Relaxed) == 0
+    }
+
+    fn take(&self) -> CoreSet {
+        let take =
+            |word: &AtomicU64| if word.load(Ordering::Relaxed) == 0 { 0 } else { word.swap(0, Ordering::Acquire) };
+        CoreSet::from_bits(u128::from(take(&self.0[0])) | u128::from(take(&self.0[1])) << 64)
     }
 }
 
-/// The bytes that are under way between this core and another.
-#[derive(Clone, Copy, Default)]
-struct Flow {
-    /// Sent, and not confirmed yet.
+/// What a core has of its exchange with one other core. A core has such a link to itself too, which stays unused.
+struct Link<M> {
+    /// What has been collected in this turn.
+    outgoing: Option<Box<Envelope<M>>>,
+    to: Sender<Box<Envelope<M>>>,
+    from: Receiver<Box<Envelope<M>>>,
+    /// This core's envelopes that the other has read.
+    spares: Consumer<Box<Envelope<M>>>,
+    /// Gives the other core its envelopes back.
+    returns: Producer<Box<Envelope<M>>>,
+    /// Collected or sent, and not confirmed yet.
+    queued_bytes: usize,
+    /// The part of `queued_bytes` that has been sent.
     sent_bytes: usize,
     /// Opened here, and not confirmed yet.
     opened_bytes: usize,
@@ -120,13 +97,20 @@ pub struct Mesh<M> {
     cut: Cut,
     /// The number of the last state update that this core has applied. The first one has 1.
     state_version: u64,
-    to: Vec<Option<Sender<Envelope<M>>>>,
-    from: Vec<Option<Receiver<Envelope<M>>>>,
-    /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
-    inbox: VecDeque<(CoreId, Envelope<M>)>,
-    outgoing: Vec<Envelope<M>>,
     /// By core.
-    flows: Vec<Flow>,
+    links: Vec<Link<M>>,
+    /// By receiver.
+    senders: Arc<[Senders]>,
+    /// The cores whose queues had envelopes that were too new when this core last collected.
+    unread: CoreSet,
+    /// Envelopes that have been collected from the queues, with their senders, in the order in which they were sent.
+    inbox: VecDeque<(CoreId, Box<Envelope<M>>)>,
+    /// The cores for which there is an outgoing envelope.
+    addressed: CoreSet,
+    /// How many requests and replies these envelopes contain.
+    hops_count: usize,
+    /// The cores to which envelopes were sent since the last `release_spares`, and those that may have spares from before.
+    recent: [CoreSet; 2],
     /// The core whose queue was full when something was last added to a full one.
     filled: Option<CoreId>,
     wakers: Wakers,
@@ -154,35 +138,27 @@ impl<M: Mail> Mesh<M> {
         let count = wakers.cores_count();
         let heartbeat = Heartbeat::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
-        let mut ends: Vec<Self> = Barrier::build(count, &wakers)
-            .into_iter()
-            .enumerate()
-            .map(|(index, barrier)| Mesh {
-                inbox: VecDeque::new(),
-                me: CoreId::new(index),
-                cut: Cut::default(),
-                state_version: 0,
-                to: (0..count).map(|_| None).collect(),
-                from: (0..count).map(|_| None).collect(),
-                outgoing: (0..count).map(|_| Envelope::default()).collect(),
-                flows: vec![Flow::default(); count],
-                filled: None,
-                wakers: wakers.clone(),
-                barrier,
-                heartbeat: heartbeat.clone(),
-                beats: None,
-                gained_bytes: 0,
-                freed_bytes: freed_bytes.clone(),
-            })
-            .collect();
-        for source in 0..count {
-            for target in (0..count).filter(|target| *target != source) {
-                let (producer, consumer) = queue::new(RING_ENVELOPES);
-                ends[source].to[target] = Some(producer);
-                ends[target].from[source] = Some(consumer);
-            }
-        }
-        ends
+        let senders: Arc<[Senders]> = (0..count).map(|_| Senders::default()).collect();
+        let end = |(index, (barrier, links))| Mesh {
+            me: CoreId::new(index),
+            cut: Cut::default(),
+            state_version: 0,
+            links,
+            senders: senders.clone(),
+            unread: CoreSet::default(),
+            inbox: VecDeque::new(),
+            addressed: CoreSet::default(),
+            hops_count: 0,
+            recent: Default::default(),
+            filled: None,
+            wakers: wakers.clone(),
+            barrier,
+            heartbeat: heartbeat.clone(),
+            beats: None,
+            gained_bytes: 0,
+            freed_bytes: freed_bytes.clone(),
+        };
+        Barrier::build(count, &wakers).into_iter().zip(link_all(count)).enumerate().map(end).collect()
     }
 
     pub fn wakers(&self) -> Wakers {
@@ -252,34 +228,58 @@ impl<M: Mail> Mesh<M> {
 
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<M> {
         let me = self.me;
-        (0..self.to.len()).map(CoreId::new).filter(move |core| *core != me)
+        (0..self.links.len()).map(CoreId::new).filter(move |core| *core != me)
+    }
+
+    /// The envelope that collects what goes to `core`.
+    #[inline]
+    fn envelope(&mut self, core: CoreId) -> &mut Envelope<M> {
+        let Link { outgoing, spares, .. } = &mut self.links[core.index()];
+        outgoing.get_or_insert_with(|| {
+            assert!(core != self.me, "a core does not write to itself");
+            self.addressed.insert(core);
+            spares.pop().inspect(|spare| self.gained_bytes += spare.counted_bytes).unwrap_or_default()
+        })
+    }
+
+    /// Whether `forward` can take another request for `core` in this turn.
+    #[inline]
+    pub fn can_forward(&self, core: CoreId) -> bool {
+        self.links[core.index()].outgoing.as_ref().is_none_or(|envelope| envelope.requests.has_room())
     }
 
     /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
     #[inline]
     pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) -> bool {
-        let messages = &mut self.outgoing[core.index()].messages;
-        if !messages.last_mut().and_then(M::as_requests).is_some_and(|batch| batch.has_room()) {
-            messages.push(M::of_requests(Box::new(RequestBatch::at_state_version(self.state_version))));
+        self.hops_count += 1;
+        let state_version = self.state_version;
+        let envelope = self.envelope(core);
+        if envelope.requests.is_empty() {
+            envelope.checked_version = state_version;
         }
-        let batch = messages.last_mut().and_then(M::as_requests).expect("the last message is a batch");
-        let bytes = batch.push(call, sequence);
+        let bytes = envelope.requests.push(call, sequence);
         self.count(core, bytes)
     }
 
-    /// Lets `write` add a reply to the batch for the clients of `core`.
+    /// Lets `write` add a reply to the batch for the clients of `core`. It overtakes the messages of this turn.
     #[inline]
     pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) {
-        let bytes = self.outgoing[core.index()].replies.push(target, write);
+        self.hops_count += 1;
+        let bytes = self.envelope(core).replies.push(target, write);
         self.count(core, bytes);
+    }
+
+    /// Whether messages for `core` have been collected in this turn.
+    pub fn has_messages_for(&self, core: CoreId) -> bool {
+        self.links[core.index()].outgoing.as_ref().is_some_and(|envelope| !envelope.messages.is_empty())
     }
 
     /// # Panics
     /// `core` is this core.
     pub fn send(&mut self, core: CoreId, message: M) {
-        assert!(core != self.me, "a core does not write to itself");
         let bytes = message.queued_bytes();
-        self.outgoing[core.index()].messages.push(message);
+        let envelope = self.envelope(core);
+        envelope.messages.push((envelope.requests.len(), message));
         if bytes > 0 {
             self.count(core, bytes);
         }
@@ -292,7 +292,7 @@ impl<M: Mail> Mesh<M> {
     /// Counts bytes against the limit of the queue to `core`. Returns true if it is full.
     #[inline]
     pub fn count(&mut self, core: CoreId, bytes: usize) -> bool {
-        self.outgoing[core.index()].queued_bytes += bytes;
+        self.links[core.index()].queued_bytes += bytes;
         let is_full = self.is_full(core);
         if is_full {
             self.filled = Some(core);
@@ -303,7 +303,7 @@ impl<M: Mail> Mesh<M> {
     /// Whether the queue to `core` is above its limit.
     #[inline]
     pub fn is_full(&self, core: CoreId) -> bool {
-        self.flows[core.index()].sent_bytes + self.outgoing[core.index()].queued_bytes > QUEUE_MAX_BYTES
+        self.links[core.index()].queued_bytes > QUEUE_MAX_BYTES
     }
 
     /// Returns a core to whose full queue something has been added since the last call.
@@ -313,8 +313,15 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// Whether anything has been collected for other cores.
+    #[inline]
     pub fn has_outgoing(&self) -> bool {
-        self.outgoing.iter().any(|envelope| !envelope.is_empty())
+        !self.addressed.is_empty()
+    }
+
+    /// How many requests and replies have been collected for other cores.
+    #[inline]
+    pub fn hops_count(&self) -> usize {
+        self.hops_count
     }
 
     /// Sends the collected envelopes, one to each core.
@@ -328,29 +335,28 @@ impl<M: Mail> Mesh<M> {
     }
 
     fn send_envelopes(&mut self) {
-        const _: () = assert!(CoreId::COUNT_MAX <= u128::BITS as usize);
-        let (now, mut receivers) = (self.now(), 0u128);
-        for (index, envelope) in self.outgoing.iter_mut().enumerate().filter(|(_, envelope)| !envelope.is_empty()) {
-            let Some(queue) = self.to[index].as_mut() else { continue };
-            if envelope.queued_bytes > 0 {
-                envelope.queued_bytes += ENVELOPE_BYTES;
-                self.flows[index].sent_bytes += envelope.queued_bytes;
+        let (now, receivers) = (self.now(), std::mem::take(&mut self.addressed));
+        self.hops_count = 0;
+        self.recent[0].extend(receivers);
+        for core in receivers {
+            let link = &mut self.links[core.index()];
+            let mut envelope = link.outgoing.take().expect("an addressed core has an envelope");
+            if link.queued_bytes > link.sent_bytes {
+                link.queued_bytes += ENVELOPE_BYTES;
             }
+            envelope.queued_bytes = link.queued_bytes - std::mem::replace(&mut link.sent_bytes, link.queued_bytes);
             (envelope.cut, envelope.state_version, envelope.sent) = (self.cut, self.state_version, now);
-            let messages_bytes: i64 = envelope.messages.iter().map(M::counted_bytes).sum();
-            envelope.counted_bytes =
-                messages_bytes + counted_list(&envelope.messages) + envelope.replies.counted_bytes();
-            self.gained_bytes -= envelope.counted_bytes;
-            queue.push(std::mem::take(envelope));
-            receivers |= 1 << index;
+            self.gained_bytes -= envelope.weigh();
+            link.to.push(envelope);
         }
+        receivers.iter().for_each(|core| self.senders[core.index()].add(self.me));
         // Only now: a core that wakes may take this core's CPU, and act on its envelope before the others have left.
-        self.others().filter(|core| receivers >> core.index() & 1 == 1).for_each(|core| self.wakers.wake(core));
+        receivers.iter().for_each(|core| self.wakers.wake(core));
     }
 
     /// The time by which envelopes are ordered. `None` with two cores, where all envelopes come from the same sender.
     fn now(&self) -> Option<u64> {
-        (self.to.len() > 2).then(monotonic_ns)
+        (self.links.len() > 2).then(monotonic_ns)
     }
 
     fn send_heartbeat(&self, now_ms: u64, has_replicas: bool) {
@@ -368,10 +374,17 @@ impl<M: Mail> Mesh<M> {
         if !self.has_mail() {
             return;
         }
+        // The time comes first: an envelope that was announced before it is found then.
         let now = self.now();
-        for (index, queue) in self.from.iter_mut().enumerate() {
-            while let Some(envelope) = queue.as_mut().and_then(|queue| queue.pop_if(|envelope| envelope.sent <= now)) {
-                self.inbox.push_back((CoreId::new(index), envelope));
+        let mut senders = std::mem::take(&mut self.unread);
+        senders.extend(self.senders[self.me.index()].take());
+        for core in senders {
+            let queue = &mut self.links[core.index()].from;
+            while let Some(envelope) = queue.pop_if(|envelope| envelope.sent <= now) {
+                self.inbox.push_back((core, envelope));
+            }
+            if !queue.is_empty() {
+                self.unread.insert(core);
             }
         }
         if now.is_some() {
@@ -379,18 +392,52 @@ impl<M: Mail> Mesh<M> {
         }
     }
 
-    /// Returns the next of the collected envelopes that may be opened.
+    /// The requests of the collected envelopes, in order.
+    pub fn collected_requests(&self) -> impl Iterator<Item = &RequestBatch> {
+        self.inbox.iter().map(|(_, envelope)| &envelope.requests)
+    }
+
+    /// Returns the next of the collected envelopes that may be opened. It should go to [`Mesh::give_back`] afterwards.
     #[inline]
-    pub fn receive(&mut self) -> Option<(CoreId, Envelope<M>)> {
+    pub fn receive(&mut self) -> Option<(CoreId, Box<Envelope<M>>)> {
         let (from, envelope) = self.inbox.remove(self.next_to_open()?)?;
         self.gained_bytes += envelope.counted_bytes;
-        let flow = &mut self.flows[from.index()];
-        flow.sent_bytes -= envelope.confirmed_bytes;
-        flow.opened_bytes += envelope.queued_bytes;
-        if flow.opened_bytes >= CONFIRMED_AT_BYTES {
-            self.outgoing[from.index()].confirmed_bytes += std::mem::take(&mut flow.opened_bytes);
+        let link = &mut self.links[from.index()];
+        link.queued_bytes -= envelope.confirmed_bytes;
+        link.sent_bytes -= envelope.confirmed_bytes;
+        link.opened_bytes += envelope.queued_bytes;
+        if link.opened_bytes >= CONFIRMED_AT_BYTES {
+            let opened_bytes = std::mem::take(&mut link.opened_bytes);
+            self.envelope(from).confirmed_bytes += opened_bytes;
         }
         Some((from, envelope))
+    }
+
+    /// Returns an envelope that has been read to its sender, unless that has enough spare ones.
+    pub fn give_back(&mut self, sender: CoreId, mut envelope: Box<Envelope<M>>) {
+        envelope.clear();
+        let counted_bytes = envelope.weigh();
+        if self.links[sender.index()].returns.push(envelope).is_ok() {
+            self.gained_bytes -= counted_bytes;
+        }
+    }
+
+    /// Frees the spare envelopes for the cores to which nothing was sent since the last call.
+    pub fn release_spares(&mut self) {
+        let [used, mut kept] = std::mem::take(&mut self.recent);
+        for core in kept {
+            let link = &mut self.links[core.index()];
+            if !used.contains(core) {
+                while let Ok(spare) = link.spares.pop() {
+                    self.gained_bytes += spare.counted_bytes;
+                }
+                if link.to.is_empty() {
+                    kept.remove(core);
+                }
+            }
+        }
+        kept.extend(used);
+        self.recent[1] = kept;
     }
 
     /// Whether an envelope waits, collected or not.
@@ -401,7 +448,7 @@ impl<M: Mail> Mesh<M> {
 
     #[inline]
     fn has_mail(&self) -> bool {
-        self.from.iter().flatten().any(|queue| !queue.is_empty())
+        !(self.unread.is_empty() && self.senders[self.me.index()].is_empty())
     }
 
     /// The envelopes of core 0 may always be opened, because they bring the state updates.
@@ -432,6 +479,23 @@ impl<M: Mail> Mesh<M> {
     }
 }
 
+/// Returns the links of each of `count` cores to each.
+fn link_all<M>(count: usize) -> Vec<Vec<Link<M>>> {
+    // By sender and receiver: the end of each that the sender has, and the end that the receiver has.
+    let (mut sending, mut receiving) = (Vec::new(), Vec::new());
+    for _ in 0..count * count {
+        let ((to, from), (returns, spares)) = (queue::new(RING_ENVELOPES), RingBuffer::new(RING_ENVELOPES));
+        sending.push(Some((to, spares)));
+        receiving.push(Some((from, returns)));
+    }
+    let mut link = |own: usize, other: usize| {
+        let ends = sending[own * count + other].take().zip(receiving[other * count + own].take());
+        let ((to, spares), (from, returns)) = ends.expect("each end is taken once");
+        Link { outgoing: None, to, from, spares, returns, queued_bytes: 0, sent_bytes: 0, opened_bytes: 0 }
+    };
+    (0..count).map(|own| (0..count).map(|other| link(own, other)).collect()).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -441,7 +505,7 @@ mod tests {
     use crate::runtime::server::message::Message;
 
     type Mesh = crate::runtime::Mesh<Message>;
-    type Envelope = super::Envelope<Message>;
+    type Envelope = Box<super::Envelope<Message>>;
 
     impl Mesh {
         fn take(&mut self) -> Option<(CoreId, Envelope)> {
@@ -454,7 +518,7 @@ mod tests {
         envelope
             .messages
             .into_iter()
-            .filter_map(|m| if let Message::Push { bytes, .. } = m { Some(bytes) } else { None })
+            .filter_map(|(_, m)| if let Message::Push { bytes, .. } = m { Some(bytes) } else { None })
             .collect()
     }
 
@@ -519,6 +583,24 @@ mod tests {
         }
         let opened: Vec<usize> = std::iter::from_fn(|| last.take()).map(|(from, _)| from.index()).collect();
         assert_eq!(opened, senders);
+    }
+
+    #[test]
+    fn an_envelope_is_used_again_until_its_queue_is_idle() {
+        let Ok([mut first, mut second]) = <[Mesh; 2]>::try_from(Mesh::build(2).unwrap()) else { panic!() };
+        let mut exchange = |first: &mut Mesh| {
+            let ((), allocated_bytes) = measure(|| first.send(second.me, Message::FreeMemory));
+            first.flush();
+            let (from, envelope) = second.take().unwrap();
+            second.give_back(from, envelope);
+            allocated_bytes
+        };
+        assert!(exchange(&mut first) > 0);
+        first.release_spares();
+        assert_eq!(exchange(&mut first), 0);
+        (0..2).for_each(|_| first.release_spares());
+        assert_eq!(first.gained_bytes(), 0);
+        assert!(exchange(&mut first) > 0);
     }
 
     #[test]

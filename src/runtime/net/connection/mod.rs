@@ -57,6 +57,8 @@ pub struct Connection {
     pub is_stalled: bool,
     /// The connection is in the list of connections to flush.
     pub is_dirty: bool,
+    /// The output was there at a tick, so it does not wait for more replies any longer.
+    pub is_overdue: bool,
     /// The socket has been shut down. The connection is removed when its operations have completed.
     pub is_shut: bool,
     /// When the end of the input was seen during the current wait, in monotonic milliseconds.
@@ -100,6 +102,7 @@ impl Connection {
             is_sending: false,
             is_stalled: false,
             is_dirty: false,
+            is_overdue: false,
             is_shut: false,
             input_ended_ms: None,
             may_have_gone: false,
@@ -199,6 +202,12 @@ impl Connection {
             || self.encryption.as_ref().is_some_and(|own| own.has_records())
     }
 
+    /// Whether the output should wait for replies that other cores are making, so that one send takes them all.
+    #[inline]
+    pub fn awaits_more_output(&self) -> bool {
+        self.pending.expects_reply_soon() && !self.is_overdue && self.sending.is_empty()
+    }
+
     /// Prepares the next send, which may contain only the first part of the output. Returns `None` if a send is under
     /// way or nothing can be sent.
     ///
@@ -208,6 +217,7 @@ impl Connection {
         if self.is_sending || !self.has_output() {
             return Ok(None);
         }
+        self.is_overdue = false;
         if self.encryption.is_none() {
             return Ok(self.prepare_plain_send());
         }
@@ -308,6 +318,7 @@ impl Connection {
     /// Releases what an idle connection does not need.
     pub fn shrink(&mut self) {
         self.input.release();
+        self.pending.release();
         if self.is_drained() && self.sending.is_empty() {
             self.output.release();
             self.sending.release();

@@ -4,8 +4,12 @@
 //! has arrived. All functions take the connection's `output`, to which they append what may be sent.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use crate::resp::ReplyBuffer;
+
+/// Replies that arrive early share one buffer of up to this size. The others need an allocation each.
+const PACKED_BYTES_MAX: usize = 64 * 1024;
 
 /// What has become of a request whose reply has a place.
 enum Stage {
@@ -15,7 +19,14 @@ enum Stage {
     /// The request has run. Its reply, of this many bytes, waits for the disk.
     HasRun(usize),
     /// The reply has arrived before an earlier one.
-    Arrived(Box<ReplyBuffer>),
+    Arrived(Early),
+}
+
+/// Where a reply is kept until the earlier ones have arrived.
+enum Early {
+    /// In these bytes of `PendingReplies::early`.
+    Packed(Range<u32>),
+    Apart(Box<ReplyBuffer>),
 }
 
 /// The place of one reply.
@@ -38,6 +49,9 @@ pub struct PendingReplies {
     /// How many places are `Running` or `Waiting`.
     running_count: usize,
     queued: ReplyBuffer,
+    /// The replies that are `Early::Packed`, and how many these are. The buffer is emptied when none is left.
+    early: Vec<u8>,
+    packed_count: usize,
     /// The bytes of the replies to all places that are `HasRun` or `Arrived`.
     made_bytes: usize,
 }
@@ -69,6 +83,20 @@ impl PendingReplies {
     #[inline]
     pub fn has_running(&self) -> bool {
         self.running_count > 0
+    }
+
+    /// Whether the next reply is about to come from another core, and no request waits for anything else.
+    #[inline]
+    pub fn expects_reply_soon(&self) -> bool {
+        let is_under_way = |place: Option<&Place>| place.is_some_and(|place| matches!(place.stage, Stage::Running));
+        is_under_way(self.places.front()) && !matches!(self.places.back(), Some(Place { stage: Stage::Waiting, .. }))
+    }
+
+    /// Frees the buffers if no reply is pending.
+    pub fn release(&mut self) {
+        if self.is_empty() {
+            *self = PendingReplies { first_sequence: self.first_sequence, ..PendingReplies::default() };
+        }
     }
 
     /// Whether the request with this sequence number has not run to its end.
@@ -167,9 +195,20 @@ impl PendingReplies {
             from.drain_into(output, kept);
             self.release_first(output);
         } else {
-            let mut reply = Box::new(ReplyBuffer::new());
-            from.drain_into(&mut reply, kept);
-            place.stage = Stage::Arrived(reply);
+            let start = self.early.len();
+            place.stage = Stage::Arrived(match from.as_slice().filter(|_| start + kept <= PACKED_BYTES_MAX) {
+                Some(bytes) => {
+                    self.early.extend_from_slice(&bytes[..kept]);
+                    from.advance(kept);
+                    self.packed_count += 1;
+                    Early::Packed(start as u32..(start + kept) as u32)
+                }
+                None => {
+                    let mut reply = Box::new(ReplyBuffer::new());
+                    from.drain_into(&mut reply, kept);
+                    Early::Apart(reply)
+                }
+            });
             self.made_bytes += kept;
         }
         if kept < length {
@@ -186,9 +225,21 @@ impl PendingReplies {
                 self.queued.drain_into(output, first.following_bytes);
             }
             let Some(Place { stage: Stage::Arrived(reply), .. }) = self.places.front_mut() else { return };
-            let length = reply.len_bytes();
-            reply.drain_into(output, length);
-            self.made_bytes -= length;
+            match reply {
+                Early::Packed(range) => {
+                    output.extend(&self.early[range.start as usize..range.end as usize]);
+                    self.made_bytes -= range.len();
+                    self.packed_count -= 1;
+                    if self.packed_count == 0 {
+                        self.early.clear();
+                    }
+                }
+                Early::Apart(reply) => {
+                    let length = reply.len_bytes();
+                    reply.drain_into(output, length);
+                    self.made_bytes -= length;
+                }
+            }
         }
     }
 

@@ -3,40 +3,66 @@
 use std::collections::BTreeMap;
 
 use crate::base::core_id::CoreId;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::slot::{SLOTS_COUNT, Slot};
 
 /// Slots per stripe of the default table: any contiguous range that a cluster assigns is balanced over the cores,
 /// and a slot map that names cores stays small (256 ranges).
 pub const STRIPE_SLOTS: usize = 64;
 
-/// `slot -> core`: which core of this node owns a slot's keys. Data, not a formula, so that slots can move.
+/// Which core of this node owns each slot's keys.
+///
+/// Each slot has a *home*: the core that owns it while all cores have slots. If only the first `n` cores have slots, the
+/// owner is the home modulo `n`. So slots with the same home are always on the same core.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SlotOwners {
+    home: Box<[CoreId; SLOTS_COUNT]>,
     owner: Box<[CoreId; SLOTS_COUNT]>,
+    cores_count: usize,
 }
 
 impl SlotOwners {
     /// Stripes dealt round-robin over the cores.
     pub fn striped(cores_count: usize) -> SlotOwners {
-        let mut owner = Box::new([CoreId::FIRST; SLOTS_COUNT]);
-        for (slot, core) in owner.iter_mut().enumerate() {
+        let mut home = Box::new([CoreId::FIRST; SLOTS_COUNT]);
+        for (slot, core) in home.iter_mut().enumerate() {
             *core = CoreId::new(slot / STRIPE_SLOTS % cores_count);
         }
-        SlotOwners { owner }
+        SlotOwners { owner: home.clone(), home, cores_count }
     }
 
     /// Every slot belongs to core 0: standalone mode, where one command may name keys of any slots.
     pub fn all_first() -> SlotOwners {
-        SlotOwners { owner: Box::new([CoreId::FIRST; SLOTS_COUNT]) }
+        SlotOwners::striped(1)
     }
 
+    #[inline]
     pub fn owner(&self, slot: Slot) -> CoreId {
         self.owner[slot.index()]
     }
 
-    /// These slots are this core's from now on.
-    pub fn assign(&mut self, slots: &SlotSet, core: CoreId) {
-        slots.iter().for_each(|slot| self.owner[slot.index()] = core);
+    /// The slot's home. Rules that clients can notice go by it, because it does not depend on the load.
+    #[inline]
+    pub fn home(&self, slot: Slot) -> CoreId {
+        self.home[slot.index()]
+    }
+
+    /// How many cores have slots. These are the first ones.
+    #[inline]
+    pub fn cores_count(&self) -> usize {
+        self.cores_count
+    }
+
+    /// Puts all slots on the first `cores_count` cores, at least 1.
+    pub fn spread_over(&mut self, cores_count: usize) {
+        self.cores_count = cores_count;
+        let by_home: [CoreId; CoreId::COUNT_MAX] = std::array::from_fn(|home| CoreId::new(home % cores_count));
+        self.owner.iter_mut().zip(self.home.iter()).for_each(|(owner, home)| *owner = by_home[home.index()]);
+    }
+
+    /// Gives a slot another home.
+    pub fn set_home(&mut self, slot: Slot, home: CoreId) {
+        self.home[slot.index()] = home;
+        self.owner[slot.index()] = CoreId::new(home.index() % self.cores_count);
     }
 }
 

@@ -260,7 +260,9 @@ fn quit(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 fn reset(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     let open = cx.core.accounts.is_open();
     let monitored = cx.client().monitor;
-    if std::mem::take(&mut cx.client().has_footprint) {
+    // It stays the receiver of the invalidations that others redirect to it.
+    let is_receiver = cx.core.redirects.has_receiver(cx.caller.client.id);
+    if std::mem::replace(&mut cx.client().has_footprint, is_receiver) {
         let client = cx.caller.client;
         cx.core.effects.push(Effect::Left(client));
     }

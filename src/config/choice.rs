@@ -179,6 +179,43 @@ impl Kind for CoresKind {
     }
 }
 
+/// `active-cores`: how many of the cores get clients and slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ActiveCores {
+    /// As few as the load needs.
+    #[default]
+    Auto,
+    All,
+    /// This many, 1 to 128, or all if there are fewer.
+    Count(u16),
+}
+
+/// `auto`, `all` or a number from 1 to 128.
+pub struct ActiveCoresKind;
+
+impl Kind for ActiveCoresKind {
+    type Value = ActiveCores;
+
+    fn parse(&self, words: &[Vec<u8>], _old: &ActiveCores, origin: Origin) -> Result<ActiveCores, String> {
+        if super::value::single(words)?.eq_ignore_ascii_case(b"all") {
+            return Ok(ActiveCores::All);
+        }
+        match CoresKind.parse(words, &Cores::Auto, origin) {
+            Ok(Cores::Auto) => Ok(ActiveCores::Auto),
+            Ok(Cores::Count(count)) => Ok(ActiveCores::Count(count)),
+            Err(_) => Err("argument must be 'auto', 'all' or between 1 and 128 inclusive".to_owned()),
+        }
+    }
+
+    fn format(&self, value: &ActiveCores) -> Vec<u8> {
+        match value {
+            ActiveCores::Auto => b"auto".to_vec(),
+            ActiveCores::All => b"all".to_vec(),
+            ActiveCores::Count(count) => count.to_string().into_bytes(),
+        }
+    }
+}
+
 /// `shutdown-on-sigint`, `shutdown-on-sigterm`: the options of the SHUTDOWN that the signal stands for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShutdownOptions {

@@ -31,9 +31,9 @@ use crate::base::glob;
 
 pub use args::Arguments;
 pub use choice::{
-    AclPubsubDefault, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogLevel, MaxmemoryPolicy,
-    OomScoreAdj, PropagationErrorBehavior, ProtectedAction, SanitizeDumpPayload, ShutdownOptions, Supervised,
-    SyslogFacility, TlsAuthClients, TlsClientUser,
+    AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogLevel,
+    MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, SanitizeDumpPayload, ShutdownOptions,
+    Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -131,6 +131,7 @@ impl Directive {
 /// tools read with a pattern and set again is what Redis has.
 pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cores", "ours: the number of threads"),
+    ("active-cores", "ours: how many of them get clients and slots"),
     ("io-backend", "ours: io_uring or epoll"),
     ("core-ports", "ours: a port for each core"),
     ("core-port-base", "ours: where those ports begin"),

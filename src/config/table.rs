@@ -352,6 +352,7 @@ directives! {
 
     // Ours.
     cores: Cores = Cores::Auto; "cores", CoresKind, [IMMUTABLE], Now;
+    active_cores: ActiveCores = ActiveCores::Auto; "active-cores", ActiveCoresKind, [], Now;
     io_backend: IoBackend = IoBackend::Auto; "io-backend", choice(), [IMMUTABLE], Now;
     core_ports: bool = false; "core-ports", YesNo, [IMMUTABLE], Now;
     /// The first core's port; 0 is `port` + 100.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
+use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::tracking::Tracking;
 use super::transactions::Transaction;
@@ -67,6 +68,8 @@ pub struct Caller {
     pub is_tls: bool,
     /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
     pub is_muted: bool,
+    /// In a transaction with keys, the home of their slot. Otherwise core 0. A script without keys may use its slots.
+    pub home: CoreId,
     /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
     pub descriptor: i32,
 }
@@ -92,6 +95,7 @@ impl Caller {
             is_on_core_port: false,
             is_tls: false,
             is_muted: false,
+            home: CoreId::FIRST,
             descriptor: NO_DESCRIPTOR,
         }
     }
@@ -241,6 +245,7 @@ pub struct Client {
     /// Its part in what the core's clients take together; kept while they are limited.
     pub accounted_bytes: usize,
     pub traffic: Traffic,
+    pub affinity: Affinity,
 }
 
 /// What the runtime reports of a connection's buffers, for CLIENT LIST and INFO.
@@ -248,6 +253,8 @@ pub struct Client {
 pub struct Traffic {
     pub received_bytes: u64,
     pub sent_bytes: u64,
+    /// The sum of these two when the load of the core was last measured.
+    pub measured_bytes: u64,
     /// Bytes of requests received and not yet run.
     pub query_buffer_bytes: usize,
     /// Capacity beyond that.
@@ -308,6 +315,7 @@ impl Client {
             output_soft_since: None,
             accounted_bytes: 0,
             traffic: Traffic::default(),
+            affinity: Affinity::default(),
         }
     }
 
@@ -359,6 +367,7 @@ impl Client {
             is_on_core_port: self.is_on_core_port,
             is_tls: self.is_tls,
             is_muted: false,
+            home: CoreId::FIRST,
             descriptor: self.descriptor,
         }
     }

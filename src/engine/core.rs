@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 use slab::Slab;
 
 use super::accounts::log::Refusal;
@@ -23,7 +24,7 @@ use super::node::Node;
 use super::own_expiries::OwnExpiries;
 use super::pause::Pause;
 use super::pubsub::{Delivery, Subscriptions};
-use super::relocation::Relocation;
+use super::relocation::Layout;
 use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
 use super::slowlog::{SlowEntry, SlowLog};
@@ -35,7 +36,7 @@ use crate::base::clock::{Clock, NanoClock, UnixMillis};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::Slot;
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::machine::Action;
 use crate::cluster::membership::Step;
@@ -59,6 +60,8 @@ use crate::tls::Credentials;
 pub struct NodeFacts {
     pub run_id: HexId,
     pub cores_count: usize,
+    /// How many of the cores can run at the same time, at least 1.
+    pub usable_cores_count: usize,
     pub started_unix_s: i64,
     pub process_id: u32,
     /// Who supervises the process, as in INFO's `process_supervised`.
@@ -100,8 +103,10 @@ pub struct Core {
     pub cluster: ClusterView,
     /// What this core must know about migrations.
     pub migration: MigrationView,
-    /// The slots that are moving to another core of this node.
-    pub relocation: Option<Box<Relocation>>,
+    /// How many cores get clients. These are the first ones.
+    pub active_cores: usize,
+    /// Why the layout last changed.
+    pub active_cores_reason: &'static str,
     /// What this core must know about replication, such as the node's role.
     pub replication: ReplicationView,
     /// On a replica: keys whose expiry its own clients have set.
@@ -144,6 +149,8 @@ pub struct Core {
     pub running_client: u64,
     /// The channels to which the clients of all cores have subscribed.
     pub subscriptions: Subscriptions,
+    /// By id: the present addresses of clients that have moved, and whose old ones may be stored for invalidations.
+    pub moved_clients: HashMap<u64, ClientRef>,
     /// Clients of any core in MONITOR mode.
     pub monitors: Vec<ClientRef>,
     pub pause: Pause,
@@ -282,10 +289,10 @@ pub enum Effect {
     Cluster(Vec<Action>),
     /// Carry out an order for a migration.
     Migration(Order),
-    /// Move these slots to the core `to`.
+    /// DEBUG SLOT-CORE: give a slot another home. The reply waits until that is done.
     Relocate {
-        slots: Box<SlotSet>,
-        to: CoreId,
+        slot: Slot,
+        home: CoreId,
     },
     /// A client has published this message. Send it to the subscribers on other nodes.
     Broadcast {
@@ -364,12 +371,12 @@ impl Core {
 
     /// Whether any pause or hold makes requests wait at the gate.
     pub fn has_pause_or_hold(&self) -> bool {
-        self.pause.until(self.clock.unix()).is_some() || self.migration.held.is_some() || self.relocation.is_some()
+        self.pause.until(self.clock.unix()).is_some() || self.migration.held.is_some()
     }
 
     /// Whether CLIENT PAUSE makes requests wait, and the node itself does not.
     pub fn has_only_client_pause(&self) -> bool {
-        let is_held = self.pause.is_of_node() || self.migration.held.is_some() || self.relocation.is_some();
+        let is_held = self.pause.is_of_node() || self.migration.held.is_some();
         self.pause.until(self.clock.unix()).is_some() && !is_held
     }
 
@@ -470,7 +477,7 @@ impl Core {
     /// Loads these keys into the CPU's cache, as far as this core owns them. At most [`LOOKAHEAD_MAX`] are taken.
     #[inline]
     pub fn prefetch_keys<'k>(&self, db: usize, keys: impl Iterator<Item = Key<'k>>) {
-        let owns_all = self.facts.cores_count == 1;
+        let owns_all = self.owners.cores_count() == 1 && self.id == CoreId::FIRST;
         let own = keys.filter(|key| owns_all || self.owners.owner(key.slot) == self.id);
         let mut taken = [Key { bytes: &[], slot: Slot::new(0) }; LOOKAHEAD_MAX];
         let count = taken.iter_mut().zip(own).map(|(place, key)| *place = key).count();
@@ -558,6 +565,17 @@ impl Core {
         self.tracking.remove_client(client.id);
         self.redirects.set(client.id, None);
         super::tracking::prefixes_changed(self);
+    }
+
+    /// Notes the new address of a client that has moved to another core.
+    pub fn client_moved(&mut self, client: ClientRef) {
+        self.subscriptions.move_client(client);
+        self.moved_clients.insert(client.id, client);
+    }
+
+    /// Which cores work now.
+    pub fn layout(&self) -> Layout {
+        Layout { active_cores: self.active_cores, slot_cores: self.owners.cores_count() }
     }
 
     /// Forgets that a client of any core tracks these key prefixes.

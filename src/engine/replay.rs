@@ -109,10 +109,11 @@ impl Routes {
         let (mut found, mut has_one_slot) = (None, true);
         keys::for_each_key(spec, args, &mut |key| {
             let slot = key_slot(key);
-            let core = self.owners.owner(slot);
             match found {
-                None => found = Some((core, slot)),
-                Some((other, _)) if other != core => return Err(CommandError::CrossSlot),
+                None => found = Some((self.owners.owner(slot), slot)),
+                Some((_, first)) if self.owners.home(first) != self.owners.home(slot) => {
+                    return Err(CommandError::CrossSlot);
+                }
                 Some((_, first)) => has_one_slot &= first == slot,
             }
             Ok(())

@@ -66,6 +66,10 @@ pub struct CoreStats {
     pub requests_for_others: u64,
     /// Slots that have come here from another core of this node.
     pub slots_relocated: u64,
+    /// Clients that have come here from another core.
+    pub clients_relocated: u64,
+    /// How often the number of active cores, or of those with slots, has changed. Kept by core 0.
+    pub active_cores_changes: u64,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
     /// All calls' durations.
@@ -283,6 +287,8 @@ impl CoreStats {
         self.requests_forwarded += other.requests_forwarded;
         self.requests_for_others += other.requests_for_others;
         self.slots_relocated += other.slots_relocated;
+        self.clients_relocated += other.clients_relocated;
+        self.active_cores_changes += other.active_cores_changes;
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;
         self.turns += other.turns;

@@ -105,22 +105,27 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
 /// Whether the commands of a transaction must run on several cores.
 fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
-    let mut owners = owners(core, queue);
-    owners.next().is_some_and(|first| owners.any(|owner| owner != first))
+    let mut homes = slots(queue).map(|slot| core.owners.home(slot));
+    homes.next().is_some_and(|first| homes.any(|home| home != first))
         || queue.iter().any(|queued| concerns_other_cores(core, queued.command.spec()))
 }
 
-/// The cores of the slots that the commands of a transaction name.
-fn owners(core: &Core, queue: &[Queued]) -> impl Iterator<Item = CoreId> {
-    let for_owners = queue.iter().filter(|queued| queued.command.spec().run.is_for_owner());
-    for_owners.filter_map(|queued| queued.slot).map(|slot| core.owners.owner(slot))
+/// The slots that the commands of a transaction name.
+fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
+    queue.iter().filter(|queued| queued.command.spec().run.is_for_owner()).filter_map(|queued| queued.slot)
+}
+
+/// The home of the slots of a transaction that runs as a whole. Core 0 if it names none.
+pub fn home(core: &Core, queue: &[Queued]) -> CoreId {
+    slots(queue).next().map_or(CoreId::FIRST, |slot| core.owners.home(slot))
 }
 
 /// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
 /// can run the others, so one is chosen on which the client watches keys.
 pub fn running_core(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> CoreId {
     let needs_first = |queued: &Queued| gate::place_without_keys(queued.command.spec().run) != Place::Connection;
-    let needed = owners(core, queue).next().or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
+    let of_keys = slots(queue).next().map(|slot| core.owners.owner(slot));
+    let needed = of_keys.or_else(|| queue.iter().any(needs_first).then_some(CoreId::FIRST));
     needed.or(watch_cores.first().copied()).unwrap_or(core.id)
 }
 

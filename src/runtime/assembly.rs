@@ -36,6 +36,7 @@ use crate::engine::core::{Core, NodeFacts};
 use crate::engine::latency::LatencyEvents;
 use crate::engine::node::Node;
 use crate::engine::pause::Pause;
+use crate::engine::relocation::Layout;
 use crate::engine::slot_usage::SlotUsage;
 use crate::engine::slowlog::SlowLog;
 use crate::engine::stats::CoreStats;
@@ -59,6 +60,8 @@ pub struct NodeSetup {
     census: Arc<Census>,
     /// Whether data must be loaded first.
     pub loads: bool,
+    /// Whether these are so many that all cores should load them.
+    pub loads_much: bool,
 }
 
 impl NodeSetup {
@@ -72,7 +75,21 @@ impl NodeSetup {
         random: &mut Random,
     ) -> NodeSetup {
         let (hash_seeds, census) = (std::array::from_fn(|_| random.next_u64()), Census::new(facts.cores_count));
-        NodeSetup { config, users, tls, facts, hash_seeds, cluster, census, loads: false }
+        NodeSetup { config, users, tls, facts, hash_seeds, cluster, census, loads: false, loads_much: false }
+    }
+
+    /// Which cores work at the start.
+    fn layout(&self) -> Layout {
+        let is_spread = self.config.cluster_enabled && (self.loads_much || !Layout::may_move_slots(&self.config));
+        let active_cores = if is_spread { self.facts.usable_cores_count } else { 1 };
+        Layout::fixed(&self.config, self.facts.cores_count).unwrap_or(Layout::of(active_cores, &self.config))
+    }
+
+    /// The core that owns each slot at the start.
+    pub fn slot_owners(&self) -> SlotOwners {
+        let mut owners = SlotOwners::striped(if self.config.cluster_enabled { self.facts.cores_count } else { 1 });
+        owners.spread_over(self.layout().slot_cores);
+        owners
     }
 }
 
@@ -145,6 +162,7 @@ pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, 
     NodeFacts {
         run_id: HexId::random(random),
         cores_count,
+        usable_cores_count: cores_count,
         started_unix_s: Clock::read().unix().seconds(),
         process_id: std::process::id(),
         supervisor: supervisor::name(),
@@ -155,11 +173,6 @@ pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, 
         has_gone: sockets.has_ended,
         end_input: sockets.end_input,
     }
-}
-
-/// The core that owns each slot at the start.
-pub fn slot_owners(config: &Config, cores_count: usize) -> SlotOwners {
-    if config.cluster_enabled { SlotOwners::striped(cores_count) } else { SlotOwners::all_first() }
 }
 
 /// The node's role at the start. If nodes.conf names a primary, `replicaof` contains it by now.
@@ -205,10 +218,11 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         clients: Slab::new(),
         accounts: Accounts::new(&setup.users),
         tls: setup.tls.clone(),
-        owners: slot_owners(&config, setup.facts.cores_count),
+        owners: setup.slot_owners(),
         cluster: setup.cluster.clone(),
         migration: Default::default(),
-        relocation: None,
+        active_cores: setup.layout().active_cores,
+        active_cores_reason: "the node has started",
         replication: ReplicationView { role: start_role(&config), ..ReplicationView::default() },
         own_expiries: Default::default(),
         disk: DiskView { loading: setup.loads, ..DiskView::default() },
@@ -234,6 +248,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         redirects: Default::default(),
         running_client: 0,
         subscriptions: Default::default(),
+        moved_clients: HashMap::new(),
         monitors: Vec::new(),
         pause: Pause::default(),
         active_expire: true,

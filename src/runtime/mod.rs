@@ -57,6 +57,9 @@ use crate::tls::Credentials;
 pub use assembly::detached_core;
 pub use features::aof::check_aof;
 
+/// With `active-cores auto`, files of this size are loaded by all cores. These gather afterwards.
+const PARALLEL_LOAD_MIN_BYTES: u64 = 64 << 20;
+
 /// Code that runs on a thread beside the cores and uses the node as a client does.
 pub type Companion = Box<dyn FnOnce() + Send>;
 
@@ -79,6 +82,7 @@ pub fn start(
     // This may fork a child process that tries out a system call, so it must come before the first thread.
     priority::find_out();
     let cpus = placement::cpus(&config.server_cpulist)?;
+    placement::note_cores_cpus(&cpus);
     let cores_count = match config.cores {
         Cores::Count(count) => usize::from(count),
         Cores::Auto => placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX),
@@ -92,6 +96,7 @@ pub fn start(
     let core_threads = CoreThreads::start(config.io_backend, &wakers, &cpus)?;
     let mut random = Random::from_entropy();
     let mut facts = assembly::node_facts(&mut random, cores_count, config_file, &KERNEL_SOCKETS);
+    facts.usable_cores_count = cores_count.min(placement::usable_cpus_count(&cpus));
     facts.io_backend = core_threads.backend.as_str();
     tracing::warn!(
         "slotcore {} is starting: PID: {}, {cores_count} core(s)",
@@ -144,6 +149,7 @@ fn run(
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),
     };
     setup.loads = plan.is_some();
+    setup.loads_much = plan.as_ref().is_some_and(|plan| plan.total_bytes >= PARALLEL_LOAD_MIN_BYTES);
     first.append_only = append_only;
     prepared();
     run_cores(&setup, first, plan.map(|plan| (plan, folder)), wakers, core_threads)
@@ -196,8 +202,7 @@ fn run_cores(
 ) -> Result<(), String> {
     let cores_count = setup.facts.cores_count;
     let mut load = load.map(|(plan, folder)| {
-        let owners = assembly::slot_owners(&setup.config, cores_count);
-        Prepared::new(plan, folder, &setup.config, owners, wakers.clone(), cores_count)
+        Prepared::new(plan, folder, &setup.config, setup.slot_owners(), wakers.clone(), cores_count)
     });
     first.reading = load.as_ref().map(Prepared::reading);
     let mut parts = load.as_mut().map(Prepared::take_parts).into_iter().flatten();

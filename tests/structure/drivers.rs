@@ -23,6 +23,7 @@ const ORDER: &[&str] = &[
     "migration",
     "shutdown",
     "relocation",
+    "scaling",
 ];
 
 /// The files with the tables of features and of events, which name all drivers.

@@ -1,4 +1,4 @@
-//! DEBUG SLOT-CORE, which Redis does not have: which core of this node has a slot, and the order to give it to another.
+//! DEBUG SLOT-CORE, which Redis does not have: the home of a slot, and the order to give it another.
 
 use super::Context;
 use crate::base::core_id::CoreId;
@@ -19,17 +19,17 @@ pub fn slot_core(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> Command
     }
     let slot = parse_i64(&args[2]).and_then(Slot::checked).ok_or(CommandError::InvalidSlot)?;
     let Some(wanted) = args.get(3) else {
-        let owner = cx.core.owners.owner(slot).index();
-        cx.reply.integer(owner as i64);
+        let home = cx.core.owners.home(slot).index();
+        cx.reply.integer(home as i64);
         return Ok(());
     };
     let cores_count = cx.core.facts.cores_count;
     let index = parse_i64(wanted).and_then(|number| usize::try_from(number).ok()).filter(|index| *index < cores_count);
-    let to = CoreId::new(index.ok_or(CommandError::text_static("ERR Invalid or out of range core"))?);
+    let home = CoreId::new(index.ok_or(CommandError::text_static("ERR Invalid or out of range core"))?);
     if cx.core.cluster.serving(slot) != Serving::Here {
         return Err(CommandError::text_static("ERR The slot is not served by this node"));
     }
-    cx.core.effects.push(Effect::Relocate { slots: Box::new([slot].into_iter().collect()), to });
+    cx.core.effects.push(Effect::Relocate { slot, home });
     cx.reply.ok();
     Ok(())
 }

@@ -49,7 +49,6 @@ impl<'a> FastPath<'a> {
             && core.cluster.ok
             && core.pause.until(core.clock.unix()).is_none()
             && core.migration.held.is_none()
-            && core.relocation.is_none()
             && core.monitors.is_empty()
             && !core.key_moves.is_active();
         if !is_client_ordinary || !is_node_ordinary {

@@ -22,7 +22,6 @@ use super::flush;
 use super::keys::for_each_key;
 use super::memory_limit;
 use super::migration;
-use super::relocation;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
 use super::table::{CommandId, table};
@@ -58,7 +57,7 @@ pub enum Verdict {
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// The end of CLIENT PAUSE, of a migration or of a relocation.
+    /// The end of CLIENT PAUSE, or of a migration.
     EndOfPause,
     /// The moment at which all cores stand between two requests.
     Barrier,
@@ -216,9 +215,6 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     if core.migration.held.is_some() && migration::is_held(core, client, spec, slot) {
-        return Verdict::Wait(Awaited::EndOfPause);
-    }
-    if core.relocation.is_some() && relocation::is_held(core, client, spec, slot) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     Verdict::Run { command, place, slot, is_slot_open }

@@ -76,6 +76,15 @@ impl Subscriptions {
         }
     }
 
+    /// A client has moved to another core, and has this address now.
+    pub fn move_client(&mut self, client: ClientRef) {
+        for (names, subscribed) in self.names.iter_mut().zip(self.by_client.get(&client.id).into_iter().flatten()) {
+            for name in subscribed {
+                names.get_mut(name).map(|clients| clients.insert(client.id, client));
+            }
+        }
+    }
+
     /// What a client has subscribed to.
     pub fn names_of(&self, kind: Kind, client_id: u64) -> Vec<Bytes> {
         self.by_client.get(&client_id).map_or(Vec::new(), |sets| sets[kind as usize].iter().cloned().collect())

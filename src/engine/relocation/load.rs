@@ -2,8 +2,8 @@
 //! all have about as much to do.
 //!
 //! ```text
-//! core 0   AskLoad   to all, a second after the last time
-//! each     Load      to core 0: what its thread and its slots have taken up to now, counted from wherever
+//! core 0   AskCosts  to all, a second after the last time
+//! each     Costs     to core 0: what its thread and its slots have taken up to now, counted from wherever
 //! core 0             when all have answered: the differences to the last time go to `balance`, whose moves are orders as
 //!                    any other
 //! ```
@@ -12,7 +12,7 @@
 
 use super::balance::{Balancer, SlotLoad};
 use crate::base::core_id::CoreId;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::slot::{SLOTS_COUNT, Slot};
 use crate::engine::core::Core;
 
 /// Between two looks.
@@ -21,7 +21,7 @@ const PERIOD_MS: u64 = 1000;
 const STALE_AFTER: u64 = 3;
 
 /// What a core and its slots have taken up to a moment.
-pub struct CoreLoad {
+pub struct SlotCosts {
     core: CoreId,
     at_ns: u64,
     busy_ns: u64,
@@ -34,7 +34,7 @@ pub struct CoreLoad {
 pub struct Rebalancing {
     asked_ms: u64,
     /// By core; empty while nobody was asked.
-    answers: Vec<Option<CoreLoad>>,
+    answers: Vec<Option<SlotCosts>>,
     last: Option<Reading>,
     balancer: Balancer,
 }
@@ -54,19 +54,20 @@ struct Period {
     slots: Vec<SlotLoad>,
 }
 
-impl CoreLoad {
+impl SlotCosts {
     /// What this core's slots have cost. Its thread has been busy for `busy_ns` up to the time `at_ns`.
-    pub fn of(core: &Core, at_ns: u64, busy_ns: u64) -> CoreLoad {
+    pub fn of(core: &Core, at_ns: u64, busy_ns: u64) -> SlotCosts {
         let own = (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.owners.owner(*slot) == core.id);
         let costs = own.map(|slot| (slot, core.slot_usage.of(slot).cpu_ns)).filter(|(_, cost)| *cost > 0).collect();
-        CoreLoad { core: core.id, at_ns, busy_ns, costs }
+        SlotCosts { core: core.id, at_ns, busy_ns, costs }
     }
 }
 
 impl Rebalancing {
-    /// Returns true if all cores must be asked now. The time is in monotonic milliseconds.
+    /// Returns true if the first `cores_count` cores must be asked now. The time is in monotonic milliseconds.
     pub fn tick(&mut self, is_wanted: bool, now_ms: u64, cores_count: usize) -> bool {
-        if !is_wanted || cores_count == 1 {
+        let has_other_cores = self.last.as_ref().is_some_and(|last| last.cores.len() != cores_count);
+        if !is_wanted || cores_count == 1 || has_other_cores {
             if self.last.is_some() || !self.answers.is_empty() {
                 *self = Rebalancing::default();
             }
@@ -81,27 +82,26 @@ impl Rebalancing {
         is_due
     }
 
-    /// A core has answered. After the last answer, returns the slots that must go to each core. While earlier orders wait
+    /// A core has answered. After the last answer, returns the slots that must move, with their new cores. While earlier orders wait
     /// (`has_orders`), there are none, because those would be counted twice.
-    pub fn load_came(&mut self, load: CoreLoad, has_orders: bool) -> Vec<(CoreId, Box<SlotSet>)> {
+    pub fn load_came(&mut self, load: SlotCosts, has_orders: bool) -> Vec<(Slot, CoreId)> {
         let Some(answer) = self.answers.get_mut(load.core.index()) else { return Vec::new() }; // switched off meanwhile
         *answer = Some(load);
         if self.answers.iter().any(Option::is_none) {
             return Vec::new();
         }
-        let loads: Vec<CoreLoad> = std::mem::take(&mut self.answers).into_iter().flatten().collect();
+        let loads: Vec<SlotCosts> = std::mem::take(&mut self.answers).into_iter().flatten().collect();
         let (reading, period) = Reading::next(self.last.take(), &loads);
         self.last = Some(reading);
         let Some(period) = period.filter(|_| !has_orders) else { return Vec::new() };
         let moves = self.balancer.decide(&period.busy, &period.slots);
-        let slots_for = |to| Box::new(moves.iter().filter(|one| one.to == to).map(|one| one.slot).collect::<SlotSet>());
-        loads.iter().map(|load| (load.core, slots_for(load.core))).filter(|(_, slots)| !slots.is_empty()).collect()
+        moves.iter().map(|one| (one.slot, one.to)).collect()
     }
 }
 
 impl Reading {
     /// What cores and slots have taken by now, and what since the last reading; that only if it was not long ago.
-    fn next(last: Option<Reading>, loads: &[CoreLoad]) -> (Reading, Option<Period>) {
+    fn next(last: Option<Reading>, loads: &[SlotCosts]) -> (Reading, Option<Period>) {
         let cores = loads.iter().map(|load| (load.at_ns, load.busy_ns)).collect();
         let mut costs = vec![0; SLOTS_COUNT].into_boxed_slice();
         let counted = loads.iter().flat_map(|load| load.costs.iter().map(|(slot, cost)| (load.core, *slot, *cost)));
@@ -132,9 +132,9 @@ mod tests {
 
     const SECOND_NS: u64 = 1_000_000_000;
 
-    fn load(core: usize, at_s: u64, busy_ns: u64, costs: &[(u16, u64)]) -> CoreLoad {
+    fn load(core: usize, at_s: u64, busy_ns: u64, costs: &[(u16, u64)]) -> SlotCosts {
         let costs = costs.iter().map(|(slot, cost)| (Slot::new(*slot), *cost)).collect();
-        CoreLoad { core: CoreId::new(core), at_ns: at_s * SECOND_NS, busy_ns, costs }
+        SlotCosts { core: CoreId::new(core), at_ns: at_s * SECOND_NS, busy_ns, costs }
     }
 
     #[test]

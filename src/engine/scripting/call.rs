@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use super::run::Order;
+use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::accounts::log::Place as LogPlace;
 use crate::engine::accounts::rights::Request;
@@ -270,7 +271,12 @@ impl Run {
         let concerns_all = matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) && core.facts.cores_count > 1;
         let is_elsewhere = match place {
             _ if concerns_all => true,
-            Place::Core(owner) => owner != core.id,
+            // By homes, so that it does not depend on how many cores are active.
+            Place::Core(owner) => {
+                let home_of = |slot| core.owners.home(slot);
+                owner != core.id
+                    || slot.map_or(CoreId::FIRST, home_of) != self.named_slot.map_or(self.caller.home, home_of)
+            }
             // Without cluster mode all keys are here, and what else concerns other cores does not concern scripts.
             Place::Every => core.cluster.enabled && core.facts.cores_count > 1 && spec.group != Group::PubSub,
             Place::Connection | Place::Transaction => false,

@@ -128,7 +128,7 @@ pub fn flushed(core: &mut Core) {
     }
     // Another core may have flushed earlier, and its clients may have read keys here since it told them.
     readers.extend(core.tracking.listeners());
-    readers.retain(|reader| reader.core != core.id);
+    readers.retain(|reader| core.moved_clients.get(&reader.id).unwrap_or(reader).core != core.id);
     readers.sort_unstable_by_key(|reader| reader.id);
     readers.dedup();
     if !readers.is_empty() {
@@ -157,7 +157,7 @@ pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
 fn excess(core: &Core) -> usize {
     match (core.keyspace.readers().keys_count(), core.config.tracking_table_max_keys) {
         (0, _) | (_, 0) => 0,
-        (count, max) => count.saturating_sub((max / core.facts.cores_count as u64).max(1) as usize),
+        (count, max) => count.saturating_sub((max / core.owners.cores_count() as u64).max(1) as usize),
     }
 }
 

@@ -71,6 +71,11 @@ impl Redirects {
         self.by_client.values()
     }
 
+    /// Whether some client redirects its invalidations to this one.
+    pub fn has_receiver(&self, client_id: u64) -> bool {
+        self.receivers.range((client_id, 0)..=(client_id, u64::MAX)).next().is_some()
+    }
+
     /// Replaces or removes the redirect of a tracking client.
     pub fn set(&mut self, client_id: u64, redirect: Option<Redirect>) {
         if let Some(old) = self.by_client.remove(&client_id) {

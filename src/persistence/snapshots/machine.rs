@@ -48,7 +48,7 @@ pub struct Facts {
     pub now_s: i64,
     /// The node is about to end.
     pub is_ending: bool,
-    /// Slots are held back for a relocation, or a request runs at the barrier.
+    /// A request or a relocation runs at the barrier.
     pub are_cores_tied: bool,
     pub is_replica: bool,
     /// Some core has not applied everything that has come from the primary.

@@ -48,9 +48,9 @@ impl Census {
         self.connected.len()
     }
 
-    /// Counts a client in on this core, or on the one that has the fewest; returns the core.
-    pub fn place(&self, core: Option<CoreId>) -> CoreId {
-        let counts = self.connected.iter().map(|count| count.load(Ordering::Relaxed));
+    /// Counts a client in on this core, or on the active core that has the fewest. Returns the core.
+    pub fn place(&self, core: Option<CoreId>, active_cores: usize) -> CoreId {
+        let counts = self.connected.iter().take(active_cores).map(|count| count.load(Ordering::Relaxed));
         let fewest = || counts.enumerate().min_by_key(|(_, count)| *count).map_or(0, |(index, _)| index);
         let index = core.map_or_else(fewest, CoreId::index);
         self.connected[index].fetch_add(1, Ordering::Relaxed);
@@ -63,9 +63,13 @@ impl Census {
         self.next_id()
     }
 
-    /// A client has moved to core 0.
-    pub fn move_to_first(&self, from: CoreId) {
-        self.connected[0].fetch_add(1, Ordering::Relaxed);
+    pub fn has_clients(&self, core: CoreId) -> bool {
+        self.connected[core.index()].load(Ordering::Relaxed) > 0
+    }
+
+    /// Counts a client for another core.
+    pub fn move_client(&self, from: CoreId, to: CoreId) {
+        self.connected[to.index()].fetch_add(1, Ordering::Relaxed);
         self.leave(from);
     }
 

@@ -7,7 +7,6 @@ use super::aof::{manager, writer};
 use super::snapshots::DueSnapshot;
 use super::{Host, loading, migration, relocation, replication, shutdown};
 use crate::base::hex::HexId;
-use crate::base::slot::SlotSet;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::FileReport;
 use crate::persistence::snapshots::cut::Cut;
@@ -36,8 +35,6 @@ pub enum Event<'a> {
     FailoverEnded,
     /// Slots have become, or are no longer, MIGRATING or IMPORTING.
     OpenSlotsChanged(&'a SlotChanges),
-    /// These slots belong to another node, and this core is about to delete their keys (any core).
-    SlotsLost(&'a SlotSet),
 
     // ---- from snapshots
     /// It is the turn of a rewrite's snapshot. The handler must call `snapshots::begin_file`.
@@ -117,7 +114,6 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
         Event::FailoverEnded => replication::holds::release(host, Hold::Cluster),
         Event::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
-        Event::SlotsLost(slots) => relocation::drop_on_arrival(host, slots),
 
         Event::BaseDue(due) => manager::begin_base(host, due),
         Event::StreamDue(due) => replication::replicas::begin_stream(host, due),

@@ -59,13 +59,6 @@ pub trait Host: Cores + Clients + Requests {
         self.core().clock.monotonic_us() / 1000
     }
 
-    /// Whether slots are held back for a relocation. No step that each core takes in its own time, such as a cut, may
-    /// begin then.
-    #[inline]
-    fn is_relocating(&self) -> bool {
-        self.core().relocation.is_some()
-    }
-
     /// Publishes the state of the disk to all cores (core 0).
     fn publish_disk(&mut self, view: DiskView) {
         self.publish(vec![StateUpdate::Disk(view)], None);
@@ -175,13 +168,20 @@ pub trait Clients {
 
     /// Removes a client that awaits one reply from this core, to move it to core 0. Returns `None` while its connection
     /// still receives, sends or awaits other replies.
-    fn detach(&mut self, client: ClientRef) -> Option<DetachedClient>;
+    fn detach(&mut self, client: ClientRef) -> Option<MovingClient>;
 
     /// Makes a detached client one of this core. Its later requests wait for the reply to the returned target.
-    fn attach(&mut self, client: DetachedClient) -> ReplyTarget;
+    fn attach(&mut self, client: MovingClient) -> ReplyTarget;
 
-    /// Tells `core` again that a client of this core has gone, or that its peer sends nothing more.
-    fn repeat_disconnect(&mut self, client: ClientRef, core: CoreId);
+    /// At the barrier: removes a client whose connection is idle, to move it to the core `to`. `None` if it is not idle.
+    fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient>;
+
+    /// At the barrier: makes a client of another core one of this core. Returns its new address if cores may have
+    /// stored the old one.
+    fn put_client(&mut self, client: MovingClient) -> Option<ClientRef>;
+
+    /// Whether a core has clients.
+    fn has_clients(&self, core: CoreId) -> bool;
 }
 
 /// The requests that run or wait on this core.
@@ -240,9 +240,7 @@ pub trait Requests {
 pub enum Pending<'a> {
     /// A flush of all keys that this core has begun, and that some core has not done yet.
     Flush,
-    /// Waiting work that concerns all slots of this core.
-    ForAllSlots,
-    /// Waiting work that concerns one of these slots.
+    /// Waiting work that concerns one of these slots, or all keys.
     ForSlots(&'a SlotSet),
 }
 
@@ -259,7 +257,7 @@ pub trait ClientOutputs {
 }
 
 /// A client on its way to another core.
-pub struct DetachedClient {
+pub struct MovingClient {
     pub client: Client,
     pub connection: ConnectionParts,
 }

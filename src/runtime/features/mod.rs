@@ -24,6 +24,7 @@ pub mod relocation;
 pub mod replication;
 pub mod replies;
 mod retired;
+mod scaling;
 pub mod shutdown;
 pub mod snapshots;
 pub mod tls;
@@ -337,6 +338,7 @@ features! {
     bus: bus::BusDriver,
     migration: migration::MigrationDriver,
     key_moves: key_moves::KeyMovesDriver,
+    scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,
 }

@@ -2,6 +2,7 @@
 
 pub mod allocator;
 pub mod forbidden;
+pub mod idle_cpus;
 pub mod log;
 pub mod open_files;
 pub mod placement;

@@ -13,6 +13,8 @@ const CALLING: Pid = Pid::from_raw(0);
 
 /// The CPUs that the process was started with. Set only when a core is pinned.
 static PROCESS_CPUS: OnceLock<CpuSet> = OnceLock::new();
+/// The CPUs that the cores run on, if that is known.
+static CORES_CPUS: OnceLock<CpuSet> = OnceLock::new();
 
 /// The CPUs of `server-cpulist` that this process may use, in the order of the list. Empty for no pinning.
 ///
@@ -41,6 +43,20 @@ pub fn usable_cpus_count(cpus: &[usize]) -> usize {
     // This also obeys the CPU quota of a container.
     let available = std::thread::available_parallelism().map_or(1, usize::from);
     if cpus.is_empty() { available } else { available.min(BTreeSet::from_iter(cpus).len()) }
+}
+
+/// Notes which CPUs the cores will run on: `cpus`, or those of the calling thread if that is empty.
+pub fn note_cores_cpus(cpus: &[usize]) {
+    let mut set = CpuSet::new();
+    cpus.iter().for_each(|cpu| _ = set.set(*cpu));
+    if let Some(set) = if cpus.is_empty() { sched_getaffinity(CALLING).ok() } else { Some(set) } {
+        CORES_CPUS.get_or_init(|| set);
+    }
+}
+
+/// Whether a core may run on this CPU.
+pub fn may_use(cpu: usize) -> bool {
+    CORES_CPUS.get().is_none_or(|set| set.is_set(cpu) == Ok(true))
 }
 
 /// Keeps the calling thread on one CPU.

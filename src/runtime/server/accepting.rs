@@ -62,7 +62,7 @@ impl CoreServer {
                 accepted = with_tls;
             }
             let wanted = accepted.port_of.or_else(|| (!is_first).then(|| self.census.emptiest_after_first()));
-            let core = self.census.place(wanted);
+            let core = self.census.place(wanted, self.core.active_cores);
             self.assign(core, accepted);
         }
     }

@@ -1,5 +1,6 @@
 //! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary,
 //! CLIENT PAUSE, SCRIPT FLUSH, and transactions whose commands or watched keys concern several cores (`exec`).
+//! Relocations take their steps here too.
 //!
 //! ```text
 //! one core    has such a request, and calls the barrier
@@ -26,7 +27,7 @@ use crate::base::clock::{Clock, TurnClock};
 use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::aof::writer;
-use crate::runtime::features::{self, replication};
+use crate::runtime::features::{self, relocation, replication};
 
 /// How often a core polls a meeting before it sleeps. Most meetings take less time than a wake-up.
 const SPINS_MAX: u32 = 50;
@@ -60,6 +61,8 @@ pub enum Amid {
     /// The cores have been asked for their objections to this client's transaction.
     Checking(ClientRef),
     Pieces(Pieces),
+    /// Slots and clients move to other cores.
+    Relocation,
 }
 
 impl CoreServer {
@@ -75,6 +78,7 @@ impl CoreServer {
         self.waits.first(Until::Barrier).is_some()
             || self.at_barrier.amid.is_some()
             || replication::stream::is_flush_due(self)
+            || relocation::wants_barrier(self)
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -169,7 +173,15 @@ impl CoreServer {
                 self.stop_waiting(client);
                 return self.wait(client, Until::NextTick);
             }
-            None => {}
+            None if !relocation::wants_barrier(self) => {}
+            Some(Amid::Relocation) | None => {
+                self.at_barrier.amid = relocation::step_at_barrier(self).then_some(Amid::Relocation);
+                if let (None, Some(stopped_at)) = (&self.at_barrier.amid, self.at_barrier.stopped_at) {
+                    let stopped_us = self.core.clock.monotonic_us().saturating_sub(stopped_at.monotonic_us());
+                    tracing::debug!("For a relocation, the cores have stood still for {stopped_us} us");
+                }
+                return;
+            }
         }
         // The wait may have been longer than this core may go without core 0.
         features::begin_turn(self);

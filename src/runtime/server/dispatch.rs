@@ -56,6 +56,9 @@ impl CoreServer {
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
                     client.last_command = Some(spec);
                     client.has_written |= spec.flags.has_any(Flags::REPLICATES);
+                    if place == first {
+                        client.affinity.note(owner);
+                    }
                     place += 1;
                     let has_more_to_do = if owner == core.id {
                         connection.reply(|out| execute::run(core, call, out));
@@ -175,6 +178,9 @@ impl CoreServer {
         own.has_written |= spec.flags.has_any(Flags::REPLICATES);
         if order != Order::Unordered {
             own.runs_keyless_scripts = order == Order::KeylessScript;
+        }
+        if let (Place::Core(core), Some(_)) = (place, call.slot) {
+            own.affinity.note(core);
         }
         if own.tracking.is_some() {
             own.note_request(spec);

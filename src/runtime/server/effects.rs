@@ -10,6 +10,7 @@ use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Effect;
+use crate::engine::relocation::Relocation;
 use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking;
 use crate::persistence::aof::recorder::KeyScope;
@@ -110,7 +111,9 @@ impl CoreServer {
             Effect::Follow(order) => replication::primary::follow(self, order),
             Effect::Cluster(actions) => bus::act(self, actions),
             Effect::Migration(order) => migration::carry_out(self, order),
-            Effect::Relocate { slots, to } => relocation::want(self, slots, to, None),
+            Effect::Relocate { slot, home } => {
+                relocation::order(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, None);
+            }
             Effect::Broadcast { channel, message, is_sharded } if self.core.id == CoreId::FIRST => {
                 bus::broadcast(self, channel, message, is_sharded);
             }

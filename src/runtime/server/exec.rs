@@ -53,7 +53,12 @@ impl CoreServer {
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
         let mut exec = Box::new(Exec {
-            caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, ..call.caller },
+            caller: Caller {
+                is_slot_open: transaction.is_slot_open,
+                lacks_memory,
+                home: transactions::home(core, &transaction.queue),
+                ..call.caller
+            },
             command: call.command,
             queue: transaction.queue,
             guest: None,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::CoreServer;
 use super::connections::Connections;
-use super::message::{Departure, Message};
+use super::message::Message;
 use super::replies::scope_of_call;
 use super::waits::Until;
 use super::work::Work;
@@ -21,7 +21,7 @@ use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::host::{ClientOutputs, Clients, Cores, DetachedClient, Host, Pending, Requests};
+use crate::runtime::features::host::{ClientOutputs, Clients, Cores, Host, MovingClient, Pending, Requests};
 use crate::runtime::features::replies::ReplyScope;
 use crate::runtime::features::{FeatureMessage, Features};
 use crate::runtime::io::wake::{Waker, Wakers};
@@ -161,14 +161,14 @@ impl Clients for CoreServer {
         CoreServer::add_link(self, link, rest, prepare)
     }
 
-    fn detach(&mut self, leaving: ClientRef) -> Option<DetachedClient> {
+    fn detach(&mut self, leaving: ClientRef) -> Option<MovingClient> {
         let is_idle = |c: &Connection| !c.receiving && !c.is_sending && !c.has_output() && c.pending.len() <= 1;
         let (client, connection) = self.remove_client(leaving.index, is_idle)?;
-        self.census.move_to_first(self.core.id);
-        Some(DetachedClient { client, connection: connection.take_apart() })
+        self.census.move_client(self.core.id, CoreId::FIRST);
+        Some(MovingClient { client, connection: connection.take_apart() })
     }
 
-    fn attach(&mut self, DetachedClient { client, connection }: DetachedClient) -> ReplyTarget {
+    fn attach(&mut self, MovingClient { client, connection }: MovingClient) -> ReplyTarget {
         let mut connection = connection.assemble();
         let sequence = connection.pending.reserve(true);
         let client = self.add_client(connection, |index, _| Client {
@@ -181,12 +181,27 @@ impl Clients for CoreServer {
         ReplyTarget { client, sequence }
     }
 
-    fn repeat_disconnect(&mut self, client: ClientRef, core: CoreId) {
-        let departure = if self.core.own_client(client).is_some() { Departure::InputEnded } else { Departure::Gone };
-        match core == self.core.id {
-            true => self.on_departure(client, departure),
-            false => self.mesh.send(core, Message::Departure(client, departure)),
-        }
+    fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient> {
+        let connection = self.connections.remove_if(index, Connection::is_idle)?;
+        let client = self.core.clients.remove(index as usize);
+        self.account_gone(&client);
+        self.census.move_client(self.core.id, to);
+        Some(MovingClient { client, connection: connection.take_apart() })
+    }
+
+    fn put_client(&mut self, MovingClient { client, connection }: MovingClient) -> Option<ClientRef> {
+        let is_known = client.has_footprint;
+        let (affinity, accounted_bytes) = Default::default();
+        let client =
+            self.add_client(connection.assemble(), |index, _| Client { index, affinity, accounted_bytes, ..client });
+        self.core.stats.clients_relocated += 1;
+        self.connections.mark_dirty(client.index);
+        self.account(client.index);
+        is_known.then_some(client)
+    }
+
+    fn has_clients(&self, core: CoreId) -> bool {
+        self.census.has_clients(core)
     }
 }
 
@@ -228,9 +243,6 @@ impl Requests for CoreServer {
     fn has_pending(&self, work: Pending<'_>) -> bool {
         match work {
             Pending::Flush => self.gathers.iter().any(|(_, gather)| flush::drops_all_keys(gather.call.command.spec())),
-            Pending::ForAllSlots => {
-                self.waits.with_work().flat_map(|wait| &wait.work).any(|work| matches!(work, Work::Share { .. }))
-            }
             Pending::ForSlots(slots) => self.has_work_for(slots),
         }
     }

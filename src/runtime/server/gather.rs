@@ -10,6 +10,7 @@ use crate::engine::client::WaitState;
 use crate::engine::core::Effect;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::monitor;
+use crate::engine::relocation::Relocation;
 use crate::engine::spec::{Group, Run};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
@@ -61,7 +62,9 @@ impl CoreServer {
         self.report(target, Progress::Delayed);
         match order {
             Effect::Reload(order) => loading::request_reload(self, target, order),
-            Effect::Relocate { slots, to } => relocation::request(self, slots, to, target),
+            Effect::Relocate { slot, home } => {
+                relocation::request(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, target);
+            }
             _ => unreachable!("only orders were extracted"),
         }
         true

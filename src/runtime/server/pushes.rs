@@ -1,12 +1,14 @@
 //! Sends what is no reply to clients of any core: Pub/Sub messages, invalidations, and lines for monitors.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::CoreServer;
 use super::connections::Connections;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::core::Core;
 use crate::engine::pubsub::{Delivery, Tally};
 use crate::engine::tracking::{self, Told};
@@ -54,13 +56,18 @@ impl Pushes<'_> {
     pub fn deliver(&mut self, to: &[ClientRef], delivery: &Delivery) {
         let limits = &self.core.config.client_output_buffer_limit;
         let limit_bytes = if delivery.is_about_copies() { limits.normal.hard_bytes } else { limits.pubsub.hard_bytes };
-        for core in self.mesh.others() {
+        let mut to = Cow::Borrowed(to);
+        if delivery.is_about_copies() && !self.core.moved_clients.is_empty() {
+            let moved = &self.core.moved_clients;
+            to.to_mut().iter_mut().for_each(|client| *client = *moved.get(&client.id).unwrap_or(client));
+        }
+        let to = &to[..];
+        let others: CoreSet = to.iter().map(|client| client.core).filter(|core| *core != self.core.id).collect();
+        for core in others {
             let theirs: Vec<ClientRef> = to.iter().filter(|client| client.core == core).copied().collect();
-            if !theirs.is_empty() {
-                let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
-                if !to.is_empty() {
-                    self.mesh.send(core, Message::Deliver { to, delivery: delivery.clone() });
-                }
+            let to = self.within_limit(core, theirs, delivery.payload_bytes(), limit_bytes);
+            if !to.is_empty() {
+                self.mesh.send(core, Message::Deliver { to, delivery: delivery.clone() });
             }
         }
         self.deliver_here(to, delivery);

@@ -8,10 +8,10 @@ use super::waits::{Until, Wait};
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::slot::SlotSet;
+use crate::base::sparse::Sparse;
 use crate::engine::blocking;
 use crate::engine::client::{CloseReason, WaitState};
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::relocation;
 
 impl CoreServer {
     /// Lets no further request of a client begin on this core until the wait ends.
@@ -174,9 +174,6 @@ impl CoreServer {
 
     /// Tells all cores that a client of this core is leaving.
     pub(super) fn announce(&mut self, client: ClientRef, departure: Departure) {
-        if departure != Departure::Reset {
-            relocation::tell_again_that_it_left(self, client);
-        }
         self.mesh.send_to_others(|| Message::Departure(client, departure));
         self.on_departure(client, departure);
     }
@@ -209,6 +206,10 @@ impl CoreServer {
             Departure::Reset | Departure::Gone => {
                 self.busy_script.on_client_gone(client);
                 self.core.client_left(client);
+                if departure == Departure::Gone || !self.core.redirects.has_receiver(client.id) {
+                    self.core.moved_clients.remove(&client.id);
+                    self.core.moved_clients.shrink_if_sparse();
+                }
                 if departure == Departure::Gone {
                     self.core.redirects.on_receiver_gone(client.id);
                 }

@@ -21,7 +21,7 @@ pub enum Until {
     RequestsHaveRun,
     /// All requests that the client has begun have their replies.
     RepliesHaveArrived,
-    /// CLIENT PAUSE, or a hold for a failover, a migration or a relocation, ends or changes.
+    /// CLIENT PAUSE, or a hold for a failover or a migration, ends or changes.
     PauseEnds,
     /// All cores stand at the barrier, and it is this client's turn.
     Barrier,

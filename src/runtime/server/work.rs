@@ -116,7 +116,7 @@ impl Work {
     }
 
     /// Whether the work concerns only keys of this core. Other work involves all cores, which count on it to begin in
-    /// the order in which it was sent: a relocation would otherwise hide its slots from the shares.
+    /// the order in which it was sent.
     fn is_for_keys(&self) -> bool {
         match self {
             Work::Call { call, .. } => call.command.spec().run.is_for_owner(),

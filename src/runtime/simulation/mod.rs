@@ -23,6 +23,7 @@ use sockets::MEMORY_SOCKETS;
 use super::assembly::{self, FirstCore, NodeSetup};
 use super::cores::mesh::Mesh;
 use super::features::bus::links::Bus;
+use super::features::relocation;
 use super::io::wake::Wakers;
 use super::process::allocator;
 use super::server::worker::{Step, Worker};
@@ -37,7 +38,7 @@ use crate::config::{self, Config, Loaded, Sources};
 use crate::engine::table;
 
 /// Directives that come before those of the caller. With the long timeout, a jump in time is not taken for a failure.
-const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\n";
+const DIRECTIVES: &str = "save \"\"\nenable-debug-command yes\ncluster-node-timeout 1000000000\nactive-cores all\n";
 /// A cluster of one node that has all slots.
 const NODES_CONF: &str = "0000000000000000000000000000000000000001 127.0.0.1:6379@16379 myself,master - 0 0 1 connected \
     0-16383\nvars currentEpoch 1 lastVoteEpoch 0\n";
@@ -146,7 +147,7 @@ impl Node {
         let client = self.new_client();
         let SimulatedCore { worker, allocated_bytes, .. } = &mut self.cores[0];
         let accepted = MemoryListener { port: worker.server.core.config.port }.accepted(client, None);
-        let core = worker.server.census.place(Some(CoreId::new(core)));
+        let core = worker.server.census.place(Some(CoreId::new(core)), 1);
         counted_in(allocated_bytes, || worker.server.assign(core, accepted));
         worker.server.mesh.waker().wake();
         client
@@ -270,6 +271,11 @@ impl Node {
         numbers.into_iter().filter_map(client).collect()
     }
 
+    /// Whether a core has stopped receiving from clients that are about to move.
+    pub fn has_parked_clients(&self, core: usize) -> bool {
+        relocation::has_parked_clients(&self.cores[core].worker.server)
+    }
+
     /// How many changes of keys all cores have made.
     pub fn changes_count(&self) -> u64 {
         self.cores.iter().map(|core| core.worker.server.core.keyspace.stats.dirty).sum()
@@ -294,7 +300,8 @@ impl Node {
                 ("tracked prefixes", core.tracking.has_prefixes()),
                 ("redirects", !core.redirects.is_empty()),
                 ("a slow script", core.busy_error_of_any().is_some()),
-                ("a relocation", core.relocation.is_some()),
+                ("a relocation", relocation::is_under_way(server)),
+                ("moved clients", !core.moved_clients.is_empty()),
                 ("waits", server.has_waits()),
                 ("a call of the barrier", server.is_barrier_due()),
             ];

@@ -12,7 +12,7 @@ use crate::cluster::nodes::LIMIT;
 use crate::support::random::Random;
 use crate::support::{holds_within, server};
 
-/// Lets slots change their core or their node, and nodes their role. Makes snapshots. Returns how often something has moved.
+/// Lets cores spread and gather, slots change their core or their node, and nodes their role. Makes snapshots. Returns how often something has moved.
 pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, has_ended: &AtomicBool) -> usize {
     let mut count = 0;
     while !has_ended.load(Ordering::Relaxed) {
@@ -28,6 +28,9 @@ pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, 
             }
             (1..8, StageKind::Primaries) => failovers.during_move(at, || move_to_next(stage, at, slot)),
             (1..4, StageKind::Shard) => failovers.order(at),
+            (13.., _) => {
+                !client.line(&format!("CONFIG SET active-cores {}", 1 + random.below(server::cores()))).is_error()
+            }
             _ => !client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(server::cores()))).is_error(),
         };
         count += usize::from(is_done);

@@ -3,6 +3,7 @@
 //! `SLOTCORE_BIN` (a command line) replaces the slotcore that cargo built: with `redis-server` there the tests test
 //! themselves. `SLOTCORE_PEER` replaces the redis-server they compare with, `SLOTCORE_VALKEY` the valkey-server. `SLOTCORE_TEST_CORES` is the number of
 //! cores (default 2), and `SLOTCORE_TEST_IO_BACKEND` is the `io-backend` of every node that does not name one.
+//! `SLOTCORE_TEST_ACTIVE_CORES` is the same for `active-cores`. Its default is `all`, so that requests hop.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -190,6 +191,8 @@ impl Server {
         own.filter(|name| name.as_encoded_bytes().starts_with(b"SLOTCORE_"))
             .for_each(|name| _ = command.env_remove(name));
         command.envs(std::env::var_os("SLOTCORE_TEST_IO_BACKEND").map(|backend| ("SLOTCORE_IO_BACKEND", backend)));
+        let active_cores = std::env::var_os("SLOTCORE_TEST_ACTIVE_CORES").unwrap_or_else(|| "all".into());
+        command.env("SLOTCORE_ACTIVE_CORES", active_cores);
         command
     }
 

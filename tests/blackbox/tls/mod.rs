@@ -40,6 +40,19 @@ fn long_values_and_pipelines_pass_in_both_directions() {
 }
 
 #[test]
+fn clients_keep_their_sessions_when_they_move_to_another_core() {
+    let authority = Authority::new();
+    let node = authority.node(Kind::Slotcore, &["--active-cores", "all"]);
+    let mut clients: Vec<Client> = (0..2 * cores()).map(|_| authority.connect(node.tls_port)).collect();
+    clients.iter_mut().for_each(|client| _ = client.must("INCR counter"));
+    clients[0].must("CONFIG SET active-cores 1");
+    let on_first_core = format!(",clients={}\r", clients.len());
+    assert!(holds_within(LIMIT, || clients[0].must("INFO cores").text().contains(&on_first_core)));
+    clients.iter_mut().for_each(|client| _ = client.must("INCR counter"));
+    assert_eq!(clients[0].must("GET counter").text(), (4 * cores()).to_string());
+}
+
+#[test]
 fn a_client_that_ends_its_stream_at_once_still_gets_its_replies_and_a_close_notify() {
     let authority = Authority::new();
     let node = authority.node(Kind::Slotcore, &[]);

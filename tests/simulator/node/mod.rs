@@ -12,5 +12,6 @@ mod queues;
 #[expect(dead_code, reason = "the black-box tests use the rest")]
 #[path = "../../blackbox/support/reply.rs"]
 mod reply;
+mod scaling;
 mod script;
 mod waits;

@@ -448,6 +448,11 @@ pub const FIELDS: &[Field] = &[
     //
     lines(Cores, "core", cores),
     is(Cores, "slots_relocated", |f| f.stats.slots_relocated.to_string()),
+    is(Cores, "clients_relocated", |f| f.stats.clients_relocated.to_string()),
+    is(Cores, "active_cores", |f| f.core.layout().active_cores.to_string()),
+    is(Cores, "slot_cores", |f| f.core.layout().slot_cores.to_string()),
+    is(Cores, "active_cores_changes", |f| f.stats.active_cores_changes.to_string()),
+    is(Cores, "active_cores_reason", |f| f.core.active_cores_reason.to_owned()),
     //
     until(Debugging, "eventloop_duration_aof_sum", "0", Persistence),
     is(Debugging, "eventloop_duration_cron_sum", |f| (f.stats.ticks_ns / 1000).to_string()),
@@ -564,8 +569,14 @@ fn trimmed(number: f64) -> String {
 fn cores(f: &Figures<'_>) -> Vec<String> {
     let lines = f.cores.iter().zip(f.slots_by_core()).enumerate().map(|(number, (core, slots))| {
         format!(
-            "core{number}:slots={slots},keys={},memory={},commands={},hops_in={},hops_out={},busy={:.2}",
-            core.keys, core.allocated_bytes, core.commands, core.hops_in, core.hops_out, core.busy_percent
+            "core{number}:slots={slots},keys={},memory={},commands={},hops_in={},hops_out={},busy={:.2},clients={}",
+            core.keys,
+            core.allocated_bytes,
+            core.commands,
+            core.hops_in,
+            core.hops_out,
+            core.busy_percent,
+            core.clients
         )
     });
     lines.collect()

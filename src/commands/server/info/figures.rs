@@ -93,6 +93,7 @@ pub struct CoreFigures {
     pub hops_out: u64,
     /// Share of the last seconds in which the thread had work.
     pub busy_percent: f64,
+    pub clients: u64,
 }
 
 /// All clients together.
@@ -204,6 +205,7 @@ impl Share {
             hops_in: self.stats.requests_for_others,
             hops_out: self.stats.requests_forwarded,
             busy_percent: self.stats.rates().busy_ns as f64 / BUSY_NS_PER_PERCENT,
+            clients: self.clients.count,
         }
     }
 

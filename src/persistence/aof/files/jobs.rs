@@ -7,6 +7,9 @@ use super::{Action, Context, Files, RETRY_AFTER_MS, Stage, Switch};
 use crate::base::core_id::CoreId;
 use crate::persistence::aof::orders::{AppendFile, Order, SwitchKind};
 
+/// A folder may have two incremental files for each core, and so many more, before they are rewritten.
+const SPARE_FILES_COUNT: usize = 4;
+
 /// Work on the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FolderJob {
@@ -29,6 +32,8 @@ pub struct FolderFacts {
     pub has_unnamed: bool,
     /// Files that are no longer needed stay.
     pub keeps_history: bool,
+    /// How many incremental files the manifest names.
+    pub increments_count: usize,
 }
 
 /// What a job has left. `F` is a file.
@@ -65,7 +70,10 @@ impl Files {
             cx.books.folder_reports(failure);
         }
         match (job, result) {
-            (FolderJob::Add { cores, .. }, Ok(made)) if is_recording => self.hand_out(cx, &cores, made.files, false),
+            (FolderJob::Add { cores, .. }, Ok(made)) if is_recording => {
+                self.hand_out(cx, &cores, made.files, false);
+                self.limit_files(cx, folder);
+            }
             (FolderJob::Replace { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
                 self.base_is_named(cx, &cores, made.files, 0);
@@ -81,6 +89,15 @@ impl Files {
         }
         cx.actions.push(Action::PublishRefusal);
         self.advance(cx);
+    }
+
+    /// Schedules a rewrite if relocations and restarts have left many files, unless automatic rewrites are off.
+    pub(super) fn limit_files<F>(&self, cx: &mut Context<'_, F>, folder: FolderFacts) {
+        let is_over_limit = folder.increments_count > SPARE_FILES_COUNT + 2 * cx.facts.writers_count;
+        if is_over_limit && self.rewrite.is_none() && cx.config.auto_aof_rewrite_percentage > 0 {
+            tracing::info!("Starting automatic rewriting of AOF on {} incremental files", folder.increments_count);
+            cx.books.schedule();
+        }
     }
 
     pub(super) fn begin_job<F>(&mut self, cx: &mut Context<'_, F>, job: FolderJob) {
@@ -113,12 +130,13 @@ impl Files {
         let may_follow = |front: &Option<&Switch>| match front {
             // A node that ends brings everything to the disk before it is gone, or cannot.
             Some(Switch { kind: SwitchKind::HandOver(number), is_safe: true, .. }) => {
-                self.last_try_ms.is_some() || self.safe_givers.contains(number)
+                self.last_try_ms.is_some() || *number <= self.safe_relocation
             }
             _ => false,
         };
-        if let Some(index) = fronts.iter().position(may_follow) {
-            return Some(FolderJob::Add { cores: vec![CoreId::new(index)], is_named });
+        let takers: Vec<CoreId> = (0..fronts.len()).filter(|at| may_follow(&fronts[*at])).map(CoreId::new).collect();
+        if !takers.is_empty() {
+            return Some(FolderJob::Add { cores: takers, is_named });
         }
         // The other cores are about to report the same.
         let cores = if cx.facts.is_cut_beginning { Vec::new() } else { self.cores_at(SwitchKind::Cut) };
@@ -165,9 +183,7 @@ impl Files {
     /// Gives these cores the files that they wait for. With `replaces`, no earlier record is needed.
     fn hand_out<F>(&mut self, cx: &mut Context<'_, F>, cores: &[CoreId], files: Vec<AppendFile<F>>, replaces: bool) {
         for (core, file) in cores.iter().zip(files) {
-            if let Some(Switch { kind: SwitchKind::HandOver(number), .. }) = self.switched[core.index()].pop_front() {
-                self.safe_givers.remove(&number);
-            }
+            self.switched[core.index()].pop_front();
             self.order(cx, *core, Order::File { file: Box::new(file), replaces });
         }
     }

@@ -21,8 +21,9 @@
 //!   made, the cores go back to the old ones.
 //! - FLUSHALL where several cores have keys: when all have switched, a base without keys and the new files replace
 //!   everything. A rewrite under way is given up.
-//! - A relocation: the core that takes the slots switches. It gets its file when the giver's records are safe. Files are
-//!   read in the order of their numbers, so the taker's changes come behind the giver's.
+//! - A relocation: the cores that take slots switch. They get their files when the givers' records are safe. Files are
+//!   read in the order of their numbers, so a taker's changes come behind the givers'. If that has left many files, a
+//!   rewrite begins.
 //!
 //! No file is named behind another of the same core before that one is whole on the disk. So after a crash only the last
 //! file of a core can end in the middle of a command. A base that replaces the old files needs no such care.
@@ -35,8 +36,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::path::PathBuf;
-
-use hashbrown::HashSet;
 
 pub use jobs::{FolderFacts, FolderJob, Made};
 pub use rewrite::{Rewrite, RewritePlace};
@@ -63,8 +62,6 @@ pub struct Facts {
     pub is_loading: bool,
     /// A primary's data replace what the files have.
     pub are_files_replaced: bool,
-    /// Slots are held back for a relocation. Their taker is about to switch.
-    pub is_relocating: bool,
     /// Some core has not begun the cut of the current snapshot.
     pub is_cut_beginning: bool,
     /// The current snapshot is that of the rewrite.
@@ -155,8 +152,8 @@ pub struct Files {
     flushed_bases: VecDeque<Vec<u8>>,
     rewrite: Option<Rewrite>,
     rewrites_count: u64,
-    /// Relocations whose giver's changes are safe, and whose taker has not got its file.
-    safe_givers: HashSet<u64>,
+    /// The last relocation whose givers' changes are safe.
+    safe_relocation: u64,
     /// No job begins before this time, in monotonic milliseconds.
     retry_ms: u64,
     /// The node ends. It waits until this time for files that cannot be made, in monotonic milliseconds.
@@ -171,6 +168,7 @@ impl Files {
         (self.folder, self.begun_at) = (Some(folder), 0);
         self.unopened_count = cx.facts.writers_count;
         self.turn_on(cx);
+        self.limit_files(cx, folder);
     }
 
     /// The cores begin to record at the cut of this number.
@@ -209,7 +207,7 @@ impl Files {
         if self.stage == Stage::On && !cx.facts.are_files_replaced {
             self.give_up_rewrite(cx);
             self.advance(cx);
-            if self.are_pending(cx.facts.is_relocating) && cx.books.failure().is_none() {
+            if self.are_pending() && cx.books.failure().is_none() {
                 return;
             }
         }
@@ -230,7 +228,7 @@ impl Files {
     /// Whether no core waits for a file any more, or waits in vain.
     pub fn lets_node_end<F>(&self, cx: &Context<'_, F>) -> bool {
         let is_late = self.last_try_ms.is_some_and(|last_try_ms| cx.facts.now_ms >= last_try_ms);
-        is_late && self.job.is_none() && cx.books.failure().is_some() || !self.are_pending(cx.facts.is_relocating)
+        is_late && self.job.is_none() && cx.books.failure().is_some() || !self.are_pending()
     }
 
     // ---- what the cores report ---------------------------------------------------------------------------------------
@@ -272,9 +270,9 @@ impl Files {
         }
     }
 
-    /// The giver's changes are safe in the relocation of this number, so the taker may have its file.
-    pub fn giver_is_safe<F>(&mut self, cx: &mut Context<'_, F>, number: u64) {
-        self.safe_givers.insert(number);
+    /// The givers' changes are safe in the relocation of this number, so the takers may have their files.
+    pub fn givers_are_safe<F>(&mut self, cx: &mut Context<'_, F>, number: u64) {
+        self.safe_relocation = self.safe_relocation.max(number);
         self.advance(cx);
     }
 
@@ -302,10 +300,9 @@ impl Files {
         matches!(self.job, Some(FolderJob::Rebase { .. } | FolderJob::Replace { .. }))
     }
 
-    /// Whether a file is being made, or must be made. The taker of a relocation reports its switch before the slots are
-    /// released.
-    pub fn are_pending(&self, is_relocating: bool) -> bool {
-        self.job.is_some() || is_relocating || self.switched.iter().any(|switches| !switches.is_empty())
+    /// Whether a file is being made, or must be made.
+    pub fn are_pending(&self) -> bool {
+        self.job.is_some() || self.switched.iter().any(|switches| !switches.is_empty())
     }
 
     /// Whether a core that has taken slots waits for its file.
@@ -328,7 +325,6 @@ impl Files {
         self.stage = Stage::Ends { missing: count };
         self.switched.clear();
         self.flushed_bases.clear();
-        self.safe_givers.clear();
         self.give_up_rewrite(cx);
         (0..count).for_each(|core| self.order(cx, CoreId::new(core), Order::End));
         cx.books.forget_files();

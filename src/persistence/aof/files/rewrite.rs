@@ -148,6 +148,6 @@ impl Files {
             Stage::Off => cx.facts.now_ms >= self.retry_ms && (cx.wants_records() || !cx.config.appendonly),
             Stage::Begins | Stage::Ends { .. } => false,
         };
-        is_free && self.rewrite.is_none() && !self.are_pending(cx.facts.is_relocating) && cx.facts.may_save
+        is_free && self.rewrite.is_none() && !self.are_pending() && cx.facts.may_save
     }
 }

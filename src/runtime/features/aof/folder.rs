@@ -336,6 +336,13 @@ impl Folder {
             manifest.history.extend(manifest.base.replace(base).into_iter().chain(done));
         }
         let written_to = self.now_written_to(cores, &entries);
+        // Inactive cores leave empty files behind.
+        let is_spent = |entry: &mut FileEntry| {
+            !written_to.contains(&entry.sequence)
+                && !self.written_to.contains(&entry.sequence)
+                && fs::metadata(self.path_of(entry)).is_ok_and(|file| file.len() == 0)
+        };
+        manifest.history.extend(manifest.increments.extract_if(.., is_spent));
         // All from the oldest on that is written to: each of them may end in the middle of a command when the node dies.
         let oldest = written_to.iter().min().copied().unwrap_or(0);
         let from_oldest = manifest.increments.iter().filter(|entry| entry.sequence >= oldest).count();

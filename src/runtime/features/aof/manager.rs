@@ -165,8 +165,8 @@ pub fn cancel_rewrite(host: &mut impl Host) {
     step(host, Files::give_up_rewrite);
 }
 
-pub fn giver_is_safe(host: &mut impl Host, relocation: u64) {
-    step(host, |files, cx| files.giver_is_safe(cx, relocation));
+pub fn givers_are_safe(host: &mut impl Host, relocation: u64) {
+    step(host, |files, cx| files.givers_are_safe(cx, relocation));
 }
 
 /// The node is to end as soon as [`lets_node_end`].
@@ -191,7 +191,7 @@ pub fn rewrite(host: &impl Host) -> Option<&Rewrite> {
 }
 
 pub fn are_pending(host: &impl Host) -> bool {
-    files(host).are_pending(host.is_relocating())
+    files(host).are_pending()
 }
 
 /// Whether no core has a file, and the folder is closed.
@@ -222,7 +222,6 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>
         writers_count: core.writers_count(),
         is_loading: core.disk.loading,
         are_files_replaced: core.disk.replaces_files,
-        is_relocating: host.is_relocating(),
         is_cut_beginning: snapshots::is_cut_beginning(host),
         is_writing_base: snapshots::current(host) == Some(SaveFor::Rewrite),
         may_save: snapshots::is_idle(host)
@@ -312,5 +311,9 @@ fn delete_needless(state: &mut ManagerDriver) {
 }
 
 fn facts_of(folder: &Folder) -> FolderFacts {
-    FolderFacts { has_unnamed: folder.has_unnamed(), keeps_history: folder.keeps_history() }
+    FolderFacts {
+        has_unnamed: folder.has_unnamed(),
+        keeps_history: folder.keeps_history(),
+        increments_count: folder.manifest().increments.len(),
+    }
 }

@@ -526,7 +526,6 @@ fn connect_link(host: &mut impl Host, id: LinkId, ip: &str, port: u16) {
 
 /// This core's keys of slots that have gone to another node.
 pub fn drop_slots(host: &mut impl Host, slots: &SlotSet) {
-    emit(host, Event::SlotsLost(slots));
     flush::drop_slots(host.core_mut(), slots);
     host.carry_out_effects();
 }

@@ -37,8 +37,6 @@ pub(super) struct Exporting {
     attempts: Vec<(HexId, TargetAttempt)>,
     /// The connections to targets, also those of jobs that are over.
     targets: Vec<ClientRef>,
-    /// Jobs whose walk waits for the end of a relocation.
-    waiting_walks: Vec<HexId>,
     /// Jobs whose target has asked for the grant, and does not know this node's epoch yet.
     asking: Vec<HexId>,
 }
@@ -182,23 +180,10 @@ fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Ve
 // ---- what is on its way ----------------------------------------------------------------------------------------------
 
 pub(super) fn begin_walk(host: &mut impl Host, job: HexId) {
-    // Slots that change their core are on neither of the two for a moment.
-    if host.is_relocating() {
-        return exporting(host).waiting_walks.push(job);
-    }
     let Some(slots) = job_named(host, job).map(|job| job.slots.clone()) else { return };
     let cores_count = host.core().facts.cores_count;
     state_mut(host).traffic.begin_export(job, cores_count);
     MigrationDriver::send_to_all(host, || Said::Walk { job, slots: slots.clone() });
-}
-
-/// A relocation has ended.
-pub fn begin_walks_that_waited(host: &mut impl Host) {
-    for job in std::mem::take(&mut exporting(host).waiting_walks) {
-        if job_named(host, job).is_some_and(|job| job.state == State::Snapshotting) {
-            begin_walk(host, job);
-        }
-    }
 }
 
 pub(super) fn chunk_came(host: &mut impl Host, from: CoreId, job: HexId, bytes: Uncounted, keys: u64) {

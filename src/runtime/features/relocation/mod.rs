@@ -1,111 +1,131 @@
-//! The driver of relocations (`engine::relocation`): slots that move to another core.
+//! The driver of relocations (`engine::relocation`): slots and clients that move to other cores.
+
+mod parking;
+
+use std::collections::VecDeque;
+
+use hashbrown::HashMap;
+use parking::Parking;
 
 use super::aof::{manager, writer};
-use super::host::Pending;
+use super::host::{MovingClient, Pending};
 use super::replies::{error_reply, ok_reply};
-use super::{Driver, Feature, Host, bus, loading, migration, replication, shutdown, snapshots};
+use super::{Driver, Feature, Host, loading, replication, shutdown, snapshots};
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
-use crate::base::slot::{Slot, SlotSet};
+use crate::base::slot::SlotSet;
 use crate::cluster::migration::End;
-use crate::cluster::view::Serving;
+use crate::config::AppendFsync;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
-use crate::engine::relocation::load::{CoreLoad, Rebalancing};
-use crate::engine::relocation::orders::{Action, Context, Obstacle, Orders};
-use crate::engine::relocation::part::{Part, Turn};
-use crate::engine::relocation::{self, Moved, Relocation, RelocationMessage};
-use crate::engine::tracking;
+use crate::engine::relocation::orders::{Action, Context, Orders};
+use crate::engine::relocation::{self, Layout, Moved, Relocation, Transfers};
 use crate::persistence::aof::orders::SwitchKind;
 use crate::runtime::cores::batch::ReplyTarget;
 
-type Said = RelocationMessage<ReplyTarget>;
+pub use parking::can_move;
+
+/// What the cores tell each other about relocations. Each number is that of an attempt.
+pub enum RelocationMessage {
+    // To core 0.
+    /// A client of the sender wants this, and waits for the reply.
+    Ask(Relocation, ReplyTarget),
+    Ready(u64),
+    /// With `has_any`, some of the sender's clients can move.
+    Parked {
+        number: u64,
+        has_any: bool,
+    },
+    Refused(&'static str),
+    /// What the sender had recorded when it gave slots away is safe.
+    Safe(u64),
+    // From core 0.
+    Prepare(u64, Relocation),
+    Park,
+    Check,
+    Apply,
+    Cancel,
+    // From any core to any, at the barrier.
+    Tables(Box<Moved>),
+    Client(Box<MovingClient>),
+    /// A client that other cores know of has this address now.
+    Arrived(ClientRef),
+}
+
+/// One core's part in the attempt under way.
+struct Attempt {
+    number: u64,
+    relocation: Relocation,
+    transfers: Option<Transfers>,
+    /// The slots that this core gives away.
+    leaving: Box<SlotSet>,
+    /// Until this core has sent `Ready`: the position up to which the journal must be safe for that.
+    awaited_position: Option<u64>,
+}
 
 /// One core's state.
 #[derive(Default)]
 pub struct RelocationDriver {
-    part: Part,
-    /// Core 0 only.
+    attempt: Option<Box<Attempt>>,
+    parking: Parking,
+    /// How far this core's journal is safe.
+    safe_position: u64,
+    /// Positions up to which it must be safe because slots have left, with the numbers of their relocations.
+    given: VecDeque<(u64, u64)>,
+    /// Core 0 only: the orders, and by relocation how many givers are not safe yet.
     orders: Orders<ReplyTarget>,
-    rebalancing: Rebalancing,
+    unsafe_givers: HashMap<u64, usize>,
 }
 
 impl Feature for RelocationDriver {
-    type Message = Said;
+    type Message = RelocationMessage;
 
-    fn receive(host: &mut impl Host, _: CoreId, message: Said) {
+    fn receive(host: &mut impl Host, _: CoreId, message: RelocationMessage) {
         match message {
-            // The order begins when the requests of the turn have run.
-            Said::Ask { slots, to, client } => want(host, slots, to, Some(client)),
-            Said::Ready(number) => step(host, |orders, cx| orders.giver_is_ready(cx, number)),
-            Said::Marked(number) => {
-                state_mut(host).orders.marked(number);
-                mark_if_possible(host);
+            RelocationMessage::Ask(relocation, client) => order(host, relocation, Some(client)),
+            RelocationMessage::Ready(number) => step(host, |orders, cx| orders.on_ready(cx, number)),
+            RelocationMessage::Parked { number, has_any } => {
+                step(host, |orders, cx| orders.on_parked(cx, number, has_any));
             }
-            Said::Refused { number, why } => step(host, |orders, cx| orders.giver_refuses(cx, number, why)),
-            Said::Tables { number, moved } => step(host, |orders, cx| orders.tables_came(cx, number, moved)),
-            Said::Installed(number) => step(host, |orders, cx| orders.installed(cx, number)),
-            Said::Passed(number) => step(host, |orders, cx| orders.passed(cx, number)),
-            Said::Safe(number) => manager::giver_is_safe(host, number),
-            Said::Load(load) => load_came(host, load),
-            Said::AskLoad => {
-                let load = CoreLoad::of(host.core(), host.core().nanos.now_ns(), thread_cpu_ns());
-                tell_first(host, Said::Load(load));
+            RelocationMessage::Refused(why) => state_mut(host).orders.on_refused(why),
+            RelocationMessage::Safe(number) => on_giver_safe(host, number),
+            RelocationMessage::Prepare(number, relocation) => prepare(host, number, relocation),
+            RelocationMessage::Park => parking::begin(host),
+            RelocationMessage::Check => check(host),
+            RelocationMessage::Apply => apply(host),
+            RelocationMessage::Cancel => {
+                state_mut(host).attempt = None;
+                parking::release(host);
             }
-            Said::Prepare { number, slots } => {
-                state_mut(host).part.preparing = Some((number, slots));
-                go_on_preparing(host);
-            }
-            Said::Hold(relocation) => {
-                assert!(host.core_mut().relocation.replace(relocation).is_none(), "one relocation at a time");
-                state_mut(host).part.hold();
-                mark_if_possible(host);
-            }
-            Said::CallOff(number) => {
-                if is_current(host, number) && state_mut(host).part.forgo_giving() {
-                    tell_first(host, Said::Refused { number, why: "a core does not come to it" });
+            RelocationMessage::Tables(moved) => moved.put(host.core_mut()),
+            RelocationMessage::Client(moving) => {
+                if let Some(client) = host.put_client(*moving) {
+                    Self::send_to_all(host, || RelocationMessage::Arrived(client));
                 }
             }
-            Said::Install { number, moved } => {
-                assert!(is_current(host, number), "slots come while requests for them are held back");
-                state_mut(host).part.arrived(moved);
-                give_or_take(host);
-            }
-            Said::Release { number, has_moved } => release(host, number, has_moved),
-            Said::Mark(number) => {
-                state_mut(host).part.marked(number);
-                give_or_take(host);
-            }
-            Said::Behind(number) => tell_first(host, Said::Passed(number)),
-        }
-    }
-
-    /// Asks all cores how busy they are, if it is time.
-    fn tick(host: &mut impl Host) {
-        let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
-        let is_wanted = core.id == CoreId::FIRST
-            && core.config.slots_rebalance
-            && core.config.cluster_enabled
-            && !core.replication.role.is_replica();
-        if own.rebalancing.tick(is_wanted, now_ms, core.facts.cores_count) {
-            Self::send_to_all(host, || Said::AskLoad);
+            RelocationMessage::Arrived(client) => host.core_mut().client_moved(client),
         }
     }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
         Self::needs_short_timer(host)
-            && go_on_preparing(host)
-                | mark_if_possible(host)
-                | (state_mut(host).orders.is_busy() && step(host, Orders::attend))
+            && (state(host).orders.is_busy() && step(host, Orders::attend))
+                | go_on_preparing(host)
+                | parking::poll(host)
     }
 
     #[inline]
     fn needs_short_timer(host: &impl Host) -> bool {
         let own = state(host);
-        host.is_relocating() || own.part.preparing.is_some() || own.orders.is_busy()
+        own.orders.is_busy()
+            || own.parking.is_active()
+            || own.attempt.as_ref().is_some_and(|attempt| attempt.awaited_position.is_some())
+    }
+
+    fn pauses_receiving(host: &impl Host, index: u32) -> bool {
+        state(host).parking.contains(index)
     }
 }
 
@@ -119,156 +139,146 @@ fn state_mut(host: &mut impl Host) -> &mut RelocationDriver {
     host.split().1
 }
 
-fn tell_first(host: &mut impl Host, message: Said) {
+fn tell_first(host: &mut impl Host, message: RelocationMessage) {
     RelocationDriver::send(host, CoreId::FIRST, message);
 }
 
 // ---- every core ------------------------------------------------------------------------------------------------------
 
-/// Handles DEBUG SLOT-CORE. The client gets its reply when the slots are on their core.
+/// Handles DEBUG SLOT-CORE. The client gets its reply when the relocation is done.
 #[cold]
-pub fn request(host: &mut impl Host, slots: Box<SlotSet>, to: CoreId, client: ReplyTarget) {
-    tell_first(host, Said::Ask { slots, to, client });
+pub fn request(host: &mut impl Host, relocation: Relocation, client: ReplyTarget) {
+    tell_first(host, RelocationMessage::Ask(relocation, client));
 }
 
-/// The node has lost these slots. Those that are on their way to this core are dropped when they have come.
-pub fn drop_on_arrival(host: &mut impl Host, slots: &SlotSet) {
-    let (core, own) = host.split::<RelocationDriver>();
-    if let Some(relocation) = core.relocation.as_ref().filter(|relocation| relocation.to == core.id) {
-        own.part.lose(relocation, slots);
-    }
+/// Whether this core takes part in an attempt.
+pub fn is_under_way(host: &impl Host) -> bool {
+    state(host).attempt.is_some()
 }
 
-/// All cores are told that a client of this core has gone, or that its peer sends nothing more. A taker must hear it again
-/// when it has the slots.
-pub fn tell_again_that_it_left(host: &mut impl Host, client: ClientRef) {
-    if host.is_relocating() {
-        state_mut(host).part.client_left(client);
-    }
+/// Whether this core has stopped receiving from clients that are about to move.
+pub fn has_parked_clients(host: &impl Host) -> bool {
+    state(host).parking.is_active()
 }
 
 /// Tells core 0 of the relocations whose records are safe, now that this core's file is up to this journal position.
 #[inline]
 pub fn on_fsynced(host: &mut impl Host, position: u64) {
-    while let Some(number) = state_mut(host).part.next_safe(position) {
-        tell_first(host, Said::Safe(number));
+    state_mut(host).safe_position = position;
+    while let Some((_, number)) = state_mut(host).given.pop_front_if(|(wanted, _)| *wanted <= position) {
+        tell_first(host, RelocationMessage::Safe(number));
     }
 }
 
-fn is_current(host: &impl Host, number: u64) -> bool {
-    host.core().relocation.as_ref().is_some_and(|relocation| relocation.number == number)
-}
-
-fn go_on_preparing(host: &mut impl Host) -> bool {
-    let (core, own) = host.split::<RelocationDriver>();
-    let ready = own.part.preparing.take_if(|(_, slots)| core.keyspace.walk_first(slots));
-    ready.map(|(number, _)| tell_first(host, Said::Ready(number))).is_some()
-}
-
-/// Marks if nothing that is under way here will still send the giver or the taker something about the slots.
-fn mark_if_possible(host: &mut impl Host) -> bool {
-    let (core, own) = (host.core(), state(host));
-    let Some(relocation) = core.relocation.as_deref().filter(|_| !own.part.has_marked()) else { return false };
-    let Relocation { number, from, to, .. } = *relocation;
-    let must_wait = [from, to].contains(&core.id) && (core.is_busy() || host.has_pending(Pending::ForAllSlots))
-        || own.orders.awaits_other_marks();
-    if must_wait {
-        return false;
-    }
-    state_mut(host).part.mark();
-    RelocationDriver::send(host, from, Said::Mark(number));
-    RelocationDriver::send(host, to, Said::Mark(number));
-    tell_first(host, Said::Marked(number));
-    true
-}
-
-fn give_or_take(host: &mut impl Host) {
-    let (core, own) = host.split::<RelocationDriver>();
-    let Some(relocation) = &core.relocation else { return };
-    let Some(turn) = own.part.next_turn(relocation, core.id, core.facts.cores_count) else {
-        return;
-    };
-    let relocation = relocation.clone();
-    match turn {
-        Turn::Give => give(host, &relocation),
-        Turn::Take { moved, lost } => take(host, &relocation, *moved, &lost),
-    }
-}
-
-fn give(host: &mut impl Host, relocation: &Relocation) {
-    let number = relocation.number;
-    if let Some(why) = obstacle_of_giver(host, &relocation.slots) {
-        return tell_first(host, Said::Refused { number, why });
-    }
-    host.core_mut().settle();
-    if host.core().tracking.has_news() {
-        tracking::broadcast(host.core_mut());
-    }
-    host.carry_out_effects();
-    replication::feed::flush_journal(host);
-    let moved = Box::new(relocation::take(host.core_mut(), &relocation.slots, relocation.to));
-    RelocationDriver::send_to_others(host, || Said::Behind(number));
-    tell_first(host, Said::Tables { number, moved });
-    if !host.core().journal.is_for(JournalReader::File) {
-        return tell_first(host, Said::Safe(number));
-    }
-    let position = host.core().journal.position();
-    state_mut(host).part.await_safety(position, number);
-    writer::recorder(host).sync_until(position);
-}
-
-fn obstacle_of_giver(host: &impl Host, slots: &SlotSet) -> Option<&'static str> {
+fn prepare(host: &mut impl Host, number: u64, relocation: Relocation) {
     let core = host.core();
-    match () {
-        () if !core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
+    let transfers = relocation.transfers(core);
+    let leaving = Box::new(transfers.as_ref().map_or_else(SlotSet::default, |transfers| transfers.leaving(core)));
+    // Writes will wait for an fsync of givers and takers. It is short if the writes until now are on the disk before.
+    let syncs_ahead = transfers.as_ref().is_some_and(|all| all.is_giver(core.id) || all.is_taker(core.id))
+        && core.journal.is_for(JournalReader::File)
+        && core.config.appendfsync == AppendFsync::EverySecond;
+    let position = if syncs_ahead { core.journal.position() } else { 0 };
+    if syncs_ahead {
+        writer::recorder(host).sync_until(position);
+    }
+    let attempt = Attempt { number, relocation, transfers, leaving, awaited_position: Some(position) };
+    state_mut(host).attempt = Some(Box::new(attempt));
+}
+
+/// Sends `Ready` when a snapshot under way has been through the slots, and the file is fsynced. Returns true then.
+fn go_on_preparing(host: &mut impl Host) -> bool {
+    let (core, RelocationDriver { attempt: Some(attempt), safe_position, .. }) = host.split() else { return false };
+    let is_ready = |position: &mut u64| core.keyspace.walk_first(&attempt.leaving) && *position <= *safe_position;
+    let number = attempt.awaited_position.take_if(is_ready).map(|_| attempt.number);
+    number.map(|number| tell_first(host, RelocationMessage::Ready(number))).is_some()
+}
+
+fn check(host: &mut impl Host) {
+    let (core, Some(attempt)) = (host.core(), &state(host).attempt) else { unreachable!("all cores have prepared") };
+    let is_concerned = |all: &Transfers| all.is_giver(core.id) || all.is_taker(core.id);
+    let why = match () {
+        () if !attempt.transfers.as_ref().is_some_and(is_concerned) => None,
         () if core.is_busy() => Some("a script runs"),
-        () if core.pause.is_at_barrier => Some("a request runs on all cores"),
-        () if relocation::has_locked_keys(core, slots) => Some("keys of it are on their way"),
-        () if host.has_pending(Pending::ForSlots(slots)) => Some("requests wait for keys that are on their way"),
-        () => None,
-    }
+        () if host.has_pending(Pending::ForSlots(&attempt.leaving)) => Some("requests wait for its keys"),
+        () if attempt.leaving.is_empty() => None,
+        () => relocation::obstacle_of_giver(core, &attempt.leaving),
+    };
+    why.into_iter().for_each(|why| tell_first(host, RelocationMessage::Refused(why)));
 }
 
-fn take(host: &mut impl Host, relocation: &Relocation, moved: Moved, lost: &SlotSet) {
-    if host.core().journal.is_for(JournalReader::File) {
-        writer::switch_file(host, SwitchKind::HandOver(relocation.number));
+fn apply(host: &mut impl Host) {
+    let Attempt { number, relocation, transfers, .. } = *state_mut(host).attempt.take().expect("all have prepared");
+    if let Some(transfers) = transfers {
+        move_slots(host, number, transfers);
     }
-    relocation::put(host.core_mut(), &relocation.slots, moved);
-    if !lost.is_empty() {
-        bus::drop_slots(host, lost);
+    if let Relocation { layout: Some(Layout { active_cores, slot_cores }), reason, .. } = relocation {
+        let core = host.core_mut();
+        (core.active_cores, core.active_cores_reason) = (active_cores, reason);
+        if core.id == CoreId::FIRST {
+            core.stats.active_cores_changes += 1;
+            tracing::info!("{active_cores} core(s) are active, {slot_cores} with slots: {reason}");
+        }
     }
-    host.carry_out_effects();
-    tell_first(host, Said::Installed(relocation.number));
+    parking::send_away(host);
 }
 
-fn release(host: &mut impl Host, number: u64, has_moved: bool) {
-    let core = host.core_mut();
-    let Some(relocation) = core.relocation.as_ref().filter(|relocation| relocation.number == number) else { return };
-    let (taker, is_taker) = (relocation.to, relocation.to == core.id);
-    if has_moved && is_taker {
-        core.stats.slots_relocated += relocation.slots.count() as u64;
+fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
+    let (id, has_file) = (host.core().id, host.core().journal.is_for(JournalReader::File));
+    let (is_giver, is_taker) = (transfers.is_giver(id), transfers.is_taker(id));
+    if id == CoreId::FIRST && transfers.givers_count() > 0 {
+        state_mut(host).unsafe_givers.insert(number, transfers.givers_count());
     }
-    relocation::end(core, has_moved);
-    for client in state_mut(host).part.release(number) {
-        host.repeat_disconnect(client, taker);
+    for (taker, moved) in transfers.apply(host.core_mut()) {
+        RelocationDriver::send(host, taker, RelocationMessage::Tables(moved));
     }
-    host.resume_paused_clients();
+    if id == CoreId::FIRST {
+        replication::stream::owners_changed(host);
+    }
+    if is_giver && has_file {
+        let position = host.core().journal.position();
+        state_mut(host).given.push_back((position, number));
+        writer::recorder(host).sync_until(position);
+    } else if is_giver {
+        tell_first(host, RelocationMessage::Safe(number));
+    }
+    if is_taker && has_file {
+        writer::switch_file(host, SwitchKind::HandOver(number));
+    }
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
-/// Orders these slots to a core. An order that cannot be carried out for a while is given up.
-pub fn want(host: &mut impl Host, slots: Box<SlotSet>, to: CoreId, client: Option<ReplyTarget>) {
+/// Orders a relocation. One that cannot be carried out for a while is given up.
+pub fn order(host: &mut impl Host, relocation: Relocation, client: Option<ReplyTarget>) {
     assert!(host.core().id == CoreId::FIRST, "core 0 has the orders");
     let now_ms = host.now_ms();
-    state_mut(host).orders.want(slots, to, client, now_ms);
+    state_mut(host).orders.add(relocation, client, now_ms);
 }
 
-fn load_came(host: &mut impl Host, load: CoreLoad) {
-    let own = state_mut(host);
-    for (to, slots) in own.rebalancing.load_came(load, own.orders.is_busy()) {
-        tracing::debug!("{} slots are to go to core {}, which has less to do", slots.count(), to.index());
-        want(host, slots, to, None);
+/// Whether some order has not been carried out or given up yet.
+pub fn has_orders(host: &impl Host) -> bool {
+    state(host).orders.is_busy()
+}
+
+/// Whether a relocation waits for the barrier.
+#[inline]
+pub fn wants_barrier(host: &impl Host) -> bool {
+    state(host).orders.wants_barrier()
+}
+
+/// Takes the next step of that relocation. All cores stand at the barrier, and no message is in flight. Returns true if
+/// another step must follow.
+pub fn step_at_barrier(host: &mut impl Host) -> bool {
+    step(host, Orders::step_at_barrier)
+}
+
+fn on_giver_safe(host: &mut impl Host, number: u64) {
+    let givers = &mut state_mut(host).unsafe_givers;
+    givers.entry(number).and_modify(|count| *count -= 1);
+    if givers.get(&number) == Some(&0) {
+        givers.remove(&number);
+        manager::givers_are_safe(host, number);
     }
 }
 
@@ -277,63 +287,69 @@ fn step<T>(
     host: &mut impl Host,
     event: impl FnOnce(&mut Orders<ReplyTarget>, &mut Context<'_, ReplyTarget>) -> T,
 ) -> T {
-    let (of_node, (core, own)) = (obstacle_of_node(host), host.split::<RelocationDriver>());
-    let mut cx = Context {
-        now_us: core.clock.monotonic_us(),
-        cores_count: core.facts.cores_count,
-        owners: &core.owners,
-        is_at_barrier: core.pause.is_at_barrier,
-        obstacle: &|slots| obstacle(core, slots, of_node),
-        actions: Vec::new(),
+    let (of_all, of_slots, now_ms) = (obstacle_of_all(host), obstacle_of_slots(host), host.now_ms());
+    let (core, own) = host.split::<RelocationDriver>();
+    let obstacle = |relocation: &Relocation| {
+        of_all.or(of_slots.filter(|_| relocation.concerns_slots(core))).or_else(|| migration_of(core, relocation))
     };
+    let mut cx = Context { now_ms, cores_count: core.facts.cores_count, obstacle: &obstacle, actions: Vec::new() };
     let outcome = event(&mut own.orders, &mut cx);
     for action in cx.actions {
-        match action {
-            Action::Tell(core, message) => RelocationDriver::send(host, core, message),
-            Action::Hold(relocation) => {
-                RelocationDriver::send_to_all(host, || Said::Hold(Box::new(relocation.clone())))
-            }
-            Action::Release { number, has_moved } => {
-                RelocationDriver::send_to_all(host, || Said::Release { number, has_moved });
-                migration::export::begin_walks_that_waited(host);
-            }
-            Action::BeginNext => step(host, Orders::begin_next),
-            Action::Answer(client, Ok(())) => host.answer(client, ok_reply()),
-            Action::Answer(client, Err(why)) => {
-                let error = CommandError::formatted(format!("ERR The slot stays on its core: {why}"));
-                host.answer(client, error_reply(&error));
-            }
-        }
+        carry_out(host, action);
     }
     outcome
 }
 
+fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
+    match action {
+        Action::Prepare(number) => {
+            let relocation = state(host).orders.current().cloned().expect("an attempt has its order");
+            RelocationDriver::send_to_all(host, || RelocationMessage::Prepare(number, relocation.clone()));
+        }
+        Action::Park(cores) => {
+            cores.iter().for_each(|core| RelocationDriver::send(host, core, RelocationMessage::Park))
+        }
+        Action::Check => RelocationDriver::send_to_all(host, || RelocationMessage::Check),
+        Action::Apply => RelocationDriver::send_to_all(host, || RelocationMessage::Apply),
+        Action::Cancel => RelocationDriver::send_to_all(host, || RelocationMessage::Cancel),
+        Action::Answer(client, Ok(())) => host.answer(client, ok_reply()),
+        Action::Answer(client, Err(why)) => {
+            let error = CommandError::formatted(format!("ERR The slot stays on its core: {why}"));
+            host.answer(client, error_reply(&error));
+        }
+    }
+}
+
 /// What delays every relocation now.
-fn obstacle_of_node(host: &impl Host) -> Option<&'static str> {
+fn obstacle_of_all(host: &impl Host) -> Option<&'static str> {
+    match () {
+        () if shutdown::is_under_way(host) => Some("the node is about to end"),
+        () if snapshots::is_cut_beginning(host) => Some("a snapshot begins"),
+        () => None,
+    }
+}
+
+/// What delays every relocation of slots now.
+fn obstacle_of_slots(host: &impl Host) -> Option<&'static str> {
     let core = host.core();
     let is_scheduled = core.node.as_ref().is_some_and(|node| node.persistence.append_only.is_scheduled());
     let rewrites = core.awaits_base() || is_scheduled && snapshots::current(host).is_none();
     match () {
-        () if shutdown::is_under_way(host) => Some("the node is about to end"),
-        () if replication::primary::is_behind(host) => Some("what has come from the primary is applied"),
         () if core.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
-        () if snapshots::has_next(host) || snapshots::is_cut_beginning(host) => Some("a snapshot begins"),
+        () if snapshots::has_next(host) => Some("a snapshot begins"),
         () if rewrites => Some("a rewrite of the append-only files begins"),
-        // The records of that taker wait in its memory meanwhile.
+        // The records of those takers wait in their memory meanwhile.
         () if manager::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,
     }
 }
 
-fn obstacle(core: &Core, slots: &SlotSet, of_node: Option<&'static str>) -> Option<Obstacle> {
-    let node = core.node.as_ref()?;
-    if node.replication.upstream.is_some() || core.replication.role.is_replica() {
-        return Some(Obstacle::Lasting("the node is a replica"));
-    }
-    if !slots.iter().all(|slot: Slot| core.cluster.serving(slot) == Serving::Here) {
-        return Some(Obstacle::Lasting("it is not served by this node"));
-    }
-    let mut jobs = node.migrations.open(End::Export).chain(node.migrations.open(End::Import));
-    let migrates = jobs.any(|job| job.slots.overlaps(slots)).then_some("it is on its way to another node");
-    of_node.or(migrates).map(Obstacle::Passing)
+/// The obstacle, if slots of the relocation are on their way between two nodes.
+fn migration_of(core: &Core, relocation: &Relocation) -> Option<&'static str> {
+    let migrations = &core.node.as_ref()?.migrations;
+    let mut jobs = migrations.open(End::Export).chain(migrations.open(End::Import)).peekable();
+    jobs.peek()?;
+    let transfers = relocation.transfers(core)?;
+    let migrates = jobs.any(|job| job.slots.iter().any(|slot| transfers.moves(core, slot)));
+    migrates.then_some("it is on its way to another node")
 }

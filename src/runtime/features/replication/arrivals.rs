@@ -9,12 +9,12 @@ use crate::base::core_id::CoreId;
 use crate::engine::client::CloseReason;
 use crate::replication::replicas::SyncRequest;
 use crate::runtime::cores::batch::ReplyTarget;
-use crate::runtime::features::host::DetachedClient;
+use crate::runtime::features::host::MovingClient;
 use crate::runtime::features::{Driver, Host};
 
 /// A client that moves to core 0.
 pub struct Arrival {
-    client: DetachedClient,
+    client: MovingClient,
     request: SyncRequest,
 }
 

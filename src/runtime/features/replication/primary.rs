@@ -74,8 +74,7 @@ pub(super) fn left(host: &mut impl Host, client_id: u64) {
 /// Goes on with the link. Returns true if there was anything to do.
 #[inline]
 pub(super) fn poll(host: &mut impl Host) -> bool {
-    // The stream is dealt out by a table of slots that must not change.
-    host.core_mut().node().replication.upstream.is_some() && !host.is_relocating() && poll_now(host)
+    host.core_mut().node().replication.upstream.is_some() && poll_now(host)
 }
 
 fn poll_now(host: &mut impl Host) -> bool {

@@ -206,7 +206,7 @@ pub fn apply_now(host: &mut impl Host) {
 /// serves nobody until the script has ended, and flushes first then.
 #[inline]
 pub fn is_flush_due(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier && may_apply(host) && !host.is_relocating()
+    state(host).dealer.awaits_barrier && may_apply(host)
 }
 
 fn may_apply(host: &impl Host) -> bool {

@@ -149,7 +149,7 @@ impl Feature for SnapshotsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        let can_begin = has_next(host) && !Condition::ApplyingStream.holds(host) && !host.is_relocating();
+        let can_begin = has_next(host) && !Condition::ApplyingStream.holds(host);
         let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
         can_begin || is_due || machine(host).is_over()
     }
@@ -347,7 +347,7 @@ fn facts(host: &impl Host) -> Facts {
         now_ms: host.now_ms(),
         now_s: core.clock.unix().seconds(),
         is_ending: Condition::ShuttingDown.holds(host),
-        are_cores_tied: host.is_relocating() || core.pause.is_at_barrier,
+        are_cores_tied: core.pause.is_at_barrier,
         is_replica: core.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.busy_error_of_any().is_some(),

@@ -73,13 +73,16 @@ pub struct ConnectionParts {
     socket: Socket,
     encryption: Option<Box<Encryption>>,
     input: Input,
+    output: ReplyBuffer,
+    sending: ReplyBuffer,
+    may_have_gone: bool,
 }
 
 impl ConnectionParts {
     /// Makes a connection of the parts on the new core.
     pub fn assemble(self) -> Connection {
-        let ConnectionParts { socket, encryption, input } = self;
-        Connection { encryption, input, ..Connection::new(socket) }
+        let ConnectionParts { socket, encryption, input, output, sending, may_have_gone } = self;
+        Connection { encryption, input, output, sending, may_have_gone, ..Connection::new(socket) }
     }
 }
 
@@ -120,9 +123,14 @@ impl Connection {
     /// Takes the connection apart, so that it can go to another core. No operation may be under way. No reply may be
     /// pending, except that to the request which moves the connection.
     pub fn take_apart(self) -> ConnectionParts {
-        debug_assert!(!self.receiving && !self.is_sending && !self.has_output() && self.pending.len() <= 1);
-        let Connection { socket, encryption, input, .. } = self;
-        ConnectionParts { socket, encryption, input }
+        debug_assert!(!self.receiving && !self.is_sending && self.pending.len() <= 1);
+        let Connection { socket, encryption, input, output, sending, may_have_gone, .. } = self;
+        ConnectionParts { socket, encryption, input, output, sending, may_have_gone }
+    }
+
+    /// Whether no operation is under way, no request waits, and all replies are in the output.
+    pub fn is_idle(&self) -> bool {
+        !self.receiving && !self.is_sending && !self.is_waiting && !self.is_shut && self.pending.is_empty()
     }
 
     /// Sets TCP_NODELAY. Without effect on Unix sockets.

@@ -323,12 +323,12 @@ fn the_time_without_service_does_not_depend_on_what_is_in_a_slot() {
     let log = server.log();
     let mut held: Vec<u64> = log
         .lines()
-        .filter_map(|line| line.split("were held back for ").nth(1)?.strip_suffix(" us")?.parse().ok())
+        .filter_map(|line| line.split("have stood still for ").nth(1)?.strip_suffix(" us")?.parse().ok())
         .collect();
     assert_eq!(held.len(), 60, "{log}");
     let large = &mut held[30..];
     large.sort_unstable();
-    println!("{keys} keys: requests were held back for {} us in the median, {} us at most", large[15], large[29]);
+    println!("{keys} keys: the cores stood still for {} us in the median, {} us at most", large[15], large[29]);
     // Generous: other tests have the same processors.
     assert!(large[15] < 20_000, "{large:?}");
     assert_eq!(client.must(&format!("CLUSTER COUNTKEYSINSLOT {}", slot_of("large"))).integer(), keys as i64);

@@ -1,5 +1,6 @@
 //! Slots that change their core within a node. There is nothing to compare with in Redis: what is tested is that nobody can tell.
 
+mod active;
 mod balance;
 mod care;
 mod keys;
@@ -29,6 +30,14 @@ pub fn start_again(server: &mut Server) -> Client {
 /// Whether there is a core to go to.
 pub fn has_several_cores() -> bool {
     server::cores() > 1
+}
+
+/// Sets `active-cores`, and waits until the node has followed.
+pub fn set_active(client: &mut Client, count: u64) {
+    client.must(&format!("CONFIG SET active-cores {count}"));
+    let has_followed =
+        holds_within(LIMIT, || client.must("INFO cores").text().contains(&format!("\nactive_cores:{count}\r")));
+    assert!(has_followed, "{}", client.must("INFO cores").text());
 }
 
 pub fn core_of(client: &mut Client, slot: u16) -> u64 {

@@ -1,5 +1,6 @@
-//! Random schedules: slots hop from core to core under load, while snapshots and rewrites are made and a replica follows, until the node is
-//! stopped or killed. `SLOTCORE_CORES_SEED` repeats one, `SLOTCORE_CORES_ROUNDS` is how many there are, `SLOTCORE_CORES_MS` how long each.
+//! Random schedules: slots hop from core to core and cores spread and gather under load, while snapshots and rewrites are made and a
+//! replica follows, until the node is stopped or killed.
+//! `SLOTCORE_CORES_SEED` repeats one, `SLOTCORE_CORES_ROUNDS` is how many there are, `SLOTCORE_CORES_MS` how long each.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -86,6 +87,10 @@ fn schedule(seed: u64, random: &mut Random, plan: Plan) {
         let (mut client, mut hopping) = (server.connect(), Random::new(random.next()));
         let slots: Vec<u16> = tags.iter().map(|tag| slot_of(tag.trim_matches(['{', '}']))).collect();
         scope.spawn(move || hop_about(&mut client, &slots, &mut hopping, stop, hops));
+        for node in replica.iter().chain([&server]) {
+            let (client, random) = (node.connect(), Random::new(random.next()));
+            scope.spawn(move || spread_and_gather(client, random, stop));
+        }
         disturb(&server, random, plan);
         if plan.kills {
             server.signal(Signal::SIGKILL);
@@ -146,6 +151,17 @@ fn hop_about(client: &mut Client, slots: &[u16], random: &mut Random, stop: &Ato
         if random.chance(30) {
             thread::sleep(Duration::from_millis(random.below(4)));
         }
+    }
+}
+
+fn spread_and_gather(mut client: Client, mut random: Random, stop: &AtomicBool) {
+    while !stop.load(Ordering::Relaxed) {
+        let count = (1 + random.below(server::cores())).to_string();
+        let request = crate::support::client::encode(&["CONFIG", "SET", "active-cores", &count]);
+        if client.try_send(&request).is_err() || client.try_read().is_err() {
+            return;
+        }
+        thread::sleep(Duration::from_millis(random.below(40)));
     }
 }
 

@@ -35,6 +35,8 @@ pub enum Feature {
     Kill,
     Reset,
     Relocation,
+    /// Cores spread and gather.
+    Scaling,
     Disconnects,
     SlowCores,
     ShortIo,
@@ -67,6 +69,7 @@ pub const FEATURES: &[(Feature, u64)] = &[
     (Kill, 20),
     (Reset, 20),
     (Relocation, 35),
+    (Scaling, 50),
     (Disconnects, 30),
     (SlowCores, 60),
     (ShortIo, 50),
@@ -209,6 +212,9 @@ pub const ALONE: &[(Feature, &str)] = &[
     (Reset, "LRANGE $l 0 -1"),
     (Relocation, "DEBUG SLOT-CORE $slot $core"),
     (Relocation, "DEBUG SLOT-CORE $slot $core"),
+    (Scaling, "CONFIG SET active-cores $count"),
+    (Scaling, "CONFIG SET active-cores $count"),
+    (Scaling, "CONFIG SET active-cores 1|all"),
 ];
 
 /// Commands of clients that listen. Each has exactly one reply.

@@ -291,6 +291,7 @@ impl Generator {
             "$t" => self.pick(&["0", "0.005", "0.02", "0.05", "0.05"]).to_owned(),
             "$ms" => self.pick(&["0", "5", "20", "50", "50"]).to_owned(),
             "$slot" => key_slot(tag.as_bytes()).index().to_string(),
+            "$count" => (1 + self.below(self.workload.cores_count)).to_string(),
             "$core" => self.below(self.workload.cores_count).to_string(),
             "$slow" => SLOW_SCRIPT.to_owned(),
             "$slow_ms" => self.pick(&["2", "5", "9"]).to_owned(),

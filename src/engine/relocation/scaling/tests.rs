@@ -1,0 +1,141 @@
+//! The decision against a model of a node and its clients.
+
+use super::*;
+use crate::base::client_ref::ClientRef;
+use crate::base::random::Random;
+
+const PERIOD_MS: u64 = 100;
+
+/// Clients that want `demand` requests a second of a node that can do `capacity(active cores)`.
+struct World {
+    scaler: Scaler,
+    layout: Layout,
+    now_ms: u64,
+    cores_max: usize,
+    capacity: fn(usize) -> f64,
+    commands_share: f64,
+    idle_cpus: f64,
+    /// Whether relocations that move slots fail.
+    are_slots_stuck: bool,
+    random: Random,
+}
+
+impl World {
+    fn new(cores_max: usize, capacity: fn(usize) -> f64) -> World {
+        World {
+            scaler: Scaler::default(),
+            layout: Layout { active_cores: 1, slot_cores: 1 },
+            now_ms: 0,
+            cores_max,
+            capacity,
+            commands_share: 0.7,
+            idle_cpus: 64.0,
+            are_slots_stuck: false,
+            random: Random::new(7),
+        }
+    }
+
+    /// Runs for so many seconds. Returns the steps, each with its milliseconds since the beginning and its active cores.
+    fn run(&mut self, seconds: u64, demand: f64) -> Vec<(u64, usize)> {
+        let mut steps = Vec::new();
+        for period in 1..=seconds * 1000 / PERIOD_MS {
+            self.now_ms += PERIOD_MS;
+            let noise = 0.97 + 0.06 * (self.random.next_u64() % 1000) as f64 / 1000.0;
+            let (count, capacity) = (self.layout.active_cores, (self.capacity)(self.layout.active_cores));
+            let busy = (demand / capacity).min(1.0);
+            let core = CoreLoad {
+                busy,
+                in_commands: busy * self.commands_share,
+                commands_per_s: demand.min(capacity) * noise / count as f64,
+                turns_per_s: 1000.0,
+                clients: vec![ClientLoad { client: ClientRef::default(), bytes: 1, keys_core: None }; 64 / count],
+            };
+            let cx = Context {
+                now_ms: self.now_ms,
+                layout: self.layout,
+                cores_max: self.cores_max,
+                may_move_slots: true,
+                cores: &vec![core; count],
+                idle_cpus: self.scaler.needs_idle_cpus().then_some(self.idle_cpus),
+            };
+            let step = self.scaler.decide(&cx);
+            if let Some(step) = step.filter(|step| !self.are_slots_stuck || step.layout.slot_cores == 1) {
+                self.layout = step.layout;
+                steps.push((period * PERIOD_MS, step.layout.active_cores));
+            }
+        }
+        steps
+    }
+}
+
+fn scales(cores_count: usize) -> f64 {
+    1e6 * (cores_count as f64).powf(0.8)
+}
+
+fn counts(steps: &[(u64, usize)]) -> Vec<usize> {
+    steps.iter().map(|(_, count)| *count).collect()
+}
+
+#[test]
+fn a_light_load_stays_on_one_core() {
+    assert_eq!(World::new(16, scales).run(120, 0.7e6), []);
+}
+
+#[test]
+fn cores_spread_within_a_second_up_to_the_cpus_and_gather_when_the_load_ends() {
+    let mut world = World::new(12, scales);
+    world.run(5, 0.0);
+    let steps = world.run(120, 1e9);
+    assert_eq!(counts(&steps), [2, 4, 8, 12]);
+    assert!(steps[0].0 <= 500 && steps[3].0 <= 2000, "{steps:?}");
+    assert_eq!(world.layout.slot_cores, 12);
+    let steps = world.run(60, 1e5);
+    assert!(matches!(steps[..], [(2000..=3000, 1)]), "{steps:?}");
+}
+
+#[test]
+fn a_steady_load_gets_the_cores_that_it_needs_and_keeps_them() {
+    assert_eq!(counts(&World::new(16, scales).run(120, 2e6)), [2, 4]);
+}
+
+#[test]
+fn a_step_without_gain_is_taken_back_and_not_tried_again() {
+    for capacity in [|_| 1e6, |count| if count == 1 { 1e6 } else { 0.7e6 }] as [fn(usize) -> f64; 2] {
+        assert_eq!(counts(&World::new(16, capacity).run(120, 1e9)), [2, 1]);
+    }
+}
+
+#[test]
+fn another_load_gets_another_trial() {
+    let mut world = World::new(2, |_| 1e5);
+    assert_eq!(counts(&world.run(10, 1e9)), [2, 1]);
+    world.capacity = scales;
+    assert!(matches!(world.run(10, 1e9)[..], [(..=1000, 2)]));
+}
+
+#[test]
+fn without_idle_cpus_only_a_long_saturation_leads_to_a_trial() {
+    let mut world = World { idle_cpus: 0.1, ..World::new(2, scales) };
+    assert!(matches!(world.run(60, 1e9)[..], [(5000.., 2)]));
+}
+
+#[test]
+fn slots_stay_on_few_cores_while_the_kernel_has_most_of_the_work() {
+    let mut world = World { commands_share: 0.1, ..World::new(16, scales) };
+    let first_steps = world.run(1, 1e9);
+    assert_eq!((counts(&first_steps), world.layout.slot_cores), (vec![2, 4], 1));
+}
+
+#[test]
+fn clients_spread_although_slots_cannot() {
+    let mut world = World { are_slots_stuck: true, ..World::new(2, scales) };
+    assert_eq!(counts(&world.run(5, 1e9)), [2]);
+}
+
+#[test]
+fn bursts_do_not_make_the_cores_spread_and_gather_for_ever() {
+    let mut world = World::new(2, scales);
+    let steps_counts: Vec<usize> = (0..20).map(|_| world.run(2, 1e9).len() + world.run(10, 0.0).len()).collect();
+    assert_eq!(steps_counts[..2], [2, 2]);
+    assert_eq!(steps_counts[5..], [0; 15]);
+}

@@ -1,0 +1,211 @@
+//! Measures the load of the cores, and orders the relocations that it calls for: more or fewer active cores, clients that
+//! change their core, and with `slots-rebalance` single slots.
+
+use super::relocation::{self, can_move};
+use super::{Driver, Feature, Host};
+use crate::base::clock::thread_cpu_ns;
+use crate::base::core_id::CoreId;
+use crate::config::ActiveCores;
+use crate::engine::relocation::clients::{self, Aim, ClientLoad};
+use crate::engine::relocation::load::{Rebalancing, SlotCosts};
+use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
+use crate::engine::relocation::{Layout, Relocation};
+use crate::runtime::process::idle_cpus::IdleCpus;
+
+/// The shortest period. The first tick after it ends it.
+const PERIOD_MS: u64 = 80;
+/// How often the clients of the active cores are looked at for moves.
+const IMPROVE_EVERY_MS: u64 = 1000;
+/// All cores stand still while so many clients move at most. More clients take several relocations.
+const CLIENTS_PER_RELOCATION: usize = 256;
+
+/// What the cores tell each other about their load.
+pub enum ScalingMessage {
+    AskLoad,
+    Load(CoreLoad),
+    AskCosts,
+    Costs(SlotCosts),
+}
+
+/// A core's counters at the end of a period.
+#[derive(Clone, Copy, Default)]
+struct Reading {
+    at_ns: u64,
+    cpu_ns: u64,
+    commands_ns: u64,
+    commands_count: u64,
+    turns_count: u64,
+}
+
+/// One core's state. All but `reading` is core 0's.
+#[derive(Default)]
+pub struct ScalingDriver {
+    reading: Reading,
+    /// By core: the loads of the period that is ending, and how many cores have not answered.
+    loads: Vec<CoreLoad>,
+    missing_count: usize,
+    /// The value of `active-cores` in the last period.
+    setting: ActiveCores,
+    /// When the last period ended, and when clients were last looked at, in monotonic milliseconds.
+    asked_ms: u64,
+    improved_ms: u64,
+    scaler: Scaler,
+    idle_cpus: IdleCpus,
+    rebalancing: Rebalancing,
+}
+
+impl Feature for ScalingDriver {
+    type Message = ScalingMessage;
+
+    fn receive(host: &mut impl Host, from: CoreId, message: ScalingMessage) {
+        match message {
+            ScalingMessage::AskLoad => {
+                let load = measure(host);
+                Self::send(host, CoreId::FIRST, ScalingMessage::Load(load));
+            }
+            ScalingMessage::Load(load) => {
+                let own = state_mut(host);
+                own.loads[from.index()] = load;
+                own.missing_count -= 1;
+                if own.missing_count == 0 {
+                    decide(host);
+                }
+            }
+            ScalingMessage::AskCosts => {
+                let costs = SlotCosts::of(host.core(), host.core().nanos.now_ns(), thread_cpu_ns());
+                Self::send(host, CoreId::FIRST, ScalingMessage::Costs(costs));
+            }
+            ScalingMessage::Costs(costs) => {
+                let has_orders = relocation::has_orders(host);
+                let homes = state_mut(host).rebalancing.load_came(costs, has_orders);
+                if !homes.is_empty() {
+                    relocation::order(host, Relocation { homes, ..Relocation::default() }, None);
+                }
+            }
+        }
+    }
+
+    fn tick(host: &mut impl Host) {
+        if host.core().id != CoreId::FIRST {
+            return;
+        }
+        let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
+        let is_wanted = core.config.slots_rebalance && !core.replication.role.is_replica();
+        let slot_cores = core.owners.cores_count();
+        if own.rebalancing.tick(is_wanted, now_ms, slot_cores) {
+            (0..slot_cores).for_each(|core| Self::send(host, CoreId::new(core), ScalingMessage::AskCosts));
+        }
+        if now_ms >= state(host).asked_ms + PERIOD_MS {
+            end_period(host);
+        }
+    }
+
+    /// Follows CONFIG SET at once.
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let (core, own) = (host.core(), state(host));
+        core.node.is_some() && own.setting != core.config.active_cores && end_period(host)
+    }
+}
+
+#[inline]
+fn state(host: &impl Host) -> &ScalingDriver {
+    host.state()
+}
+
+fn state_mut(host: &mut impl Host) -> &mut ScalingDriver {
+    host.split().1
+}
+
+/// Returns what this core has done since the last call.
+fn measure(host: &mut impl Host) -> CoreLoad {
+    let (core, own) = host.split::<ScalingDriver>();
+    let now = Reading {
+        at_ns: core.nanos.now_ns(),
+        cpu_ns: thread_cpu_ns(),
+        commands_ns: core.stats.commands_ns,
+        commands_count: core.stats.commands_processed,
+        turns_count: core.stats.turns,
+    };
+    let before = std::mem::replace(&mut own.reading, now);
+    let elapsed_ns = now.at_ns.saturating_sub(before.at_ns).max(1) as f64;
+    // CONFIG RESETSTAT may have lowered a counter.
+    let per_ns = |counter: fn(&Reading) -> u64| counter(&now).saturating_sub(counter(&before)) as f64 / elapsed_ns;
+    let busy = per_ns(|reading| reading.cpu_ns).min(1.0);
+    let (id, is_active) = (core.id, core.id.index() < core.active_cores);
+    let mut clients = Vec::new();
+    for (_, client) in &mut core.clients {
+        let total_bytes = client.traffic.received_bytes + client.traffic.sent_bytes;
+        let bytes = total_bytes.saturating_sub(std::mem::replace(&mut client.traffic.measured_bytes, total_bytes));
+        if bytes > 0 || !is_active {
+            clients.push(ClientLoad { client: client.caller(id).client, bytes, keys_core: client.affinity.core() });
+        }
+    }
+    clients.retain(|ClientLoad { client, .. }| {
+        host.connection(client.index).is_some_and(|found| can_move(&host.core().clients[client.index as usize], found))
+    });
+    CoreLoad {
+        busy,
+        in_commands: per_ns(|reading| reading.commands_ns).min(busy),
+        commands_per_s: per_ns(|reading| reading.commands_count) * 1e9,
+        turns_per_s: per_ns(|reading| reading.turns_count) * 1e9,
+        clients,
+    }
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+/// Asks the cores that are active or have clients for their load, unless nothing could follow from it now. Returns
+/// false then.
+fn end_period(host: &mut impl Host) -> bool {
+    if state(host).missing_count > 0 || relocation::has_orders(host) {
+        return false;
+    }
+    let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
+    (own.asked_ms, own.setting) = (now_ms, core.config.active_cores);
+    let (layout, cores_count) = (core.layout(), core.facts.cores_count);
+    if Layout::fixed(&core.config, cores_count) == Some(layout) && layout.active_cores == cores_count {
+        return false;
+    }
+    let is_asked = |core: &CoreId| core.index() < layout.active_cores || host.has_clients(*core);
+    let asked: Vec<CoreId> = (0..cores_count).map(CoreId::new).filter(is_asked).collect();
+    let own = state_mut(host);
+    (own.loads, own.missing_count) = (vec![CoreLoad::default(); cores_count], asked.len());
+    asked.into_iter().for_each(|core| ScalingDriver::send(host, core, ScalingMessage::AskLoad));
+    true
+}
+
+/// All cores have answered. Orders what follows from the period.
+fn decide(host: &mut impl Host) {
+    let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
+    let (layout, cores) = (core.layout(), std::mem::take(&mut own.loads));
+    let fixed = Layout::fixed(&core.config, core.facts.cores_count);
+    let step = match fixed {
+        Some(fixed) => {
+            own.scaler = Scaler::default();
+            (fixed != layout).then_some(Step { layout: fixed, reason: "the settings say so" })
+        }
+        None => {
+            let (cores_max, may_move_slots) = (core.facts.usable_cores_count, Layout::may_move_slots(&core.config));
+            let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus();
+            let idle_cpus = own.idle_cpus.measure(is_of_interest);
+            own.scaler.decide(&Context { now_ms, layout, cores_max, may_move_slots, cores: &cores, idle_cpus })
+        }
+    };
+    let may_improve = fixed.is_none() && !own.scaler.is_in_trial() && now_ms >= own.improved_ms + IMPROVE_EVERY_MS;
+    let aim = match step {
+        Some(step) => Aim::Change(step.layout),
+        None if may_improve && layout.active_cores > 1 => Aim::Improve,
+        None => Aim::Collect,
+    };
+    if aim != Aim::Collect {
+        own.improved_ms = now_ms;
+    }
+    let mut moves = clients::plan(&cores, layout, aim);
+    let mut first =
+        step.map(|Step { layout, reason }| Relocation { layout: Some(layout), reason, ..Default::default() });
+    while first.is_some() || !moves.is_empty() {
+        let clients = moves.drain(..CLIENTS_PER_RELOCATION.min(moves.len())).collect();
+        relocation::order(host, Relocation { clients, ..first.take().unwrap_or_default() }, None);
+    }
+}

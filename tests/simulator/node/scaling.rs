@@ -1,0 +1,138 @@
+//! Cores spread and gather, and clients move with all that they have.
+
+use std::time::Duration;
+
+use slotcore::base::slot::key_slot;
+use slotcore::runtime::simulation::ClientId;
+
+use super::script::TestNode;
+
+/// The values of a field of `INFO cores`: one for each core, or the node's.
+fn info(node: &mut TestNode, client: ClientId, field: &str) -> Vec<u64> {
+    let text = node.call(client, "INFO cores").text();
+    let values = text.split(['\n', ',']).filter_map(|part| {
+        let (name, value) = part.trim().rsplit_once([':', '='])?;
+        (name.rsplit(':').next() == Some(field)).then(|| value.parse().unwrap())
+    });
+    values.collect()
+}
+
+fn set_active(node: &mut TestNode, admin: ClientId, count: u64) {
+    node.expect(admin, &format!("CONFIG SET active-cores {count}"), &["+OK"]);
+    node.advance(Duration::from_millis(300));
+    assert_eq!(info(node, admin, "active_cores"), [count]);
+}
+
+#[test]
+fn a_node_begins_with_all_slots_on_one_core_and_collects_its_clients() {
+    let mut node = TestNode::new(4, "active-cores auto");
+    let (admin, stray, key) = (node.client(0), node.client(3), node.key(2, "key"));
+    node.expect(stray, &format!("SET {key} 1"), &["+OK"]);
+    node.advance(Duration::from_millis(300));
+    assert_eq!(info(&mut node, admin, "slots"), [16384, 0, 0, 0]);
+    assert_eq!(info(&mut node, admin, "clients"), [2, 0, 0, 0]);
+    node.expect(stray, &format!("INCR {key}"), &[":2"]);
+    node.expect(admin, &format!("DEBUG SLOT-CORE {}", key_slot(key.as_bytes())), &[":2"]);
+}
+
+#[test]
+fn slots_and_clients_spread_evenly_and_gather_again() {
+    let mut node = TestNode::new(4, "active-cores 1");
+    let clients: Vec<ClientId> = (0..8).map(|_| node.client(0)).collect();
+    let keys: Vec<String> = (0..8).map(|at| node.key(at % 4, &format!("key{at}-"))).collect();
+    for (round, (count, slots, clients_each)) in
+        [(4, [4096; 4], [2; 4]), (2, [8192, 8192, 0, 0], [4, 4, 0, 0]), (1, [16384, 0, 0, 0], [8, 0, 0, 0])]
+            .into_iter()
+            .enumerate()
+    {
+        for (client, key) in clients.iter().zip(&keys) {
+            node.expect(*client, &format!("INCR {key}"), &[&format!(":{}", round + 1)]);
+        }
+        set_active(&mut node, clients[0], count);
+        assert_eq!(info(&mut node, clients[0], "slots"), slots);
+        assert_eq!(info(&mut node, clients[0], "clients"), clients_each);
+        node.expect(clients[1], "DBSIZE", &[":8"]);
+    }
+}
+
+#[test]
+fn a_client_takes_its_state_along() {
+    let mut node = TestNode::new(2, "");
+    let (admin, key) = (node.client(0), node.key(1, "key"));
+    let [subscriber, reader, watcher, halfway] = [(); 4].map(|()| node.client(1));
+    node.call(subscriber, "SUBSCRIBE news");
+    node.call(reader, "HELLO 3");
+    node.expect(reader, &format!("CLIENT TRACKING ON\nGET {key}"), &["+OK", "null"]);
+    node.expect(watcher, &format!("WATCH {key}\nMULTI\nINCR {key}"), &["+OK", "+OK", "+QUEUED"]);
+    node.send_bytes(halfway, b"*2\r\n$4\r\nECHO\r\n$4\r\nha");
+    set_active(&mut node, admin, 1);
+    assert_eq!(info(&mut node, admin, "clients"), [5, 0]);
+    node.expect(admin, &format!("PUBLISH news hello\nSET {key} 1"), &[":1", "+OK"]);
+    assert!(node.reply(subscriber).to_string().contains("hello"));
+    assert!(node.reply(reader).to_string().contains(&key));
+    node.expect(watcher, &format!("EXEC\nGET {key}"), &["nil*", "'1'"]);
+    node.send_bytes(halfway, b"lf\r\n");
+    assert_eq!(node.reply(halfway).text(), "half");
+    [admin, subscriber, reader, watcher, halfway].into_iter().for_each(|client| node.end_input(client));
+    node.settle();
+    assert_eq!(node.leftovers(), [""; 0]);
+}
+
+#[test]
+fn the_receiver_of_redirected_invalidations_gets_them_after_it_has_moved() {
+    let mut node = TestNode::new(2, "");
+    let (admin, receiver, reader, key) = (node.client(0), node.client(1), node.client(1), node.key(1, "key"));
+    node.expect(reader, &format!("CLIENT TRACKING ON REDIRECT {}\nGET {key}", receiver.number), &["+OK", "nil"]);
+    node.call(receiver, "RESET");
+    node.call(receiver, "HELLO 3");
+    set_active(&mut node, admin, 1);
+    node.expect(admin, &format!("SET {key} 1"), &["+OK"]);
+    assert!(node.reply(receiver).to_string().contains(&key));
+}
+
+#[test]
+fn a_blocked_client_is_served_by_the_new_owner_and_moves_afterwards() {
+    let mut node = TestNode::new(2, "");
+    let (admin, waiter, list) = (node.client(0), node.client(1), node.key(1, "list"));
+    node.send(waiter, &format!("BLPOP {list} 0"));
+    node.settle();
+    set_active(&mut node, admin, 1);
+    assert_eq!(info(&mut node, admin, "clients"), [1, 1]);
+    node.expect(admin, &format!("RPUSH {list} job"), &[":1"]);
+    assert!(node.reply(waiter).to_string().contains("job"));
+    node.advance(Duration::from_millis(300));
+    assert_eq!(info(&mut node, admin, "clients"), [2, 0]);
+}
+
+#[test]
+fn what_a_script_may_touch_does_not_depend_on_the_active_cores() {
+    let mut node = TestNode::new(4, "");
+    let (client, own) = (node.client(0), node.key(2, "own"));
+    let (near, far, of_first) = (node.key(2, "near"), node.key(3, "far"), node.key(0, "first"));
+    for count in [4, 2, 1] {
+        set_active(&mut node, client, count);
+        for (key, with_own, without_keys) in [(&near, true, false), (&far, false, false), (&of_first, false, true)] {
+            let script = format!("EVAL \"return redis.call('EXISTS', '{key}')\"");
+            assert_eq!(!node.call(client, &format!("{script} 1 {own}")).is_error(), with_own);
+            assert_eq!(!node.call(client, &format!("{script} 0")).is_error(), without_keys);
+            node.expect(client, &format!("MULTI\nGET {own}\n{script} 0"), &["+OK", "+QUEUED", "+QUEUED"]);
+            assert_eq!(!node.call(client, "EXEC").to_string().contains("non local"), with_own);
+        }
+    }
+}
+
+#[test]
+fn parked_clients_go_on_while_another_core_is_slow() {
+    let mut node = TestNode::new(3, "cluster-enabled no");
+    let (admin, client) = (node.client(0), node.client(1));
+    node.expect(admin, "CONFIG SET active-cores 1", &["+OK"]);
+    // Core 2 answers whether it is ready, and then does not come to the barrier.
+    while !node.has_parked_clients(1) {
+        assert!(node.step_all());
+    }
+    node.hold(2);
+    node.expect(client, "INCR key", &[":1"]);
+    node.release(2);
+    node.advance(Duration::from_millis(500));
+    assert_eq!(info(&mut node, admin, "clients"), [2, 0, 0]);
+}

@@ -10,7 +10,7 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ops::Deref;
 
-use libmimalloc_sys::{mi_malloc, mi_realloc};
+use libmimalloc_sys::{mi_malloc, mi_option_t, mi_realloc};
 use mimalloc::MiMalloc;
 
 use crate::base::block_size::block_bytes;
@@ -26,6 +26,21 @@ pub struct CountingAllocator;
 
 /// Every block of mimalloc is aligned like this. Its functions that take an alignment are slower.
 const PLAIN_ALIGN: usize = 8;
+
+/// The numbers of two options in mimalloc.h. Its Rust bindings have no names for them.
+const PURGE_DELAY_MS: mi_option_t = 15;
+const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
+
+/// Makes mimalloc keep free pages for 100 ms before it returns them to the system, unless its environment variables say
+/// otherwise. With its default of 10 ms, the memory of a replaced large value is often gone before the next one arrives,
+/// and the page faults cost as much as the rest of the SET. The delay for whole segments, which is the product of the two
+/// options, stays at 100 ms. Must be called before the first thread starts.
+pub fn configure() {
+    for (option, value) in [(PURGE_DELAY_MS, 100), (ARENA_PURGE_MULTIPLIER, 1)] {
+        // SAFETY: this only stores a number, and no other thread reads it yet.
+        unsafe { libmimalloc_sys::mi_option_set_default(option, value) };
+    }
+}
 
 /// What a layout counts as. Its size is padded to its alignment, which gives it a block that is aligned.
 #[inline]
@@ -190,6 +205,14 @@ mod tests {
     /// As in the program: else nothing would be counted but what `Uncounted` takes off.
     #[global_allocator]
     static INSTALLED: CountingAllocator = CountingAllocator;
+
+    /// Fails if another version of mimalloc has other numbers or other defaults.
+    #[test]
+    fn the_options_for_purging_have_their_known_defaults() {
+        // SAFETY: this only reads a number.
+        let read = |option| unsafe { libmimalloc_sys::mi_option_get(option) };
+        assert_eq!([PURGE_DELAY_MS, ARENA_PURGE_MULTIPLIER].map(read), [10, 10]);
+    }
 
     #[test]
     fn what_is_allocated_and_freed_balances() {

@@ -180,6 +180,13 @@ pub fn purge() {
     unsafe { libmimalloc_sys::mi_collect(true) }
 }
 
+/// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
+/// that allocates does that by itself.
+pub fn collect() {
+    // SAFETY: takes no pointers; collects the calling thread's own heap.
+    unsafe { libmimalloc_sys::mi_collect(false) }
+}
+
 /// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
 pub fn compact(keyspace: &mut Keyspace) {
     const BUCKETS_COUNT: usize = 256;

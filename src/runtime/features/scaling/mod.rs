@@ -10,12 +10,14 @@ use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
+use crate::runtime::process::allocator;
 use crate::runtime::process::idle_cpus::IdleCpus;
 
 /// The shortest period. The first tick after it ends it.
 const PERIOD_MS: u64 = 80;
 /// How often the clients of the active cores are looked at for moves.
 const IMPROVE_EVERY_MS: u64 = 1000;
+const COLLECT_EVERY_MS: u64 = 1000;
 /// All cores stand still while so many clients move at most. More clients take several relocations.
 const CLIENTS_PER_RELOCATION: usize = 256;
 
@@ -37,10 +39,14 @@ struct Reading {
     turns_count: u64,
 }
 
-/// One core's state. All but `reading` is core 0's.
+/// One core's state.
 #[derive(Default)]
 pub struct ScalingDriver {
     reading: Reading,
+    has_had_slots: bool,
+    /// When the core last released empty pages, in monotonic milliseconds.
+    collected_ms: u64,
+    // The rest is core 0's.
     /// By core: the loads of the period that is ending, and how many cores have not answered.
     loads: Vec<CoreLoad>,
     missing_count: usize,
@@ -87,7 +93,7 @@ impl Feature for ScalingDriver {
 
     fn tick(host: &mut impl Host) {
         if host.core().id != CoreId::FIRST {
-            return;
+            return collect_memory(host);
         }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
         let is_wanted = core.config.slots_rebalance && !core.replication.role.is_replica();
@@ -115,6 +121,17 @@ fn state(host: &impl Host) -> &ScalingDriver {
 
 fn state_mut(host: &mut impl Host) -> &mut ScalingDriver {
     host.split().1
+}
+
+/// A core that has given its slots away still owns the pages of their keys. It must release those that have become empty.
+fn collect_memory(host: &mut impl Host) {
+    let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
+    let has_slots = core.id.index() < core.owners.cores_count();
+    own.has_had_slots |= has_slots;
+    if own.has_had_slots && !has_slots && now_ms >= own.collected_ms + COLLECT_EVERY_MS {
+        own.collected_ms = now_ms;
+        allocator::collect();
+    }
 }
 
 /// Returns what this core has done since the last call.

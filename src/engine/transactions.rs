@@ -203,6 +203,8 @@ pub struct Exec {
     pub caller: Caller,
     /// EXEC itself.
     pub command: CommandId,
+    /// Its name in the client's letter case, for monitors.
+    pub spelling: [u8; 4],
     /// What is still to be run.
     pub queue: Vec<Queued>,
     /// A copy of the client, if commands about the connection are queued, or monitors want to know where they come from. The
@@ -274,7 +276,7 @@ pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
 /// Shows EXEC itself to the monitors, after the commands of its transaction.
 pub fn feed_exec(core: &mut Core, exec: &Exec) {
     if !core.monitors.is_empty() {
-        let args: ArgsBuf = [exec.command.spec().name].into_iter().collect();
+        let args: ArgsBuf = [&exec.spelling[..]].into_iter().collect();
         let call = Call { command: exec.command, caller: exec.caller, slot: None, args: args.as_args() };
         monitor::feed(core, &call, exec.guest.as_ref().map(|guest| &guest.peer));
     }

@@ -2,7 +2,7 @@
 
 The node has default settings, but it is a cluster of one node, with append-only files and a replica. The load is a
 script that counts to 8,000 and sets a key: it fills a core, and leaves the replica and the generator little to do.
-A probe sends one GET at a time all along. Rewrites are off, because they would hide a growing number of files.
+A probe sends one GET at a time all along. The files stay too small for a rewrite because of their size.
 """
 
 import argparse
@@ -16,7 +16,7 @@ from benchmark.load import Generator, Load
 from benchmark.rounds import Report
 from benchmark.server import Failure, Server, replica_of
 
-SETTINGS = "--appendonly yes --auto-aof-rewrite-percentage 0"
+SETTINGS = "--appendonly yes --auto-aof-rewrite-min-size 100gb"
 PROBE = Load("GET", connections=1, keys=1000)
 PROBE_PAUSE_US = 1000
 POLL_S = 0.05

@@ -60,6 +60,7 @@ impl CoreServer {
                 ..call.caller
             },
             command: call.command,
+            spelling: call.args[0].try_into().unwrap_or(*b"exec"),
             queue: transaction.queue,
             guest: None,
             watches: false,

@@ -36,7 +36,7 @@ impl fmt::Display for Endpoint {
 }
 
 /// What a request carries of its client to the core that runs it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
     pub client: ClientRef,
     pub user: UserId,

@@ -91,6 +91,21 @@ impl<'a> Args<'a> {
         framed(self.len()) + self.iter().map(|argument| framed(argument.len()) + argument.len() + 2).sum::<usize>()
     }
 
+    /// Like [`Args::copy_into`], for arguments that lie in their order, as a parser finds them. It copies the bytes
+    /// between them too, because one copy is faster than several.
+    #[inline]
+    pub fn copy_at_once(&self, data: &mut Vec<u8>, spans: &mut Vec<Span>, large: &mut Vec<Bytes>) {
+        let ([first, ..], [.., last], true) = (self.spans, self.spans, self.large.is_empty()) else {
+            return self.copy_into(data, spans, large, large.len());
+        };
+        debug_assert!(self.spans.is_sorted_by_key(|span| span.start));
+        let bytes = &self.data[first.start as usize..last.start as usize + last.length as usize];
+        assert!(data.len() + bytes.len() < Span::LARGE as usize);
+        let shift = (data.len() as u32).wrapping_sub(first.start);
+        spans.extend(self.spans.iter().map(|span| Span { start: span.start.wrapping_add(shift), length: span.length }));
+        data.extend_from_slice(bytes);
+    }
+
     /// Lays the arguments out at the end of shared buffers: small ones copied, large ones shared. `large_base` is where
     /// this request's large arguments begin in `large`.
     pub fn copy_into(&self, data: &mut Vec<u8>, spans: &mut Vec<Span>, large: &mut Vec<Bytes>, large_base: usize) {

@@ -7,7 +7,9 @@ use crate::base::client_ref::ClientRef;
 use crate::base::slot::Slot;
 use crate::engine::client::Caller;
 use crate::engine::execute::Call;
+use crate::engine::keys::likely_key;
 use crate::engine::table::CommandId;
+use crate::keyspace::Key;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer, Span};
 use crate::runtime::process::allocator::{counted, counted_list};
 
@@ -20,8 +22,11 @@ pub struct ReplyTarget {
 
 struct RequestHead {
     command: CommandId,
-    caller: Caller,
     slot: Option<Slot>,
+    /// It has taken the gate's fast path.
+    is_ordinary: bool,
+    /// The place of its caller in `RequestBatch::callers`.
+    caller: u32,
     sequence: u32,
     spans_end: u32,
     large_end: u32,
@@ -36,6 +41,8 @@ const KEPT_BYTES: usize = 64 * 1024;
 #[derive(Default)]
 pub struct RequestBatch {
     heads: Vec<RequestHead>,
+    /// One for each series of requests with the same caller. Every cache line that crosses to another core costs time.
+    callers: Vec<Caller>,
     spans: Vec<Span>,
     data: Vec<u8>,
     large: Vec<Bytes>,
@@ -44,19 +51,23 @@ pub struct RequestBatch {
 impl RequestBatch {
     /// Appends a request: small arguments are copied, large ones shared. Returns about how many bytes it takes.
     #[inline]
-    pub fn push(&mut self, call: &Call<'_>, sequence: u32) -> usize {
+    pub fn push(&mut self, call: &Call<'_>, sequence: u32, is_ordinary: bool) -> usize {
         let (data_before, large_before) = (self.data.len(), self.large.len());
-        call.args.copy_into(&mut self.data, &mut self.spans, &mut self.large, large_before);
+        call.args.copy_at_once(&mut self.data, &mut self.spans, &mut self.large);
+        if self.callers.last() != Some(&call.caller) {
+            self.callers.push(call.caller);
+        }
         self.heads.push(RequestHead {
             command: call.command,
-            caller: call.caller,
             slot: call.slot,
+            is_ordinary,
+            caller: self.callers.len() as u32 - 1,
             sequence,
             spans_end: self.spans.len() as u32,
             large_end: self.large.len() as u32,
         });
         let large_bytes: usize = self.large[large_before..].iter().map(Bytes::len).sum();
-        size_of::<RequestHead>() + self.data.len() - data_before + large_bytes
+        size_of::<(RequestHead, Caller)>() + self.data.len() - data_before + large_bytes
     }
 
     pub fn len(&self) -> usize {
@@ -71,6 +82,7 @@ impl RequestBatch {
     /// Removes all requests.
     pub fn clear(&mut self) {
         clear(&mut self.heads);
+        clear(&mut self.callers);
         clear(&mut self.spans);
         clear(&mut self.data);
         clear(&mut self.large);
@@ -81,6 +93,7 @@ impl RequestBatch {
         let large_bytes: i64 = self.large.iter().map(|bytes| counted(bytes.len())).sum();
         large_bytes
             + counted_list(&self.heads)
+            + counted_list(&self.callers)
             + counted_list(&self.spans)
             + counted_list(&self.data)
             + counted_list(&self.large)
@@ -93,18 +106,32 @@ impl RequestBatch {
         self.data.len() < DATA_BYTES_MAX
     }
 
-    /// The requests in the order in which they were pushed, without the first `place`.
-    pub fn calls_from(&self, place: usize) -> impl Iterator<Item = (Call<'_>, u32)> {
-        let before = place.checked_sub(1).and_then(|last| self.heads.get(last));
-        let (mut spans_begin, mut large_begin) =
-            before.map_or((0, 0), |h| (h.spans_end as usize, h.large_end as usize));
-        self.heads.get(place..).unwrap_or_default().iter().map(move |head| {
-            let spans = &self.spans[spans_begin..head.spans_end as usize];
-            let large = &self.large[large_begin..head.large_end as usize];
-            (spans_begin, large_begin) = (head.spans_end as usize, head.large_end as usize);
-            let args = Args::from_parts(&self.data, spans, large);
-            (Call { command: head.command, caller: head.caller, slot: head.slot, args }, head.sequence)
-        })
+    /// The request at this place, with the sequence number of its reply, and whether it has taken the gate's fast path.
+    #[inline(always)]
+    pub fn get(&self, place: usize) -> (Call<'_>, u32, bool) {
+        let RequestHead { command, slot, is_ordinary, caller, sequence, .. } = self.heads[place];
+        (Call { command, caller: self.callers[caller as usize], slot, args: self.args(place) }, sequence, is_ordinary)
+    }
+
+    /// The likely key of the request at this place.
+    #[inline(always)]
+    pub fn key(&self, place: usize) -> Option<Key<'_>> {
+        let bytes = likely_key(&self.args(place))?;
+        Some(self.heads[place].slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
+    }
+
+    /// The database of the request at this place.
+    #[inline]
+    pub fn db(&self, place: usize) -> usize {
+        usize::from(self.callers[self.heads[place].caller as usize].db)
+    }
+
+    #[inline(always)]
+    fn args(&self, place: usize) -> Args<'_> {
+        let ends = |head: &RequestHead| (head.spans_end as usize, head.large_end as usize);
+        let (spans_begin, large_begin) = self.heads.get(place.wrapping_sub(1)).map_or((0, 0), ends);
+        let (spans_end, large_end) = ends(&self.heads[place]);
+        Args::from_parts(&self.data, &self.spans[spans_begin..spans_end], &self.large[large_begin..large_end])
     }
 }
 

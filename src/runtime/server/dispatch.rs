@@ -65,7 +65,7 @@ impl CoreServer {
                         core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
                     } else {
                         core.stats.requests_forwarded += 1;
-                        self.mesh.forward(owner, call, connection.pending.reserve(true))
+                        self.mesh.forward(owner, call, connection.pending.reserve(true), true)
                     };
                     if has_more_to_do {
                         self.after_own_request(run, &call.caller, false);
@@ -234,7 +234,7 @@ impl CoreServer {
     fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) {
         self.core.stats.requests_forwarded += 1;
         if self.core.monitors.is_empty() && self.mesh.can_forward(core) {
-            self.mesh.forward(core, call, sequence);
+            self.mesh.forward(core, call, sequence, false);
         } else {
             let peer = Some(Box::new(self.core.clients[call.caller.client.index as usize].peer.clone()));
             self.mesh.send(core, Message::Work(Work::Call { call: Box::new(OwnedCall::new(call)), sequence, peer }));

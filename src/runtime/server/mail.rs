@@ -8,16 +8,14 @@ use super::work::{Work, awaits_keys};
 use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
-use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
-use crate::engine::keys::likely_key;
 use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
-use crate::keyspace::Key;
 use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::Envelope;
+use crate::runtime::features::aof::writer;
 use crate::runtime::features::{self, bus, snapshots};
 
 impl CoreServer {
@@ -30,12 +28,7 @@ impl CoreServer {
     fn open_envelopes(&mut self) -> bool {
         let mut worked = false;
         self.mesh.collect();
-        // A batch with few requests cannot prefetch for itself.
-        let mut calls = (self.mesh.collected_requests())
-            .filter(|batch| batch.len() < PREFETCH_MIN)
-            .flat_map(|batch| batch.calls_from(0));
-        while prefetch(&self.core, &mut calls) {}
-        drop(calls);
+        self.prefetch_for_small_batches();
         while let Some((from, mut envelope)) = self.mesh.receive() {
             worked = true;
             self.open(from, &mut envelope);
@@ -124,43 +117,64 @@ impl CoreServer {
         }
     }
 
+    /// Loads the keys of the collected batches into the CPU's cache that have too few requests to do that themselves.
+    fn prefetch_for_small_batches(&self) {
+        let small = self.mesh.collected_requests().filter(|batch| batch.len() < PREFETCH_MIN);
+        let mut requests = small.flat_map(|batch| (0..batch.len()).map(move |place| (batch, place))).peekable();
+        while let Some((first, _)) = requests.peek() {
+            let db = first.db(0);
+            let group = requests.by_ref().take(LOOKAHEAD_MAX);
+            self.core.prefetch_keys(db, group.filter_map(|(batch, place)| batch.key(place)));
+        }
+    }
+
     /// Runs these requests of the clients of another core. Its gate has checked them by the state `checked_version`.
     fn run_batch(&mut self, from: CoreId, batch: &RequestBatch, places: Range<usize>, checked_version: u64) {
         self.core.stats.requests_for_others += places.len() as u64;
         self.mesh.take_filled();
-        for (place, (call, sequence)) in places.clone().zip(batch.calls_from(places.start)) {
+        // A request of the fast path cannot change this, except by its effects.
+        let mut is_clear = false;
+        for place in places {
             if place % LOOKAHEAD_MAX == 0 && batch.len() - place >= PREFETCH_MIN {
-                prefetch(&self.core, &mut batch.calls_from(place));
+                let group = place..batch.len().min(place + LOOKAHEAD_MAX);
+                self.core.prefetch_keys(batch.db(place), group.filter_map(|place| batch.key(place)));
             }
-            // The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.
-            let needs_second_check = checked_version != self.mesh.state_version()
-                || late::has_own_objections(&self.core)
-                || awaits_keys(&self.core, &call)
-                || self.waits.has_foreign(call.caller.client.id);
-            if needs_second_check {
+            let (call, sequence, is_ordinary) = batch.get(place);
+            let target = ReplyTarget { client: call.caller.client, sequence };
+            if is_clear && is_ordinary {
+                let core = &mut self.core;
+                if !(self.mesh.reply(from, target, |out| execute::run(core, &call, out)) || core.has_effects()) {
+                    continue;
+                }
+            } else if self.needs_second_check(&call, checked_version) {
                 self.admit(Work::call(&call, sequence), false);
+                is_clear = false;
                 continue;
-            }
-            if !call.may_wait() && replies_at_once(self, &call) {
-                let (core, target) = (&mut self.core, ReplyTarget { client: call.caller.client, sequence });
-                self.mesh.reply(from, target, |out| execute::run(core, &call, out));
+            } else if !call.may_wait() && replies_at_once(self, &call) {
+                self.mesh.reply(from, target, |out| execute::run(&mut self.core, &call, out));
             } else {
                 self.run_call(&call, sequence, None);
             }
             self.after_request(&call.caller, call.command.spec().flags.has_any(Flags::REPLICATES));
+            is_clear = self.is_clear_for_ordinary(checked_version);
         }
     }
-}
 
-/// Loads the keys of the next [`LOOKAHEAD_MAX`] calls into the CPU's cache. Returns false if there was no call.
-#[inline]
-fn prefetch<'a>(core: &Core, calls: &mut impl Iterator<Item = (Call<'a>, u32)>) -> bool {
-    let Some((first, _)) = calls.next() else { return false };
-    let db = usize::from(first.caller.db);
-    let keys = [first].into_iter().chain(calls.map(|(call, _)| call)).take(LOOKAHEAD_MAX).filter_map(|call| {
-        let bytes = likely_key(&call.args)?;
-        Some(call.slot.map_or_else(|| Key::new(bytes), |slot| Key { bytes, slot }))
-    });
-    core.prefetch_keys(db, keys);
-    true
+    /// The gate's verdict holds if the node's state has not changed since, and nothing here is in the way.
+    #[inline]
+    fn needs_second_check(&self, call: &Call<'_>, checked_version: u64) -> bool {
+        checked_version != self.mesh.state_version()
+            || late::has_own_objections(&self.core)
+            || awaits_keys(&self.core, call)
+            || self.waits.has_foreign(call.caller.client.id)
+    }
+
+    /// Whether any request of the fast path can run and be answered at once.
+    #[inline]
+    fn is_clear_for_ordinary(&self, checked_version: u64) -> bool {
+        let core = &self.core;
+        let may_wait = core.key_moves.is_active() || core.keyspace.is_in_snapshot() || self.waits.has_any_foreign();
+        let may_be_held = writer::holds_replies(self) || core.journal.is_fed() && self.mesh.is_full(CoreId::FIRST);
+        checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait || may_be_held)
+    }
 }

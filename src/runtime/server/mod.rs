@@ -71,7 +71,7 @@ use crate::resp::{Lookahead, ReplyBuffer};
 const PREFETCH_MIN: usize = 4;
 /// A turn takes no more input when it has collected so many requests and replies for other cores, or has some and has
 /// lasted so long. Shorter turns cost more than the others gain.
-const HOPS_PER_TURN: usize = 512;
+const HOPS_PER_TURN: usize = 256;
 const HOPS_DELAY_NS: u64 = 200_000;
 
 /// The server of one core.

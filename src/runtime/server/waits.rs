@@ -100,6 +100,12 @@ impl Waits {
         self.by_client.get_mut(&client_id)
     }
 
+    /// Whether a client of another core waits here.
+    #[inline]
+    pub fn has_any_foreign(&self) -> bool {
+        self.foreign_count > 0
+    }
+
     /// Whether this client of another core waits here.
     #[inline]
     pub fn has_foreign(&self, client_id: u64) -> bool {

@@ -40,9 +40,10 @@ fn a_hop_allocates_nothing_and_at_most_doubles_the_instructions_of_get() {
     let file = format!("--callgrind-out-file={FILE}");
     let tool =
         ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--fair-sched=yes", "--compress-strings=no", MARK, &file];
-    // With `hz 1`, the ticks of 16 cores count for little.
-    let args =
-        format!("--cores {CORES_COUNT} --active-cores all --cluster-enabled yes --hz 1 --slowlog-log-slower-than -1");
+    // With `hz 1`, the ticks of 16 cores count for little. Under valgrind, a thread that sleeps in io_uring stops all others.
+    let args = format!(
+        "--cores {CORES_COUNT} --active-cores all --cluster-enabled yes --hz 1 --io-backend epoll --slowlog-log-slower-than -1"
+    );
     let server = Server::slotcore_behind(&tool, &args.split(' ').collect::<Vec<_>>());
     let client = &mut server.connect();
     client.set_read_timeout(LIMIT);

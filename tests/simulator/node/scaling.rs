@@ -125,7 +125,7 @@ fn what_a_script_may_touch_does_not_depend_on_the_active_cores() {
 fn parked_clients_go_on_while_another_core_is_slow() {
     let mut node = TestNode::new(3, "cluster-enabled no");
     let (admin, client) = (node.client(0), node.client(1));
-    node.expect(admin, "CONFIG SET active-cores 1", &["+OK"]);
+    node.send(admin, "CONFIG SET active-cores 1");
     // Core 2 answers whether it is ready, and then does not come to the barrier.
     while !node.has_parked_clients(1) {
         assert!(node.step_all());
@@ -133,6 +133,7 @@ fn parked_clients_go_on_while_another_core_is_slow() {
     node.hold(2);
     node.expect(client, "INCR key", &[":1"]);
     node.release(2);
+    assert_eq!(node.reply(admin).to_string(), "+OK");
     node.advance(Duration::from_millis(500));
     assert_eq!(info(&mut node, admin, "clients"), [2, 0, 0]);
 }

@@ -55,7 +55,7 @@ fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         commands: sections.contains(&Section::Commandstats),
         latencies: sections.contains(&Section::Latencystats),
         tables: false,
-        clients: sections.contains(&Section::Clients) || sections.contains(&Section::Memory),
+        clients: [Section::Clients, Section::Memory, Section::Cores].iter().any(|section| sections.contains(section)),
         memory: sections.contains(&Section::Memory),
     };
     Ok(Share::of(cx, wanted).part())

@@ -232,14 +232,21 @@ impl<M: Mail> Mesh<M> {
     }
 
     /// The envelope that collects what goes to `core`.
-    #[inline]
+    #[inline(always)]
     fn envelope(&mut self, core: CoreId) -> &mut Envelope<M> {
-        let Link { outgoing, spares, .. } = &mut self.links[core.index()];
-        outgoing.get_or_insert_with(|| {
-            assert!(core != self.me, "a core does not write to itself");
-            self.addressed.insert(core);
-            spares.pop().inspect(|spare| self.gained_bytes += spare.counted_bytes).unwrap_or_default()
-        })
+        if self.links[core.index()].outgoing.is_none() {
+            self.begin_envelope(core);
+        }
+        self.links[core.index()].outgoing.as_mut().expect("the envelope has been begun")
+    }
+
+    #[inline(never)]
+    fn begin_envelope(&mut self, core: CoreId) {
+        assert!(core != self.me, "a core does not write to itself");
+        self.addressed.insert(core);
+        let link = &mut self.links[core.index()];
+        let spare = link.spares.pop().inspect(|spare| self.gained_bytes += spare.counted_bytes);
+        link.outgoing = Some(spare.unwrap_or_default());
     }
 
     /// Whether `forward` can take another request for `core` in this turn.
@@ -248,25 +255,27 @@ impl<M: Mail> Mesh<M> {
         self.links[core.index()].outgoing.as_ref().is_none_or(|envelope| envelope.requests.has_room())
     }
 
-    /// Adds a request to the batch for `core`. Its reply has the place `sequence`. Returns true if the queue is full.
+    /// Adds a request to the batch for `core`. Its reply has the place `sequence`. `is_ordinary` says that it has taken
+    /// the fast path of the gate. Returns true if the queue is full.
     #[inline]
-    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32) -> bool {
+    pub fn forward(&mut self, core: CoreId, call: &Call<'_>, sequence: u32, is_ordinary: bool) -> bool {
         self.hops_count += 1;
         let state_version = self.state_version;
         let envelope = self.envelope(core);
         if envelope.requests.is_empty() {
             envelope.checked_version = state_version;
         }
-        let bytes = envelope.requests.push(call, sequence);
+        let bytes = envelope.requests.push(call, sequence, is_ordinary);
         self.count(core, bytes)
     }
 
     /// Lets `write` add a reply to the batch for the clients of `core`. It overtakes the messages of this turn.
+    /// Returns true if the queue is full.
     #[inline]
-    pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) {
+    pub fn reply(&mut self, core: CoreId, target: ReplyTarget, write: impl FnOnce(&mut ReplyBuffer)) -> bool {
         self.hops_count += 1;
         let bytes = self.envelope(core).replies.push(target, write);
-        self.count(core, bytes);
+        self.count(core, bytes)
     }
 
     /// Whether messages for `core` have been collected in this turn.

@@ -3,8 +3,6 @@
 //! *Ready* is a node that has loaded its data and, once it is part of a cluster, says cluster_state:ok. A node that has not
 //! joined one yet is ready to: whoever forms the cluster waits for that. *Alive* is a node that answers at all: one that loads,
 //! wants a password, refuses our certificate or has too many clients must not be restarted for that. Changes nothing.
-//!
-//! Another core may accept and answer while core 0 hangs, so both checks include a command that needs core 0.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -99,12 +97,10 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
         client => client.map_err(|trouble| trouble.to_string())?,
     };
     client.wait_for_replies(REPLY_LIMIT);
-    let accounts = accounts(given.get_one("user"), &own);
     if is_live {
-        // A node can be alive whatever is wrong with our password.
-        return liveness(&mut client, &accounts.unwrap_or_default()).or_else(alive_despite);
+        return liveness(&mut client);
     }
-    let state = readiness(&mut client, &accounts?)?;
+    let state = readiness(&mut client, &accounts(given.get_one("user"), &own)?)?;
     Ok(format!("{} is {state}", client.name()))
 }
 
@@ -160,24 +156,12 @@ fn configuration_of(words: &[Vec<u8>]) -> Option<Config> {
     config::load_for_tool(Sources { file, environment: &environment.variables, options, ..Sources::default() }).ok()
 }
 
-fn liveness(client: &mut Client, accounts: &Credentials) -> Result<String, Trouble> {
-    let Reply::Error(reply) = client.raw(&[b"PING"])? else {
-        await_all_cores(client)?;
-        return Ok(format!("{} is alive", client.name()));
-    };
-    if reply.starts_with(b"NOAUTH") {
-        match client.log_in(accounts) {
-            Ok(()) => await_all_cores(client)?,
-            Err(trouble) if trouble.reply().is_some() => {}
-            Err(trouble) => return Err(trouble),
-        }
+fn liveness(client: &mut Client) -> Result<String, String> {
+    match client.raw(&[b"PING"]) {
+        Ok(Reply::Error(reply)) => Ok(format!("{} is alive: {}", client.name(), String::from_utf8_lossy(&reply))),
+        Ok(_) => Ok(format!("{} is alive", client.name())),
+        Err(trouble) => alive_despite(trouble),
     }
-    Ok(format!("{} is alive: {}", client.name(), String::from_utf8_lossy(&reply)))
-}
-
-/// Waits for the reply to a command that runs on every core. An error reply is as good as any other.
-fn await_all_cores(client: &mut Client) -> Result<(), Trouble> {
-    client.raw(&[b"INFO", b"persistence"]).map(drop)
 }
 
 /// A restart does not mend a certificate.
@@ -210,7 +194,6 @@ fn readiness(client: &mut Client, accounts: &Credentials) -> Result<String, Stri
         }
         // CLUSTER has another name. What any key is answered tells whether the cluster is up.
         Reply::Error(line) if line.starts_with(b"ERR unknown command") => {
-            await_all_cores(client).map_err(text)?;
             match client.raw(&[b"EXISTS", b"slotcore"]).map_err(text)? {
                 Reply::Error(line) if !ANSWERS_OF_READY.iter().any(|ready| line.starts_with(ready)) => {
                     Err(not_ready(client.name(), &String::from_utf8_lossy(&line)))

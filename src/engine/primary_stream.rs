@@ -372,7 +372,7 @@ mod tests {
                     break;
                 }
             }
-            stream.take_passed(end % 2 == 0, |piece| whole.extend_from_slice(&piece));
+            stream.take_passed(end.is_multiple_of(2), |piece| whole.extend_from_slice(&piece));
             at = end;
         }
         assert_eq!(whole, bytes[..whole.len()]);

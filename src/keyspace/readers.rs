@@ -40,9 +40,10 @@ struct Tally(HashMap<u64, (ClientRef, usize)>);
 impl Tally {
     /// Returns true if the client is new.
     fn add(&mut self, client: ClientRef) -> bool {
-        let (_, count) = self.0.entry(client.id).or_insert((client, 0));
-        *count += 1;
-        *count == 1
+        let entry = self.0.entry(client.id).or_insert((client, 0));
+        // The client may have moved to another core.
+        *entry = (client, entry.1 + 1);
+        entry.1 == 1
     }
 
     /// Takes one `add` back. Returns true if it was the last one.
@@ -128,6 +129,7 @@ impl Readers {
                 free.insert(ReadKey { db, key: key.bytes.into(), hash, readers: HashMap::new() }).into_mut()
             }
         };
+        self.clients.0.entry(client.id).and_modify(|(known, _)| *known = client);
         if read.readers.insert(client.id, client).is_none() {
             if slot.clients.add(client) {
                 self.clients.add(client);

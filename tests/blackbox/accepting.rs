@@ -63,7 +63,7 @@ fn clients_are_accepted_at_a_new_port_while_core_0_is_blocked() {
 }
 
 #[test]
-fn a_node_whose_core_0_is_blocked_is_neither_ready_nor_alive() {
+fn a_node_whose_core_0_hangs_is_neither_ready_nor_alive() {
     let check = |words: &[&str], directives: &str| {
         let node = Node::start(directives);
         let mut admin = node.server.connect();
@@ -75,7 +75,7 @@ fn a_node_whose_core_0_is_blocked_is_neither_ready_nor_alive() {
         };
         assert!(holds_within(LIMIT, is_healthy), "{words:?} {directives}");
         let _pipe = node.block_first_core(&mut admin);
-        assert!(!is_healthy(), "{words:?} {directives}");
+        assert!(holds_within(LIMIT, || !is_healthy()), "{words:?} {directives}");
     };
     std::thread::scope(|scope| {
         for (words, directives) in [(&[][..], ""), (&["--live"], ""), (&["--live"], "requirepass secret")] {

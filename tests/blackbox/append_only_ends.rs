@@ -87,8 +87,8 @@ fn a_node_that_waits_for_a_file_answers_and_ends_although_files_are_turned_off_m
         &mut client,
         &[("SET {06S}a 1", "+OK"), ("WAITAOF 1 0 0", "[:1, :0]"), ("DEBUG DISK-FAULT FSYNC HOLD", "+OK")],
     );
-    // With everysec, the slot would not move before an fsync.
-    check(&mut client, &[("SET foo 1", "+OK"), ("SET bar 1", "+OK"), ("CONFIG SET appendfsync no", "+OK")]);
+    // With another policy, the slot would not move before an fsync.
+    check(&mut client, &[("SET foo 1", "+OK"), ("SET bar 1", "+OK"), ("CONFIG SET appendfsync always", "+OK")]);
     check(&mut client, &[("DEBUG SLOT-CORE 0 1", "+OK"), ("CONFIG SET appendfsync everysec", "+OK")]);
     let (mut writer, mut other) = (server.connect(), server.connect());
     send(&mut writer, "SET {06S}a 2");

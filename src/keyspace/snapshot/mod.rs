@@ -299,8 +299,9 @@ impl Keyspace {
             return true;
         }
         let Some(walk) = &mut self.snapshot.walk else { return true };
+        let queued: SlotSet = walk.urgent.iter().copied().collect();
         for slot in slots.iter() {
-            if !walk.has_passed(slot) && !walk.urgent.contains(&slot) {
+            if !walk.has_passed(slot) && !queued.contains(slot) {
                 walk.urgent.push_back(slot);
             }
         }

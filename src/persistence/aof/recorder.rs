@@ -302,6 +302,11 @@ impl<F, R> Recorder<F, R> {
         self.writer.has_more_to_do()
     }
 
+    /// The position of the journal up to which an fsync has covered everything.
+    pub fn durable_position(&self) -> u64 {
+        self.durable_position
+    }
+
     /// The system's reason why nothing can be written.
     pub fn failure(&self) -> Option<&str> {
         self.writer.failure()

@@ -12,6 +12,7 @@ pub struct Census {
     connected: Vec<AtomicU32>,
     next_client_id: AtomicU64,
     links_count: AtomicU32,
+    first_tick_ms: AtomicU64,
 }
 
 impl Census {
@@ -21,6 +22,7 @@ impl Census {
             ledger: Arc::new(NodeLedger::new(cores_count)),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
+            first_tick_ms: AtomicU64::new(0),
         })
     }
 
@@ -36,6 +38,15 @@ impl Census {
 
     pub fn set_links_count(&self, count: u32) {
         self.links_count.store(count, Ordering::Relaxed);
+    }
+
+    /// When core 0 has had its last tick, in monotonic milliseconds.
+    pub fn first_tick_ms(&self) -> u64 {
+        self.first_tick_ms.load(Ordering::Relaxed)
+    }
+
+    pub fn note_first_tick(&self, now_ms: u64) {
+        self.first_tick_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// The core with the fewest clients, apart from core 0. The node must have several cores.

@@ -27,6 +27,9 @@ pub trait ClientSource {
     /// Whether that descriptor is readable now.
     fn do_clients_wait(&self) -> bool;
 
+    /// Takes note of listeners that another core has opened or closed. `accept` does that too.
+    fn refresh(&mut self) {}
+
     /// Accepts waiting clients. `next_id` gives each its id. `keepalive_s` is `tcp-keepalive`.
     fn accept(&mut self, next_id: &mut dyn FnMut() -> u64, keepalive_s: u32) -> AcceptBatch;
 }
@@ -156,10 +159,14 @@ impl ClientSource for SharedListeners {
         !self.arrivals.waiting().is_empty()
     }
 
-    fn accept(&mut self, next_id: &mut dyn FnMut() -> u64, keepalive_s: u32) -> AcceptBatch {
+    fn refresh(&mut self) {
         if let Some(listeners) = self.updates.try_iter().last() {
             self.listeners = listeners;
         }
+    }
+
+    fn accept(&mut self, next_id: &mut dyn FnMut() -> u64, keepalive_s: u32) -> AcceptBatch {
+        self.refresh();
         let ready = self.arrivals.waiting().into_iter().filter_map(|index| self.listeners.get(index)?.upgrade());
         accept_from(ready, next_id, keepalive_s)
     }

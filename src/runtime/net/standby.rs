@@ -24,36 +24,29 @@ pub enum Next {
     Check,
 }
 
-/// A probe that core 0 has not answered.
-struct Probe {
-    /// In monotonic milliseconds.
-    sent_ms: u64,
-    checks_count: u32,
-}
-
 /// What core 1 knows about core 0.
 #[derive(Default)]
 pub struct Standby {
-    probe: Option<Probe>,
+    /// While core 0 has not answered a probe: the checks since it was sent.
+    checks_count: Option<u32>,
 }
 
 impl Standby {
     /// Whether core 1 accepts a client that arrives now. If not, it checks after an interval.
-    pub fn accepts(&self, now_ms: u64) -> bool {
-        self.probe.as_ref().is_some_and(|probe| {
-            probe.checks_count >= SILENT_CHECKS_MIN && now_ms.saturating_sub(probe.sent_ms) < SILENCE_MAX_MS
-        })
+    /// `silent_ms` is the time since core 0's last tick.
+    pub fn accepts(&self, silent_ms: u64) -> bool {
+        self.checks_count.is_some_and(|count| count >= SILENT_CHECKS_MIN) && silent_ms < SILENCE_MAX_MS
     }
 
     /// Handles the end of an interval.
-    pub fn check(&mut self, do_clients_wait: bool, now_ms: u64) -> Next {
-        match &mut self.probe {
-            Some(probe) => {
-                probe.checks_count = probe.checks_count.saturating_add(1);
-                if probe.checks_count < SILENT_CHECKS_MIN { Next::Check } else { Next::AwaitClients }
+    pub fn check(&mut self, do_clients_wait: bool) -> Next {
+        match &mut self.checks_count {
+            Some(count) => {
+                *count = count.saturating_add(1);
+                if *count < SILENT_CHECKS_MIN { Next::Check } else { Next::AwaitClients }
             }
             None if do_clients_wait => {
-                self.probe = Some(Probe { sent_ms: now_ms, checks_count: 0 });
+                self.checks_count = Some(0);
                 Next::Probe
             }
             None => Next::AwaitClients,
@@ -62,6 +55,6 @@ impl Standby {
 
     /// Handles core 0's answer to the probe.
     pub fn on_answer(&mut self) {
-        self.probe = None;
+        self.checks_count = None;
     }
 }

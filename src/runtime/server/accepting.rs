@@ -33,6 +33,7 @@ impl CoreServer {
     /// On core 0: begins to wait for clients, and shares the listeners with the standby core.
     pub(super) fn begin_accepting(&mut self, backend: &mut impl Backend, acceptor: &mut dyn Acceptor) {
         backend.await_input(Operation::Accept, acceptor.descriptor());
+        self.census.note_first_tick(self.now_ms());
         if self.census.cores_count() > CoreId::STANDBY.index() {
             self.mesh.send(CoreId::STANDBY, Message::Standby(StandbyMessage::Listeners(acceptor.share())));
         }
@@ -74,8 +75,8 @@ impl CoreServer {
 
     /// On the standby core: clients wait. Accepts them if core 0 is silent, and otherwise leaves them to it.
     pub(super) fn accept_as_standby(&mut self, backend: &mut impl Backend) {
-        let now_ms = self.now_ms();
-        let Some(own) = self.standby.as_mut().filter(|own| own.standby.accepts(now_ms)) else {
+        let silent_ms = self.now_ms().saturating_sub(self.census.first_tick_ms());
+        let Some(own) = self.standby.as_mut().filter(|own| own.standby.accepts(silent_ms)) else {
             return backend.start_timer(Timer::Standby, CHECK_INTERVAL);
         };
         let batch = own.listeners.accept(&mut || self.census.next_id(), self.core.config.tcp_keepalive);
@@ -89,15 +90,19 @@ impl CoreServer {
 
     /// On the standby core: handles its timer. At any time, the core waits either for the timer or for clients.
     pub(super) fn check_first_core(&mut self, backend: &mut impl Backend) {
-        let now_ms = self.now_ms();
         if let Some(own) = &mut self.standby {
-            match own.standby.check(own.listeners.do_clients_wait(), now_ms) {
+            match own.standby.check(own.listeners.do_clients_wait()) {
                 Next::AwaitClients => return backend.await_input(Operation::Accept, own.listeners.descriptor()),
                 Next::Probe => self.mesh.send(CoreId::FIRST, Message::Standby(StandbyMessage::Probe)),
                 Next::Check => {}
             }
         }
         backend.start_timer(Timer::Standby, CHECK_INTERVAL);
+    }
+
+    /// On the standby core, at each tick: keeps changes of the listeners from piling up.
+    pub(super) fn refresh_listeners(&mut self) {
+        self.standby.iter_mut().for_each(|own| own.listeners.refresh());
     }
 
     pub(super) fn on_standby_message(&mut self, message: StandbyMessage) {

@@ -24,6 +24,8 @@ pub struct Connections {
     pub resumed: Vec<u32>,
     /// Connections to stop receiving from for now.
     pub paused: Vec<u32>,
+    /// The former indexes of Unix sockets that have gone to another core. The backend still waits for their end.
+    pub moved_away: Vec<u32>,
     /// Clients whose `closing` is set.
     closing: Vec<u32>,
     /// Whether a client's `closing` has changed since `take_closable` was called.

@@ -164,6 +164,7 @@ impl Clients for CoreServer {
     fn detach(&mut self, leaving: ClientRef) -> Option<MovingClient> {
         let is_idle = |c: &Connection| !c.receiving && !c.is_sending && !c.has_output() && c.pending.len() <= 1;
         let (client, connection) = self.remove_client(leaving.index, is_idle)?;
+        self.connections.moved_away.extend(client.is_on_unix_socket().then_some(leaving.index));
         self.census.move_client(self.core.id, CoreId::FIRST);
         Some(MovingClient { client, connection: connection.take_apart() })
     }
@@ -184,6 +185,7 @@ impl Clients for CoreServer {
     fn take_client(&mut self, index: u32, to: CoreId) -> Option<MovingClient> {
         let connection = self.connections.remove_if(index, Connection::is_idle)?;
         let client = self.core.clients.remove(index as usize);
+        self.connections.moved_away.extend(client.is_on_unix_socket().then_some(index));
         self.account_gone(&client);
         self.census.move_client(self.core.id, to);
         Some(MovingClient { client, connection: connection.take_apart() })

@@ -36,6 +36,7 @@ mod pushes;
 mod replies;
 mod state_updates;
 mod tick;
+mod turn_progress;
 mod upkeep;
 mod waiting;
 mod waits;
@@ -55,6 +56,7 @@ use limits::Limits;
 use maintenance::Maintenance;
 use message::Message;
 use state_updates::Publishing;
+use turn_progress::TurnProgress;
 use waits::Waits;
 
 use super::cores::census::Census;
@@ -69,10 +71,6 @@ use crate::resp::{Lookahead, ReplyBuffer};
 
 /// Prefetching keys is worth it from this many requests on.
 const PREFETCH_MIN: usize = 4;
-/// A turn takes no more input when it has collected so many requests and replies for other cores, or has some and has
-/// lasted so long. Shorter turns cost more than the others gain.
-const HOPS_PER_TURN: usize = 256;
-const HOPS_DELAY_NS: u64 = 200_000;
 
 /// The server of one core.
 pub struct CoreServer {
@@ -175,11 +173,12 @@ impl CoreServer {
         !(self.waits.is_empty() && self.gathers.is_empty() && self.publishing.is_empty())
     }
 
-    /// Whether this turn should end before it takes more input, so that other cores get their work and their replies.
+    /// The requests and replies that this turn has collected for other cores, and the time that its commands have taken.
     #[inline]
-    pub fn delays_other_cores(&self) -> bool {
-        let (hops_count, stats) = (self.mesh.hops_count(), &self.core.stats);
-        hops_count > 0 && (hops_count >= HOPS_PER_TURN || stats.last_instant_ns > stats.turn_begun_ns + HOPS_DELAY_NS)
+    pub fn turn_progress(&self) -> TurnProgress {
+        let stats = &self.core.stats;
+        let elapsed_ns = stats.last_instant_ns.saturating_sub(stats.turn_begun_ns);
+        TurnProgress { hops_count: self.mesh.hops_count(), elapsed_ns }
     }
 
     /// Whether the next turn must follow at once.

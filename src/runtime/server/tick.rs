@@ -25,6 +25,9 @@ impl CoreServer {
     pub fn tick(&mut self) {
         let now_ms = self.core.clock.monotonic_us() / 1000;
         let unheard_ms = now_ms - std::mem::replace(&mut self.ticked_ms, now_ms);
+        if self.core.id == CoreId::FIRST {
+            self.census.note_first_tick(now_ms);
+        }
         let own_bytes = self.core.allocated_bytes();
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
@@ -66,6 +69,7 @@ impl CoreServer {
         }
         self.account_all();
         self.mesh.release_spares();
+        self.refresh_listeners();
         idle.into_iter().for_each(|index| self.close(index, CloseReason::Timeout));
         self.core.stats.busy_ns = thread_cpu_ns();
         self.core.stats.sample(self.core.clock.monotonic_us());

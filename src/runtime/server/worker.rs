@@ -196,7 +196,8 @@ impl<B: Backend> Worker<B> {
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
         worked |= self.server.take_messages();
         worked |= self.handle_completions();
-        if !self.server.delays_other_cores() {
+        // If input is left, other cores wait for the end of this turn.
+        if self.completions.is_empty() {
             worked |= self.server.take_messages();
         }
         worked |= features::poll(&mut self.server);
@@ -244,7 +245,7 @@ impl<B: Backend> Worker<B> {
         let mut completions = std::mem::take(&mut self.completions);
         let mut worked = false;
         self.read_budgets.turn_begins();
-        let mut takes_input = true;
+        let (for_others, mut takes_input) = (self.server.turn_progress(), true);
         completions.retain(|&completion| {
             worked |= !matches!(completion.operation, Operation::Timer(Timer::Nap));
             let Operation::Receive(index) = completion.operation else {
@@ -256,7 +257,7 @@ impl<B: Backend> Worker<B> {
                 return true;
             }
             self.handle(completion);
-            takes_input &= !self.server.delays_other_cores();
+            takes_input &= !self.server.turn_progress().ends_input(for_others);
             false
         });
         completions.append(&mut self.deferred);
@@ -275,6 +276,7 @@ impl<B: Backend> Worker<B> {
                 self.deferred.push(completion);
             }
             // The receive that replaces the cancelled one finds the end of the stream.
+            Operation::PeerEnded(_) if completion.result == -libc::ECANCELED => {}
             Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
             Operation::Send(index) => self.on_sent(index, completion.result),
             Operation::Accept => self.accept(),
@@ -405,6 +407,9 @@ impl<B: Backend> Worker<B> {
 
     /// Starts to receive from new connections, and resumes or stops it for others.
     fn update_receives(&mut self) {
+        while let Some(index) = self.server.connections.moved_away.pop() {
+            self.backend.cancel(Operation::PeerEnded(index));
+        }
         while let Some((index, descriptor)) = self.server.connections.added.pop() {
             self.backend.receive(index, descriptor);
             if self.server.core.clients.get(index as usize).is_some_and(Client::is_on_unix_socket) {

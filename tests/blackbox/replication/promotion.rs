@@ -1,5 +1,7 @@
 //! Roles that change: a replica becomes the primary, its siblings and the old primary go on from where they were; restarts.
 
+use nix::sys::signal::Signal;
+
 use super::compare::{Sameness, assert_same, expire_all};
 use super::load::Load;
 use super::nodes::{
@@ -7,6 +9,7 @@ use super::nodes::{
     wait_for_replicas, wait_until_up,
 };
 use super::seed;
+use crate::support::client::encode;
 use crate::support::{Kind, Server, check, holds_within, on_both};
 
 /// A ping that one replica has got and the one that is promoted has not would be a history of its own.
@@ -257,4 +260,34 @@ fn a_write_right_behind_a_promotion_is_accepted() {
         let replies = client.pipeline(&["REPLICAOF NO ONE", "SET key value"]);
         assert_eq!(replies[1].to_string(), "+OK");
     }
+}
+
+/// A replica keeps full receive buffers until the end of its turn. Those of the turn that promotes it must not reach its
+/// own replicas twice.
+#[test]
+fn a_promotion_in_the_turn_in_which_the_stream_arrives_doubles_nothing() {
+    const STREAM_BYTES: usize = 32 * 1024;
+    let (primary, last) = (node(Kind::Redis, NO_PINGS), node(Kind::Redis, NO_PINGS));
+    let promoted = node(Kind::Slotcore, &[NO_PINGS, &["--cores", "1"]].concat());
+    follow(&promoted, primary.port);
+    wait_until_up(&promoted);
+    follow(&last, promoted.port);
+    wait_until_up(&last);
+    let (mut writer, mut admin) = (primary.connect(), promoted.connect());
+    writer.must("SET n 0");
+    settle(&primary, &promoted);
+    admin.must("PING");
+    let mut stream = encode(&["INCR", "n"]).repeat(1558);
+    let mut fillers = (0..99).map(|length| encode(&["SET", "p", &"x".repeat(length)]));
+    stream.extend(fillers.find(|filler| stream.len() + filler.len() == STREAM_BYTES).unwrap());
+    promoted.signal(Signal::SIGSTOP);
+    writer.send(&stream);
+    (0..1559).for_each(|_| _ = writer.read());
+    writer.must("PING");
+    admin.send(&encode(&["REPLICAOF", "NO", "ONE"]));
+    promoted.signal(Signal::SIGCONT);
+    assert_eq!(admin.read().to_string(), "+OK");
+    admin.must("SET end 1");
+    assert!(holds_within(SYNC_LIMIT, || last.connect().line("GET end").to_string() == "'1'"));
+    assert_eq!(last.connect().must("GET n").text(), admin.must("GET n").text());
 }

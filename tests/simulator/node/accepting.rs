@@ -75,7 +75,15 @@ fn nobody_accepts_for_a_core_0_that_hangs() {
     assert_eq!(core, None);
     node.release(0);
     node.expect(client, "", &["+PONG"]);
-    node.advance(TAKEOVER);
+    node.advance(Duration::from_secs(1));
     node.hold(0);
     assert_eq!(core_of_new_client(&mut node, None, TAKEOVER).1, Some(2), "the next delay is a new one");
+}
+
+#[test]
+fn the_silence_of_core_0_counts_although_no_client_has_come() {
+    let mut node = started("");
+    node.hold(0);
+    node.advance(Duration::from_secs(6));
+    assert_eq!(core_of_new_client(&mut node, None, Duration::from_secs(1)).1, None);
 }

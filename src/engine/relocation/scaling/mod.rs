@@ -48,8 +48,9 @@ const GATHER_DOUBLINGS_MAX: u32 = 5;
 const SOON_MS: u64 = 30_000;
 /// The result of a trial holds for so long at most.
 const LESSON_MS: u64 = 300_000;
-/// After a step that could not be carried out, the next one waits so long.
+/// After a step that could not be carried out, the next one waits so long. Clients can spread without the slots.
 const RETRY_AFTER_MS: u64 = 1000;
+const RETRY_SLOTS_AFTER_MS: u64 = 30_000;
 
 /// What one core has done in a period.
 #[derive(Clone, Debug, Default)]
@@ -167,8 +168,8 @@ pub struct Scaler {
     against_gathering: Option<Lesson>,
     /// Steps that were taken back since the node was last idle.
     failures_count: u32,
-    /// The last step could not be carried out, so the next one leaves the slots where they are.
-    are_slots_stuck: bool,
+    /// A step could not be carried out, so slots do not spread until this time, in monotonic milliseconds.
+    slots_resume_ms: u64,
     /// Monotonic milliseconds: since when the node is saturated or calm, when it last gathered, when it may act again.
     saturated_ms: Option<u64>,
     calm_ms: Option<u64>,
@@ -195,8 +196,9 @@ impl Scaler {
         if let Some(ordered) = self.ordered.take() {
             // This period has the relocation in it.
             self.periods.clear();
-            (self.saturated_ms, self.calm_ms, self.are_slots_stuck) = (None, None, ordered != cx.layout);
-            if self.are_slots_stuck {
+            (self.saturated_ms, self.calm_ms) = (None, None);
+            if ordered != cx.layout {
+                self.slots_resume_ms = cx.now_ms + RETRY_SLOTS_AFTER_MS;
                 (self.trial, self.resume_ms) = (None, cx.now_ms + RETRY_AFTER_MS);
             }
             return None;
@@ -257,7 +259,7 @@ impl Scaler {
             return None;
         }
         let Layout { active_cores, slot_cores } = cx.layout;
-        let may_spread_slots = cx.may_move_slots && !self.are_slots_stuck;
+        let may_spread_slots = cx.may_move_slots && cx.now_ms >= self.slots_resume_ms;
         let is_at_limit = active_cores >= cx.cores_max;
         if may_spread_slots && slot_cores < active_cores && (is_at_limit || load.most_in_commands >= FULL_OF_COMMANDS) {
             let layout = Layout { active_cores, slot_cores: active_cores.min(2 * slot_cores) };

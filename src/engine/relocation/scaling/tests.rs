@@ -127,9 +127,11 @@ fn slots_stay_on_few_cores_while_the_kernel_has_most_of_the_work() {
 }
 
 #[test]
-fn clients_spread_although_slots_cannot() {
+fn clients_spread_although_slots_cannot_and_these_follow_later() {
     let mut world = World { are_slots_stuck: true, ..World::new(2, scales) };
     assert_eq!(counts(&world.run(5, 1e9)), [2]);
+    world.are_slots_stuck = false;
+    assert!(matches!(world.run(60, 1e9)[..], [(20_000.., 2), ..]));
 }
 
 #[test]

@@ -87,15 +87,15 @@ fn cores_go_back_to_their_files_when_the_rewrite_fails() {
     let backs = actions.iter().filter(|action| matches!(action, Action::Order { order: Order::GoBack, .. }));
     assert_eq!(backs.count(), 2);
     assert!(actions.iter().any(|action| matches!(action, Action::Delete(path) if path.ends_with("temp"))));
-    assert!(!bench.files.are_pending(false));
+    assert!(!bench.files.are_pending());
 }
 
 #[test]
-fn a_taker_gets_its_file_when_the_giver_is_safe() {
+fn a_taker_gets_its_file_when_the_givers_are_safe() {
     let mut bench = Bench::new();
     bench.report(cores()[1], FileReport::Switched { kind: SwitchKind::HandOver(7), number: 1 });
     assert_eq!(bench.report(cores()[1], FileReport::IsSafe { number: 1 }), None);
-    let job = job_of(bench.step(|files, cx| files.giver_is_safe(cx, 7)));
+    let job = job_of(bench.step(|files, cx| files.givers_are_safe(cx, 7)));
     assert_eq!(job, Some(FolderJob::Add { cores: vec![cores()[1]], is_named: true }));
     let file = AppendFile { file: (), length_bytes: 0, before_bytes: 0 };
     bench.step(|files, cx| files.job_ended(cx, FolderFacts::default(), Ok(Made { files: vec![file], base_bytes: 0 })));

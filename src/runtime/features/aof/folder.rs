@@ -336,19 +336,20 @@ impl Folder {
             manifest.history.extend(manifest.base.replace(base).into_iter().chain(done));
         }
         let written_to = self.now_written_to(cores, &entries);
-        // Inactive cores leave empty files behind.
+        // Inactive cores leave empty files behind. These are no history, which is older than all files in use.
         let is_spent = |entry: &mut FileEntry| {
             !written_to.contains(&entry.sequence)
                 && !self.written_to.contains(&entry.sequence)
                 && fs::metadata(self.path_of(entry)).is_ok_and(|file| file.len() == 0)
         };
-        manifest.history.extend(manifest.increments.extract_if(.., is_spent));
+        let spent: Vec<FileEntry> = manifest.increments.extract_if(.., is_spent).collect();
         // All from the oldest on that is written to: each of them may end in the middle of a command when the node dies.
         let oldest = written_to.iter().min().copied().unwrap_or(0);
         let from_oldest = manifest.increments.iter().filter(|entry| entry.sequence >= oldest).count();
         manifest.writers = Some(from_oldest);
         self.commit(manifest)?;
         self.written_to = written_to;
+        self.needless.extend(spent);
         let unnamed = std::mem::take(&mut self.unnamed);
         self.needless.extend(unnamed.into_iter().filter(|entry| entry.sequence < first));
         self.delete_history();

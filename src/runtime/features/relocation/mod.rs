@@ -60,7 +60,7 @@ struct Attempt {
     transfers: Option<Transfers>,
     /// The slots that this core gives away.
     leaving: Box<SlotSet>,
-    /// Until this core has sent `Ready`: the position up to which the journal must be safe for that.
+    /// Until this core has sent `Ready`: the position up to which the journal must be on the disk for that.
     awaited_position: Option<u64>,
 }
 
@@ -69,9 +69,7 @@ struct Attempt {
 pub struct RelocationDriver {
     attempt: Option<Box<Attempt>>,
     parking: Parking,
-    /// How far this core's journal is safe.
-    safe_position: u64,
-    /// Positions up to which it must be safe because slots have left, with the numbers of their relocations.
+    /// Positions up to which this core's journal must be safe because slots have left, with the numbers of their relocations.
     given: VecDeque<(u64, u64)>,
     /// Core 0 only: the orders, and by relocation how many givers are not safe yet.
     orders: Orders<ReplyTarget>,
@@ -164,7 +162,6 @@ pub fn has_parked_clients(host: &impl Host) -> bool {
 /// Tells core 0 of the relocations whose records are safe, now that this core's file is up to this journal position.
 #[inline]
 pub fn on_fsynced(host: &mut impl Host, position: u64) {
-    state_mut(host).safe_position = position;
     while let Some((_, number)) = state_mut(host).given.pop_front_if(|(wanted, _)| *wanted <= position) {
         tell_first(host, RelocationMessage::Safe(number));
     }
@@ -175,21 +172,26 @@ fn prepare(host: &mut impl Host, number: u64, relocation: Relocation) {
     let transfers = relocation.transfers(core);
     let leaving = Box::new(transfers.as_ref().map_or_else(SlotSet::default, |transfers| transfers.leaving(core)));
     // Writes will wait for an fsync of givers and takers. It is short if the writes until now are on the disk before.
-    let syncs_ahead = transfers.as_ref().is_some_and(|all| all.is_giver(core.id) || all.is_taker(core.id))
-        && core.journal.is_for(JournalReader::File)
-        && core.config.appendfsync == AppendFsync::EverySecond;
+    let is_awaited = |all: &Transfers| match core.config.appendfsync {
+        AppendFsync::Always => false,
+        AppendFsync::EverySecond => all.is_giver(core.id) || all.is_taker(core.id),
+        AppendFsync::No => all.is_taker(core.id),
+    };
+    let syncs_ahead = core.journal.is_for(JournalReader::File) && transfers.as_ref().is_some_and(is_awaited);
     let position = if syncs_ahead { core.journal.position() } else { 0 };
     if syncs_ahead {
         writer::recorder(host).sync_until(position);
     }
+    host.core_mut().keyspace.walk_first(&leaving);
     let attempt = Attempt { number, relocation, transfers, leaving, awaited_position: Some(position) };
     state_mut(host).attempt = Some(Box::new(attempt));
 }
 
 /// Sends `Ready` when a snapshot under way has been through the slots, and the file is fsynced. Returns true then.
 fn go_on_preparing(host: &mut impl Host) -> bool {
-    let (core, RelocationDriver { attempt: Some(attempt), safe_position, .. }) = host.split() else { return false };
-    let is_ready = |position: &mut u64| core.keyspace.walk_first(&attempt.leaving) && *position <= *safe_position;
+    let durable_position = writer::recorder(host).durable_position();
+    let (core, RelocationDriver { attempt: Some(attempt), .. }) = host.split() else { return false };
+    let is_ready = |position: &mut u64| *position <= durable_position && core.keyspace.has_walked(&attempt.leaving);
     let number = attempt.awaited_position.take_if(is_ready).map(|_| attempt.number);
     number.map(|number| tell_first(host, RelocationMessage::Ready(number))).is_some()
 }
@@ -198,9 +200,10 @@ fn check(host: &mut impl Host) {
     let (core, Some(attempt)) = (host.core(), &state(host).attempt) else { unreachable!("all cores have prepared") };
     let is_concerned = |all: &Transfers| all.is_giver(core.id) || all.is_taker(core.id);
     let why = match () {
+        // Also without slots: a command of all cores that is half done could miss a client.
+        () if host.has_pending(Pending::ForSlots(&attempt.leaving)) => Some("requests wait for its keys"),
         () if !attempt.transfers.as_ref().is_some_and(is_concerned) => None,
         () if core.is_busy() => Some("a script runs"),
-        () if host.has_pending(Pending::ForSlots(&attempt.leaving)) => Some("requests wait for its keys"),
         () if attempt.leaving.is_empty() => None,
         () => relocation::obstacle_of_giver(core, &attempt.leaving),
     };
@@ -290,6 +293,8 @@ fn step<T>(
     let (of_all, of_slots, now_ms) = (obstacle_of_all(host), obstacle_of_slots(host), host.now_ms());
     let (core, own) = host.split::<RelocationDriver>();
     let obstacle = |relocation: &Relocation| {
+        let is_by_load = relocation.layout.is_some() && Layout::fixed(&core.config, core.facts.cores_count).is_none();
+        let of_slots = of_slots.or((is_by_load && !Layout::may_move_slots(&core.config)).then_some("rewrites are off"));
         of_all.or(of_slots.filter(|_| relocation.concerns_slots(core))).or_else(|| migration_of(core, relocation))
     };
     let mut cx = Context { now_ms, cores_count: core.facts.cores_count, obstacle: &obstacle, actions: Vec::new() };

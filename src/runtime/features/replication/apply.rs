@@ -10,7 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::config::{AppendFsync, PropagationErrorBehavior};
-use crate::engine::client::Caller;
+use crate::engine::client::{Caller, Endpoint};
 use crate::engine::execute::{self, Call};
 use crate::engine::monitor;
 use crate::engine::primary_stream::Action;
@@ -40,6 +40,8 @@ pub struct ApplyBatch {
     pub(super) commands: Box<[Routed]>,
     /// The link to the primary.
     pub(super) client: ClientRef,
+    /// Its address, if there are monitors.
+    pub(super) peer: Option<Box<Endpoint>>,
     pub(super) origin: Origin,
     pub(super) ticket: Ticket,
 }
@@ -169,7 +171,8 @@ fn run_commands(
                 is_open = true;
                 host.core_mut().journal.begin_transaction();
             }
-            let outcome = call(host, &Call { command, caller: Caller::of_node(batch.client, db), slot, args }, scratch);
+            let caller = Caller::of_node(batch.client, db);
+            let outcome = call(host, &Call { command, caller, slot, args }, batch.peer.as_deref(), scratch);
             if mark == Mark::Last || is_open && outcome.is_err() {
                 is_open = false;
                 end_transaction(host);
@@ -191,10 +194,16 @@ pub(super) fn key_to_prefetch<'a>(args: &Args<'a>, slot: Option<Slot>) -> Option
 }
 
 /// Runs a command of the primary, or this core's share of one. It sees expired keys, because the primary removes them.
+/// Other cores than core 0 need `peer`, the primary's address, to show it to monitors.
 ///
 /// # Errors
 /// The command has failed. Nothing more of its stream must run.
-pub(super) fn call(host: &mut impl Host, call: &Call<'_>, scratch: &mut ReplyBuffer) -> Result<(), Box<Halt>> {
+pub(super) fn call(
+    host: &mut impl Host,
+    call: &Call<'_>,
+    peer: Option<&Endpoint>,
+    scratch: &mut ReplyBuffer,
+) -> Result<(), Box<Halt>> {
     let scope = holds_reads_for_disk(host).then(|| host.scope_of(call));
     host.core_mut().keyspace.expires_nothing = true;
     let failed = match call.command.spec().run {
@@ -218,8 +227,9 @@ pub(super) fn call(host: &mut impl Host, call: &Call<'_>, scratch: &mut ReplyBuf
     if let Some(scope) = scope {
         writer::end_request(host, scope);
     }
-    if !host.core().monitors.is_empty() && host.core().id == CoreId::FIRST {
-        monitor::feed(host.core_mut(), call, None);
+    let is_shown_here = || host.core().id == CoreId::FIRST || peer.is_some() && call.command.spec().run.is_for_owner();
+    if !host.core().monitors.is_empty() && is_shown_here() {
+        monitor::feed(host.core_mut(), call, peer);
     }
     failed.map_or(Ok(()), |line| Err(note_failure(host, call.command.spec().name.as_bytes(), line.trim_ascii_end())))
 }

@@ -43,7 +43,12 @@ pub(super) fn following(host: &impl Host) -> &Following {
 
 /// The node has another primary, or none any more.
 pub fn follow(host: &mut impl Host, order: FollowOrder) {
-    stream::apply_now(host);
+    match order {
+        // The node is a primary already, so its journal would put these commands into the log a second time. They were
+        // never acknowledged, and count as not received.
+        FollowOrder::End => state_mut(host).dealer.cut_off(),
+        _ => stream::apply_now(host),
+    }
     step(host, |machines, cx| machines.following.follow(cx, order));
     if order == FollowOrder::End && host.core().disk.replaces_files {
         host.publish_disk(DiskView { replaces_files: false, ..host.core().disk.clone() });

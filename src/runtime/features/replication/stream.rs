@@ -346,10 +346,10 @@ fn run_item(
     let call = |command| Call { command, caller: Caller::of_node(client, item.db), slot: item.slot(), args: *args };
     match &item.action {
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
-            apply::call(host, &call(*command), scratch)?;
+            apply::call(host, &call(*command), None, scratch)?;
         }
         Action::Data(Destination::EveryCore(command)) => {
-            apply::call(host, &call(*command), scratch)?;
+            apply::call(host, &call(*command), None, scratch)?;
             for core in (1..host.core().facts.cores_count).map(CoreId::new) {
                 dealer(host).gathered.push(core, *command, item);
             }
@@ -388,11 +388,13 @@ fn hand_on(host: &mut impl Host, client: ClientRef, stream: &mut Stream, begin: 
 }
 
 fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u64) {
+    let is_monitored = !host.core().monitors.is_empty();
+    let peer = host.core_mut().own_client(client).filter(|_| is_monitored).map(|link| Box::new(link.peer.clone()));
     let ReplicationDriver { dealer: Dealer { gathered, origin, .. }, machines, .. } = state_mut(host);
     let memory_bytes = (block.memory_bytes() + gathered.memory_bytes()) as u64;
     let (origin, ticket) = (*origin, machines.following.applying.sent(begin, memory_bytes, gathered.cores.len()));
     while let Some((core, commands)) = dealer(host).gathered.pop() {
-        let batch = ApplyBatch { block: block.clone(), commands, client, origin, ticket };
+        let batch = ApplyBatch { block: block.clone(), commands, client, peer: peer.clone(), origin, ticket };
         ReplicationDriver::send(host, core, ReplicationMessage::Apply(batch));
     }
 }

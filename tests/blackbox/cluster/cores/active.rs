@@ -70,3 +70,32 @@ fn a_replica_spreads_and_gathers_without_a_new_synchronisation() {
     assert_eq!(follower.must("DEBUG DIGEST").text(), writer.must("DEBUG DIGEST").text());
     assert_eq!((writer.info_number("sync_full"), writer.info_number("sync_partial_ok")), (1, 0));
 }
+
+#[test]
+fn a_node_that_keeps_old_files_starts_again_after_it_has_spread_and_gathered() {
+    if !has_several_cores() {
+        return;
+    }
+    let mut server = alone(&["--appendonly", "yes", "--aof-disable-auto-gc", "yes", "--active-cores", "1"]);
+    let client = &mut server.connect();
+    for count in [server::cores(), 1, server::cores()] {
+        append_everywhere(client, "x");
+        set_active(client, count);
+    }
+    append_everywhere(client, "y");
+    check(&mut start_again(&mut server), &[("GET key7", "'xxxy'"), ("DBSIZE", ":200")]);
+}
+
+#[test]
+fn a_monitor_of_a_replica_sees_the_commands_of_all_cores() {
+    let (primary, replica) = (alone(&[]), node(Kind::Slotcore, &["--active-cores", "all"]));
+    meet(&primary, &[&replica]);
+    replicate(&[&primary, &replica], &replica, &primary);
+    wait_until_linked(&replica);
+    let monitor = &mut replica.connect();
+    monitor.must("MONITOR");
+    append_everywhere(&mut primary.connect(), "x");
+    let lines = std::iter::repeat_with(|| monitor.read().to_string()).filter(|line| line.contains("\"key"));
+    let source = format!("[0 127.0.0.1:{}]", primary.port);
+    lines.take(200).for_each(|line| assert!(line.contains(&source), "{line}"));
+}

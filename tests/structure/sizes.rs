@@ -26,6 +26,7 @@ const LARGE: &[(&str, &str, &str)] = &[
     ("persistence", "Writer", "the timers of all three values of appendfsync"),
     ("runtime", "Connection", "the buffers of a socket, and the state of its operations in the ring"),
     ("runtime", "CoreServer", "the way of a request from its connection to its reply, in one file per step"),
+    ("runtime", "Mesh", "one core's end of all that the cores exchange, flat because each turn reads it"),
 ];
 
 /// The items at the top level of a file that begin with this word, each from behind that word.

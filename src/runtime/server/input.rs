@@ -66,6 +66,7 @@ impl CoreServer {
                 replication::stream::input(self, index, chunk);
             }
         } else if own.closing.is_none() {
+            replication::stream::apply_if_due(self);
             let connection = self.connections.at(index);
             if connection.is_waiting {
                 connection.input.append(chunk);

@@ -16,7 +16,7 @@ use crate::resp::LOOKAHEAD_MAX;
 use crate::runtime::cores::batch::{ReplyTarget, RequestBatch};
 use crate::runtime::cores::mesh::Envelope;
 use crate::runtime::features::aof::writer;
-use crate::runtime::features::{self, bus, snapshots};
+use crate::runtime::features::{self, bus, replication, snapshots};
 
 impl CoreServer {
     /// Handles what other cores have sent until now. Returns true if there was anything.
@@ -26,7 +26,7 @@ impl CoreServer {
     }
 
     fn open_envelopes(&mut self) -> bool {
-        let mut worked = false;
+        let mut worked = replication::stream::apply_if_due(self);
         self.mesh.collect();
         self.prefetch_for_small_batches();
         while let Some((from, mut envelope)) = self.mesh.receive() {

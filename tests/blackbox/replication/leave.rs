@@ -194,8 +194,9 @@ fn a_transaction_that_waits_for_its_watches_does_not_run_while_the_node_waits_to
         waiter.send(b"EXEC\r\n");
     }
     let ender = begin_to_end(&primary);
-    let place = client.info("master_repl_offset");
-    assert!(!holds_within(MOMENT, || client.info("master_repl_offset") != place), "it has written");
+    // Not the offset: the question for the replica's acknowledgement may still be added to it.
+    let changes = client.info("rdb_changes_since_last_save");
+    assert!(!holds_within(MOMENT, || client.info("rdb_changes_since_last_save") != changes), "it has written");
     call_end_off(&mut client, ender, &replica);
     assert_eq!(runner.read().to_string(), "'done'");
     for waiter in &mut waiting {

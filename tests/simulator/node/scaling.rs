@@ -125,6 +125,7 @@ fn what_a_script_may_touch_does_not_depend_on_the_active_cores() {
 fn parked_clients_go_on_while_another_core_is_slow() {
     let mut node = TestNode::new(3, "cluster-enabled no");
     let (admin, client) = (node.client(0), node.client(1));
+    node.expect(client, "PING", &["+PONG"]);
     node.send(admin, "CONFIG SET active-cores 1");
     // Core 2 answers whether it is ready, and then does not come to the barrier.
     while !node.has_parked_clients(1) {

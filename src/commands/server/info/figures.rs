@@ -163,6 +163,8 @@ impl Share {
         if wanted.memory {
             core.scripting.collect_if_small();
         }
+        // Before anything is copied, so that INFO does not count its own memory.
+        let allocated_bytes = (core.memory)().allocated_bytes;
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
@@ -180,9 +182,9 @@ impl Share {
             keyspace: core.keyspace.stats,
             lazyfree_pending: core.keyspace.lazyfree_pending(),
             memory: CoreMemory {
-                allocated_bytes: (core.memory)().allocated_bytes,
+                allocated_bytes,
                 startup_bytes: core.startup_bytes,
-                held_bytes: (core.memory)().allocated_bytes + core.gained_bytes,
+                held_bytes: allocated_bytes + core.gained_bytes,
             },
             clients: if wanted.clients { ClientFigures::of(core) } else { ClientFigures::default() },
             waits: core.blocked.figures(),

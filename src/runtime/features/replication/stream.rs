@@ -174,9 +174,10 @@ pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
 
 // ---- what was put aside ----------------------------------------------------------------------------------------------
 
-/// Applies what was put aside, if it need not wait any more. Returns true then.
+/// Applies what was put aside, if it need not wait any more. Returns true then. This must precede the requests of
+/// clients, so that a promotion keeps all that has been received.
 #[inline]
-pub(super) fn apply_if_due(host: &mut impl Host) -> bool {
+pub fn apply_if_due(host: &mut impl Host) -> bool {
     let dealer = dealer(host);
     let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
     if is_due {

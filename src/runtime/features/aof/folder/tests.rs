@@ -48,7 +48,7 @@ fn every_file_that_a_core_writes_to_may_be_cut() {
     assert_eq!(state(&folder), (1, vec![1, 2, 3], Some(3)));
     let first = folder.next_increment();
     folder.work(&FolderJob::Add { cores: cores(&[0, 1]), is_named: true }).unwrap();
-    assert_eq!(state(&folder), (1, vec![1, 2, 3, 4, 5], Some(2)));
+    assert_eq!(state(&folder), (1, vec![1, 3, 4, 5], Some(2)), "file 2 is empty, and no core has written to it lately");
     let written = snapshot(&folder);
     folder.work(&FolderJob::Rebase { written, first, cores: Vec::new() }).unwrap();
     assert_eq!(state(&folder), (2, vec![4, 5], Some(2)));

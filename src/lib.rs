@@ -13,6 +13,7 @@
 //! - `replication`: the node's role, its replicas and its primary, and what replicas read
 //! - `persistence`: the state and the formats of snapshots and append-only files
 //! - `keyspace`: keys and values, with one table per slot; expiry and scans
+//! - `http`: the HTTP server under the dashboard and the metrics port
 //! - `tls`: certificates and TLS sessions, without I/O
 //! - `config`: the table of directives
 //! - `acl`: users and their rules
@@ -26,6 +27,7 @@ pub mod cluster;
 pub mod commands;
 pub mod config;
 pub mod engine;
+pub mod http;
 pub mod keyspace;
 pub mod persistence;
 pub mod replication;

@@ -8,6 +8,7 @@ use crate::source::{Source, lines_with, sources};
 /// Each folder with the folders it may name; a folder that is not here fails the test until it has its place.
 const MAY_NAME: &[(&str, &[&str])] = &[
     ("base", &[]),
+    ("http", &[]),
     ("acl", &["base"]),
     ("config", &["base", "acl"]),
     ("tls", &["base", "config"]),
@@ -37,11 +38,12 @@ const MAY_NAME: &[(&str, &[&str])] = &[
             "engine",
         ],
     ),
-    ("admin", &["base", "acl", "config", "tls", "resp"]),
+    ("admin", &["base", "acl", "config", "tls", "resp", "http"]),
     (
         "runtime",
         &[
             "base",
+            "http",
             "acl",
             "config",
             "tls",

@@ -95,6 +95,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "UnixStream",
         "the container engine is asked through a socket of that kind, by a process of its own",
     ),
+    ("http/", "TcpListener", "HTTP is served on a thread of its own, which no core waits for"),
+    ("http/", "TcpStream", "the connections of that thread"),
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),

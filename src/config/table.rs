@@ -139,7 +139,7 @@ directives! {
     set_proc_title: bool = true; "set-proc-title", YesNo, [IMMUTABLE], Now;
     proc_title_template: String = "{title} {listen-addr} {server-mode}".to_owned();
         "proc-title-template", text_or_empty().checked(title_template), [], Now;
-    locale_collate: String = String::new(); "locale-collate", text_or_empty(), [], Later("SORT with ALPHA");
+    locale_collate: String = String::new(); "locale-collate", text_or_empty(), [], Never("SORT and scripts compare text byte by byte, as in the C locale");
     crash_log_enabled: bool = true; "crash-log-enabled", YesNo, [], CRASH;
     crash_memcheck_enabled: bool = true; "crash-memcheck-enabled", YesNo, [], CRASH;
     use_exit_on_panic: bool = false; "use-exit-on-panic", YesNo, [HIDDEN], CRASH;

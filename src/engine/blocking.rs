@@ -161,6 +161,8 @@ pub struct Blocked {
     waiters: Slab<Waiter>,
     arrivals: u64,
     by_key: HashMap<KeyInDb, Line>,
+    /// How many of these keys have a waiter whose wait ends when the key is removed.
+    keys_or_removed: usize,
     by_client: HashMap<u64, usize>,
     deadlines: BTreeSet<(u64, usize)>,
     /// Keys that have changed since the waiters were last looked at.
@@ -177,6 +179,8 @@ type KeyInDb = (usize, Box<[u8]>);
 struct Line {
     /// In the order of arrival.
     waiters: Vec<usize>,
+    /// How many of them have `Wait::or_removed`.
+    or_removed_count: usize,
     /// The key is in [`Blocked::ready`].
     is_ready: bool,
 }
@@ -257,11 +261,10 @@ impl Blocked {
 
     /// What INFO tells.
     pub fn figures(&self) -> WaitFigures {
-        let waits_for_removal = |index: &usize| self.waiters[*index].wait.or_removed;
         WaitFigures {
             with_deadline: self.deadlines.len(),
             keys: self.by_key.len(),
-            keys_or_removed: self.by_key.values().filter(|line| line.waiters.iter().any(waits_for_removal)).count(),
+            keys_or_removed: self.keys_or_removed,
         }
     }
 
@@ -288,10 +291,14 @@ impl Blocked {
         let (db, client) = (usize::from(waiter.caller.db), waiter.caller.client.id);
         let index = self.waiters.vacant_key();
         for key in &waiter.wait.keys {
-            let waiting = &mut self.by_key.entry((db, key.as_slice().into())).or_default().waiters;
-            if waiting.last() != Some(&index) {
-                waiting.push(index);
+            let line = self.by_key.entry((db, key.as_slice().into())).or_default();
+            if line.waiters.last() != Some(&index) {
+                line.waiters.push(index);
                 keyspace.mark(db, key);
+                if waiter.wait.or_removed {
+                    self.keys_or_removed += usize::from(line.or_removed_count == 0);
+                    line.or_removed_count += 1;
+                }
             }
         }
         if let Some(deadline_ms) = waiter.deadline_ms {
@@ -306,11 +313,15 @@ impl Blocked {
         let db = usize::from(waiter.caller.db);
         for key in &waiter.wait.keys {
             let place = (db, Box::from(key.as_slice()));
-            let Some(Line { waiters: waiting, .. }) = self.by_key.get_mut(&place) else { continue };
+            let Some(Line { waiters: waiting, or_removed_count, .. }) = self.by_key.get_mut(&place) else { continue };
             let before = waiting.len();
             waiting.retain(|other| *other != index);
             if waiting.len() < before {
                 keyspace.unmark(db, key);
+                if waiter.wait.or_removed {
+                    *or_removed_count -= 1;
+                    self.keys_or_removed -= usize::from(*or_removed_count == 0);
+                }
             }
             if waiting.is_empty() {
                 self.by_key.remove(&place);

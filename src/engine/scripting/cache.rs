@@ -22,6 +22,7 @@ pub fn add(core: &mut Core, digest: Digest, code: Bytes) -> Result<(), CommandEr
         && let Some(script) = core.scripting.scripts.remove(&digest)
     {
         core.scripting.digests.remove(&script.code);
+        core.scripting.code_bytes -= script.code.len();
     }
     outcome.map(drop)
 }

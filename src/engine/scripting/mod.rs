@@ -43,6 +43,8 @@ pub struct Scripting {
     /// The number of the newest machine: an older one does not come back.
     newest_machine: u64,
     scripts: HashMap<Digest, Script>,
+    /// The length of their code, in all.
+    code_bytes: usize,
     /// The digests of these scripts by their code, so that EVAL need not compute them.
     digests: HashMap<Bytes, Digest>,
     /// The client of the last script's commands, whose memory the next script uses again.
@@ -166,7 +168,7 @@ impl Scripting {
         const ENTRY_BYTES: usize = size_of::<(Digest, Script)>() + size_of::<(Bytes, Digest)>();
         ScriptFigures {
             machine_bytes: self.machine.as_ref().map_or(0, |machine| machine.engine.memory_bytes() as u64),
-            scripts_bytes: self.scripts.values().map(|script| (script.code.len() + ENTRY_BYTES) as u64).sum(),
+            scripts_bytes: (self.code_bytes + self.scripts.len() * ENTRY_BYTES) as u64,
             scripts_count: self.scripts.len() as u64,
         }
     }
@@ -208,13 +210,17 @@ impl Scripting {
 
     /// Keeps a script, unless it is there already.
     fn keep(&mut self, digest: Digest, script: Script) {
-        let kept = self.scripts.entry(digest).or_insert(script);
+        let kept = self.scripts.entry(digest).or_insert_with(|| {
+            self.code_bytes += script.code.len();
+            script
+        });
         self.digests.entry(kept.code.clone()).or_insert(digest);
     }
 
     /// Forgets all scripts, and the machine with all that they have left in it.
     pub fn flush(&mut self) {
         self.scripts.clear();
+        self.code_bytes = 0;
         self.digests.clear();
         self.discard_machine();
     }

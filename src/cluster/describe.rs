@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use super::figures::SlotCounts;
 use super::machine::BusStats;
 use super::message::Kind;
 use super::node::{ClusterNode, NodeFlags, NodeIndex};
@@ -110,21 +111,13 @@ fn describe_open_slots(state: &ClusterState, text: &mut String) {
 
 /// CLUSTER INFO. Of kinds of messages those are listed that there have been.
 pub fn info_text(state: &ClusterState, stats: &BusStats) -> String {
-    let (mut assigned, mut possibly_failing, mut failing) = (0, 0, 0);
-    for (node, count) in state.nodes().iter().zip(state.slot_counts()) {
-        assigned += count;
-        if node.has_failed() {
-            failing += count;
-        } else if node.flags.has(NodeFlags::PFAIL) {
-            possibly_failing += count;
-        }
-    }
+    let slots = SlotCounts::of(state);
     let fields = [
         ("cluster_state", if state.health() == Health::Ok { "ok".to_owned() } else { "fail".to_owned() }),
-        ("cluster_slots_assigned", assigned.to_string()),
-        ("cluster_slots_ok", (assigned - possibly_failing - failing).to_string()),
-        ("cluster_slots_pfail", possibly_failing.to_string()),
-        ("cluster_slots_fail", failing.to_string()),
+        ("cluster_slots_assigned", slots.assigned().to_string()),
+        ("cluster_slots_ok", slots.ok.to_string()),
+        ("cluster_slots_pfail", slots.pfail.to_string()),
+        ("cluster_slots_fail", slots.fail.to_string()),
         ("cluster_known_nodes", state.nodes().len().to_string()),
         ("cluster_size", state.size().to_string()),
         ("cluster_current_epoch", state.current_epoch().to_string()),

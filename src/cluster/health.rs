@@ -78,7 +78,7 @@ impl ClusterState {
     }
 
     /// Whether this node may not have heard yet what came about before it started.
-    fn has_just_returned(&self, now_ms: u64) -> bool {
+    pub fn has_just_returned(&self, now_ms: u64) -> bool {
         match self.outlook.returned {
             None => false,
             Some(Return::Coming) => true,

@@ -9,6 +9,7 @@
 
 pub mod core_ports;
 pub mod describe;
+pub mod figures;
 pub mod file;
 mod health;
 pub mod machine;

@@ -1,4 +1,5 @@
-//! How long the calls of one command have taken: for LATENCY HISTOGRAM and INFO latencystats.
+//! How long the calls of one command have taken, for LATENCY HISTOGRAM and INFO latencystats, and the coarser buckets
+//! in which metrics count durations.
 
 use hdrhistogram::Histogram;
 
@@ -8,6 +9,51 @@ const DIGITS: u8 = 2;
 /// Most calls take less than 2 µs. They are counted in steps of this size, which is far cheaper than the histogram.
 const STEP_NS: u64 = 4;
 const STEPS_COUNT: usize = 512;
+
+/// The upper bounds of [`Buckets`] in nanoseconds, from 1 µs to 10 s. A bound belongs to its bucket.
+pub const BOUNDS_NS: [u64; 15] = [
+    1_000,
+    3_000,
+    10_000,
+    30_000,
+    100_000,
+    300_000,
+    1_000_000,
+    3_000_000,
+    10_000_000,
+    30_000_000,
+    100_000_000,
+    300_000_000,
+    1_000_000_000,
+    3_000_000_000,
+    10_000_000_000,
+];
+
+/// The number of events in a few ranges of duration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Buckets {
+    /// For each of [`BOUNDS_NS`], the events above the bound before it. The last count is of those above all bounds.
+    pub counts: [u64; BOUNDS_NS.len() + 1],
+    pub sum_ns: u64,
+}
+
+impl Buckets {
+    /// Counts an event.
+    pub fn record(&mut self, duration_ns: u64) {
+        self.counts[bucket_of(duration_ns)] += 1;
+        self.sum_ns += duration_ns;
+    }
+
+    /// Adds the events of another core.
+    pub fn add(&mut self, other: &Buckets) {
+        self.counts.iter_mut().zip(other.counts).for_each(|(ours, theirs)| *ours += theirs);
+        self.sum_ns += other.sum_ns;
+    }
+}
+
+fn bucket_of(duration_ns: u64) -> usize {
+    BOUNDS_NS.partition_point(|bound_ns| *bound_ns < duration_ns)
+}
 
 /// The number of calls by their duration.
 #[derive(Clone)]
@@ -47,6 +93,25 @@ impl Durations {
         }
         all
     }
+
+    /// All calls in buckets, whose bounds are exact to 1 %. A call of more than a second counts as a second. `sum_ns`
+    /// is the duration of all calls.
+    pub fn buckets(&self, sum_ns: u64) -> Buckets {
+        let mut buckets = Buckets { sum_ns, ..Buckets::default() };
+        for (step, count) in (0..).zip(&self.short).filter(|(_, count)| **count > 0) {
+            buckets.counts[bucket_of(step * STEP_NS)] += count;
+        }
+        let (mut from_ns, mut left) = (0, self.long.len());
+        for (count, bound_ns) in buckets.counts.iter_mut().zip(BOUNDS_NS) {
+            if left == 0 {
+                break;
+            }
+            let within = if bound_ns < MAX_NS { self.long.count_between(from_ns, bound_ns) } else { left };
+            *count += within;
+            (from_ns, left) = (self.long.next_non_equivalent(bound_ns), left - within);
+        }
+        buckets
+    }
 }
 
 #[cfg(test)]
@@ -63,6 +128,19 @@ mod tests {
         assert_eq!((all.len(), all.min(), all.value_at_quantile(0.5)), (6, 3, 103));
         assert_eq!([all.count_between(1024, 2047), all.count_between(2048, 2100)], [1, 1]);
         assert!(all.max() >= MAX_NS);
+    }
+
+    #[test]
+    fn each_call_is_in_the_bucket_of_its_duration() {
+        let (mut durations, mut expected) = (Durations::new(), Buckets::default());
+        let bounds_ns = BOUNDS_NS.into_iter().filter(|bound_ns| *bound_ns < MAX_NS);
+        for duration_ns in bounds_ns.flat_map(|ns| [ns / 2, ns, ns + ns / 50]).chain([0, 2047, 2048, MAX_NS]) {
+            durations.record(duration_ns);
+            expected.record(duration_ns);
+        }
+        assert_eq!(durations.buckets(expected.sum_ns), expected);
+        expected.record(11 * MAX_NS);
+        assert_eq!((expected.counts[0], expected.counts[BOUNDS_NS.len()]), (3, 1));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use hashbrown::HashMap;
 
 use super::accounts::log::Reason;
-use super::durations::Durations;
+use super::durations::{Buckets, Durations};
 use super::table::CommandId;
 
 /// INFO lists at most this many different error codes, as Redis does (errorstats are switched off beyond).
@@ -100,6 +100,10 @@ pub struct CoreStats {
     pub http_told_s: i64,
     /// Most clients at one time; kept by core 0.
     pub clients_peak: u64,
+    /// How long the successful fsyncs of the append-only file have taken.
+    pub fsyncs: Buckets,
+    /// How often CONFIG RESETSTAT has reset these counters.
+    pub resets_count: u64,
     rates: Rates,
     errors: HashMap<Box<str>, u64>,
 }
@@ -262,7 +266,8 @@ impl CoreStats {
     /// CONFIG RESETSTAT.
     pub fn reset(&mut self) {
         let (last_instant_ns, turn_begun_ns) = (self.last_instant_ns, self.turn_begun_ns);
-        *self = CoreStats { last_instant_ns, turn_begun_ns, ..CoreStats::new(self.commands.len()) };
+        let resets_count = self.resets_count + 1;
+        *self = CoreStats { last_instant_ns, turn_begun_ns, resets_count, ..CoreStats::new(self.commands.len()) };
     }
 
     /// Adds another core's counters to these.
@@ -299,6 +304,7 @@ impl CoreStats {
         self.expire_cycle_ns += other.expire_cycle_ns;
         self.expire_budget_reached += other.expire_budget_reached;
         self.evicted_clients += other.evicted_clients;
+        self.fsyncs.add(&other.fsyncs);
         self.eviction_exceeded_us += other.eviction_exceeded_us;
         self.eviction_exceeded_since_us = self.eviction_exceeded_since_us.max(other.eviction_exceeded_since_us);
         for (ours, theirs) in self.rates.samples.iter_mut().flatten().zip(other.rates.samples.iter().flatten()) {

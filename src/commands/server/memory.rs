@@ -173,7 +173,7 @@ fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
         ("cluster.links", Stat::Bytes(figures.bus.links_bytes)),
         ("aof.buffer", Stat::Bytes(0)),
         ("lua.caches", Stat::Bytes(figures.scripts.scripts_bytes)),
-        ("functions.caches", Stat::Bytes(figures.core.scripting.libraries_bytes())),
+        ("functions.caches", Stat::Bytes(figures.common.libraries_bytes)),
     ];
     let resident_bytes = figures.memory.resident_bytes;
     let after = vec![

@@ -3,8 +3,9 @@
 //! Names and sections are those of Redis 7.2, with a few of our own behind `redis_version`. A field whose subject
 //! does not exist yet shows Redis's neutral value and says here what will bring the real one.
 
+use std::borrow::Cow;
+
 use crate::engine::accounts::log::Reason;
-use crate::tls::{self, Which};
 use Coming::Persistence;
 use Section::{
     Clients, Cluster, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Keyspace, Latencystats, Memory,
@@ -14,9 +15,9 @@ use Section::{
 use super::figures::{DatabaseFigures, Figures, human, ratio};
 use crate::base::clock::lru_clock;
 use crate::engine::host::CpuTime;
-use crate::engine::pubsub::Kind;
 use crate::engine::table::table;
 use crate::replication::upstream::{LinkState, UpstreamFigures};
+use crate::tls::CertificateFacts;
 
 /// A section, as `# Name` and as an argument in any case of letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,7 +98,6 @@ impl Section {
 
 /// How a field comes to its value.
 #[derive(Clone, Copy)]
-#[expect(dead_code, reason = "the reasons are for whoever reads the table")]
 pub enum Show {
     /// The value.
     Is(fn(&Figures<'_>) -> String),
@@ -124,6 +124,19 @@ pub struct Field {
     pub section: Section,
     pub name: &'static str,
     pub show: Show,
+}
+
+impl Field {
+    /// The value as INFO shows it. `None` if INFO does not show the field now, or shows whole lines for it.
+    pub fn value(&self, figures: &Figures<'_>) -> Option<Cow<'static, str>> {
+        match self.show {
+            Show::Is(value) => Some(value(figures).into()),
+            Show::Maybe(value) => value(figures).map(Cow::from),
+            Show::OfPrimary(value) => value(figures, figures.replication.upstream.as_ref()?).map(Cow::from),
+            Show::Until(value, _) | Show::Always(value, _) => Some(value.into()),
+            Show::Lines(_) => None,
+        }
+    }
 }
 
 const fn is(section: Section, name: &'static str, value: fn(&Figures<'_>) -> String) -> Field {
@@ -164,35 +177,35 @@ pub const FIELDS: &[Field] = &[
     always(Server, "redis_git_sha1", "00000000", "not a build of Redis"),
     always(Server, "redis_git_dirty", "0", "not a build of Redis"),
     always(Server, "redis_build_id", "0", "not a build of Redis"),
-    is(Server, "redis_mode", |f| if f.config().cluster_enabled { "cluster" } else { "standalone" }.to_owned()),
-    is(Server, "os", |f| f.core.facts.operating_system.clone()),
+    is(Server, "redis_mode", |f| if f.config.cluster_enabled { "cluster" } else { "standalone" }.to_owned()),
+    is(Server, "os", |f| f.facts.operating_system.clone()),
     always(Server, "arch_bits", "64", "the only kind supported"),
     always(Server, "monotonic_clock", "POSIX clock_gettime", "the only kind used"),
-    is(Server, "multiplexing_api", |f| f.core.facts.io_backend.to_owned()),
+    is(Server, "multiplexing_api", |f| f.facts.io_backend.to_owned()),
     always(Server, "atomicvar_api", "none", "cores share no variables"),
     always(Server, "gcc_version", "0.0.0", "not compiled by GCC"),
-    is(Server, "process_id", |f| f.core.facts.process_id.to_string()),
-    is(Server, "process_supervised", |f| f.core.facts.supervisor.to_owned()),
-    is(Server, "run_id", |f| f.core.facts.run_id.to_string()),
-    is(Server, "tcp_port", |f| f.config().main_port().to_string()),
-    is(Server, "server_time_usec", |f| f.core.clock.unix_us().to_string()),
+    is(Server, "process_id", |f| f.facts.process_id.to_string()),
+    is(Server, "process_supervised", |f| f.facts.supervisor.to_owned()),
+    is(Server, "run_id", |f| f.facts.run_id.to_string()),
+    is(Server, "tcp_port", |f| f.config.main_port().to_string()),
+    is(Server, "server_time_usec", |f| f.clock.unix_us().to_string()),
     is(Server, "uptime_in_seconds", |f| f.uptime_s().to_string()),
     is(Server, "uptime_in_days", |f| (f.uptime_s() / 86_400).to_string()),
-    is(Server, "hz", |f| f.config().hz.to_string()),
-    is(Server, "configured_hz", |f| f.config().hz.to_string()),
-    is(Server, "lru_clock", |f| lru_clock(f.core.clock.unix()).to_string()),
-    is(Server, "executable", |f| f.core.facts.executable.clone()),
-    is(Server, "config_file", |f| f.core.facts.config_file.clone()),
+    is(Server, "hz", |f| f.config.hz.to_string()),
+    is(Server, "configured_hz", |f| f.config.hz.to_string()),
+    is(Server, "lru_clock", |f| lru_clock(f.clock.unix()).to_string()),
+    is(Server, "executable", |f| f.facts.executable.clone()),
+    is(Server, "config_file", |f| f.facts.config_file.clone()),
     always(Server, "io_threads_active", "0", NO_IO_THREADS),
-    is(Server, "cores", |f| f.core.facts.cores_count.to_string()),
-    is(Server, "io_backend", |f| f.core.facts.io_backend.to_owned()),
+    is(Server, "cores", |f| f.facts.cores_count.to_string()),
+    is(Server, "io_backend", |f| f.facts.io_backend.to_owned()),
     maybe(Server, "shutdown_in_milliseconds", |f| f.replication.leaves_in_ms.map(|ms| ms.to_string())),
     lines(Server, "listener", listeners),
     lines(Server, "certificates", certificates),
     //
     is(Clients, "connected_clients", |f| f.clients.count.to_string()),
     is(Clients, "cluster_connections", |f| f.bus.links_count.to_string()),
-    is(Clients, "maxclients", |f| f.config().maxclients.to_string()),
+    is(Clients, "maxclients", |f| f.config.maxclients.to_string()),
     is(Clients, "client_recent_max_input_buffer", |f| f.clients.largest_input_bytes.to_string()),
     is(Clients, "client_recent_max_output_buffer", |f| f.clients.largest_output_bytes.to_string()),
     is(Clients, "blocked_clients", |f| f.clients.blocked_count.to_string()),
@@ -223,16 +236,16 @@ pub const FIELDS: &[Field] = &[
     is(Memory, "used_memory_lua_human", |f| human(f.scripts.machine_bytes)),
     is(Memory, "used_memory_scripts_eval", |f| f.scripts.scripts_bytes.to_string()),
     is(Memory, "number_of_cached_scripts", |f| f.scripts.scripts_count.to_string()),
-    is(Memory, "number_of_functions", |f| f.core.scripting.functions_count().to_string()),
-    is(Memory, "number_of_libraries", |f| f.core.scripting.libraries().len().to_string()),
+    is(Memory, "number_of_functions", |f| f.common.functions_count.to_string()),
+    is(Memory, "number_of_libraries", |f| f.common.libraries_count.to_string()),
     always(Memory, "used_memory_vm_functions", "0", "functions run in the machine of scripts"),
     is(Memory, "used_memory_vm_total", |f| f.scripts.machine_bytes.to_string()),
     is(Memory, "used_memory_vm_total_human", |f| human(f.scripts.machine_bytes)),
-    is(Memory, "used_memory_functions", |f| f.core.scripting.libraries_bytes().to_string()),
+    is(Memory, "used_memory_functions", |f| f.common.libraries_bytes.to_string()),
     is(Memory, "used_memory_scripts", |f| f.scripts_bytes().to_string()),
     is(Memory, "used_memory_scripts_human", |f| human(f.scripts_bytes())),
-    is(Memory, "maxmemory", |f| f.config().maxmemory.to_string()),
-    is(Memory, "maxmemory_human", |f| human(f.config().maxmemory)),
+    is(Memory, "maxmemory", |f| f.config.maxmemory.to_string()),
+    is(Memory, "maxmemory_human", |f| human(f.config.maxmemory)),
     is(Memory, "maxmemory_policy", maxmemory_policy),
     is(Memory, "allocator_frag_ratio", |f| format!("{:.2}", f.fragmentation_ratio())),
     is(Memory, "allocator_frag_bytes", |f| f.fragmentation_bytes().to_string()),
@@ -242,7 +255,7 @@ pub const FIELDS: &[Field] = &[
     always(Memory, "rss_overhead_bytes", "0", "see allocator_resident"),
     is(Memory, "mem_fragmentation_ratio", |f| format!("{:.2}", f.fragmentation_ratio())),
     is(Memory, "mem_fragmentation_bytes", |f| f.fragmentation_bytes().to_string()),
-    is(Memory, "mem_not_counted_for_evict", |f| f.core.ledger.spared_bytes().max(0).to_string()),
+    is(Memory, "mem_not_counted_for_evict", |f| f.common.spared_bytes.to_string()),
     is(Memory, "mem_replication_backlog", |f| f.replication.log_memory_bytes.to_string()),
     is(Memory, "mem_total_replication_buffers", |f| f.replication.log_memory_bytes.to_string()),
     is(Memory, "mem_clients_slaves", |f| f.clients.replicas_memory_bytes.to_string()),
@@ -272,7 +285,7 @@ pub const FIELDS: &[Field] = &[
     always(Saved, "rdb_last_cow_size", "0", NO_FORK),
     is(Saved, "rdb_last_load_keys_expired", |f| f.loading.last_keys_expired.to_string()),
     is(Saved, "rdb_last_load_keys_loaded", |f| f.loading.last_keys_loaded.to_string()),
-    is(Saved, "aof_enabled", |f| u8::from(f.config().appendonly).to_string()),
+    is(Saved, "aof_enabled", |f| u8::from(f.config.appendonly).to_string()),
     is(Saved, "aof_rewrite_in_progress", |f| u8::from(f.rewrite.in_progress).to_string()),
     is(Saved, "aof_rewrite_scheduled", |f| u8::from(f.rewrite.scheduled).to_string()),
     is(Saved, "aof_last_rewrite_time_sec", |f| f.rewrite.last_duration_s.to_string()),
@@ -298,7 +311,7 @@ pub const FIELDS: &[Field] = &[
     maybe(Saved, "loading_loaded_bytes", |f| f.loading.progress.map(|progress| progress.loaded_bytes.to_string())),
     maybe(Saved, "loading_loaded_perc", |f| f.loading.progress.map(|progress| format!("{:.2}", progress.percent()))),
     maybe(Saved, "loading_eta_seconds", |f| {
-        f.loading.progress.map(|progress| progress.eta_s(f.core.clock.unix()).to_string())
+        f.loading.progress.map(|progress| progress.eta_s(f.clock.unix()).to_string())
     }),
     //
     is(Stats, "total_connections_received", |f| f.stats.connections_received.to_string()),
@@ -332,9 +345,9 @@ pub const FIELDS: &[Field] = &[
     is(Stats, "current_eviction_exceeded_time", |f| (f.eviction_exceeded_us() / 1000).to_string()),
     is(Stats, "keyspace_hits", |f| f.keyspace.hits.to_string()),
     is(Stats, "keyspace_misses", |f| f.keyspace.misses.to_string()),
-    is(Stats, "pubsub_channels", |f| f.core.subscriptions.names(Kind::Channel).len().to_string()),
-    is(Stats, "pubsub_patterns", |f| f.core.subscriptions.names(Kind::Pattern).len().to_string()),
-    is(Stats, "pubsubshard_channels", |f| f.core.subscriptions.names(Kind::Shard).len().to_string()),
+    is(Stats, "pubsub_channels", |f| f.common.channels_count.to_string()),
+    is(Stats, "pubsub_patterns", |f| f.common.patterns_count.to_string()),
+    is(Stats, "pubsubshard_channels", |f| f.common.shard_channels_count.to_string()),
     always(Stats, "latest_fork_usec", "0", NO_FORK),
     always(Stats, "total_forks", "0", NO_FORK),
     is(Stats, "migrate_cached_sockets", |f| f.migrate_sockets.to_string()),
@@ -347,7 +360,7 @@ pub const FIELDS: &[Field] = &[
     always(Stats, "current_active_defrag_time", "0", NO_DEFRAG),
     is(Stats, "tracking_total_keys", |f| f.tracked_keys.to_string()),
     is(Stats, "tracking_total_items", |f| f.tracked_items.to_string()),
-    is(Stats, "tracking_total_prefixes", |f| f.core.tracking.prefixes_count().to_string()),
+    is(Stats, "tracking_total_prefixes", |f| f.common.tracking_prefixes_count.to_string()),
     is(Stats, "unexpected_error_replies", |f| f.stats.unexpected_error_replies.to_string()),
     is(Stats, "total_error_replies", |f| f.stats.error_replies.to_string()),
     always(
@@ -406,13 +419,13 @@ pub const FIELDS: &[Field] = &[
     of_primary("replica_halted_error", |_, primary| primary.halt.as_ref().map(|halt| halt.error.clone())),
     // Sentinel never promotes a replica with priority 0.
     of_primary("slave_priority", |f, primary| {
-        Some(if primary.halt.is_some() { 0 } else { f.config().replica_priority }.to_string())
+        Some(if primary.halt.is_some() { 0 } else { f.config.replica_priority }.to_string())
     }),
-    of_primary("slave_read_only", |f, _| Some(u8::from(f.config().replica_read_only).to_string())),
-    of_primary("replica_announced", |f, _| Some(u8::from(f.config().replica_announced).to_string())),
+    of_primary("slave_read_only", |f, _| Some(u8::from(f.config.replica_read_only).to_string())),
+    of_primary("replica_announced", |f, _| Some(u8::from(f.config.replica_announced).to_string())),
     is(Replicas, "connected_slaves", |f| f.replication.replicas.len().to_string()),
     maybe(Replicas, "min_slaves_good_slaves", |f| {
-        let is_wanted = f.config().min_replicas_to_write > 0 && f.config().min_replicas_max_lag > 0;
+        let is_wanted = f.config.min_replicas_to_write > 0 && f.config.min_replicas_max_lag > 0;
         is_wanted.then(|| f.replication.good_replicas.to_string())
     }),
     lines(Replicas, "slave", |f| {
@@ -425,7 +438,7 @@ pub const FIELDS: &[Field] = &[
     is(Replicas, "master_repl_offset", |f| f.replication.place.to_string()),
     is(Replicas, "second_repl_offset", |f| f.replication.second.1.to_string()),
     is(Replicas, "repl_backlog_active", |f| u8::from(f.replication.log_is_kept).to_string()),
-    is(Replicas, "repl_backlog_size", |f| f.config().repl_backlog_size.to_string()),
+    is(Replicas, "repl_backlog_size", |f| f.config.repl_backlog_size.to_string()),
     is(Replicas, "repl_backlog_first_byte_offset", |f| f.replication.first_byte().to_string()),
     is(Replicas, "repl_backlog_histlen", |f| f.replication.log_bytes.to_string()),
     //
@@ -442,17 +455,17 @@ pub const FIELDS: &[Field] = &[
     lines(Errorstats, "errorstat", error_stats),
     lines(Latencystats, "latency_percentiles_usec", latency_stats),
     //
-    is(Cluster, "cluster_enabled", |f| u8::from(f.config().cluster_enabled).to_string()),
+    is(Cluster, "cluster_enabled", |f| u8::from(f.config.cluster_enabled).to_string()),
     //
     lines(Keyspace, "db", databases),
     //
     lines(Cores, "core", cores),
     is(Cores, "slots_relocated", |f| f.stats.slots_relocated.to_string()),
     is(Cores, "clients_relocated", |f| f.stats.clients_relocated.to_string()),
-    is(Cores, "active_cores", |f| f.core.layout().active_cores.to_string()),
-    is(Cores, "slot_cores", |f| f.core.layout().slot_cores.to_string()),
+    is(Cores, "active_cores", |f| f.common.layout.active_cores.to_string()),
+    is(Cores, "slot_cores", |f| f.common.layout.slot_cores.to_string()),
     is(Cores, "active_cores_changes", |f| f.stats.active_cores_changes.to_string()),
-    is(Cores, "active_cores_reason", |f| f.core.active_cores_reason.to_owned()),
+    is(Cores, "active_cores_reason", |f| f.common.active_cores_reason.to_owned()),
     //
     until(Debugging, "eventloop_duration_aof_sum", "0", Persistence),
     is(Debugging, "eventloop_duration_cron_sum", |f| (f.stats.ticks_ns / 1000).to_string()),
@@ -461,7 +474,7 @@ pub const FIELDS: &[Field] = &[
 ];
 
 fn listeners(f: &Figures<'_>) -> Vec<String> {
-    let config = f.config();
+    let config = f.config;
     let mut lines = Vec::new();
     let addresses: String = config.bind.iter().map(|address| format!(",bind={address}")).collect();
     if config.port != 0 {
@@ -478,25 +491,16 @@ fn listeners(f: &Figures<'_>) -> Vec<String> {
 
 /// The serial number and the time left of each certificate in use, with the names of Valkey 9.1.
 fn certificates(f: &Figures<'_>) -> Vec<String> {
-    let credentials = f.core.tls.as_ref().filter(|_| tls::is_wanted(f.config()));
-    let lines = |(name, which)| {
-        let facts = credentials?.facts(which)?;
-        let left_s = (facts.not_after_s - f.core.clock.unix().seconds()).max(0);
-        Some([
-            format!("tls_{name}_cert_serial:{}", facts.serial),
-            format!("tls_{name}_cert_expires_in_seconds:{left_s}"),
-        ])
+    let lines = |(name, facts): &(&str, CertificateFacts)| {
+        let left_s = (facts.not_after_s - f.clock.unix().seconds()).max(0);
+        [format!("tls_{name}_cert_serial:{}", facts.serial), format!("tls_{name}_cert_expires_in_seconds:{left_s}")]
     };
-    [("server", Which::Server), ("client", Which::Client), ("ca", Which::Ca)]
-        .into_iter()
-        .filter_map(lines)
-        .flatten()
-        .collect()
+    f.common.certificates.iter().flat_map(lines).collect()
 }
 
 /// A figure that is shown only with append-only files.
 fn appended(f: &Figures<'_>, value: u64) -> Option<String> {
-    f.config().appendonly.then(|| value.to_string())
+    f.config.appendonly.then(|| value.to_string())
 }
 
 fn status(is_well: bool) -> String {
@@ -504,7 +508,7 @@ fn status(is_well: bool) -> String {
 }
 
 fn maxmemory_policy(f: &Figures<'_>) -> String {
-    let shown = f.config().get(&[b"maxmemory-policy"]);
+    let shown = f.config.get(&[b"maxmemory-policy"]);
     shown.into_iter().next().map_or_else(String::new, |(_, value)| String::from_utf8_lossy(&value).into_owned())
 }
 
@@ -542,10 +546,10 @@ fn error_stats(f: &Figures<'_>) -> Vec<String> {
 }
 
 fn latency_stats(f: &Figures<'_>) -> Vec<String> {
-    if !f.config().latency_tracking {
+    if !f.config.latency_tracking {
         return Vec::new();
     }
-    let percentiles = &f.config().latency_tracking_info_percentiles;
+    let percentiles = &f.config.latency_tracking_info_percentiles;
     let tracked = table().rows().filter_map(|(id, row)| {
         let latency = f.stats.commands.get(id.index())?.latency.as_ref()?.histogram();
         let values: Vec<String> = percentiles
@@ -567,7 +571,7 @@ fn trimmed(number: f64) -> String {
 
 /// A line for each core, shaped as those of databases.
 fn cores(f: &Figures<'_>) -> Vec<String> {
-    let lines = f.cores.iter().zip(f.slots_by_core()).enumerate().map(|(number, (core, slots))| {
+    let lines = f.cores.iter().zip(&f.common.slots_by_core).enumerate().map(|(number, (core, slots))| {
         format!(
             "core{number}:slots={slots},keys={},memory={},commands={},hops_in={},hops_out={},busy={:.2},clients={}",
             core.keys,

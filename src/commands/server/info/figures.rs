@@ -1,14 +1,17 @@
 //! What INFO and MEMORY know: each core's share, and the figures of the whole node once the shares are merged.
 
-use crate::base::slot::Slot;
+use super::common::CommonFigures;
+use crate::base::clock::Clock;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
+use crate::engine::client::Client;
 use crate::engine::context::Context;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
+use crate::engine::table::table;
 use crate::keyspace::KeyspaceStats;
 use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
@@ -93,6 +96,8 @@ pub struct CoreFigures {
     pub hops_out: u64,
     /// Share of the last seconds in which the thread had work.
     pub busy_percent: f64,
+    /// CPU time that the thread has used.
+    pub cpu_ns: u64,
     pub clients: u64,
 }
 
@@ -124,8 +129,11 @@ pub struct DatabaseFigures {
 
 /// The whole node.
 pub struct Figures<'a> {
-    /// The core that answers: its clock, its snapshot of the settings, the facts that are the same everywhere.
-    pub core: &'a Core,
+    /// The settings, the facts and the clock of the core that answers.
+    pub config: &'a Config,
+    pub facts: &'a NodeFacts,
+    pub clock: Clock,
+    pub common: CommonFigures,
     pub stats: CoreStats,
     pub keyspace: KeyspaceStats,
     pub lazyfree_pending: u64,
@@ -159,10 +167,15 @@ pub struct Figures<'a> {
 impl Share {
     /// What the core of this context has to say.
     pub fn of(cx: &mut Context<'_>, wanted: Wanted) -> Share {
-        let core = &mut *cx.core;
         if wanted.memory {
-            core.scripting.collect_if_small();
+            cx.core.scripting.collect_if_small();
         }
+        let clients = if wanted.clients { ClientFigures::of(cx.core) } else { ClientFigures::default() };
+        Share::with_clients(cx.core, wanted, clients)
+    }
+
+    /// A core's share, for a caller that has the sums over its clients. Changes nothing, and visits no client.
+    pub fn with_clients(core: &Core, wanted: Wanted, clients: ClientFigures) -> Share {
         // Before anything is copied, so that INFO does not count its own memory.
         let allocated_bytes = (core.memory)().allocated_bytes;
         let node = core.node.as_ref().map(|node| NodeShare {
@@ -186,7 +199,7 @@ impl Share {
                 startup_bytes: core.startup_bytes,
                 held_bytes: allocated_bytes + core.gained_bytes,
             },
-            clients: if wanted.clients { ClientFigures::of(core) } else { ClientFigures::default() },
+            clients,
             waits: core.blocked.figures(),
             tracked_keys: core.keyspace.readers().keys_count(),
             tracked_items: core.keyspace.readers().pairs_count(),
@@ -207,8 +220,14 @@ impl Share {
             hops_in: self.stats.requests_for_others,
             hops_out: self.stats.requests_forwarded,
             busy_percent: self.stats.rates().busy_ns as f64 / BUSY_NS_PER_PERCENT,
+            cpu_ns: self.stats.busy_ns,
             clients: self.clients.count,
         }
+    }
+
+    /// How often CONFIG RESETSTAT had run on the core when it made this share.
+    pub fn resets_count(&self) -> u64 {
+        self.stats.resets_count
     }
 
     /// The share as a part of a command of every core.
@@ -220,23 +239,26 @@ impl Share {
 impl ClientFigures {
     fn of(core: &Core) -> ClientFigures {
         let mut figures = ClientFigures::default();
-        for (_, client) in &core.clients {
-            let traffic = &client.traffic;
-            if client.is_replica {
-                figures.replicas_memory_bytes += client.memory_bytes() as u64;
-                continue;
-            }
-            figures.add(ClientFigures {
-                count: 1,
-                replicas_memory_bytes: 0,
-                blocked_count: u64::from(client.shows_as_blocked()),
-                tracking_count: u64::from(client.tracking.is_some()),
-                memory_bytes: client.memory_bytes() as u64,
-                largest_input_bytes: traffic.largest_query_buffer_bytes as u64,
-                largest_output_bytes: traffic.largest_output_bytes as u64,
-            });
-        }
+        core.clients.iter().for_each(|(_, client)| figures.count_in(client));
         figures
+    }
+
+    /// Adds one client to the sums.
+    #[inline]
+    pub fn count_in(&mut self, client: &Client) {
+        if client.is_replica {
+            self.replicas_memory_bytes += client.memory_bytes() as u64;
+            return;
+        }
+        self.add(ClientFigures {
+            count: 1,
+            replicas_memory_bytes: 0,
+            blocked_count: u64::from(client.shows_as_blocked()),
+            tracking_count: u64::from(client.tracking.is_some()),
+            memory_bytes: client.memory_bytes() as u64,
+            largest_input_bytes: client.traffic.largest_query_buffer_bytes as u64,
+            largest_output_bytes: client.traffic.largest_output_bytes as u64,
+        });
     }
 
     fn add(&mut self, other: ClientFigures) {
@@ -262,7 +284,8 @@ impl DatabaseFigures {
         }
     }
 
-    fn add(&mut self, other: DatabaseFigures) {
+    /// Adds the keys of another core, or of another database.
+    pub fn add(&mut self, other: DatabaseFigures) {
         let volatile = i128::from(self.volatile_keys) + i128::from(other.volatile_keys);
         if volatile > 0 {
             let ours = i128::from(self.average_ttl_ms) * i128::from(self.volatile_keys);
@@ -278,9 +301,27 @@ impl DatabaseFigures {
 impl<'a> Figures<'a> {
     /// Merges the cores' shares on the core that answers.
     pub fn merge(core: &'a Core, parts: Vec<Part>) -> Figures<'a> {
+        let shares: Vec<Share> = parts.into_iter().map(Part::take).collect();
+        let figures = Figures::of(&core.config, &core.facts, core.clock, CommonFigures::of(core), shares.iter());
+        // The peak must not fall below what is shown now.
+        core.ledger.raise_peak(figures.allocated_bytes);
+        figures
+    }
+
+    /// Merges the shares of all cores, in the order of the cores. Needs no core, so any thread can do it.
+    pub fn of<'s>(
+        config: &'a Config,
+        facts: &'a NodeFacts,
+        clock: Clock,
+        common: CommonFigures,
+        shares: impl Iterator<Item = &'s Share> + Clone,
+    ) -> Figures<'a> {
         let mut figures = Figures {
-            core,
-            stats: CoreStats::new(core.stats.commands.len()),
+            config,
+            facts,
+            clock,
+            common,
+            stats: CoreStats::new(table().len()),
             keyspace: KeyspaceStats::default(),
             lazyfree_pending: 0,
             clients: ClientFigures::default(),
@@ -292,33 +333,35 @@ impl<'a> Figures<'a> {
             append: AppendFigures::default(),
             scripts: ScriptFigures::default(),
             rewrite: RewriteFigures::default(),
-            databases: vec![DatabaseFigures::default(); core.keyspace.databases()],
+            databases: Vec::new(),
             memory: ProcessMemory::default(),
             cpu: CpuTimes::default(),
             replication: ReplicationFigures::default(),
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
-            cores: Vec::with_capacity(parts.len()),
+            cores: Vec::new(),
             allocated_bytes: 0,
             startup_bytes: 0,
         };
-        parts.into_iter().for_each(|part| figures.add(part.take()));
-        // The peak must not fall below what is shown now.
-        core.ledger.raise_peak(figures.allocated_bytes);
+        figures.stats.resets_count = shares.clone().map(Share::resets_count).max().unwrap_or(0);
+        shares.for_each(|share| figures.add(share));
         figures
     }
 
-    fn add(&mut self, share: Share) {
+    fn add(&mut self, share: &Share) {
         self.cores.push(share.core_figures());
-        self.stats.merge(&share.stats);
         let (ours, theirs) = (&mut self.keyspace, share.keyspace);
-        ours.hits += theirs.hits;
-        ours.misses += theirs.misses;
-        ours.expired_keys += theirs.expired_keys;
         ours.dirty += theirs.dirty;
-        ours.lazyfreed_objects += theirs.lazyfreed_objects;
-        ours.evicted_keys += theirs.evicted_keys;
+        // A share from before the last CONFIG RESETSTAT adds no counts, or else the sums would fall in several steps.
+        if share.resets_count() == self.stats.resets_count {
+            self.stats.merge(&share.stats);
+            ours.hits += theirs.hits;
+            ours.misses += theirs.misses;
+            ours.expired_keys += theirs.expired_keys;
+            ours.lazyfreed_objects += theirs.lazyfreed_objects;
+            ours.evicted_keys += theirs.evicted_keys;
+        }
         self.lazyfree_pending += share.lazyfree_pending;
         self.clients.add(share.clients);
         self.waits.add(share.waits);
@@ -328,15 +371,16 @@ impl<'a> Figures<'a> {
         self.migrate_sockets += share.migrate_sockets;
         self.append.add(share.append);
         self.scripts.add(share.scripts);
-        for (ours, theirs) in self.databases.iter_mut().zip(share.databases) {
-            ours.add(theirs);
+        self.databases.resize(share.databases.len(), DatabaseFigures::default());
+        for (ours, theirs) in self.databases.iter_mut().zip(&share.databases) {
+            ours.add(*theirs);
         }
         self.allocated_bytes += share.memory.allocated_bytes;
         self.startup_bytes += share.memory.startup_bytes;
-        if let Some(node) = share.node {
+        if let Some(node) = &share.node {
             self.memory = node.memory;
             self.cpu = node.cpu;
-            self.replication = node.replication;
+            self.replication = node.replication.clone();
             self.loading = node.loading;
             self.rewrite = node.rewrite;
             self.saving = node.saving;
@@ -344,27 +388,9 @@ impl<'a> Figures<'a> {
         }
     }
 
-    /// The settings as this core has them.
-    pub fn config(&self) -> &Config {
-        &self.core.config
-    }
-
-    /// Slots of this node, or of the primary that it copies, by the core that owns them.
-    pub fn slots_by_core(&self) -> Vec<u32> {
-        let mut counts = vec![0; self.cores.len()];
-        for slot in Slot::all() {
-            if self.core.cluster.is_of_own_shard(slot)
-                && let Some(count) = counts.get_mut(self.core.owners.owner(slot).index())
-            {
-                *count += 1;
-            }
-        }
-        counts
-    }
-
     /// Bytes of the code of scripts and of libraries.
     pub fn scripts_bytes(&self) -> u64 {
-        self.scripts.scripts_bytes + self.core.scripting.libraries_bytes()
+        self.scripts.scripts_bytes + self.common.libraries_bytes
     }
 
     /// Changes since the last snapshot.
@@ -379,11 +405,11 @@ impl<'a> Figures<'a> {
 
     /// Seconds since the snapshot under way was begun.
     pub fn save_age_s(&self) -> Option<i64> {
-        self.saving.begun_s.map(|begun_s| (self.core.clock.unix().seconds() - begun_s).max(0))
+        self.saving.begun_s.map(|begun_s| (self.clock.unix().seconds() - begun_s).max(0))
     }
 
     pub fn uptime_s(&self) -> i64 {
-        (self.core.clock.unix().seconds() - self.core.facts.started_unix_s).max(0)
+        (self.clock.unix().seconds() - self.facts.started_unix_s).max(0)
     }
 
     // ---- memory ------------------------------------------------------------------------------------------------
@@ -397,7 +423,7 @@ impl<'a> Figures<'a> {
     pub fn eviction_exceeded_us(&self) -> u64 {
         match self.stats.eviction_exceeded_since_us {
             0 => 0,
-            since_us => self.core.clock.monotonic_us().saturating_sub(since_us),
+            since_us => self.clock.monotonic_us().saturating_sub(since_us),
         }
     }
 

@@ -1,14 +1,15 @@
 //! INFO: what the node can tell about itself, in sections of `name:value` lines.
 //!
 //! `fields` is the table of what is shown, `figures` gathers it: each core copies its counters, and the core of the
-//! connection merges the copies and writes the text.
+//! connection merges the copies and writes the text. `metrics` reads the same table and the same figures.
 
+mod common;
 mod fields;
 mod figures;
 
-pub use figures::{DatabaseFigures, Figures, Share, Wanted, human, ratio};
-
-use fields::{FIELDS, Field, Section, Show};
+pub use common::CommonFigures;
+pub use fields::{FIELDS, Field, Section, Show};
+pub use figures::{ClientFigures, CoreFigures, DatabaseFigures, Figures, Share, Wanted, human, ratio};
 
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -62,8 +63,12 @@ fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
 }
 
 fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
-    let figures = Figures::merge(cx.core, parts);
-    let texts: Vec<String> = sections(args).into_iter().map(|section| section_text(section, &figures)).collect();
+    let sections = sections(args);
+    let mut figures = Figures::merge(cx.core, parts);
+    if sections.contains(&Section::Cores) {
+        figures.common.count_slots(cx.core);
+    }
+    let texts: Vec<String> = sections.into_iter().map(|section| section_text(section, &figures)).collect();
     cx.reply.verbatim("txt", texts.join("\r\n").as_bytes());
     Ok(())
 }
@@ -77,31 +82,10 @@ fn section_text(section: Section, figures: &Figures<'_>) -> String {
 }
 
 fn append(field: &Field, figures: &Figures<'_>, text: &mut String) {
-    let mut line = |value: &str| {
-        for part in [field.name, ":", value, "\r\n"] {
-            text.push_str(part);
-        }
-    };
-    match field.show {
-        Show::Is(value) => line(&value(figures)),
-        Show::Maybe(value) => {
-            if let Some(value) = value(figures) {
-                line(&value);
-            }
-        }
-        Show::OfPrimary(value) => {
-            let primary = figures.replication.upstream.as_ref();
-            if let Some(value) = primary.and_then(|primary| value(figures, primary)) {
-                line(&value);
-            }
-        }
-        Show::Until(value, _) | Show::Always(value, _) => line(value),
-        Show::Lines(lines) => {
-            for line in lines(figures) {
-                text.push_str(&line);
-                text.push_str("\r\n");
-            }
-        }
+    if let Some(value) = field.value(figures) {
+        text.extend([field.name, ":", &value, "\r\n"]);
+    } else if let Show::Lines(lines) = field.show {
+        lines(figures).iter().for_each(|line| text.extend([line, "\r\n"]));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::engine::execute::Share;
 use crate::engine::journal::JournalReader;
 use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::aof::orders::{FileReport, RecorderMessage, SwitchKind};
-use crate::persistence::aof::recorder::{Action, Asker, Conditions, KeyScope, Recorder};
+use crate::persistence::aof::recorder::{self, Action, Asker, Conditions, KeyScope, Recorder};
 use crate::persistence::aof::waits::{DurableWaits, Waiter};
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
@@ -44,6 +44,8 @@ pub enum Unreleased {
 pub struct WriterDriver {
     recorder: Recorder<File, Unreleased>,
     disk: Disk,
+    /// When the last fsync began, in monotonic nanoseconds.
+    sync_begun_ns: u64,
     /// The core has had its last turn, and the recorder writes what is left.
     is_stopping: bool,
     /// Faults that the disk must have from the end of this turn on.
@@ -302,9 +304,12 @@ fn record_turn(host: &mut impl Host) {
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
 fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
     loop {
-        let (core, WriterDriver { recorder, disk, .. }) = host.split();
+        let (core, WriterDriver { recorder, disk, sync_begun_ns, .. }) = host.split();
         let begun_ns = core.nanos.now_ns();
         let Some(operation) = recorder.next_operation() else { break };
+        if matches!(operation, recorder::Operation::Sync { .. }) {
+            *sync_begun_ns = begun_ns;
+        }
         // SAFETY: the recorder keeps the bytes until the write has completed. `delays_stop` waits for that.
         if let Some(ended) = unsafe { disk.begin(backend, operation) } {
             let blocked_ns = core.nanos.now_ns().saturating_sub(begun_ns);
@@ -318,7 +323,10 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
 
 /// Gives the recorder the result of a write or an fsync, for which the core has waited `blocked_ns`.
 fn on_ended(host: &mut impl Host, ended: Ended, blocked_ns: u64) {
-    let (core, WriterDriver { recorder, .. }) = host.split();
+    let (core, WriterDriver { recorder, sync_begun_ns, .. }) = host.split();
+    if let Ended::Sync(0) = ended {
+        core.stats.fsyncs.record(core.nanos.now_ns().saturating_sub(*sync_begun_ns));
+    }
     match ended {
         Ended::Write(result) => recorder.wrote(result, blocked_ns, &core.journal, &core.clock),
         Ended::Sync(result) => recorder.synced(result, &core.journal, &core.clock),

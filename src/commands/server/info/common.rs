@@ -1,0 +1,59 @@
+//! The figures of INFO that are the same on all cores, so that one core can give them.
+
+use crate::base::slot::Slot;
+use crate::engine::core::Core;
+use crate::engine::pubsub::Kind;
+use crate::engine::relocation::Layout;
+use crate::tls::{self, CertificateFacts, Which};
+
+/// A copy of what every core knows about the node.
+#[derive(Clone, Debug)]
+pub struct CommonFigures {
+    pub functions_count: usize,
+    pub libraries_count: usize,
+    /// Bytes of the code of all libraries.
+    pub libraries_bytes: u64,
+    /// Bytes that do not count against `maxmemory`.
+    pub spared_bytes: u64,
+    pub channels_count: usize,
+    pub patterns_count: usize,
+    pub shard_channels_count: usize,
+    pub tracking_prefixes_count: usize,
+    pub layout: Layout,
+    pub active_cores_reason: &'static str,
+    /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
+    pub certificates: Vec<(&'static str, CertificateFacts)>,
+    /// Slots of this node, or of its primary, by the core that owns them. Empty until [`CommonFigures::count_slots`].
+    pub slots_by_core: Vec<u32>,
+}
+
+impl CommonFigures {
+    pub fn of(core: &Core) -> CommonFigures {
+        let credentials = core.tls.as_ref().filter(|_| tls::is_wanted(&core.config));
+        let certificates = [("server", Which::Server), ("client", Which::Client), ("ca", Which::Ca)]
+            .into_iter()
+            .filter_map(|(name, which)| Some((name, credentials?.facts(which)?)));
+        CommonFigures {
+            functions_count: core.scripting.functions_count(),
+            libraries_count: core.scripting.libraries().len(),
+            libraries_bytes: core.scripting.libraries_bytes(),
+            spared_bytes: core.ledger.spared_bytes().max(0).unsigned_abs(),
+            channels_count: core.subscriptions.names(Kind::Channel).len(),
+            patterns_count: core.subscriptions.names(Kind::Pattern).len(),
+            shard_channels_count: core.subscriptions.names(Kind::Shard).len(),
+            tracking_prefixes_count: core.tracking.prefixes_count(),
+            layout: core.layout(),
+            active_cores_reason: core.active_cores_reason,
+            certificates: certificates.collect(),
+            slots_by_core: Vec::new(),
+        }
+    }
+
+    /// Fills `slots_by_core`. This visits every slot.
+    pub fn count_slots(&mut self, core: &Core) {
+        self.slots_by_core = vec![0; core.facts.cores_count];
+        for slot in Slot::all().filter(|slot| core.cluster.is_of_own_shard(*slot)) {
+            self.slots_by_core[core.owners.owner(slot).index()] += 1;
+        }
+    }
+}

@@ -190,19 +190,27 @@ pub fn parse(words: &[Vec<u8>], environment: Environment) -> Result<Invocation, 
         }
     };
     let (name, given) = given.subcommand().expect("the grammar wants a subcommand");
-    let bytes = |name| given.get_one::<OsString>(name).map(|value| value.clone().into_vec());
-    let password = bytes("password").map(|password| trim_line_ends(&password).to_vec());
-    let (user, password) = (bytes("user"), password.or(environment.password));
-    if user.is_some() && password.is_none() {
-        return Err(usage("--user needs a password: give it with -a or in REDISCLI_AUTH"));
-    }
     let wait_seconds = given.try_get_one("wait").ok().flatten().copied().unwrap_or(WAIT_SECONDS_DEFAULT);
     let settings = Settings {
         yes: environment.yes || given.get_flag("yes"),
         wait: Duration::from_secs(wait_seconds),
-        credentials: Credentials { user, password, ..Credentials::default() },
+        credentials: account(given, environment.password)?,
     };
     Ok(Invocation { command: build(name, given)?, settings, tls: tls_options(given) })
+}
+
+/// Returns the user and the password that the options name. `default_password` counts where they name none.
+///
+/// # Errors
+/// `Failure::Usage`: a user without a password.
+pub fn account(given: &ArgMatches, default_password: Option<Vec<u8>>) -> Result<Credentials, Failure> {
+    let bytes = |name| given.get_one::<OsString>(name).map(|value| value.clone().into_vec());
+    let password = bytes("password").map(|password| trim_line_ends(&password).to_vec());
+    let (user, password) = (bytes("user"), password.or(default_password));
+    if user.is_some() && password.is_none() {
+        return Err(usage("--user needs a password: give it with -a or in REDISCLI_AUTH"));
+    }
+    Ok(Credentials { user, password, ..Credentials::default() })
 }
 
 /// What the options for TLS say; `None` without `--tls`.
@@ -278,7 +286,7 @@ fn usage(line: impl Into<String>) -> Failure {
 }
 
 /// A value that the grammar requires, or has a default for.
-fn one<T: Clone + Send + Sync + 'static>(given: &ArgMatches, name: &str) -> T {
+pub fn one<T: Clone + Send + Sync + 'static>(given: &ArgMatches, name: &str) -> T {
     given.get_one::<T>(name).cloned().expect("a value that is required")
 }
 

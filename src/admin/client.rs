@@ -1,7 +1,7 @@
 //! One connection to one node: a blocking socket on which nothing waits longer than its limit.
 
 use std::fmt;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ const LOADING_INTERVAL: Duration = Duration::from_millis(50);
 const PIPELINE_MAX: usize = 512;
 
 /// Where the user says a node is: a host name or an IP address, and a port.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     pub host: String,
     pub port: u16,
@@ -397,21 +397,52 @@ impl Client {
     /// Those of `ask`, for the first request that has one.
     pub fn ask_all(&mut self, requests: &[Vec<String>]) -> Result<Vec<Reply>, Trouble> {
         let mut replies = Vec::with_capacity(requests.len());
+        // No further batch is sent after an error reply.
         for batch in requests.chunks(PIPELINE_MAX) {
-            let mut bytes = Vec::new();
-            batch
-                .iter()
-                .for_each(|words| write_request(&mut bytes, self.names.apply(words.iter().map(String::as_bytes))));
-            self.send(&bytes)?;
-            for words in batch {
-                let reply = self.receive()?;
+            for (words, reply) in batch.iter().zip(self.pipeline(batch)?) {
                 replies.push(self.accepted(&words.join(" "), reply)?);
             }
         }
         Ok(replies)
     }
 
-    fn accepted(&self, command: &str, reply: Reply) -> Result<Reply, Trouble> {
+    /// Sends many requests, and returns their replies in order. These may be error replies.
+    ///
+    /// # Errors
+    /// A reply did not come.
+    pub fn pipeline(&mut self, requests: &[Vec<impl AsRef<[u8]>>]) -> Result<Vec<Reply>, Trouble> {
+        let mut replies = Vec::with_capacity(requests.len());
+        for batch in requests.chunks(PIPELINE_MAX) {
+            let mut bytes = Vec::new();
+            batch.iter().for_each(|words| write_request(&mut bytes, self.names.apply(words.iter().map(AsRef::as_ref))));
+            self.send(&bytes)?;
+            for _ in batch {
+                replies.push(self.receive()?);
+            }
+        }
+        Ok(replies)
+    }
+
+    /// Reads a reply of one line, of any length, as MONITOR sends them. Returns its first `bytes_max` bytes.
+    ///
+    /// # Errors
+    /// No reply came.
+    pub fn receive_line(&mut self, bytes_max: usize) -> Result<Vec<u8>, Trouble> {
+        let mut line = Vec::new();
+        let read =
+            self.stream.by_ref().take(bytes_max as u64).read_until(b'\n', &mut line).and_then(|_| match line.last() {
+                None => Err(io::ErrorKind::UnexpectedEof.into()),
+                Some(b'\n') => Ok(0),
+                Some(_) => self.stream.skip_until(b'\n'),
+            });
+        read.map(|_| line).map_err(|error| self.broken(error))
+    }
+
+    /// Returns `reply` unless it is an error reply.
+    ///
+    /// # Errors
+    /// The error reply, as the answer to `command`.
+    pub fn accepted(&self, command: &str, reply: Reply) -> Result<Reply, Trouble> {
         match reply {
             Reply::Error(_) => {
                 let kind = TroubleKind::Refused { command: command.to_owned(), reply: reply.text() };

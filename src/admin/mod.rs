@@ -28,6 +28,9 @@
 //! | `everywhere` | `call` and `set-timeout` |
 //! | `announce` | `slotcore announce`: the ports of containers, told to their nodes |
 //! | `health` | whether a node is ready, for those who watch over containers |
+//! | `monitor` | a live model of a cluster |
+//! | `dashboard` | `slotcore dashboard`: that model as a web page |
+//! | `target`, `threads` | the node that such a tool is pointed at, and its threads |
 //! | `output` | tables, progress, questions |
 
 mod access;
@@ -37,12 +40,14 @@ mod arguments;
 mod check;
 mod client;
 mod create;
+mod dashboard;
 mod diagnosis;
 mod discovery;
 mod everywhere;
 mod health;
 mod members;
 mod membership;
+mod monitor;
 mod names;
 mod output;
 mod own_node;
@@ -52,6 +57,8 @@ mod reply;
 mod reshard;
 mod shares;
 mod stream;
+mod target;
+mod threads;
 mod topology;
 mod transfer;
 mod turns;
@@ -105,6 +112,22 @@ pub fn run(words: &[Vec<u8>]) -> u8 {
         .and_then(|environment| arguments::parse(words, environment))
         .and_then(with_tls)
         .and_then(|invocation| perform(&invocation, &mut output));
+    exit_code(result, &mut output)
+}
+
+/// Runs `slotcore dashboard` with the words that follow it, until a signal ends it. Returns the exit code, as [`run`] does.
+pub fn dashboard(words: &[Vec<u8>]) -> u8 {
+    run_tool(grammar::dashboard(), words, dashboard::run)
+}
+
+/// Reads `words` as `grammar` has them, and runs `tool` unless they ask for help. Returns the exit code.
+fn run_tool(grammar: clap::Command, words: &[Vec<u8>], tool: fn(&clap::ArgMatches) -> Result<(), Failure>) -> u8 {
+    let given = given_or_helped(grammar, words).map_err(Failure::Usage);
+    exit_code(given.and_then(|given| given.as_ref().map_or(Ok(()), tool)), &mut Output::new())
+}
+
+/// Shows the error, if `result` is one, and returns the exit code.
+fn exit_code(result: Result<(), Failure>, output: &mut Output) -> u8 {
     match result {
         Ok(()) => EXIT_OK,
         Err(Failure::Usage(line)) => {

@@ -4,12 +4,23 @@
 //! A reader that goes away (`| head`) is no reason to stop: what cannot be written is left out.
 
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 /// Between two lines of progress where they cannot be rewritten.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(5);
 
+/// What a command has to say, for a reader within this process.
+#[derive(Debug, PartialEq)]
+pub enum Message {
+    Line(String),
+    /// The share of the work that is done, from 0 to 1, and the figures behind it.
+    Progress(f64, String),
+}
+
 pub struct Output {
+    /// Gets everything instead of standard output and standard error.
+    reader: Option<Sender<Message>>,
     is_terminal: bool,
     /// What is being waited for.
     stage: String,
@@ -21,7 +32,17 @@ pub struct Output {
 impl Output {
     pub fn new() -> Output {
         let is_terminal = io::stdout().is_terminal();
-        Output { is_terminal, stage: String::new(), is_line_open: false, told_at: Instant::now() }
+        Output { reader: None, is_terminal, stage: String::new(), is_line_open: false, told_at: Instant::now() }
+    }
+
+    /// Returns an output that sends everything to `reader`. Nobody answers its questions, so the answer is no.
+    pub fn to(reader: Sender<Message>) -> Output {
+        Output { reader: Some(reader), is_terminal: false, ..Output::new() }
+    }
+
+    /// Sends a message if there is a reader, and returns whether there is one.
+    fn forward(&self, message: impl FnOnce() -> Message) -> bool {
+        self.reader.as_ref().map(|reader| reader.send(message())).is_some()
     }
 
     /// A line, or several.
@@ -31,6 +52,9 @@ impl Output {
 
     /// A line of any bytes.
     pub fn bytes(&mut self, bytes: &[u8]) {
+        if self.forward(|| Message::Line(String::from_utf8_lossy(bytes).into_owned())) {
+            return;
+        }
         self.close_line();
         let mut out = io::stdout().lock();
         let _ = out.write_all(bytes).and_then(|()| out.write_all(b"\n")).and_then(|()| out.flush());
@@ -46,6 +70,9 @@ impl Output {
     }
 
     fn complain(&mut self, kind: &str, line: &str) {
+        if self.forward(|| Message::Line(format!("{kind}: {line}"))) {
+            return;
+        }
         self.close_line();
         let _ = writeln!(io::stderr(), "{kind}: {line}");
     }
@@ -76,13 +103,16 @@ impl Output {
     pub fn bar(&mut self, done: f64, detail: &str) {
         if self.is_terminal {
             self.rewrite(&format!("[{}] {detail}", bar(done)));
-        } else {
+        } else if !self.forward(|| Message::Progress(done, detail.to_owned())) {
             self.progress(detail);
         }
     }
 
     /// Asks for a line on standard input. `None` at its end.
     pub fn question(&mut self, question: &str) -> Option<String> {
+        if self.forward(|| Message::Line(question.to_owned())) {
+            return None;
+        }
         self.close_line();
         let mut out = io::stdout().lock();
         let _ = write!(out, "{question} ").and_then(|()| out.flush());
@@ -110,15 +140,7 @@ impl Output {
 
     /// Asks for `yes` on standard input; everything else, its end too, is no.
     pub fn ask(&mut self, question: &str) -> bool {
-        self.close_line();
-        let mut out = io::stdout().lock();
-        let _ = write!(out, "{question} (type 'yes' to accept): ").and_then(|()| out.flush());
-        let mut answer = String::new();
-        let answered = io::stdin().lock().read_line(&mut answer).is_ok() && answer.trim() == "yes";
-        if !answer.ends_with('\n') {
-            let _ = writeln!(out);
-        }
-        answered
+        self.question(&format!("{question} (type 'yes' to accept):")).is_some_and(|answer| answer == "yes")
     }
 }
 

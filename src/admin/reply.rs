@@ -40,6 +40,26 @@ impl Reply {
         String::from_utf8_lossy(self.bytes()).into_owned()
     }
 
+    /// Returns the bytes of a status; empty for everything else, also for an error.
+    pub fn status(&self) -> &[u8] {
+        if let Reply::Simple(bytes) = self { bytes } else { &[] }
+    }
+
+    /// Returns the items of an array; none for everything else.
+    pub fn items(&self) -> &[Reply] {
+        if let Reply::Array(items) = self { items } else { &[] }
+    }
+
+    /// Returns an integer that is not negative.
+    pub fn count(&self) -> Option<u64> {
+        if let Reply::Integer(number) = self { u64::try_from(*number).ok() } else { None }
+    }
+
+    /// Returns the value of `name` in an array of names and values, which is how RESP2 sends a map.
+    pub fn field(&self, name: &str) -> Option<&Reply> {
+        self.items().as_chunks().0.iter().find(|[key, _]| key.bytes() == name.as_bytes()).map(|[_, value]| value)
+    }
+
     /// Appends the reply without quotes or types; items of an array stand on lines of their own.
     pub fn show(&self, out: &mut Vec<u8>) {
         match self {

@@ -86,18 +86,7 @@ pub fn rebalance(
     output: &mut Output,
 ) -> Result<(), Failure> {
     let mut cluster = Cluster::load(entry, settings, output)?;
-    must_be_in_order(&cluster)?;
-    let mut weights: Vec<(HexId, f32)> = Vec::new();
-    for (id, weight) in &balance.weights {
-        weights.push((primary(&cluster, id)?, *weight));
-    }
-    let weight_of = |id: HexId| weights.iter().rev().find(|(of, _)| *of == id).map_or(1.0, |(_, weight)| *weight);
-    let primaries: Vec<Weighted> = cluster
-        .primaries()
-        .filter(|member| balance.use_empty || member.myself().slots_count() > 0)
-        .map(|member| Weighted { share: share(member), weight: weight_of(member.id()) })
-        .collect();
-    let Some(moves) = shares::rebalance(&primaries, balance.threshold_percent) else {
+    let Some(moves) = balancing_moves(&cluster, balance)? else {
         let percent = balance.threshold_percent;
         output.line(&format!("[OK] No rebalancing needed: all primaries are within {percent:.2} % of their part."));
         return Ok(());
@@ -111,6 +100,36 @@ pub fn rebalance(
     // As with redis-cli, who says rebalance has said yes.
     let settings = &Settings { yes: true, ..settings.clone() };
     carry_out(&mut cluster, &moves, &question, moving, settings, output)
+}
+
+/// Returns the table of what [`rebalance`] would move; `None` if it would move nothing.
+///
+/// # Errors
+/// The cluster is not in order.
+pub fn preview(
+    entry: &HostPort,
+    balance: &Balance,
+    settings: &Settings,
+    output: &mut Output,
+) -> Result<Option<String>, Failure> {
+    let cluster = Cluster::load(entry, settings, output)?;
+    Ok(balancing_moves(&cluster, balance)?.map(|moves| plan_table(&cluster, &moves)))
+}
+
+/// Returns the moves that even out the cluster; `None` if it is even enough.
+fn balancing_moves(cluster: &Cluster, balance: &Balance) -> Result<Option<Vec<Move>>, Failure> {
+    must_be_in_order(cluster)?;
+    let mut weights: Vec<(HexId, f32)> = Vec::new();
+    for (id, weight) in &balance.weights {
+        weights.push((primary(cluster, id)?, *weight));
+    }
+    let weight_of = |id: HexId| weights.iter().rev().find(|(of, _)| *of == id).map_or(1.0, |(_, weight)| *weight);
+    let primaries: Vec<Weighted> = cluster
+        .primaries()
+        .filter(|member| balance.use_empty || member.myself().slots_count() > 0)
+        .map(|member| Weighted { share: share(member), weight: weight_of(member.id()) })
+        .collect();
+    Ok(shares::rebalance(&primaries, balance.threshold_percent))
 }
 
 fn carry_out(

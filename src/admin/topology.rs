@@ -32,6 +32,8 @@ pub struct KnownNode {
     /// The primary of a replica.
     pub primary: Option<HexId>,
     pub is_connected: bool,
+    /// Of two claims to a slot, the one with the higher epoch counts.
+    pub config_epoch: u64,
     /// Ascending.
     pub slots: Vec<SlotRange>,
     /// Slots that move away, each with the node they go to.
@@ -106,7 +108,7 @@ impl View {
 /// `id ip:port@bus[,host] flags primary ping pong epoch link slots...`
 fn parse_node(line: &[u8]) -> Option<KnownNode> {
     let words: Vec<&str> = std::str::from_utf8(line).ok()?.split_ascii_whitespace().collect();
-    let [id, address, flags, primary, _ping, _pong, _epoch, link, slots @ ..] = words.as_slice() else {
+    let [id, address, flags, primary, _ping, _pong, epoch, link, slots @ ..] = words.as_slice() else {
         return None;
     };
     let (ip, port, bus_port) = parse_address(address)?;
@@ -123,6 +125,7 @@ fn parse_node(line: &[u8]) -> Option<KnownNode> {
         is_in_handshake: has("handshake"),
         has_no_address: has("noaddr"),
         primary: HexId::parse(primary.as_bytes()),
+        config_epoch: parse_u64(epoch.as_bytes()).unwrap_or(0),
         is_connected: *link == "connected",
         slots: Vec::new(),
         migrating: Vec::new(),

@@ -41,7 +41,7 @@ pub use file::{ConfigError, FileRow, LineOrigin, Loaded, Sources, load, load_for
 pub use line::split_words;
 pub use notify::NotifyFlags;
 pub use number::bytes_of;
-pub use passwords::{check_ignored_passwords, password_in};
+pub use passwords::{PASSWORD_FILE_VARIABLE, check_ignored_passwords, password_in};
 pub use set::{Change, Requester, SetError};
 pub use table::{Config, DIRECTIVES};
 pub use value::{BytesOrPercent, Line, Origin, Rewrite};

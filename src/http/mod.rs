@@ -63,8 +63,22 @@ pub fn serve(
     listeners: Vec<TcpListener>,
     handler: impl AsyncFn(Request) -> Response + 'static,
 ) -> io::Result<Infallible> {
+    serve_beside(listeners, async {}, handler)
+}
+
+/// Like [`serve`], and runs `background` on the same thread.
+///
+/// # Errors
+/// Those of [`serve`].
+pub fn serve_beside(
+    listeners: Vec<TcpListener>,
+    background: impl Future<Output = ()> + 'static,
+    handler: impl AsyncFn(Request) -> Response + 'static,
+) -> io::Result<Infallible> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
-    LocalSet::new().block_on(&runtime, accept_all(listeners, Rc::new(handler)))
+    let tasks = LocalSet::new();
+    tasks.spawn_local(background);
+    tasks.block_on(&runtime, accept_all(listeners, Rc::new(handler)))
 }
 
 async fn accept_all(

@@ -22,6 +22,7 @@ mod command_sweep;
 mod connection;
 mod containers_config;
 mod crash;
+mod dashboard;
 mod differential;
 mod discovery;
 mod dump;

@@ -97,6 +97,8 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ),
     ("http/", "TcpListener", "HTTP is served on a thread of its own, which no core waits for"),
     ("http/", "TcpStream", "the connections of that thread"),
+    ("admin/dashboard/mod.rs", "TcpListener", "the dashboard is a process of its own"),
+    ("admin/", "mpsc", "the threads of the dashboard and of top report to the one that shows the model"),
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),
@@ -154,8 +156,8 @@ fn machines_use_no_file_thread_or_clock() {
 /// A thread that is started in another way inherits the one CPU of a pinned core.
 #[test]
 fn threads_are_started_in_one_place() {
-    let may_start =
-        |source: &Source| matches!(source.path.as_str(), "runtime/process/threads.rs" | "runtime/core_threads.rs");
+    let starters = ["runtime/process/threads.rs", "runtime/core_threads.rs", "admin/threads.rs"];
+    let may_start = |source: &Source| starters.contains(&source.path.as_str());
     let starts = |source: &Source| ["thread::Builder", "thread::spawn"].iter().any(|call| source.code.contains(call));
     let wrong = sources().into_iter().filter(|source| starts(source) && !may_start(source));
     assert_none("threads that `runtime::threads` does not start", &wrong.map(|source| source.path).collect::<Vec<_>>());

@@ -4,6 +4,8 @@
 
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use clap::builder::{ValueParser, ValueRange};
 use clap::{Arg, ArgAction, Command, value_parser};
@@ -89,7 +91,40 @@ pub fn cluster() -> Command {
 
 /// All of slotcore's tools, for the completion of shells.
 pub fn tools() -> Command {
-    Command::new("slotcore").subcommands([cluster(), health(), announce(), check_aof(), check_rdb()])
+    Command::new("slotcore").subcommands([cluster(), dashboard(), health(), announce(), check_aof(), check_rdb()])
+}
+
+/// `slotcore dashboard`.
+pub fn dashboard() -> Command {
+    let value = |name: &'static str, value: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name(value).help(help)
+    };
+    watcher("dashboard", "Serve a web page about a cluster, or about a node and its replicas")
+        .arg(
+            value("listen", "ip:port", "Where to serve the page. Beyond loopback, it asks for a password")
+                .default_value("127.0.0.1:8379")
+                .value_parser(value_parser!(SocketAddr)),
+        )
+        .arg(plain_flag("allow-changes", "Let the page fail over and rebalance"))
+        .arg(
+            value("allow-host", "name", "A host name that leads to the page, besides localhost and IP addresses")
+                .action(ArgAction::Append)
+                .value_delimiter(',')
+                .value_parser(lowercase()),
+        )
+        .arg(
+            value("login-file", "file", "Has the password of the page (default: DASHBOARD_PASSWORD, or a random one)")
+                .value_parser(value_parser!(PathBuf)),
+        )
+}
+
+/// A tool that watches the nodes that one node leads to. `Target::read` reads these arguments.
+fn watcher(name: &'static str, about: &'static str) -> Command {
+    program(name, about)
+        .arg(nodes("node", 1).help("Any node: slotcore, Redis or Valkey"))
+        .arg(password())
+        .arg(user())
+        .args(tls())
 }
 
 /// `slotcore health`.
@@ -200,6 +235,14 @@ fn moving(subcommand: Command) -> Command {
         .arg(wait())
 }
 
+fn password() -> Arg {
+    Arg::new("password")
+        .short('a')
+        .long("pass")
+        .value_parser(value_parser!(OsString))
+        .help("For AUTH (better: REDISCLI_AUTH, which other users do not see)")
+}
+
 fn user() -> Arg {
     Arg::new("user")
         .long("user")
@@ -228,13 +271,7 @@ fn tls() -> [Arg; 7] {
 fn everywhere(subcommand: Command) -> Command {
     subcommand
         .arg(flag("cluster-yes", "Do not ask (or REDISCLI_CLUSTER_YES=1)"))
-        .arg(
-            Arg::new("password")
-                .short('a')
-                .long("pass")
-                .value_parser(value_parser!(OsString))
-                .help("For AUTH (better: REDISCLI_AUTH, which other users do not see)"),
-        )
+        .arg(password())
         .arg(user())
         .args(tls())
         // The place of redis-cli's own connection: `order` makes it the node where none is named.

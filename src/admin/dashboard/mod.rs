@@ -1,0 +1,85 @@
+//! `slotcore dashboard`: serves the model of `monitor` as a web page.
+//!
+//! One thread serves HTTP and owns all state. Whatever waits for a node runs on another thread.
+//!
+//! | File | Contains |
+//! |---|---|
+//! | `routes` | The paths, and their responses |
+//! | `guard` | Who may ask: the Host header, the origin of changes, the login |
+//! | `changes` | Failover and rebalancing, with their progress |
+//! | `assets`, `page/` | The page: HTML, CSS and JavaScript modules, served as they are written |
+
+mod assets;
+mod changes;
+mod guard;
+mod routes;
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use clap::ArgMatches;
+use nix::sys::signal::{SigSet, Signal};
+
+use super::monitor::Monitor;
+use super::output::Output;
+use super::target::Target;
+use super::{EXIT_OK, Failure, arguments, threads};
+use crate::config::{PASSWORD_FILE_VARIABLE, password_in, process_variable};
+use crate::http;
+use guard::Guard;
+use routes::Dashboard;
+
+/// Has the password of the page. It does not begin with `SLOTCORE_`, which a node would take for a directive.
+const PASSWORD_VARIABLE: &str = "DASHBOARD_PASSWORD";
+
+/// Serves the page until SIGTERM or SIGINT ends the process.
+///
+/// # Errors
+/// The node does not answer, the address is taken, or a file cannot be used.
+pub fn run(given: &ArgMatches) -> Result<(), Failure> {
+    let failed = |what: &str, error: std::io::Error| Failure::line(format!("{what}: {error}"));
+    exit_on_signal().map_err(|error| failed("cannot wait for signals", error))?;
+    let listen: SocketAddr = arguments::one(given, "listen");
+    let (target, chosen_password) = (Target::read(given)?, chosen_password(given)?);
+    let listener = TcpListener::bind(listen).and_then(|listener| Ok((listener.local_addr()?, listener)));
+    let (address, listener) = listener
+        .map_err(|error| Failure::line(format!("cannot listen on {listen} ({error}); name another with --listen")))?;
+    let monitor = Monitor::start(target)?;
+
+    let mut output = Output::new();
+    let mut password = chosen_password;
+    if password.is_none() && !listen.ip().to_canonical().is_loopback() {
+        let random = guard::secret().map_err(|error| failed("cannot make a password", error))?;
+        output.line(&format!("Log in with the password {random}, or choose one in {PASSWORD_VARIABLE}."));
+        password = Some(random.into_bytes());
+    }
+    let hosts = given.get_many::<String>("allow-host").into_iter().flatten().cloned().collect();
+    let guard = Guard::new(hosts, password.as_deref()).map_err(|error| failed("cannot make a token", error))?;
+    output.line(&format!("The dashboard of {} is at http://{address}/", monitor.snapshot().entry));
+
+    let dashboard = Rc::new(Dashboard::new(monitor, guard, given.get_flag("allow-changes")));
+    let background = Rc::clone(&dashboard).keep_updated();
+    let Err(error) =
+        http::serve_beside(vec![listener], background, async move |request| dashboard.respond(request).await);
+    Err(failed("cannot serve HTTP", error))
+}
+
+/// Returns the password that the user has chosen for the page.
+fn chosen_password(given: &ArgMatches) -> Result<Option<Vec<u8>>, Failure> {
+    let Some(file) = given.get_one::<PathBuf>("login-file") else { return Ok(process_variable(PASSWORD_VARIABLE)) };
+    let password =
+        password_in(file).map_err(|line| Failure::line(line.replace(PASSWORD_FILE_VARIABLE, "--login-file")))?;
+    password.map(Some).ok_or_else(|| Failure::line(format!("{} has no password", file.display())))
+}
+
+/// Makes SIGTERM and SIGINT end the process with the exit code 0. The first process of a container would ignore them
+/// otherwise. Must be called before other threads start, since these inherit the blocked signals.
+fn exit_on_signal() -> std::io::Result<()> {
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    signals.thread_block()?;
+    threads::spawn("signals", move || {
+        let _ = signals.wait();
+        std::process::exit(EXIT_OK.into())
+    })
+}

@@ -1,0 +1,60 @@
+// Numbers, sizes and times as short text. A missing value is a dash.
+
+export const SLOTS_COUNT = 16384;
+const DASH = "–";
+
+/**
+ * Returns `value` with three significant digits, in the largest of `units` that keeps it from falling below 1.
+ * @param {number | null | undefined} value
+ * @param {number} step The factor between two units.
+ * @param {string[]} units
+ */
+function scaled(value, step, units) {
+  if (value === null || value === undefined) return DASH;
+  let unit = 0;
+  for (; value >= 999.5 && unit < units.length - 1; unit++) value /= step;
+  return `${Number(value.toFixed(value >= 100 ? 0 : value >= 10 ? 1 : 2))}${units[unit]}`;
+}
+
+/** @param {number | null | undefined} value */
+export const amount = (value) => scaled(value, 1000, ["", "k", "M", "G"]);
+
+/** @param {number | null | undefined} value Events per second. */
+export const rate = (value) => (value === null || value === undefined ? DASH : `${amount(Math.round(value))}/s`);
+
+/** @param {number | null | undefined} value */
+export const bytes = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+
+/** @param {number | null | undefined} value */
+export const microseconds = (value) => scaled(value, 1000, [" µs", " ms", " s"]);
+
+/** @param {number | null | undefined} share 1 is 100 %. */
+export const percent = (share) => (share === null || share === undefined ? DASH : `${Number((share * 100).toFixed(1))} %`);
+
+/** @param {number} value */
+export const exact = (value) => value.toLocaleString("en-US");
+
+/**
+ * @param {number} value
+ * @param {string} noun Gets an "s" unless `value` is 1.
+ */
+export const count = (value, noun) => `${exact(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7200) return `${Math.floor(seconds / 60)} min`;
+  return seconds < 172800 ? `${Math.floor(seconds / 3600)} h` : `${Math.floor(seconds / 86400)} days`;
+}
+
+/** @param {SlotRange[]} slots */
+export const slotsCount = (slots) => slots.reduce((sum, range) => sum + range.last - range.first + 1, 0);
+
+/** @param {SlotRange[]} slots Only the first three ranges are named. */
+export function ranges(slots) {
+  const named = slots.slice(0, 3).map(({ first, last }) => (first === last ? `${first}` : `${first}–${last}`));
+  return named.join(", ") + (slots.length > 3 ? ` and ${slots.length - 3} more` : "");
+}
+
+/** @param {Server} node */
+export const address = (node) => (node.host ? `${node.host}:${node.port}` : node.id.slice(0, 8));

@@ -1,0 +1,182 @@
+// The view of one node: its charts, cores, slots, slow log, clients, and on request its largest and hottest keys.
+
+import { Query } from "./api.js";
+import { charts } from "./charts.js";
+import { h } from "./dom.js";
+import { address, amount, bytes, count, duration, exact, microseconds, percent, ranges } from "./format.js";
+import { heatMap } from "./heat.js";
+import { bar, button, hint, lag, nodeLink, nodesOf, panel, problem, statusBadge, table } from "./parts.js";
+
+const SLOTS_INTERVAL_S = 10;
+const SLOW_LOG_INTERVAL_S = 3;
+
+/** What the page has asked about one node. */
+export class NodePage {
+  /** @param {string} id */
+  constructor(id) {
+    this.id = id;
+    /** @type {Query<SlotHeat>} */
+    this.slots = new Query("GET", `slots/${id}`);
+    /** @type {Query<SlowEntry[]>} */
+    this.slowLog = new Query("GET", `slow-log/${id}`);
+    /** @type {Query<ClientList>} */
+    this.clients = new Query("GET", `clients/${id}`);
+    /** @type {Query<LargestKeys>} */
+    this.largest = new Query("POST", `largest-keys/${id}`);
+    /** @type {Query<HottestKeys>} */
+    this.hottest = new Query("POST", `hottest-keys/${id}`);
+  }
+
+  /**
+   * Repeats the questions that are due. The list of clients is costly for the node, and is fetched once.
+   * @param {Snapshot} snapshot
+   */
+  refresh(snapshot) {
+    if (!snapshot.shards.flatMap(nodesOf).some((node) => node.id === this.id && node.stats)) return;
+    if (snapshot.is_cluster) this.slots.loadEvery(SLOTS_INTERVAL_S);
+    this.slowLog.loadEvery(SLOW_LOG_INTERVAL_S);
+    this.clients.loadEvery(Infinity);
+  }
+
+  /**
+   * @param {Snapshot} snapshot
+   * @param {Point[]} history
+   * @returns {Child}
+   */
+  view(snapshot, history) {
+    const back = h("a.back", { key: "back", href: "#" }, "← All nodes");
+    const shard = snapshot.shards.find((shard) => nodesOf(shard).some((node) => node.id === this.id));
+    const node = shard && nodesOf(shard).find((node) => node.id === this.id);
+    if (!shard || !node) return [back, h("div.title", {}, h("h1", {}, "This node is not known"))];
+    const { stats } = node;
+    const role = hint(node.is_replica ? "replica" : "primary");
+    return [
+      back,
+      h("div.title", { key: "title" }, h("h1", {}, address(node)), role, statusBadge(node)),
+      problem(node.problem ?? ""),
+      facts(node, shard, snapshot.is_cluster),
+      charts(history, stats?.load),
+      stats && [
+        stats.cores.length > 0 && cores(stats.cores),
+        snapshot.is_cluster && heatMap(this.slots),
+        h("div.pair", { key: "keys" }, largestKeys(this.largest), hottestKeys(this.hottest)),
+        slowLog(this.slowLog),
+        clients(this.clients),
+      ],
+    ];
+  }
+}
+
+/**
+ * @param {Server} node
+ * @param {Shard} shard
+ * @param {boolean} isCluster
+ */
+function facts(node, shard, isCluster) {
+  const { stats, replication } = node;
+  const others = node === shard.primary ? shard.replicas : [shard.primary];
+  /** @type {[string, Child][]} */
+  const rows = [
+    ["Server", stats?.server],
+    ["Id", isCluster && h("code", { title: node.id }, node.id.slice(0, 12))],
+    ["Up for", stats && duration(stats.uptime_s)],
+    ["Slots", ranges(shard.slots)],
+    ["Keys", stats && exact(stats.keys)],
+    ["CPU", stats && percent(stats.cpu_percent === null ? null : Math.round(stats.cpu_percent) / 100)],
+    ["Resident", stats && bytes(stats.resident_bytes)],
+    ["maxmemory", stats && (stats.memory_max_bytes ? `${bytes(stats.memory_max_bytes)}, ${stats.memory_policy}` : "none")],
+    [node === shard.primary ? "Replicas" : "Primary", others.length > 0 && others.map(nodeLink)],
+    ["Replication", replication && lag(replication)],
+  ];
+  const items = rows.map(([name, value]) => value && h("div", { key: name }, h("dt", {}, name), h("dd", {}, value)));
+  return h("dl.facts.panel", { key: "facts" }, items);
+}
+
+/** @param {Core[]} all */
+function cores(all) {
+  const core = (/** @type {Core} */ { busy_percent, slots, keys, clients, memory_bytes }, /** @type {number} */ number) =>
+    h(
+      "li",
+      {},
+      h("p", {}, h("strong", {}, `Core ${number}`), h("span", {}, `${Math.round(busy_percent)} %`)),
+      bar(busy_percent / 100, `Load of core ${number}`),
+      hint(`${count(slots, "slot")} · ${amount(keys)} keys · ${count(clients, "client")} · ${bytes(memory_bytes)}`),
+    );
+  return panel("cores", "Cores", hint("Idle cores take over when the load needs them"), h("ul.cores", {}, all.map(core)));
+}
+
+/**
+ * A button that sends `query`.
+ * @param {string} label
+ * @param {Query<unknown>} query
+ */
+function loader(label, query) {
+  return button(query.isLoading ? "Working…" : label, () => void query.load(), { "aria-disabled": String(query.isLoading) });
+}
+
+/** @param {{ name: string, database: number }} key */
+const keyName = ({ name, database }) => [h("code", {}, name), database > 0 && h("span.role", {}, ` db ${database}`)];
+
+/** @param {Query<LargestKeys>} query */
+function largestKeys(query) {
+  const { value } = query;
+  const rows = value?.keys.map((key) => [keyName(key), key.kind, bytes(key.memory_bytes)]) ?? [];
+  return panel(
+    "largest",
+    "Largest keys",
+    loader("Sample", query),
+    problem(query.error),
+    hint(value ? `Measured ${exact(value.sampled)} of ${count(value.total, "key")}.` : "Measures up to 50,000 keys, for up to three seconds."),
+    rows.length > 0 && table("Largest keys", ["Key", "Type", ">Memory"], rows),
+  );
+}
+
+/** @param {Query<HottestKeys>} query */
+function hottestKeys(query) {
+  const { value } = query;
+  const rows = value?.keys.map((key) => [keyName(key), exact(key.commands), percent(key.commands / value.commands)]) ?? [];
+  return panel(
+    "hottest",
+    "Hottest keys",
+    loader("Sample", query),
+    problem(query.error),
+    hint(value ? `Saw ${count(value.commands, "command")} with a key.` : "Runs MONITOR for up to one second, which slows the node meanwhile."),
+    rows.length > 0 && table("Hottest keys", ["Key", ">Commands", ">Share"], rows),
+  );
+}
+
+/** @param {Query<SlowEntry[]>} query */
+function slowLog({ value, error }) {
+  const row = (/** @type {SlowEntry} */ entry) => [
+    new Date(entry.time_s * 1000).toLocaleString("sv"),
+    microseconds(entry.duration_us),
+    h("code", {}, entry.words.map((word) => (word === "" || word.includes(" ") ? `"${word}"` : word)).join(" ")),
+    entry.client_name || entry.client_address,
+  ];
+  const content = value?.length
+    ? table("Slow log", ["Time", ">Duration", "Command", "Client"], value.map(row))
+    : !error && hint(value ? "No command has taken longer than slowlog-log-slower-than." : "Loading…");
+  return panel("slow-log", "Slow log", null, problem(error), content);
+}
+
+/** @param {Query<ClientList>} query */
+function clients(query) {
+  const { value } = query;
+  const rows = value?.largest.map((client) => [
+    client.address,
+    h("code", {}, client.name),
+    client.user,
+    client.last_command,
+    duration(client.age_s),
+    duration(client.idle_s),
+    bytes(client.memory_bytes),
+  ]);
+  const isCut = value && value.count > value.largest.length;
+  return panel(
+    "clients",
+    "Clients",
+    [isCut && hint(`The ${value.largest.length} largest of ${exact(value.count)}`), loader("Refresh", query)],
+    problem(query.error),
+    rows && table("Clients", ["Address", "Name", "User", "Last command", ">Age", ">Idle", ">Memory"], rows),
+  );
+}

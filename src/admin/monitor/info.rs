@@ -1,0 +1,238 @@
+//! Reads the reply to INFO of slotcore, Redis and Valkey. A field that is missing or malformed counts as 0 or empty.
+
+use std::collections::BTreeMap;
+
+use super::model::{Core, Load, Stats};
+use super::text::{is_host, printable};
+use crate::admin::client::HostPort;
+
+/// Commands that monitors and nodes send all the time. They are not counted as requests.
+const NOT_REQUESTS: [&str; 8] = ["info", "cluster", "replconf", "slowlog", "config", "client", "auth", "ping"];
+
+/// The fields of one reply.
+#[derive(Clone, Debug, Default)]
+pub struct Info {
+    fields: BTreeMap<String, String>,
+}
+
+/// The counters whose growth gives the load.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counters {
+    requests: u64,
+    requests_us: u64,
+    hits: u64,
+    misses: u64,
+    evictions: u64,
+    cpu_s: f64,
+}
+
+impl Info {
+    /// Reads lines of `name:value`.
+    pub fn parse(reply: &[u8]) -> Info {
+        let text = String::from_utf8_lossy(reply);
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Info { fields: fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect() }
+    }
+
+    /// Returns the value of a field as the node has sent it.
+    pub fn text(&self, name: &str) -> &str {
+        self.fields.get(name).map_or("", String::as_str)
+    }
+
+    /// Returns the value of a field, if it is a number that is not negative.
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.text(name).parse().ok()
+    }
+
+    /// Whether the field has the value 1.
+    pub fn is_set(&self, name: &str) -> bool {
+        self.text(name) == "1"
+    }
+
+    /// Returns the fields whose names begin with `prefix`, without it.
+    fn starting_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let from = self.fields.range(prefix.to_owned()..);
+        from.map_while(move |(name, value)| Some((name.strip_prefix(prefix)?, value.as_str())))
+    }
+
+    /// Returns the values of `prefix0`, `prefix1` and so on, with their numbers, in ascending order.
+    fn numbered<'a>(&'a self, prefix: &'a str) -> Vec<(u64, &'a str)> {
+        let fields = self.starting_with(prefix).filter_map(|(number, value)| Some((number.parse().ok()?, value)));
+        let mut fields: Vec<_> = fields.collect();
+        fields.sort_unstable();
+        fields
+    }
+
+    /// Returns the name of the program, and its version.
+    pub fn server(&self) -> (&'static str, &str) {
+        let programs = [("slotcore", "slotcore_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")];
+        let mut versions = programs.into_iter().map(|(program, field)| (program, self.text(field)));
+        versions.find(|(_, version)| !version.is_empty()).unwrap_or(("unknown", ""))
+    }
+
+    /// Whether the node follows a primary.
+    pub fn is_replica(&self) -> bool {
+        matches!(self.text("role"), "slave" | "replica")
+    }
+
+    /// Returns the address of the primary of a replica.
+    pub fn primary(&self) -> Option<HostPort> {
+        address(self.text("master_host"), self.text("master_port"))
+    }
+
+    /// Returns the addresses that the connected replicas announce.
+    pub fn replicas(&self) -> Vec<HostPort> {
+        let lines = self.numbered("slave").into_iter();
+        lines.filter_map(|(_, line)| address(item(line, "ip"), item(line, "port"))).collect()
+    }
+
+    /// Returns the databases that have keys, with the number of keys.
+    pub fn databases(&self) -> Vec<(u64, u64)> {
+        self.numbered("db").into_iter().map(|(number, line)| (number, count(line, "keys"))).collect()
+    }
+
+    /// Returns the counters. They include all PINGs but the `own_pings` that the monitor has sent.
+    pub fn counters(&self, own_pings: u64) -> Counters {
+        let number = |name| self.number(name).unwrap_or(0);
+        let is_request = |name: &str| !NOT_REQUESTS.contains(&name.split('|').next().unwrap_or_default());
+        let sum = |field| {
+            let requests = self.starting_with("cmdstat_").filter(|(name, _)| is_request(name));
+            requests.fold(0_u64, |sum, (_, line)| sum.saturating_add(count(line, field)))
+        };
+        // Only differences of counters are used, so they may wrap.
+        let pings = count(self.text("cmdstat_ping"), "calls").wrapping_sub(own_pings);
+        Counters {
+            requests: sum("calls").wrapping_add(pings),
+            requests_us: sum("usec"),
+            hits: number("keyspace_hits"),
+            misses: number("keyspace_misses"),
+            evictions: number("evicted_keys"),
+            cpu_s: real(self.text("used_cpu_sys")) + real(self.text("used_cpu_user")),
+        }
+    }
+
+    /// Returns the figures that need only one reply. [`Counters::add_rates`] adds the others.
+    pub fn stats(&self) -> Stats {
+        let number = |name| self.number(name).unwrap_or(0);
+        let (program, version) = self.server();
+        let core = |(_, line): (u64, &str)| Core {
+            busy_percent: real(item(line, "busy")),
+            slots: count(line, "slots"),
+            keys: count(line, "keys"),
+            clients: count(line, "clients"),
+            memory_bytes: count(line, "memory"),
+        };
+        // Valkey reports 0 seconds for a certificate that it does not have.
+        let certificates = ["server", "client", "ca"]
+            .into_iter()
+            .filter(|name| self.text(&format!("tls_{name}_cert_serial")) != "none")
+            .filter_map(|name| self.number(&format!("tls_{name}_cert_expires_in_seconds")));
+        Stats {
+            server: printable(format!("{program} {version}").as_bytes()),
+            uptime_s: number("uptime_in_seconds"),
+            keys: self.databases().iter().fold(0, |sum, (_, keys)| sum.saturating_add(*keys)),
+            clients: number("connected_clients"),
+            clients_max: number("maxclients"),
+            memory_max_bytes: number("maxmemory"),
+            memory_policy: printable(self.text("maxmemory_policy").as_bytes()),
+            resident_bytes: number("used_memory_rss"),
+            cpu_percent: None,
+            load: Load { memory_bytes: Some(number("used_memory") as f64), ..Load::default() },
+            cores: self.numbered("core").into_iter().map(core).collect(),
+            certificate_left_s: certificates.min(),
+            has_save_failed: self.text("rdb_last_bgsave_status") == "err",
+            has_aof_write_failed: self.text("aof_last_write_status") == "err",
+        }
+    }
+}
+
+impl Counters {
+    /// Sets the rates in `stats` from the growth since `earlier`, which was `seconds` ago. Sets none if the counters
+    /// were reset meanwhile.
+    pub fn add_rates(&self, earlier: &Counters, seconds: f64, stats: &mut Stats) {
+        let growth = |counter: fn(&Counters) -> u64| counter(self).wrapping_sub(counter(earlier)).cast_signed() as f64;
+        let (requests, requests_us) = (growth(|all| all.requests), growth(|all| all.requests_us));
+        let (hits, misses) = (growth(|all| all.hits), growth(|all| all.misses));
+        let (evictions, cpu_s) = (growth(|all| all.evictions), self.cpu_s - earlier.cpu_s);
+        if seconds <= 0.0 || [requests, requests_us, hits, misses, evictions, cpu_s].iter().any(|grown| *grown < 0.0) {
+            return;
+        }
+        stats.cpu_percent = Some(100.0 * cpu_s / seconds);
+        stats.load = Load {
+            requests_per_s: Some(requests / seconds),
+            command_us: (requests_us > 0.0 && requests > 0.0).then(|| requests_us / requests),
+            lookups_per_s: Some((hits + misses) / seconds),
+            hit_ratio: (hits + misses > 0.0).then(|| hits / (hits + misses)),
+            evictions_per_s: Some(evictions / seconds),
+            ..stats.load
+        };
+    }
+}
+
+/// Returns the value of `name` in `name=value,name=value`.
+fn item<'a>(line: &'a str, name: &str) -> &'a str {
+    line.split(',').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+}
+
+fn count(line: &str, name: &str) -> u64 {
+    item(line, name).parse().unwrap_or(0)
+}
+
+fn real(text: &str) -> f64 {
+    text.parse().ok().filter(|number: &f64| number.is_finite()).unwrap_or(0.0)
+}
+
+fn address(host: &str, port: &str) -> Option<HostPort> {
+    let port = port.parse().ok().filter(|port| *port != 0)?;
+    is_host(host).then(|| HostPort { host: host.to_owned(), port })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn info(fields: &str) -> Info {
+        Info::parse(fields.replace(' ', "\r\n").as_bytes())
+    }
+
+    #[test]
+    fn rates_leave_out_the_commands_of_monitoring() {
+        let before = info("cmdstat_get:calls=10,usec=10 cmdstat_ping:calls=1,usec=0 used_cpu_user:1.0").counters(1);
+        let after = info(
+            "cmdstat_get:calls=210,usec=410 cmdstat_ping:calls=2,usec=9 cmdstat_cluster|nodes:calls=5,usec=900 \
+             cmdstat_info:calls=5,usec=900 keyspace_hits:150 keyspace_misses:50 evicted_keys:8 used_cpu_user:2.0",
+        );
+        let mut stats = after.stats();
+        after.counters(2).add_rates(&before, 2.0, &mut stats);
+        let load = stats.load;
+        assert_eq!((load.requests_per_s, load.command_us), (Some(100.0), Some(2.0)));
+        assert_eq!((load.hit_ratio, load.evictions_per_s, stats.cpu_percent), (Some(0.75), Some(4.0), Some(50.0)));
+    }
+
+    #[test]
+    fn counters_that_were_reset_give_no_rates() {
+        let mut stats = Stats::default();
+        let before = info("cmdstat_get:calls=10,usec=10").counters(0);
+        info("cmdstat_get:calls=1,usec=1").counters(0).add_rates(&before, 1.0, &mut stats);
+        assert_eq!(stats, Stats::default());
+    }
+
+    #[test]
+    fn numbered_fields_are_in_order_and_their_namesakes_are_left_out() {
+        let info = info(
+            "cores:11 core10:busy=3.5 core2:busy=1,keys=7 db0:keys=5 db11:keys=6 slave_priority:100 \
+             slave0:ip=10.0.0.2,port=6379,lag=0 slave1:ip=$(id),port=1 slave2:ip=10.0.0.3,port=0",
+        );
+        let stats = info.stats();
+        assert_eq!(stats.cores.iter().map(|core| core.busy_percent).collect::<Vec<_>>(), [1.0, 3.5]);
+        assert_eq!(stats.keys, 11);
+        assert_eq!(info.replicas(), [HostPort { host: "10.0.0.2".to_owned(), port: 6379 }]);
+    }
+
+    #[test]
+    fn only_certificates_in_use_count() {
+        let left = |fields| info(fields).stats().certificate_left_s;
+        assert_eq!(left("tls_ca_cert_serial:none tls_ca_cert_expires_in_seconds:0"), None);
+        assert_eq!(left("tls_ca_cert_expires_in_seconds:90 tls_server_cert_expires_in_seconds:50"), Some(50));
+    }
+}

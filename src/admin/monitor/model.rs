@@ -1,0 +1,236 @@
+//! What the dashboard and `slotcore top` show: plain values, which the dashboard sends to its page as JSON.
+//!
+//! Text that comes from a node has passed `text::printable`, so it has no control characters. `page/types.d.ts` of the
+//! dashboard repeats these types for the page.
+
+use miniserde::Serialize;
+
+/// A cluster, or a standalone node with its replicas, at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Snapshot {
+    /// The address that the user has named.
+    pub entry: String,
+    pub is_cluster: bool,
+    /// In the order of their first slots. Primaries without slots come last.
+    pub shards: Vec<Shard>,
+    /// Slots that no node claims. Empty without cluster mode.
+    pub unassigned: Vec<Range>,
+    pub moves: Vec<Move>,
+    /// The most severe first.
+    pub findings: Vec<Finding>,
+    /// The sum over the primaries that answer. Replicas are left out, since they repeat each write.
+    pub load: Load,
+    /// Keys of the primaries that answer.
+    pub keys: u64,
+    /// Clients of all nodes that answer.
+    pub clients: u64,
+}
+
+impl Snapshot {
+    /// Returns all nodes, each primary before its replicas.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.shards.iter().flat_map(Shard::nodes)
+    }
+
+    /// Returns the node with this [`Node::id`].
+    pub fn node(&self, id: &str) -> Option<&Node> {
+        self.nodes().find(|node| node.id == id)
+    }
+}
+
+/// A primary and its replicas.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Shard {
+    pub primary: Node,
+    pub replicas: Vec<Node>,
+    /// Ascending. Empty without cluster mode.
+    pub slots: Vec<Range>,
+}
+
+impl Shard {
+    /// Returns the primary, and then the replicas.
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        std::iter::once(&self.primary).chain(&self.replicas)
+    }
+
+    /// Returns the number of slots that the primary serves.
+    pub fn slots_count(&self) -> usize {
+        slots_count(&self.slots)
+    }
+}
+
+/// Slots from `first` to `last`, both included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct Range {
+    pub first: u16,
+    pub last: u16,
+}
+
+/// Returns the number of slots in `ranges`.
+pub fn slots_count(ranges: &[Range]) -> usize {
+    ranges.iter().map(|range| usize::from(range.last - range.first) + 1).sum()
+}
+
+/// One server process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Node {
+    /// The id in the cluster. Without cluster mode, the address.
+    pub id: String,
+    /// The host where the monitor asks the node. Empty if the cluster knows no address.
+    pub host: String,
+    pub port: u16,
+    pub is_replica: bool,
+    pub status: Status,
+    /// Why there are no `stats`, as a sentence.
+    pub problem: Option<String>,
+    /// `None` while the node does not answer.
+    pub stats: Option<Stats>,
+    /// For a replica that answers.
+    pub replication: Option<Replication>,
+}
+
+impl Node {
+    /// Returns `host:port`.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+}
+
+/// The health of a node. Where several apply, the last one counts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub enum Status {
+    #[default]
+    #[serde(rename = "up")]
+    Up,
+    /// It reads its data, and refuses most commands.
+    #[serde(rename = "loading")]
+    Loading,
+    /// The monitor has just learned of it, and waits for the first reply.
+    #[serde(rename = "connecting")]
+    Connecting,
+    /// It does not answer the monitor, or refuses it. The cluster may still reach it.
+    #[serde(rename = "unreachable")]
+    Unreachable,
+    /// PFAIL: another node does not reach it.
+    #[serde(rename = "suspected")]
+    Suspected,
+    /// FAIL: the majority of the primaries does not reach it.
+    #[serde(rename = "failed")]
+    Failed,
+}
+
+/// What a node's INFO says.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Stats {
+    /// The program and its version, such as `slotcore 0.1.0` or `Redis 8.8.0`.
+    pub server: String,
+    pub uptime_s: u64,
+    pub keys: u64,
+    pub clients: u64,
+    /// 0 if the node does not say.
+    pub clients_max: u64,
+    /// `maxmemory`; 0 for no limit.
+    pub memory_max_bytes: u64,
+    pub memory_policy: String,
+    pub resident_bytes: u64,
+    /// CPU time per time: 100 is one busy CPU. `None` until there are two replies.
+    pub cpu_percent: Option<f64>,
+    pub load: Load,
+    /// Empty for Redis and Valkey.
+    pub cores: Vec<Core>,
+    /// The time until the first of its certificates expires. `None` without TLS, or if the node does not say.
+    pub certificate_left_s: Option<u64>,
+    pub has_save_failed: bool,
+    pub has_aof_write_failed: bool,
+}
+
+/// The values of the charts, over the last second. `None` means that there is nothing to measure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct Load {
+    /// Without the commands of monitoring and administration.
+    pub requests_per_s: Option<f64>,
+    /// The mean time that the node has spent on one of these requests.
+    pub command_us: Option<f64>,
+    /// The round trip of the monitor's PING. For several nodes, the longest.
+    pub ping_us: Option<f64>,
+    pub memory_bytes: Option<f64>,
+    /// Reads of keys, whether they exist or not.
+    pub lookups_per_s: Option<f64>,
+    /// The share of the reads that found their key, from 0 to 1.
+    pub hit_ratio: Option<f64>,
+    pub evictions_per_s: Option<f64>,
+}
+
+/// One core of a slotcore node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct Core {
+    pub busy_percent: f64,
+    pub slots: u64,
+    pub keys: u64,
+    pub clients: u64,
+    pub memory_bytes: u64,
+}
+
+/// How a replica follows its primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Replication {
+    pub is_link_up: bool,
+    /// A full synchronisation is running.
+    pub is_syncing: bool,
+    /// Bytes of the stream that the replica lacks. `None` if the link is down, or the primary does not answer.
+    pub lag_bytes: Option<u64>,
+    /// The age of the oldest of these bytes, in whole seconds. If the link is down, for how long it has been.
+    pub lag_s: Option<u64>,
+}
+
+/// Slots on their way from one primary to another.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Move {
+    /// An address, or the id of a node that is not known.
+    pub from: String,
+    /// As `from`.
+    pub to: String,
+    pub slots: Vec<Range>,
+    /// The slots are open (MIGRATING or IMPORTING), and their keys move one by one. Otherwise they move as a whole.
+    pub is_open: bool,
+    /// The phase of a move as a whole, in the words of its source. Empty for open slots.
+    pub phase: String,
+    /// The keys that the target has got, if the nodes say.
+    pub keys_moved: Option<u64>,
+    /// The keys of the slots, if the nodes say.
+    pub keys_total: Option<u64>,
+    /// For how long the monitor has seen no progress.
+    pub idle_s: u64,
+}
+
+/// Something that an operator should know, with the remedy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub severity: Severity,
+    /// One line: what is wrong, and where.
+    pub title: String,
+    /// What follows from it, and what to do.
+    pub advice: String,
+    /// A shell command that mends it, or shows the cause. Words in capitals are for the operator to replace.
+    pub command: String,
+}
+
+/// Ordered from the most to the least severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum Severity {
+    /// Requests fail, or will soon.
+    #[serde(rename = "critical")]
+    Critical,
+    #[serde(rename = "warning")]
+    Warning,
+    #[serde(rename = "note")]
+    Note,
+}
+
+/// The load in one second of the past.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct Point {
+    /// Seconds since the monitor has started.
+    pub second: u64,
+    pub load: Load,
+}

@@ -1,0 +1,142 @@
+//! Asks one address for its state once a second, on a thread of its own. A node that does not answer holds up only its
+//! own thread.
+//!
+//! All pollers ask at the start of the same seconds, so that the offsets of a primary and its replicas can be compared.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::{Duration, Instant};
+
+use super::info::{Counters, Info};
+use super::model::Stats;
+use super::moves::{MoveReader, NodeMoves};
+use super::text::printable;
+use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
+use crate::admin::threads;
+use crate::admin::topology::View;
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const REPLY_LIMIT: Duration = Duration::from_secs(2);
+
+/// What a node has said in one second.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// Seconds since the monitor has started.
+    pub second: u64,
+    pub info: Info,
+    pub stats: Stats,
+    /// `None` without cluster mode, and from a node that refuses CLUSTER NODES while it loads.
+    pub view: Option<View>,
+    pub moves: NodeMoves,
+}
+
+/// The result of one poll: a report, or a sentence that says why there is none.
+pub type Outcome = Result<Report, String>;
+
+/// Polls until it is dropped.
+#[derive(Debug)]
+pub struct Poller {
+    _stop: Sender<()>,
+}
+
+impl Poller {
+    /// Starts the thread, which sends each outcome to `outcomes`.
+    ///
+    /// # Errors
+    /// The system allows no more threads.
+    pub fn start(source: Source, outcomes: Sender<(HostPort, Outcome)>) -> std::io::Result<Poller> {
+        let (stop, stopped) = mpsc::channel();
+        threads::spawn("poller", move || source.run(&stopped, &outcomes))?;
+        Ok(Poller { _stop: stop })
+    }
+}
+
+/// One address, with the connection to it.
+#[derive(Debug)]
+pub struct Source {
+    address: HostPort,
+    credentials: Credentials,
+    /// The start of the monitor.
+    started: Instant,
+    session: Option<Session>,
+}
+
+/// What holds only for one connection, since the next one may lead to another process.
+#[derive(Debug)]
+struct Session {
+    client: Client,
+    pings: u64,
+    earlier: Option<(Instant, Counters)>,
+    moves: MoveReader,
+}
+
+impl Source {
+    /// Does not connect yet.
+    pub fn new(address: HostPort, credentials: Credentials, started: Instant) -> Source {
+        Source { address, credentials, started, session: None }
+    }
+
+    fn run(mut self, stopped: &Receiver<()>, outcomes: &Sender<(HostPort, Outcome)>) {
+        loop {
+            let outcome = self.poll();
+            let to_next_second = Duration::from_secs(1) - Duration::new(0, self.started.elapsed().subsec_nanos());
+            if outcomes.send((self.address.clone(), outcome)).is_err()
+                || stopped.recv_timeout(to_next_second) != Err(RecvTimeoutError::Timeout)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Asks the node once, and connects first if necessary. Blocks for a few seconds at most.
+    ///
+    /// # Errors
+    /// The node does not answer, or refuses the password, INFO or CLUSTER NODES.
+    pub fn poll(&mut self) -> Outcome {
+        self.try_poll().map_err(|trouble| printable(trouble.to_string().as_bytes()))
+    }
+
+    fn try_poll(&mut self) -> Result<Report, Trouble> {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => {
+                let client = Client::connect_within(&self.address, &self.credentials, CONNECT_LIMIT, REPLY_LIMIT)?;
+                Session { client, pings: 0, earlier: None, moves: MoveReader::default() }
+            }
+        };
+        let report = session.poll(self.started.elapsed().as_secs())?;
+        self.session = Some(session);
+        Ok(report)
+    }
+}
+
+impl Session {
+    fn poll(&mut self, second: u64) -> Result<Report, Trouble> {
+        let sent = Instant::now();
+        // An error, such as LOADING or NOPERM, takes a round trip as well, but is not counted as a call.
+        self.pings += u64::from(self.client.raw(&[b"PING"])?.bytes() == b"PONG");
+        let asked = Instant::now();
+        self.client.send_words(&[b"INFO", b"all"])?;
+        let info = Info::parse(self.client.receive_reply("INFO")?.bytes());
+        let (mut stats, counters) = (info.stats(), info.counters(self.pings));
+        stats.load.ping_us = Some((asked - sent).as_secs_f64() * 1e6);
+        if let Some((then, earlier)) = self.earlier.replace((asked, counters)) {
+            counters.add_rates(&earlier, (asked - then).as_secs_f64(), &mut stats);
+        }
+        let view = if info.is_set("cluster_enabled") { self.read_view()? } else { None };
+        let moves = match &view {
+            Some(view) if !info.is_replica() => self.moves.read(&mut self.client, &info, view.myself())?,
+            _ => NodeMoves::default(),
+        };
+        Ok(Report { second, info, stats, view, moves })
+    }
+
+    fn read_view(&mut self) -> Result<Option<View>, Trouble> {
+        self.client.send_words(&[b"CLUSTER", b"NODES"])?;
+        match self.client.receive_reply("CLUSTER NODES") {
+            Err(trouble) if trouble.is_loading() => Ok(None),
+            reply => View::parse(reply?.bytes())
+                .map(Some)
+                .map_err(|why| Trouble { node: self.client.name().to_owned(), kind: TroubleKind::Unclear(why) }),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! Tests of the tracker with reports that are written by hand.
+
+use super::HISTORY_S;
+use super::info::Info;
+use super::model::{Range, Severity, Snapshot, Status};
+use super::moves::{NodeMoves, OpenSlot};
+use super::poller::Report;
+use super::tracker::Tracker;
+use crate::admin::client::HostPort;
+use crate::admin::topology::View;
+use crate::base::slot::Slot;
+
+/// Three shards of two nodes. Each line has the number of a node, its flags, its primary, its epoch and its slots.
+const SIX: [&str; 6] = [
+    "1 master - 1 0-5460",
+    "2 master - 2 5461-10922",
+    "3 master - 3 10923-16383",
+    "4 slave 1 1",
+    "5 slave 2 2",
+    "6 slave 3 3",
+];
+
+fn id(node: &str) -> String {
+    if node == "-" { node.to_owned() } else { format!("{node:0>40}") }
+}
+
+fn address(node: u8) -> HostPort {
+    HostPort { host: format!("10.0.0.{node}"), port: 6379 }
+}
+
+/// A report with the fields of INFO in `fields`, and with the view `lines` unless that is empty.
+fn report(node: u8, second: u64, fields: &str, lines: &[&str]) -> Report {
+    let line = |line: &&str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        let myself = if words[0] == node.to_string() { "myself," } else { "" };
+        let (own, primary, slots) = (id(words[0]), id(words[2]), words[4..].join(" "));
+        format!(
+            "{own} 10.0.0.{}:6379@16379 {myself}{} {primary} 0 0 {} connected {slots}\n",
+            words[0], words[1], words[3]
+        )
+    };
+    let view = (!lines.is_empty()).then(|| View::parse(lines.iter().map(line).collect::<String>().as_bytes()).unwrap());
+    let info = Info::parse(fields.replace(' ', "\n").as_bytes());
+    Report { second, stats: info.stats(), info, view, moves: NodeMoves::default() }
+}
+
+fn tell(tracker: &mut Tracker, node: u8, second: u64, fields: &str, lines: &[&str]) {
+    tracker.record(&address(node), Ok(report(node, second, fields, lines)));
+    tracker.refresh(second);
+}
+
+fn silence(tracker: &mut Tracker, node: u8) {
+    tracker.record(&address(node), Err("refused".to_owned()));
+    tracker.refresh(tracker.second());
+}
+
+fn six_nodes() -> Tracker {
+    let mut tracker = Tracker::new(address(1), false);
+    (1..=6).for_each(|node| tell(&mut tracker, node, 0, "db0:keys=10", &SIX));
+    tracker
+}
+
+/// Each shard as the last parts of its hosts, and its number of slots.
+fn shards(snapshot: &Snapshot) -> Vec<String> {
+    let shard = |shard: &super::model::Shard| {
+        let nodes: Vec<&str> = shard.nodes().map(|node| node.host.rsplit('.').next().unwrap()).collect();
+        format!("{}:{}", nodes.join(","), shard.slots_count())
+    };
+    snapshot.shards.iter().map(shard).collect()
+}
+
+fn titles(tracker: &Tracker) -> Vec<&str> {
+    tracker.snapshot().findings.iter().map(|finding| finding.title.as_str()).collect()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings_and_counts_keys_once() {
+    let tracker = six_nodes();
+    assert_eq!(shards(tracker.snapshot()), ["1,4:5461", "2,5:5462", "3,6:5461"]);
+    assert_eq!((titles(&tracker), tracker.snapshot().keys, tracker.addresses().count()), (vec![], 30, 6));
+}
+
+#[test]
+fn a_failover_shows_with_the_first_report_of_the_successor_though_the_entry_is_gone() {
+    let mut tracker = six_nodes();
+    silence(&mut tracker, 1);
+    assert_eq!(tracker.snapshot().shards[0].primary.status, Status::Unreachable);
+    tell(&mut tracker, 2, 1, "", &[&["1 master,fail - 1 0-5460"], &SIX[1..]].concat());
+    let finding = &tracker.snapshot().findings[0];
+    assert_eq!(finding.severity, Severity::Critical);
+    assert_eq!(finding.command, "redis-cli -h 10.0.0.4 -p 6379 cluster failover force");
+
+    tell(&mut tracker, 4, 2, "", &["1 master,fail - 1", SIX[1], SIX[2], "4 master - 7 0-5460", SIX[4], SIX[5]]);
+    // A newer report of a node that has not heard of it does not take it back.
+    tell(&mut tracker, 3, 3, "", &SIX);
+    assert_eq!(shards(tracker.snapshot()), ["4:5461", "2,5:5462", "3,6:5461", "1:0"]);
+    assert_eq!(titles(&tracker), ["10.0.0.4:6379 has no replica", "10.0.0.1:6379 has failed"]);
+}
+
+#[test]
+fn a_slot_that_only_its_old_owner_has_reported_as_moved_is_not_unassigned() {
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 1, 1, "", &[&["1 master - 1 1-5460", "2 master - 7 0 5461-10922"], &SIX[2..]].concat());
+    assert_eq!(shards(tracker.snapshot()), ["2,5:5463", "1,4:5460", "3,6:5461"]);
+    assert_eq!(tracker.snapshot().unassigned, []);
+}
+
+#[test]
+fn an_entry_that_has_left_the_cluster_does_not_replace_it() {
+    let mut tracker = Tracker::new(address(6), false);
+    [6, 1, 2, 3, 4, 5].into_iter().for_each(|node| tell(&mut tracker, node, 0, "", &SIX));
+    (1..=5).for_each(|node| tell(&mut tracker, node, 1, "", &SIX[..5]));
+    tell(&mut tracker, 6, 2, "", &["6 master - 0"]);
+    assert_eq!(shards(tracker.snapshot()), ["1,4:5461", "2,5:5462", "3:5461"]);
+}
+
+#[test]
+fn the_last_picture_stays_while_no_node_answers() {
+    let mut tracker = six_nodes();
+    (1..=6).for_each(|node| silence(&mut tracker, node));
+    assert_eq!((shards(tracker.snapshot()).len(), tracker.addresses().count()), (3, 6));
+    assert!(tracker.snapshot().nodes().all(|node| node.status == Status::Unreachable));
+}
+
+#[test]
+fn lag_compares_the_offsets_of_the_same_second() {
+    let mut tracker = six_nodes();
+    let lag =
+        |tracker: &Tracker| tracker.snapshot().shards[0].replicas[0].replication.map(|of| (of.lag_bytes, of.lag_s));
+    let replica = "role:slave master_link_status:up slave_repl_offset:100";
+    tell(&mut tracker, 1, 1, "master_repl_offset:100", &SIX);
+    tell(&mut tracker, 4, 1, replica, &SIX);
+    tell(&mut tracker, 1, 2, "master_repl_offset:900", &SIX);
+    assert_eq!(lag(&tracker), Some((Some(0), Some(0))));
+    tell(&mut tracker, 4, 12, replica, &SIX);
+    assert_eq!(lag(&tracker), Some((Some(800), Some(10))));
+    assert_eq!(titles(&tracker), ["10.0.0.4:6379 lags 10 s behind its primary"]);
+}
+
+#[test]
+fn an_open_slot_is_a_finding_once_no_key_moves() {
+    let mut tracker = six_nodes();
+    let mut tell_keys = |second, [at_source, at_target]: [u64; 2]| {
+        for (node, keys) in [(1, at_source), (2, at_target)] {
+            let open =
+                OpenSlot { slot: Slot::new(7), from: id("1"), to: id("2"), is_importing: node == 2, keys: Some(keys) };
+            let moves = NodeMoves { open: vec![open], exports: Vec::new() };
+            tracker.record(&address(node), Ok(Report { moves, ..report(node, second, "", &SIX) }));
+        }
+        tracker.refresh(second);
+        tracker.snapshot().clone()
+    };
+    tell_keys(1, [9, 1]);
+    let moving = tell_keys(20, [6, 4]);
+    let [step] = moving.moves.as_slice() else { panic!("{:?}", moving.moves) };
+    assert_eq!(
+        (step.keys_moved, step.keys_total, &step.slots),
+        (Some(4), Some(10), &vec![Range { first: 7, last: 7 }])
+    );
+    assert_eq!(moving.findings, []);
+    let finding = &tell_keys(40, [6, 4]).findings[0];
+    assert_eq!(finding.title, "1 open slot between 10.0.0.1:6379 and 10.0.0.2:6379");
+    assert_eq!(finding.command, "slotcore cluster fix 10.0.0.1:6379");
+}
+
+#[test]
+fn limits_and_files_give_findings() {
+    for (fields, severity, title, command) in [
+        (
+            "used_memory:95000000 maxmemory:100000000 maxmemory_policy:noeviction",
+            Severity::Critical,
+            "95 %",
+            "maxmemory 144mb",
+        ),
+        ("used_memory:95 maxmemory:100 maxmemory_policy:allkeys-lru", Severity::Note, "95 %", "maxmemory 1mb"),
+        ("connected_clients:91 maxclients:100", Severity::Warning, "91 of at most 100", "maxclients 200"),
+        ("tls_server_cert_expires_in_seconds:900000", Severity::Warning, "expires in 10 days", "tls-cert-file"),
+        ("tls_ca_cert_expires_in_seconds:0", Severity::Critical, "has expired", "tls-cert-file"),
+        ("rdb_last_bgsave_status:err", Severity::Critical, "snapshot", "bgsave"),
+        ("aof_last_write_status:err", Severity::Critical, "append-only file", "config get dir"),
+    ] {
+        let mut tracker = six_nodes();
+        tell(&mut tracker, 2, 1, fields, &SIX);
+        let [finding] = tracker.snapshot().findings.as_slice() else { panic!("{fields}: {:?}", titles(&tracker)) };
+        assert!(finding.title.contains(title) && finding.command.contains(command), "{finding:?}");
+        assert!(finding.severity == severity && finding.command.contains("-h 10.0.0.2"), "{finding:?}");
+    }
+}
+
+#[test]
+fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
+    let mut snapshot = six_nodes().snapshot().clone();
+    snapshot.shards[1].replicas[0].host = "10.0.0.2".to_owned();
+    let found = super::findings::find(&snapshot, true);
+    assert_eq!((found.len(), found[0].title.as_str()), (1, "10.0.0.2:6379 and its replicas run on one host"));
+    assert!(found[0].command.ends_with(&format!("--cluster-master-id {} --tls", id("2"))), "{found:?}");
+    for shard in &mut snapshot.shards {
+        (shard.primary.host, shard.replicas[0].host) = ("localhost".to_owned(), "127.0.0.2".to_owned());
+    }
+    let found = super::findings::find(&snapshot, false);
+    assert_eq!((found.len(), found[0].severity), (1, Severity::Note));
+}
+
+#[test]
+fn standalone_nodes_are_found_from_a_replica_and_shown_once() {
+    // The entry 9 is another address of node 2, and node 3 is a replica of that replica.
+    let mut tracker = Tracker::new(address(9), false);
+    let middle = "run_id:b role:slave master_host:10.0.0.1 master_port:6379 slave0:ip=10.0.0.3,port=6379";
+    tell(&mut tracker, 9, 0, middle, &[]);
+    tell(&mut tracker, 1, 0, "run_id:a role:master slave0:ip=10.0.0.2,port=6379", &[]);
+    tell(&mut tracker, 2, 0, middle, &[]);
+    tell(&mut tracker, 3, 0, "run_id:c role:slave master_host:10.0.0.2 master_port:6379", &[]);
+    assert_eq!(shards(tracker.snapshot()), ["1,3,9:0"]);
+
+    // A replica that is gone stays in the picture for a while.
+    silence(&mut tracker, 3);
+    let without_third = middle.split(" slave0").next().unwrap();
+    for second in [1, HISTORY_S, HISTORY_S + 1] {
+        assert_eq!(shards(tracker.snapshot()), [if second > HISTORY_S { "1,9:0" } else { "1,3,9:0" }]);
+        [9, 2].into_iter().for_each(|node| tell(&mut tracker, node, second, without_third, &[]));
+    }
+}
+
+#[test]
+fn the_history_has_one_point_a_second_and_a_limit() {
+    let mut tracker = six_nodes();
+    (1..1000).flat_map(|second| [second; 2]).for_each(|second| tracker.refresh(second));
+    for node in [None, Some(id("2"))] {
+        let seconds: Vec<u64> = tracker.history(node.as_deref()).map(|point| point.second).collect();
+        assert_eq!(seconds, (999 - HISTORY_S..999).collect::<Vec<_>>());
+    }
+}

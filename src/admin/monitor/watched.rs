@@ -1,0 +1,93 @@
+//! What the monitor remembers of one address.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::HISTORY_S;
+use super::model::{Node, Replication, Status};
+use super::poller::{Outcome, Report};
+use crate::admin::client::HostPort;
+use crate::admin::topology::View;
+
+/// All addresses that are polled.
+pub type Addresses = BTreeMap<HostPort, Watched>;
+
+/// One address that is polled.
+#[derive(Debug, Default)]
+pub struct Watched {
+    /// The last report, also if later polls have failed.
+    pub last: Option<Report>,
+    /// Why the last poll has failed.
+    pub problem: Option<String>,
+    /// The replication offset in recent seconds, the oldest first.
+    offsets: VecDeque<(u64, u64)>,
+}
+
+impl Watched {
+    /// Records the outcome of a poll.
+    pub fn record(&mut self, outcome: Outcome) {
+        let mut report = match outcome {
+            Ok(report) => report,
+            Err(problem) => return self.problem = Some(problem),
+        };
+        if report.view.is_none() && report.info.is_set("cluster_enabled") {
+            report.view = self.last.take().and_then(|last| last.view);
+        }
+        let offset = report.info.number("master_repl_offset").unwrap_or(0);
+        self.offsets.retain(|(second, earlier)| *earlier <= offset && second + HISTORY_S > report.second);
+        self.offsets.push_back((report.second, offset));
+        (self.last, self.problem) = (Some(report), None);
+    }
+
+    /// Returns the last report, unless a later poll has failed.
+    pub fn current(&self) -> Option<&Report> {
+        self.last.as_ref().filter(|_| self.problem.is_none())
+    }
+
+    /// Returns the last view of the cluster that this address has given.
+    pub fn view(&self) -> Option<&View> {
+        self.last.as_ref()?.view.as_ref()
+    }
+
+    /// Returns the node at `address`, as far as it describes itself. `primary` is the one that it follows.
+    pub fn node(&self, id: String, address: &HostPort, primary: Option<&Watched>) -> Node {
+        let current = self.current();
+        let status = match current {
+            Some(report) if report.info.is_set("loading") => Status::Loading,
+            Some(_) => Status::Up,
+            None if self.problem.is_some() => Status::Unreachable,
+            None => Status::Connecting,
+        };
+        Node {
+            id,
+            host: address.host.clone(),
+            port: address.port,
+            is_replica: self.last.as_ref().is_some_and(|report| report.info.is_replica()),
+            status,
+            problem: self.problem.clone(),
+            stats: current.map(|report| report.stats.clone()),
+            replication: current.filter(|report| report.info.is_replica()).map(|report| replication(report, primary)),
+        }
+    }
+
+    /// Returns the bytes and the seconds by which a replica lags that had `offset` in `second`.
+    fn lag_of(&self, offset: u64, second: u64) -> Option<(u64, u64)> {
+        self.current()?;
+        let until_then = || self.offsets.iter().filter(|(at, _)| *at <= second);
+        let (_, own) = until_then().next_back()?;
+        let first_missed = until_then().find(|(_, own)| *own > offset);
+        Some((own.saturating_sub(offset), first_missed.map_or(0, |(at, _)| second - at)))
+    }
+}
+
+fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
+    let info = &replica.info;
+    let is_link_up = info.text("master_link_status") == "up";
+    let offset = info.number("slave_repl_offset").filter(|_| is_link_up);
+    let lag = primary.zip(offset).and_then(|(primary, offset)| primary.lag_of(offset, replica.second));
+    Replication {
+        is_link_up,
+        is_syncing: info.is_set("master_sync_in_progress"),
+        lag_bytes: lag.map(|(bytes, _)| bytes),
+        lag_s: lag.map(|(_, seconds)| seconds).or_else(|| info.number("master_link_down_since_seconds")),
+    }
+}

@@ -1,0 +1,102 @@
+//! `slotcore dashboard`: its API beside slotcore, Redis and Valkey (`api`), and its page in headless Chromium (`page`).
+
+mod api;
+mod browser;
+mod http;
+mod page;
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
+
+use crate::admin::{cluster, program};
+use crate::support::ports::free_port;
+use crate::support::{Kind, Server, holds_within};
+use http::{Json, Response};
+
+/// More than anything here takes on a loaded machine.
+const LIMIT: Duration = Duration::from_secs(60);
+/// Text that would become an element, and run a script, if the page took it for markup. It has no blank, so that it can
+/// be the name of a client.
+const MARKUP: &str = "<img/src=x/onerror=window.ran=1>&amp;'\"";
+
+/// A running dashboard, which is killed when it is dropped.
+struct Dashboard {
+    child: Child,
+    /// `host:port` on loopback.
+    address: String,
+    /// What it has printed before its address.
+    greeting: String,
+    _output: BufReader<ChildStdout>,
+}
+
+impl Dashboard {
+    fn command(node: &str, options: &[&str]) -> Command {
+        let mut command = Command::new(program());
+        command.args(["dashboard", node]).args(options).env_remove("REDISCLI_AUTH").env_remove("DASHBOARD_PASSWORD");
+        if !options.contains(&"--listen") {
+            command.args(["--listen", "127.0.0.1:0"]);
+        }
+        command
+    }
+
+    fn start(node: &Server, options: &[&str]) -> Dashboard {
+        Dashboard::spawn(&mut Dashboard::command(&node.address(), options))
+    }
+
+    fn spawn(command: &mut Command) -> Dashboard {
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let (mut output, mut text) = (BufReader::new(child.stdout.take().unwrap()), String::new());
+        while !text.contains("http://") {
+            assert!(output.read_line(&mut text).unwrap() > 0, "the dashboard has ended: {text}");
+        }
+        let port = text.trim_end().trim_end_matches('/').rsplit(':').next().unwrap();
+        Dashboard { child, address: format!("127.0.0.1:{port}"), greeting: text, _output: output }
+    }
+
+    fn get(&self, path: &str) -> Response {
+        http::request(&self.address, &format!("GET {path}"), &[], "")
+    }
+
+    fn post(&self, path: &str, body: &str) -> Response {
+        http::request(&self.address, &format!("POST {path}"), &[("Origin", &format!("http://{}", self.address))], body)
+    }
+
+    /// Waits until the state fulfils `condition`, and returns it.
+    fn wait_for(&self, what: &str, condition: impl Fn(&Json) -> bool) -> Json {
+        let mut state = Json::default();
+        let holds = holds_within(LIMIT, || {
+            std::thread::sleep(Duration::from_millis(50));
+            state = self.get("/api/state/0").json();
+            condition(&state)
+        });
+        assert!(holds, "never {what}: {}", state.at("snapshot"));
+        state
+    }
+}
+
+impl Drop for Dashboard {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Starts one node of each of `kinds`, and forms a cluster with `replicas` for each primary.
+fn form_cluster(kinds: &[Kind], replicas: &str) -> Vec<Server> {
+    let start = |kind: &Kind| {
+        let bus_port = free_port().to_string();
+        let cluster = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000", "--cluster-port", &bus_port];
+        Server::start(*kind, &[&cluster[..], &["--repl-diskless-sync-delay", "0", "--save", ""]].concat())
+    };
+    let servers: Vec<Server> = kinds.iter().map(start).collect();
+    let addresses: Vec<String> = servers.iter().map(Server::address).collect();
+    let mut words = vec!["create", "--yes", "--replicas", replicas];
+    words.extend(addresses.iter().map(String::as_str));
+    cluster(&words).must(0, &["[OK] All 16384 slots covered."]);
+    servers
+}
+
+fn id_of(server: &Server) -> String {
+    server.connect().must("CLUSTER MYID").text()
+}

@@ -1,0 +1,134 @@
+//! The page in a browser.
+
+use nix::sys::signal::Signal;
+
+use super::browser::{Browser, ENTER, TAB};
+use super::{Dashboard, LIMIT, MARKUP, form_cluster, id_of};
+use crate::admin::cluster;
+use crate::support::{Kind, Server, holds_within};
+
+/// The selector of the link to the node `id` in a row with this role and status.
+fn row(role: &str, status: &str, id: &str) -> String {
+    format!(".node[data-role={role}][data-status={status}] a[href='#node/{id}']")
+}
+
+fn assert_fits_a_phone(browser: &Browser) {
+    browser.set_width(360);
+    browser.wait_for("innerWidth === 360 && document.documentElement.scrollWidth <= 360");
+    browser.set_width(1400);
+}
+
+#[test]
+fn the_page_shows_six_nodes_a_failover_and_a_reshard_and_makes_changes() {
+    let mut servers = form_cluster(&[Kind::Slotcore; 6], "1");
+    let ids: Vec<String> = servers.iter().map(id_of).collect();
+    // With a longer time than the test takes, only the kill and the page cause failovers.
+    let set_timeout = |ms| cluster(&["set-timeout", &servers[1].address(), ms]);
+    set_timeout("60000");
+    let dashboard = Dashboard::start(&servers[0], &["--allow-changes"]);
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/", dashboard.address));
+    browser.wait_for("all('.node[data-role=primary][data-status=up]').length === 3");
+    browser
+        .wait_for("all('.node[data-role=replica] .figures').filter((it) => it.textContent === 'in sync').length === 3");
+    browser.wait_for_text("#served", "16,384 of 16,384");
+    browser.wait_for_text("#health", "Healthy");
+    browser.wait_for("all('.chart .line').some((line) => line.getAttribute('d').includes('L'))");
+    assert_fits_a_phone(&browser);
+
+    // The node that is killed is the one that the dashboard was pointed at.
+    let follows_first = |server: &Server| server.connect().info("master_port") == Some(servers[0].port.to_string());
+    let successor = servers.iter().position(follows_first).unwrap();
+    set_timeout("2000");
+    servers[0].signal(Signal::SIGKILL);
+    browser.wait_for_text(&row("primary", "failed", &ids[0]), &servers[0].address());
+    browser.wait_for_text(&row("primary", "up", &ids[successor]), &servers[successor].address());
+    browser.wait_for_text("#findings", &format!("{} has no replica", servers[successor].address()));
+    servers[0].wait_for_exit();
+    servers[0].restart();
+    let entry = servers[1].address();
+    cluster(&["set-timeout", &entry, "60000"]);
+    browser.wait_for_text(&row("replica", "up", &ids[0]), "");
+    assert!(holds_within(LIMIT, || cluster(&["check", &entry]).code == 0));
+
+    // A slot that moves key by key shows with its progress.
+    let (mut source, mut target) = (servers[1].connect(), servers[2].connect());
+    source.must("MSET {c}1 v {c}2 v {c}3 v {c}4 v");
+    target.must(&format!("CLUSTER SETSLOT 7365 IMPORTING {}", ids[1]));
+    source.must(&format!("CLUSTER SETSLOT 7365 MIGRATING {}", ids[2]));
+    source.must(&format!("MIGRATE 127.0.0.1 {} {{c}}1 0 60000", servers[2].port));
+    browser.wait_for_text("#moves", &format!("1 open slot (7365) from {entry} to {}", servers[2].address()));
+    browser.wait_for_text("#moves", "1 of 4 keys");
+    cluster(&["fix", &entry, "--yes"]).must(0, &[]);
+    cluster(&["reshard", &entry, "--from", &ids[1], "--to", &ids[2], "--slots", "1499", "--yes"]).must(0, &[]);
+    browser.wait_for_text(".shard-head", "6,961 slots");
+    browser.wait_for_text(".shard-head", "3,962 slots");
+    browser.wait_for("all('#moves').length === 0");
+
+    browser.click("#rebalance");
+    browser.wait_for_text("#plan", &servers[2].address());
+    browser.click("#confirm");
+    browser.wait_for_text("#change-title", "Rebalancing: done");
+    browser.wait_for("all('.shard-head').every((it) => /5,46[12] slots/.test(it.textContent))");
+
+    browser
+        .wait_for("all('.node[data-role=replica] .figures').filter((it) => it.textContent === 'in sync').length === 3");
+    browser.click(&format!("{} ~ button", row("replica", "up", &ids[0])));
+    browser.wait_for_text("#dialog[open]", &format!("Make {} the primary?", servers[0].address()));
+    assert_eq!(servers[0].connect().info("role").unwrap(), "slave");
+    browser.click("#confirm");
+    browser.wait_for_text(&row("primary", "up", &ids[0]), "");
+
+    browser.click(&format!("a[href='#node/{}']", ids[2]));
+    browser.wait_for("all('#heat canvas').length === 1 && all('#cores li').length > 0");
+    assert_eq!(browser.errors(), [""; 0]);
+}
+
+#[test]
+fn a_user_logs_in_with_the_keyboard_and_markup_from_clients_stays_text() {
+    let server = Server::slotcore(&["--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000"]);
+    let dashboard =
+        Dashboard::spawn(Dashboard::command(&server.address(), &[]).env("DASHBOARD_PASSWORD", "open sesame"));
+    let browser = Browser::start();
+    browser.open(&format!("http://{}/", dashboard.address));
+    browser.wait_for("document.activeElement.name === 'password'");
+    browser.press(&format!("open{ENTER}"));
+    browser.wait_for_text(".problem", "The password is wrong.");
+    browser.press(&format!(" sesame{ENTER}"));
+    browser.wait_for_text(".node-link", &server.address());
+    let is_on_link = || browser.evaluate("document.activeElement.matches('.node-link')").text() == "true";
+    let reaches_link = (0..30).any(|_| {
+        browser.press(TAB);
+        is_on_link()
+    });
+    assert!(reaches_link, "the Tab key does not reach the link to the node");
+
+    // The focus survives updates.
+    let mut client = server.connect();
+    let (name, key, value) = (format!("name{MARKUP}"), format!("key{MARKUP}"), format!("value{MARKUP}"));
+    client.cmd(&["CLIENT", "SETNAME", &name]);
+    client.cmd(&["SET", &key, &value]);
+    browser.wait_for_text(".title", "1 key");
+    browser.press(ENTER);
+    browser.wait_for_text("#clients", &name);
+    client.must("CONFIG SET slowlog-log-slower-than -1");
+    client.must("SLOWLOG RESET");
+    client.must("CONFIG SET slowlog-log-slower-than 0");
+    client.cmd(&["SET", &key, &value]);
+    client.must("CONFIG SET slowlog-log-slower-than -1");
+    browser.wait_for_text("#slow-log", &format!("SET {key} {value}{name}"));
+    browser.click("#largest button");
+    browser.wait_for_text("#largest", &key);
+    let is_hot = holds_within(LIMIT, || {
+        client.cmd(&["GET", &key]);
+        browser.evaluate("all('#hottest td').length || all('#hottest button')[0].click()").number().is_some()
+    });
+    assert!(is_hot);
+    browser.wait_for_text("#hottest", &key);
+    assert_eq!(browser.evaluate("[all('main img').length, window.ran]").text(), "[0,null]");
+    assert_fits_a_phone(&browser);
+
+    drop(dashboard);
+    browser.wait_for_text("#health", "Not connected");
+    assert_eq!(browser.errors(), [""; 0]);
+}

@@ -2,6 +2,7 @@
 #
 #     docker compose up -d --build          (or docker-compose)
 #     redis-cli -c -p 7001
+#     docker compose logs dashboard         (the password for http://localhost:8379/)
 #
 # The nodes keep their data in named volumes; `create` forms the cluster once and finds it the next time. Linux reaches the
 # nodes at the addresses that they announce, 172.30.0.11 to 172.30.0.16, from here and from containers on this network. Where it does not
@@ -117,6 +118,19 @@ services:
       node-6: {condition: service_healthy}
     healthcheck: {disable: true}
     tmpfs: [/data]
+    networks: [cluster]
+
+  # Its password is that of the nodes. Without one, it logs a random password.
+  dashboard:
+    <<: *image
+    restart: unless-stopped
+    command: [dashboard, "${SLOTCORE_NETWORK:-172.30.0}.11:6379", --listen, "0.0.0.0:8379"]
+    environment: {REDISCLI_AUTH: "${SLOTCORE_PASSWORD:-}", DASHBOARD_PASSWORD: "${SLOTCORE_PASSWORD:-}"}
+    depends_on:
+      node-1: {condition: service_healthy}
+    healthcheck: {disable: true}
+    tmpfs: [/data]
+    ports: ["127.0.0.1:${SLOTCORE_PORT_DASHBOARD:-8379}:8379"]
     networks: [cluster]
 
 networks:

@@ -24,3 +24,4 @@ services:
   node-5: *tls
   node-6: *tls
   create: *tls
+  dashboard: *tls

@@ -1,6 +1,8 @@
 """docker-compose.yml: brought up as a user does, used from this machine and from another container, and broken in every way that
 a container can be."""
 
+import http.client
+import json
 import pathlib
 import threading
 import time
@@ -30,10 +32,10 @@ class World:
         self.root, self.folder = pathlib.Path(root), pathlib.Path(folder)
         self.network_prefix, self.password, self.new_hosts = network, password, -1
         self.hosts = {f"node-{number}": f"{network}.{10 + number}" for number in range(1, NODES + 1)}
-        self.ports = ports
+        *self.ports, self.dashboard_port = ports
         settings = {"SLOTCORE_NETWORK": network, "SLOTCORE_PASSWORD": password, "SLOTCORE_CORES": "1",
-                    "SLOTCORE_CLUSTER_NODE_TIMEOUT": str(TIMEOUT_MS),
-                    **{f"SLOTCORE_PORT_{number}": str(port) for number, port in enumerate(ports, 1)}}
+                    "SLOTCORE_CLUSTER_NODE_TIMEOUT": str(TIMEOUT_MS), "SLOTCORE_PORT_DASHBOARD": str(self.dashboard_port),
+                    **{f"SLOTCORE_PORT_{number}": str(port) for number, port in enumerate(self.ports, 1)}}
         self.compose = Compose(f"{prefix}-fixed", [self.root / "docker-compose.yml"], self.root, {**variables, **settings})
         self.compose.confine(self.hosts, seccomp_profile(allows_io_uring=True))
         self.names, self.remembered, self.load = {}, [], None
@@ -281,6 +283,23 @@ def bring_up(world):
     after = state_of(world)
     must(before == after, f"a second 'up' changed {before} to {after}")
     yield f"up: cluster_state:ok on all nodes {seconds:.1f} s after 'up -d --build'; a second 'up' changes nothing"
+    wait_for(30, "the dashboard shows six nodes", lambda: nodes_up_in_dashboard(world) == NODES)
+    yield "dashboard: shows six nodes after a login with the password of the nodes"
+
+
+def nodes_up_in_dashboard(world):
+    address = f"127.0.0.1:{world.dashboard_port}"
+    connection = http.client.HTTPConnection(address, timeout=5)
+    try:
+        connection.request("POST", "/api/login", world.password, {"Origin": f"http://{address}"})
+        token = json.load(connection.getresponse())
+        connection.request("GET", "/api/state/0", headers={"Authorization": f"Bearer {token}"})
+        shards = json.load(connection.getresponse())["snapshot"]["shards"]
+    except (OSError, http.client.HTTPException):
+        return 0
+    finally:
+        connection.close()
+    return sum(node["status"] == "up" for shard in shards for node in [shard["primary"], *shard["replicas"]])
 
 
 def state_of(world):

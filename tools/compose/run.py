@@ -69,7 +69,7 @@ def test_image(prefix, _plan):
 
 def test_fixed(prefix, plan):
     with tempfile.TemporaryDirectory() as folder:
-        world = fixed.World(os.environ["ROOT"], folder, prefix, free_network(), free_ports(6), PASSWORD, variables())
+        world = fixed.World(os.environ["ROOT"], folder, prefix, free_network(), free_ports(7), PASSWORD, variables())
         try:
             for line in fixed.bring_up(world):
                 say(line)

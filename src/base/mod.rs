@@ -23,4 +23,5 @@ pub mod slot;
 pub mod sparse;
 pub mod tally;
 pub mod text;
+pub mod user_data;
 pub mod words;

@@ -57,6 +57,18 @@ choices! {
         Warning = "warning",
         Nothing = "nothing",
     }
+    /// `log-format`: the layout of a line of the log.
+    LogFormat {
+        Legacy = "legacy",
+        Logfmt = "logfmt",
+        Json = "json",
+    }
+    /// `log-timestamp-format`: how a line of the log shows its time.
+    LogTimestampFormat {
+        Legacy = "legacy",
+        Iso8601 = "iso8601",
+        Milliseconds = "milliseconds",
+    }
     /// `supervised`: who is told that the server is ready.
     Supervised {
         Upstart = "upstart",

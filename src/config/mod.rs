@@ -31,9 +31,9 @@ use crate::base::glob;
 
 pub use args::Arguments;
 pub use choice::{
-    AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogLevel,
-    MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, SanitizeDumpPayload, ShutdownOptions,
-    Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
+    AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
+    LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, SanitizeDumpPayload,
+    ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -145,6 +145,9 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("tls-auth-clients-user", "of Valkey 9.1"),
     ("tls-auto-reload-interval", "of Valkey 9.1"),
     ("max-new-tls-connections-per-cycle", "of Valkey 8"),
+    ("log-format", "of Valkey 9.1"),
+    ("log-timestamp-format", "of Valkey 8.1"),
+    ("hide-user-data-from-log", "of Valkey 8"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];

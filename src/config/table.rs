@@ -131,9 +131,13 @@ directives! {
     loglevel: LogLevel = LogLevel::Notice; "loglevel", choice(), [], Now;
     /// Empty is standard output.
     logfile: String = String::new(); "logfile", text_or_empty(), [IMMUTABLE], Now;
-    syslog_enabled: bool = false; "syslog-enabled", YesNo, [IMMUTABLE], Later("syslog");
-    syslog_ident: String = "redis".to_owned(); "syslog-ident", text_or_empty(), [IMMUTABLE], Later("syslog");
-    syslog_facility: SyslogFacility = SyslogFacility::Local0; "syslog-facility", choice(), [IMMUTABLE], Later("syslog");
+    log_format: LogFormat = LogFormat::Legacy; "log-format", choice(), [], Now;
+    log_timestamp_format: LogTimestampFormat = LogTimestampFormat::Legacy; "log-timestamp-format", choice(), [], Now;
+    /// Off by default, as in Redis. In Valkey it is on.
+    hide_user_data_from_log: bool = false; "hide-user-data-from-log", YesNo, [], Now;
+    syslog_enabled: bool = false; "syslog-enabled", YesNo, [IMMUTABLE], Now;
+    syslog_ident: String = "redis".to_owned(); "syslog-ident", text_or_empty(), [IMMUTABLE], Now;
+    syslog_facility: SyslogFacility = SyslogFacility::Local0; "syslog-facility", choice(), [IMMUTABLE], Now;
     databases: u32 = 16; "databases", integer(1, INT), [IMMUTABLE], Now;
     always_show_logo: bool = false; "always-show-logo", YesNo, [IMMUTABLE], Never("there is no logo");
     set_proc_title: bool = true; "set-proc-title", YesNo, [IMMUTABLE], Now;

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::config::{Config, LogLevel};
+use crate::config::Config;
 
 /// Memory of the process as the kernel counts it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,7 +45,8 @@ pub trait Host {
 
     fn cpu_times(&self) -> CpuTimes;
 
-    fn set_log_level(&self, level: LogLevel);
+    /// Applies the level and the formats of the log, and whether it hides user data.
+    fn configure_log(&self, config: &Config);
 
     /// Shows in `ps` what the settings say now.
     fn show_title(&self, config: &Config);

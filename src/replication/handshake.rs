@@ -22,6 +22,7 @@ use std::collections::VecDeque;
 
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
+use crate::base::user_data;
 use crate::resp::write_request;
 
 /// Longest line that an answer may have.
@@ -232,7 +233,7 @@ fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// The beginning of a line, for the log.
 fn shown(line: &[u8]) -> String {
     let line = line.get(..256).unwrap_or(line);
-    String::from_utf8_lossy(line).chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+    user_data::peer_reply(&String::from_utf8_lossy(line).replace(char::is_control, "?"))
 }
 
 #[cfg(test)]

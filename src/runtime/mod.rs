@@ -112,6 +112,7 @@ pub fn start(
     let mut membership = Membership::open(&config, &Clock::read(), &mut random)?.map(Box::new);
     let cluster = membership.as_mut().map_or_else(ClusterView::disabled, |membership| membership.publish());
     config.replicaof = config.replicaof.or_else(|| start_primary(membership.as_deref()));
+    process::log::set_role(config.replicaof.is_some());
     let listeners = listen::listen(&config, cores_count)?;
     let bus_listeners = listen::listen_for_bus(&config)?;
     let cannot_watch = |error| format!("Can't watch the listening sockets: {error}");
@@ -159,10 +160,8 @@ fn run(
 /// Makes a panic on any thread end the process. If a core panics, the data of its slots are lost, and the node must not
 /// continue without them.
 fn end_with_the_first_panic() {
-    let report = std::panic::take_hook();
-    std::panic::set_hook(Box::new(move |panic| {
-        report(panic);
-        tracing::error!("=== BUG: {panic}");
+    std::panic::set_hook(Box::new(|panic| {
+        process::log::panic::report(panic);
         process::abort();
     }));
 }

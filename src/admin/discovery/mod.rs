@@ -46,6 +46,7 @@ use super::topology::View;
 use super::turns;
 use super::{access, own_node};
 use crate::base::hex::HexId;
+use crate::base::user_data;
 use crate::config::{Config, Discovery};
 
 /// Between two looks.
@@ -141,7 +142,7 @@ impl Discoverer {
     /// One line for each change, not for each look.
     fn say(&mut self, line: &str) {
         if self.said != line {
-            tracing::info!("Discovery: {line}");
+            tracing::info!("Discovery: {}", user_data::peer_reply(line));
             line.clone_into(&mut self.said);
         }
     }
@@ -242,7 +243,7 @@ impl Discoverer {
                     if (trouble.is_tls_refusal() || trouble.reply().is_some_and(is_refused))
                         && self.refusing.insert(address)
                     {
-                        tracing::warn!("Discovery: {trouble}");
+                        tracing::warn!("Discovery: {}", user_data::peer_reply(&trouble.to_string()));
                     }
                 }
             }

@@ -59,6 +59,7 @@ use std::collections::VecDeque;
 
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::user_data;
 
 /// The target claims within so many milliseconds of its request for the grant, or not at all.
 pub const CLAIM_WITHIN_MS: u64 = 1000;
@@ -390,7 +391,7 @@ impl Job {
     /// It is over.
     fn end_as(&mut self, now: Moment, state: State) {
         self.go_to(now, state);
-        let message = if self.message.is_empty() { "none" } else { &self.message };
+        let message = user_data::peer_reply(if self.message.is_empty() { "none" } else { &self.message });
         let line =
             format!("Slot migration {} finished. State: {}, Message: {message}", self.description(), state.name());
         if state == State::Failed { tracing::warn!("{line}") } else { tracing::info!("{line}") }

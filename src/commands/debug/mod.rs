@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::base::glob;
 use crate::base::hex::HexId;
 use crate::base::number::parse_f64;
+use crate::base::user_data;
 use crate::config;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
@@ -367,7 +368,7 @@ fn error(_: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
 }
 
 fn log(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
-    tracing::warn!("DEBUG LOG: {}", String::from_utf8_lossy(&args[2]));
+    tracing::warn!("DEBUG LOG: {}", user_data::text(&args[2]));
     cx.reply.ok();
     Ok(())
 }

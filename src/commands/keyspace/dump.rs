@@ -6,6 +6,7 @@
 use bytes::Bytes;
 
 use crate::base::clock::UnixMillis;
+use crate::base::user_data;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::{Context, DataContext};
@@ -92,7 +93,7 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         Err(PayloadError::Footer) => return Err(error("ERR DUMP payload version or checksum are wrong")),
         Err(PayloadError::Value(line)) => {
             // As in Redis only from "verbose" on: a client could fill the log.
-            tracing::debug!("RESTORE of key {}: {line}", args[1].escape_ascii());
+            tracing::debug!("RESTORE of key {}: {line}", user_data::value(&args[1]));
             return Err(error("ERR Bad data format"));
         }
     };

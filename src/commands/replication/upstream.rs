@@ -1,6 +1,7 @@
 //! REPLICAOF and ROLE. REPLICAOF changes the role, and leaves the link to the runtime (`Effect::Follow`).
 
 use crate::base::number::parse_i64;
+use crate::base::user_data;
 use crate::config::Primary;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
@@ -72,7 +73,7 @@ fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 fn asked_by(cx: &mut Context<'_>) -> String {
     let client = cx.caller.client;
     match cx.core.own_client(client) {
-        Some(found) => format!("id={} addr={} name={}", found.id, found.peer, String::from_utf8_lossy(&found.name)),
+        Some(found) => format!("id={} addr={} name={}", found.id, found.peer, user_data::value(&found.name)),
         None => format!("id={}", client.id),
     }
 }

@@ -192,8 +192,8 @@ fn apply(
             cannot_listen(changed)
         })?;
     }
-    if has("loglevel") {
-        machine.set_log_level(new.loglevel);
+    if ["loglevel", "log-format", "log-timestamp-format", "hide-user-data-from-log"].into_iter().any(has) {
+        machine.configure_log(new);
     }
     if ["port", "tls-port", "bind", "proc-title-template"].into_iter().any(has) {
         machine.show_title(new);
@@ -280,7 +280,6 @@ mod tests {
     use std::io;
 
     use super::*;
-    use crate::config::LogLevel;
     use crate::engine::host::{CpuTimes, ProcessMemory};
 
     /// Remembers what it was asked and refuses to listen.
@@ -299,8 +298,8 @@ mod tests {
         fn cpu_times(&self) -> CpuTimes {
             CpuTimes::default()
         }
-        fn set_log_level(&self, level: LogLevel) {
-            self.asked.borrow_mut().push(format!("{level:?}"));
+        fn configure_log(&self, config: &Config) {
+            self.asked.borrow_mut().push(format!("{:?}", config.loglevel));
         }
         fn show_title(&self, _: &Config) {}
         fn change_folder(&self, folder: &str) -> io::Result<()> {

@@ -3,6 +3,7 @@
 use super::Running;
 use super::call::Run;
 use super::machine::Interpreter;
+use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
@@ -70,7 +71,7 @@ pub(super) fn now_us() -> u64 {
 }
 
 fn log(level: u8, line: &[u8]) -> Supply {
-    let line = String::from_utf8_lossy(line);
+    let line = user_data::text(line);
     match level {
         0 => tracing::trace!("{line}"),
         1 => tracing::debug!("{line}"),

@@ -12,7 +12,7 @@ use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
 use crate::base::folder;
-use crate::config::{Config, LogLevel};
+use crate::config::Config;
 use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
 use crate::runtime::cores::census::Census;
 use crate::runtime::features::aof::Folder;
@@ -54,8 +54,8 @@ impl Host for Process {
         }
     }
 
-    fn set_log_level(&self, level: LogLevel) {
-        log::set_level(level);
+    fn configure_log(&self, config: &Config) {
+        log::configure(config);
     }
 
     fn show_title(&self, config: &Config) {

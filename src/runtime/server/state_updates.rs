@@ -9,7 +9,7 @@ use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::replication;
 use crate::runtime::features::replies::ReplyScope;
-use crate::runtime::process::allocator;
+use crate::runtime::process::{allocator, log};
 
 /// State updates that core 0 has sent, until every core has applied them.
 pub struct Publishing {
@@ -71,6 +71,9 @@ impl CoreServer {
     /// Applies a state update that core 0 has published.
     pub fn apply_state_update(&mut self, update: StateUpdate) {
         if let StateUpdate::Replication(view) = &update {
+            if self.core.id == CoreId::FIRST {
+                log::set_role(view.role.is_replica());
+            }
             if view.role.is_replica() != self.core.replication.role.is_replica() {
                 if view.role.is_replica() {
                     self.busy_script.forbid_writes(&mut self.core);

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::parcel::{Inbox, KeyItem, Parcel};
 use crate::base::client_ref::ClientRef;
+use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
@@ -107,7 +108,7 @@ impl Part {
         if !codes.is_empty()
             && let Err(text) = libraries::load_from_file(core, &codes)
         {
-            self.failed(format!("Failed creating the library: {}", String::from_utf8_lossy(&text)));
+            self.failed(format!("Failed creating the library: {}", user_data::command_error(&text)));
             return 0;
         }
         let items = current.parcel.keys.len().max(current.parcel.commands.len());
@@ -184,7 +185,7 @@ impl Part {
             core.keyspace.remove(db, key, Disposal::Now);
         }
         if !core.keyspace.load(db, key, value, item.expiry, item.access) {
-            let shown = key.bytes.escape_ascii();
+            let shown = user_data::value(key.bytes);
             return self.failed(format!("RDB has duplicated key '{shown}' in DB {db}: {}", parcel.chunk.file));
         }
         Fate::Loaded
@@ -199,7 +200,7 @@ impl Part {
     #[cold]
     fn empty(&self, key: Key<'_>) -> Fate {
         if self.inbox.shared.keys_empty.fetch_add(1, Ordering::Relaxed) < EMPTY_NAMED_MAX {
-            tracing::info!("rdbLoadObject skipping empty key: {}", String::from_utf8_lossy(key.bytes));
+            tracing::info!("rdbLoadObject skipping empty key: {}", user_data::value(key.bytes));
         }
         Fate::LeftOut
     }
@@ -228,7 +229,7 @@ impl Part {
                     "Error reading the append only file {}, offset {}: the command '{name}' has failed: {}",
                     chunk.file,
                     chunk.offset + item.place.start as u64,
-                    error.line().escape_ascii()
+                    user_data::command_error(&error.line())
                 ));
                 break;
             }

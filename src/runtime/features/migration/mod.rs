@@ -22,6 +22,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::base::user_data;
 use crate::cluster::migration::traffic::Traffic;
 use crate::cluster::migration::{Act, Event, Job, Moment, Word};
 use crate::commands::cluster::migration as words;
@@ -165,7 +166,8 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
         let client = host.core().clients[index as usize].caller(host.core().id).client;
         let name = args.get(0).unwrap_or_default();
         let name = String::from_utf8_lossy(name.get(..64).unwrap_or(name));
-        tracing::warn!("Slot migration: '{name}' from the other node is refused: {}", error.text());
+        let reason = user_data::command_error(error.text().as_bytes());
+        tracing::warn!("Slot migration: '{name}' from the other node is refused: {reason}");
         let why = match error {
             CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
             _ => "Failed to process command during slot migration. Check logs for more information",

@@ -9,6 +9,7 @@ use super::{ReplicationDriver, ReplicationMessage, state_mut};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
+use crate::base::user_data;
 use crate::config::{AppendFsync, PropagationErrorBehavior};
 use crate::engine::client::{Caller, Endpoint};
 use crate::engine::execute::{self, Call};
@@ -257,7 +258,7 @@ fn holds_reads_for_disk(host: &impl Host) -> bool {
 pub(super) fn note_failure(host: &mut impl Host, command: &[u8], error: &[u8]) -> Box<Halt> {
     host.core_mut().stats.unexpected_error_replies += 1;
     let halt = Halt::new(command, error);
-    let Halt { command, error } = &halt;
+    let (command, error) = (&halt.command, user_data::command_error(halt.error.as_bytes()));
     tracing::warn!(
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the command \
          '{command}'"

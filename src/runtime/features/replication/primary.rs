@@ -8,6 +8,7 @@ use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use super::{state, state_mut, step, stream};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::user_data;
 use crate::config::DisklessLoad;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
@@ -281,7 +282,7 @@ fn check_libraries(host: &mut impl Host) -> Result<(), String> {
     }
     host.abort_script();
     libraries::check(host.core_mut(), &codes)
-        .map_err(|text| format!("Failed creating the library: {}", String::from_utf8_lossy(&text)))
+        .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))
 }
 
 /// Begins to read the stream once the primary's data are loaded. If they are damaged, deletes them. The error is a line

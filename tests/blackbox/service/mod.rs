@@ -1,5 +1,8 @@
 //! The node as a service: what Debian's redis-server.service, redis.conf and rule of logrotate count on, and the names of Redis's programs.
 
+mod log;
+mod manual_page;
+
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

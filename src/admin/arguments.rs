@@ -76,9 +76,11 @@ pub enum Command {
     Check {
         node: HostPort,
         search_owners: bool,
+        json: bool,
     },
     Info {
         node: HostPort,
+        json: bool,
     },
     AddNode {
         new: HostPort,
@@ -230,8 +232,12 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
     let node = || one::<HostPort>(given, "node");
     Ok(match name {
         "create" => create(given)?,
-        "check" => Command::Check { node: about(given)?, search_owners: given.get_flag("search-multiple-owners") },
-        "info" => Command::Info { node: about(given)? },
+        "check" => Command::Check {
+            node: about(given)?,
+            search_owners: given.get_flag("search-multiple-owners"),
+            json: given.get_flag("json"),
+        },
+        "info" => Command::Info { node: about(given)?, json: given.get_flag("json") },
         "add-node" => {
             let role = match (given.get_flag("replica"), given.get_one::<String>("master-id").cloned()) {
                 (true, id) => NewRole::Replica(id),

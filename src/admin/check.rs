@@ -4,6 +4,10 @@
 //! must be served by a node that answers. The lines that say so begin with `[OK]` or `[ERR]`; those of a cluster in order are
 //! word for word redis-cli's, because scripts look for them.
 
+pub mod json;
+
+use miniserde::Serialize;
+
 use super::Failure;
 use super::arguments::Settings;
 use super::client::{HostPort, Trouble};
@@ -15,10 +19,23 @@ use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 
 /// One verdict.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Finding {
-    Good(String),
-    Bad(String),
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Finding {
+    /// Which check has given it. Scripts read this name in the JSON document.
+    name: &'static str,
+    #[serde(rename = "ok")]
+    is_ok: bool,
+    message: String,
+}
+
+/// The verdicts of one check: one for each problem, or else one with the message `good`.
+fn verdicts(name: &'static str, problems: impl IntoIterator<Item = String>, good: &str) -> Vec<Finding> {
+    let mut findings: Vec<Finding> =
+        problems.into_iter().map(|message| Finding { name, is_ok: false, message }).collect();
+    if findings.is_empty() {
+        findings.push(Finding { name, is_ok: true, message: good.to_owned() });
+    }
+    findings
 }
 
 /// Prints the cluster's nodes and every verdict.
@@ -33,11 +50,13 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
         findings.extend(owners(&mut cluster)?);
     }
     for finding in &findings {
-        match finding {
-            Finding::Good(text) => output.line(&format!("[OK] {text}")),
-            Finding::Bad(text) => output.line(&format!("[ERR] {text}")),
-        }
+        output.line(&format!("[{}] {}", if finding.is_ok { "OK" } else { "ERR" }, finding.message));
     }
+    outcome(entry, &findings)
+}
+
+/// Fails with the number of bad verdicts, if there are any.
+fn outcome(entry: &HostPort, findings: &[Finding]) -> Result<(), Failure> {
     match bad(findings).len() {
         0 => Ok(()),
         number => {
@@ -61,16 +80,12 @@ pub fn info(entry: &HostPort, settings: &Settings, output: &mut Output) -> Resul
 /// # Errors
 /// One line for each bad verdict.
 pub fn must_be_in_order(cluster: &Cluster) -> Result<(), Failure> {
-    let lines = bad(findings(&cluster.members));
+    let lines = bad(&findings(&cluster.members));
     if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
 }
 
-fn bad(findings: Vec<Finding>) -> Vec<String> {
-    let lines = findings.into_iter().filter_map(|finding| match finding {
-        Finding::Good(_) => None,
-        Finding::Bad(line) => Some(line),
-    });
-    lines.collect()
+fn bad(findings: &[Finding]) -> Vec<String> {
+    findings.iter().filter(|finding| !finding.is_ok).map(|finding| finding.message.clone()).collect()
 }
 
 /// A table of the primaries, and the sums. Returns what went wrong on the way.
@@ -106,27 +121,20 @@ fn overview(cluster: &mut Cluster, output: &mut Output) -> Vec<Trouble> {
 
 /// The verdicts on what the members said last.
 fn findings(members: &[Member]) -> Vec<Finding> {
-    let mut findings = disagreements(members);
-    if findings.is_empty() {
-        findings.push(Finding::Good("All nodes agree about slots configuration.".to_owned()));
-    }
-    let open: Vec<Finding> = members.iter().flat_map(open_slots).collect();
-    if open.is_empty() {
-        findings.push(Finding::Good("No slot is migrating or importing.".to_owned()));
-    }
-    findings.extend(open);
+    let mut findings = verdicts("agreement", disagreements(members), "All nodes agree about slots configuration.");
+    findings.extend(verdicts("open_slots", members.iter().flat_map(open_slots), "No slot is migrating or importing."));
     let mut served = SlotSet::new();
     for (first, last) in members.iter().flat_map(|member| member.myself().slots.iter()) {
         served.extend((first.get()..=last.get()).map(Slot::new));
     }
     let is_there = |id: HexId| members.iter().any(|member| member.id() == id);
     let has_heir = members.iter().filter_map(|member| member.myself().primary).any(|primary| !is_there(primary));
-    findings.push(coverage(&served, has_heir));
+    findings.extend(verdicts("coverage", uncovered(&served, has_heir), &format!("All {SLOTS_COUNT} slots covered.")));
     findings
 }
 
-/// One for each member whose map of the slots is not the first's.
-fn disagreements(members: &[Member]) -> Vec<Finding> {
+/// One line for each member whose map of the slots is not the first's.
+fn disagreements(members: &[Member]) -> Vec<String> {
     let Some((first, others)) = members.split_first() else { return Vec::new() };
     let map = first.view.slot_map();
     let differ = others.iter().filter(|member| member.view.slot_map() != map);
@@ -137,27 +145,25 @@ fn disagreements(members: &[Member]) -> Vec<Finding> {
             first.name()
         )
     };
-    differ.map(|member| Finding::Bad(line(member))).collect()
+    differ.map(line).collect()
 }
 
-fn open_slots(member: &Member) -> Vec<Finding> {
+fn open_slots(member: &Member) -> Vec<String> {
     let myself = member.myself();
     let kinds = [("migrating to", &myself.migrating), ("importing from", &myself.importing)];
     let open = kinds.into_iter().flat_map(|(kind, slots)| slots.iter().map(move |(slot, peer)| (kind, slot, peer)));
     open.map(|(kind, slot, peer)| {
         let name = member.name();
-        Finding::Bad(format!(
-            "{name} has slot {slot} {kind} {peer}; finish the move, or send it CLUSTER SETSLOT {slot} STABLE"
-        ))
+        format!("{name} has slot {slot} {kind} {peer}; finish the move, or send it CLUSTER SETSLOT {slot} STABLE")
     })
     .collect()
 }
 
-/// Whether all slots are served. `has_heir`: a replica is there whose primary is not.
-fn coverage(served: &SlotSet, has_heir: bool) -> Finding {
+/// Names the slots that are not served, if there are any. `has_heir`: a replica is there whose primary is not.
+fn uncovered(served: &SlotSet, has_heir: bool) -> Option<String> {
     let lost: SlotSet = Slot::all().filter(|slot| !served.contains(*slot)).collect();
     match lost.count() {
-        0 => Finding::Good(format!("All {SLOTS_COUNT} slots covered.")),
+        0 => None,
         number => {
             let remedy = match has_heir {
                 true => {
@@ -166,9 +172,7 @@ fn coverage(served: &SlotSet, has_heir: bool) -> Finding {
                 false => "start their node; if it is lost for good, 'slotcore cluster fix' gives them to others",
             };
             let ranges = show_ranges(lost.ranges());
-            Finding::Bad(format!(
-                "{number} of {SLOTS_COUNT} slots are served by no node that answers: {ranges}; {remedy}"
-            ))
+            Some(format!("{number} of {SLOTS_COUNT} slots are served by no node that answers: {ranges}; {remedy}"))
         }
     }
 }
@@ -191,18 +195,10 @@ fn owners(cluster: &mut Cluster) -> Result<Vec<Finding>, Failure> {
         }
     }
     let several = Slot::all().zip(&holders).filter(|(_, holders)| holders.len() > 1);
-    let mut findings: Vec<Finding> = several
-        .map(|(slot, holders)| {
-            Finding::Bad(format!(
-                "slot {slot} is served or has keys on {}; move its keys to its node with MIGRATE",
-                holders.join(", ")
-            ))
-        })
-        .collect();
-    if findings.is_empty() {
-        findings.push(Finding::Good("No slot has keys on several primaries.".to_owned()));
-    }
-    Ok(findings)
+    let problems = several.map(|(slot, holders)| {
+        format!("slot {slot} is served or has keys on {}; move its keys to its node with MIGRATE", holders.join(", "))
+    });
+    Ok(verdicts("owners", problems, "No slot has keys on several primaries."))
 }
 
 #[cfg(test)]
@@ -211,12 +207,12 @@ mod tests {
 
     #[test]
     fn slots_that_nobody_serves_are_named() {
-        assert_eq!(coverage(&SlotSet::full(), false), Finding::Good("All 16384 slots covered.".to_owned()));
+        assert_eq!(uncovered(&SlotSet::full(), false), None);
         let mut served = SlotSet::full();
         for slot in [7, 100, 101, 102] {
             served.remove(Slot::new(slot));
         }
-        let Finding::Bad(line) = coverage(&served, false) else { panic!() };
+        let line = uncovered(&served, false).unwrap();
         assert!(line.starts_with("4 of 16384 slots") && line.contains(": 7,100-102;"), "{line}");
     }
 }

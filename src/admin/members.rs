@@ -170,7 +170,8 @@ fn look(client: &mut Client) -> Result<(View, ClusterInfo), Trouble> {
 #[derive(Debug)]
 pub struct Missing {
     pub node: KnownNode,
-    why: String,
+    /// The reason, as a line for the user.
+    pub why: String,
 }
 
 impl Missing {

@@ -228,8 +228,12 @@ fn perform(invocation: &Invocation, output: &mut Output) -> Result<(), Failure> 
             Ok(())
         }
         Command::Create { nodes, replicas } => create::create(nodes, *replicas, settings, output),
-        Command::Check { node, search_owners } => check::check(node, *search_owners, settings, output),
-        Command::Info { node } => check::info(node, settings, output),
+        Command::Check { node, search_owners, json: true } => {
+            check::json::check(node, *search_owners, settings, output)
+        }
+        Command::Check { node, search_owners, json: false } => check::check(node, *search_owners, settings, output),
+        Command::Info { node, json: true } => check::json::info(node, settings, output),
+        Command::Info { node, json: false } => check::info(node, settings, output),
         Command::AddNode { new, existing, role } => membership::add(new, existing, role, settings, output),
         Command::DelNode { node, id } => membership::delete(node, id, settings, output),
         Command::Reshard { node, wish, moving } => reshard::reshard(node, wish, moving, settings, output),

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use miniserde::json::{self, Value};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -113,7 +114,7 @@ fn create(servers: &[Server], options: &[&str]) -> Ended {
 }
 
 /// Three primaries.
-fn three() -> Vec<Server> {
+pub fn three() -> Vec<Server> {
     let servers = nodes(3, &[]);
     create(&servers, &["--yes"]).must(0, &["[OK] All 16384 slots covered."]);
     servers
@@ -236,6 +237,55 @@ fn check_names_what_is_not_in_order() {
     }
     cluster(&["check", &entry]).must(1, &["[OK] All nodes agree", "[ERR] 1 of 16384 slots", ": 42;"]);
     cluster(&["add-node", &entry, &entry]).must(1, &["error: 1 of 16384 slots"]);
+}
+
+/// The JSON text of the value at a path such as `nodes.0.id`, in the one document that the command has printed.
+fn json_at(ended: &Ended, path: &str) -> String {
+    let document: Value = json::from_str(&ended.out).unwrap_or_else(|_| panic!("no JSON document: {}", ended.all()));
+    let found = path.split('.').try_fold(&document, |value, step| match value {
+        Value::Object(fields) => fields.get(step),
+        Value::Array(items) => items.get(step.parse::<usize>().ok()?),
+        _ => None,
+    });
+    json::to_string(found.unwrap_or_else(|| panic!("no {path} in: {}", ended.all())))
+}
+
+#[test]
+fn check_and_info_print_one_json_document_however_they_end() {
+    let mut servers = nodes(3, &[]);
+    servers.sort_by_key(|server| server.port);
+    create(&servers, &["--yes"]).must(0, &[]);
+    let entry = servers[0].address();
+    servers[0].connect().must("SET 3560 v");
+    let expect = |words: &[&str], code: i32, fields: &[(&str, &str)]| {
+        let ended = cluster(words).must(code, &[]);
+        assert_eq!(json_at(&ended, "ok"), (code == 0).to_string());
+        fields.iter().for_each(|(path, text)| assert_eq!(json_at(&ended, path), *text, "{path}: {}", ended.all()));
+        ended
+    };
+    let first = format!(
+        r#"{{"address":"{entry}","error":null,"id":"{}","keys":1,"primary_id":null,"replicas_count":0,"role":"primary","slots":[[0,5460]],"slots_count":5461}}"#,
+        id(&servers[0])
+    );
+    expect(&["info", "--json", &entry], 0, &[("nodes.0", &first), ("nodes.2.keys", "0"), ("keys", "1")]);
+    let covered = r#"{"message":"All 16384 slots covered.","name":"coverage","ok":true}"#;
+    let fields = [("checks.2", covered), ("checks.3.name", r#""owners""#), ("errors", "[]")];
+    expect(&["--json", "check", &entry, "--search-multiple-owners"], 0, &fields);
+
+    let gone = servers[2].address();
+    servers[2].stop();
+    let fields = [("checks.0.ok", "true"), ("checks.2.ok", "false"), ("nodes.2.slots", "[[10923,16383]]")];
+    let checked = expect(&["check", &entry, "--json"], 1, &fields).must(1, &["is not in order"]);
+    assert!(json_at(&checked, "nodes.2.error").contains(&gone), "{}", checked.all());
+    expect(&["info", &entry, "--json"], 0, &[("nodes.2.keys", "null"), ("keys", "1")]);
+    for name in ["check", "info"] {
+        let failed = expect(&[name, &gone, "--json"], 1, &[("nodes", "[]")]);
+        assert!(json_at(&failed, "errors.0").contains("does not answer"), "{}", failed.all());
+    }
+
+    servers[1].connect().must("ACL SETUSER default -dbsize");
+    let refused = expect(&["info", &entry, "--json"], 1, &[("nodes.1.keys", "null"), ("keys", "1")]);
+    assert!(json_at(&refused, "errors.0").contains("NOPERM"), "{}", refused.all());
 }
 
 #[test]

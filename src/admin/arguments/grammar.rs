@@ -27,8 +27,10 @@ pub fn cluster() -> Command {
             .arg(nodes("nodes", 1..).help("All nodes, primaries first"))
             .arg(number("cluster-replicas", "count", 0..=1000, "Replicas for each primary").default_value("0"))
             .arg(wait()),
-        about_one("check", "Do all nodes agree, and is every slot served? Exit code 1 if not").arg(search_owners()),
-        about_one("info", "Show keys, slots and replicas of each primary"),
+        about_one("check", "Do all nodes agree, and is every slot served? Exit code 1 if not")
+            .arg(search_owners())
+            .arg(json()),
+        about_one("info", "Show keys, slots and replicas of each primary").arg(json()),
         subcommand("add-node", "Let an empty node join, as a primary without slots or as a replica")
             .arg(nodes("new", 1).value_name("new_host:port"))
             .arg(nodes("existing", 1).value_name("existing_host:port"))
@@ -91,7 +93,15 @@ pub fn cluster() -> Command {
 
 /// All of slotcore's tools, for the completion of shells.
 pub fn tools() -> Command {
-    Command::new("slotcore").subcommands([cluster(), dashboard(), health(), announce(), check_aof(), check_rdb()])
+    Command::new("slotcore").subcommands([
+        cluster(),
+        dashboard(),
+       
+        health(),
+        announce(),
+        check_aof(),
+        check_rdb(),
+    ])
 }
 
 /// `slotcore dashboard`.
@@ -217,6 +227,10 @@ fn lowercase() -> ValueParser {
 
 fn search_owners() -> Arg {
     flag("cluster-search-multiple-owners", "Look for slots whose keys lie on several primaries")
+}
+
+fn json() -> Arg {
+    plain_flag("json", "Print one JSON document, also if something is wrong")
 }
 
 fn wait() -> Arg {

@@ -50,9 +50,9 @@ fn options_stand_anywhere_and_in_their_long_and_short_forms() {
 #[test]
 fn addresses_take_every_form_that_nodes_are_shown_in() {
     for (word, host) in [("h:7", "h"), ("10.0.0.1:7@17", "10.0.0.1"), ("[::1]:7", "::1"), ("::1:7", "::1")] {
-        assert_eq!(command(&format!("info {word}")), Command::Info { node: node(host, 7) });
+        assert_eq!(command(&format!("info {word}")), Command::Info { node: node(host, 7), json: false });
     }
-    assert_eq!(command("info h 7"), Command::Info { node: node("h", 7) });
+    assert_eq!(command("info h --json 7"), Command::Info { node: node("h", 7), json: true });
     for word in ["h", "h:", ":7", "h:0", "h:65536", "h:x", "h:-1"] {
         assert!(matches!(read(&format!("info {word}")), Err(Failure::Usage(_))), "{word}");
     }
@@ -64,13 +64,13 @@ fn each_subcommand_is_built_from_its_words() {
     let add = |role| Command::AddNode { new: node("n", 1), existing: node("e", 2), role };
     let call = |line: &str, only| Command::Call { node: node("h", 7), words: words(line), only };
     let cases = [
-        ("check h:7 --search-multiple-owners", Command::Check { node: node("h", 7), search_owners: true }),
+        ("check h:7 --search-multiple-owners", Command::Check { node: node("h", 7), search_owners: true, json: false }),
         ("add-node n:1 e:2", add(NewRole::Primary)),
         ("add-node n:1 e:2 --cluster-slave", add(replica(None))),
         ("add-node n:1 e:2 --cluster-replica --cluster-master-id AB", add(replica(Some("ab")))),
         ("del-node h:7 ABC", Command::DelNode { node: node("h", 7), id: "abc".to_owned() }),
-        ("check -h 10.0.0.1 -p 7", Command::Check { node: node("10.0.0.1", 7), search_owners: false }),
-        ("info -p 7", Command::Info { node: node("127.0.0.1", 7) }),
+        ("check -h 10.0.0.1 -p 7", Command::Check { node: node("10.0.0.1", 7), search_owners: false, json: false }),
+        ("info -p 7", Command::Info { node: node("127.0.0.1", 7), json: false }),
         ("call h:7 PING", call("PING", Only::All)),
         ("call h:7 SET a -1 --yes --cluster-only-masters", call("SET a -1 --yes", Only::Primaries)),
         ("call h:7 --only-replicas ECHO", call("ECHO", Only::Replicas)),

@@ -27,6 +27,7 @@ Usage: slotcore [/path/to/redis.conf] [options] [-]
        slotcore check-rdb <file>
        slotcore cluster <subcommand> (form and administer a cluster; slotcore cluster help)
        slotcore dashboard [--listen <ip:port>] [--allow-changes] <host:port> (serves a web page about a cluster)
+       slotcore top <host:port> (shows a cluster live in the terminal)
        slotcore announce [--once] [--ip <address>] [--socket <path>] [--project <name>] (tells nodes in containers which ports lead to them)
        slotcore health [--live] [--tls] [host:port] (is the node ready, or at least alive? exit code 0 if so)
        slotcore --completion bash (prints what lets the shell complete the words of these tools)
@@ -69,6 +70,7 @@ fn main() -> ExitCode {
         Some(b"check-rdb") => return check_rdb(&arguments[1..]),
         Some(b"health") => return ExitCode::from(admin::health(&arguments[1..])),
         Some(b"dashboard") => return ExitCode::from(admin::dashboard(&arguments[1..])),
+        Some(b"top") => return ExitCode::from(admin::top(&arguments[1..])),
         Some(b"announce") => return ExitCode::from(admin::announce(&arguments[1..])),
         Some(b"cluster") => return ExitCode::from(admin::run(&arguments[1..])),
         _ if arguments.iter().any(|word| word == b"--sentinel") => return fail(NO_SENTINEL),

@@ -30,6 +30,7 @@
 //! | `health` | whether a node is ready, for those who watch over containers |
 //! | `monitor` | a live model of a cluster |
 //! | `dashboard` | `slotcore dashboard`: that model as a web page |
+//! | `top` | `slotcore top`: that model in a terminal |
 //! | `target`, `threads` | the node that such a tool is pointed at, and its threads |
 //! | `output` | tables, progress, questions |
 
@@ -59,6 +60,7 @@ mod shares;
 mod stream;
 mod target;
 mod threads;
+mod top;
 mod topology;
 mod transfer;
 mod turns;
@@ -118,6 +120,11 @@ pub fn run(words: &[Vec<u8>]) -> u8 {
 /// Runs `slotcore dashboard` with the words that follow it, until a signal ends it. Returns the exit code, as [`run`] does.
 pub fn dashboard(words: &[Vec<u8>]) -> u8 {
     run_tool(grammar::dashboard(), words, dashboard::run)
+}
+
+/// Runs `slotcore top` with the words that follow it, until the user quits. Returns the exit code, as [`run`] does.
+pub fn top(words: &[Vec<u8>]) -> u8 {
+    run_tool(grammar::top(), words, top::run)
 }
 
 /// Reads `words` as `grammar` has them, and runs `tool` unless they ask for help. Returns the exit code.

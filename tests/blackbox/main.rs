@@ -65,6 +65,7 @@ mod streams;
 mod strings;
 mod system;
 mod tls;
+mod top;
 mod tracking;
 mod transactions;
 mod waiting_memory;

@@ -96,7 +96,7 @@ pub fn tools() -> Command {
     Command::new("slotcore").subcommands([
         cluster(),
         dashboard(),
-       
+        top(),
         health(),
         announce(),
         check_aof(),
@@ -126,6 +126,12 @@ pub fn dashboard() -> Command {
             value("login-file", "file", "Has the password of the page (default: DASHBOARD_PASSWORD, or a random one)")
                 .value_parser(value_parser!(PathBuf)),
         )
+}
+
+/// `slotcore top`.
+pub fn top() -> Command {
+    watcher("top", "Show a cluster, or a node and its replicas, live in the terminal")
+        .after_help("The key ? shows all keys, and q quits. NO_COLOR=1 turns colours off.")
 }
 
 /// A tool that watches the nodes that one node leads to. `Target::read` reads these arguments.

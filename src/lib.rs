@@ -1,11 +1,12 @@
 //! slotcore: one Linux process that is one node of a Redis Cluster.
 //!
-//! A module imports only from modules further right: `main` -> `runtime` -> `commands` -> `engine` -> `cluster`,
-//! `replication`, `persistence`, `script` -> `keyspace` -> `resp`, `tls` -> `config` -> `acl` -> `base`. `main` also uses
-//! `admin`, which uses `resp` and the modules right of it.
+//! A module imports only from modules further right: `main` -> `runtime` -> `metrics` -> `commands` -> `engine` ->
+//! `cluster`, `replication`, `persistence`, `script` -> `keyspace` -> `resp`, `tls` -> `config` -> `acl` -> `base`.
+//! `main` also uses `admin`, which uses `resp` and the modules right of it.
 //!
 //! - `admin`: `slotcore cluster`, `health` and `announce`, which are clients of running nodes
 //! - `runtime`: threads, rings, sockets, signals, data files, and the turn loop that drives everything else
+//! - `metrics`: the node's figures in Prometheus's format, and its probes
 //! - `commands`: the handlers of all commands, with their rows of the command table
 //! - `engine`: what runs commands on one core: the gate, the journal, transactions, blocking, tracking, scripts
 //! - `script`: Lua as scripts see it
@@ -29,6 +30,7 @@ pub mod config;
 pub mod engine;
 pub mod http;
 pub mod keyspace;
+pub mod metrics;
 pub mod persistence;
 pub mod replication;
 pub mod resp;

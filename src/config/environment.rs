@@ -240,7 +240,14 @@ mod tests {
 
     #[test]
     fn what_kubernetes_says_of_services_is_no_setting() {
-        for service in ["SLOTCORE", "SLOTCORE_CLUSTER", "SLOTCORE_TLS", "SLOTCORE_CLUSTER_ANNOUNCE", "SLOTCORE_A"] {
+        for service in [
+            "SLOTCORE",
+            "SLOTCORE_CLUSTER",
+            "SLOTCORE_TLS",
+            "SLOTCORE_METRICS",
+            "SLOTCORE_CLUSTER_ANNOUNCE",
+            "SLOTCORE_A",
+        ] {
             let variables = [
                 ("SERVICE_HOST", "10.0.0.1"),
                 ("SERVICE_PORT", "6379"),

@@ -137,6 +137,8 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("core-port-base", "ours: where those ports begin"),
     ("cluster-discovery", "ours: where a node finds the others by itself"),
     ("cluster-discovery-replicas", "ours: how many replicas a cluster that forms itself has for each primary"),
+    ("metrics-port", "ours: the port of Prometheus's metrics and of the probes"),
+    ("metrics-bind", "ours: the addresses of that port"),
     ("slot-migration-max-failover-repl-bytes", "of Valkey 9, as CLUSTER MIGRATESLOTS is"),
     ("cluster-slot-stats-enabled", "of Valkey 8, as CLUSTER SLOT-STATS is"),
     ("cluster-slot-migration-log-max-len", "of Valkey 9, as CLUSTER MIGRATESLOTS is"),

@@ -364,6 +364,10 @@ directives! {
     /// `dns:NAME[:PORT]` or `hosts:HOST:PORT,...`; read by [`super::Discovery::parse`].
     cluster_discovery: String = String::new(); "cluster-discovery", text_or_empty().checked(discovery::check), [IMMUTABLE], Now;
     cluster_discovery_replicas: u32 = 1; "cluster-discovery-replicas", integer(0, 100), [IMMUTABLE], Now;
+    /// 0 is none.
+    metrics_port: u16 = 0; "metrics-port", integer(0, 65535), [IMMUTABLE], Now;
+    /// Loopback by default, because the port has no login.
+    metrics_bind: Vec<String> = vec!["127.0.0.1".to_owned(), "-::1".to_owned()]; "metrics-bind", BindKind, [MULTI, IMMUTABLE], Now;
 }
 
 /// Redis's reason where its allocator cannot move memory either.

@@ -23,7 +23,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 pub use hyper::{Method, StatusCode, header};
 
 /// One more connection closes the oldest one, so that idle or slow peers cannot keep others out.
-const CONNECTIONS_MAX: usize = 128;
+pub const CONNECTIONS_MAX: usize = 128;
 /// A connection is closed if the head or the body of its next request takes longer.
 const REQUEST_LIMIT: Duration = Duration::from_secs(75);
 const HEAD_BYTES_MAX: usize = 32 << 10;

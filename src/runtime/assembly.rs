@@ -15,7 +15,8 @@ use super::cores::mesh::Mesh;
 use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
 use super::features::loading::{Inbox, KeyRules, Reading};
-use super::features::{bus, loading};
+use super::features::metrics::Snapshots;
+use super::features::{bus, loading, metrics};
 use super::io::backend::Backend;
 use super::io::socket::{KERNEL_SOCKETS, SocketCalls};
 use super::net::acceptor::Acceptor;
@@ -62,6 +63,8 @@ pub struct NodeSetup {
     pub loads: bool,
     /// Whether these are so many that all cores should load them.
     pub loads_much: bool,
+    /// Where the cores publish their figures. `None` without `metrics-port`.
+    pub metrics: Option<Arc<Snapshots>>,
 }
 
 impl NodeSetup {
@@ -75,7 +78,18 @@ impl NodeSetup {
         random: &mut Random,
     ) -> NodeSetup {
         let (hash_seeds, census) = (std::array::from_fn(|_| random.next_u64()), Census::new(facts.cores_count));
-        NodeSetup { config, users, tls, facts, hash_seeds, cluster, census, loads: false, loads_much: false }
+        NodeSetup {
+            config,
+            users,
+            tls,
+            facts,
+            hash_seeds,
+            cluster,
+            census,
+            loads: false,
+            loads_much: false,
+            metrics: None,
+        }
     }
 
     /// Which cores work at the start.
@@ -140,6 +154,9 @@ pub fn assemble_core<B: Backend>(
     }
     if let Some((inbox, rules)) = load {
         loading::start(&mut server, inbox, rules, reading);
+    }
+    if let Some(snapshots) = &setup.metrics {
+        metrics::start(&mut server, Arc::clone(snapshots));
     }
     Worker::new(backend, server, acceptor)
 }

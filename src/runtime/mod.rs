@@ -115,10 +115,14 @@ pub fn start(
     process::log::set_role(config.replicaof.is_some());
     let listeners = listen::listen(&config, cores_count)?;
     let bus_listeners = listen::listen_for_bus(&config)?;
+    let metrics_listeners = listen::listen_for_metrics(&config)?;
     let cannot_watch = |error| format!("Can't watch the listening sockets: {error}");
     let bus = config.cluster_enabled.then(|| Bus::new(bus_listeners)).transpose().map_err(cannot_watch)?;
     let unix_paths: Vec<String> = listeners.iter().filter_map(|listener| listener.unix_path.clone()).collect();
-    let setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
+    let mut setup = NodeSetup::new(config, users, tls, facts, cluster, &mut random);
+    if !metrics_listeners.is_empty() {
+        setup.metrics = Some(features::metrics::serve(metrics_listeners, cores_count)?);
+    }
     process::write_pidfile(&setup.config);
     // Redis logs the same line at this point. Tools that wait for it expect the node to load its data next.
     tracing::info!("Server initialized");

@@ -24,6 +24,7 @@ const ORDER: &[&str] = &[
     "shutdown",
     "relocation",
     "scaling",
+    "metrics",
 ];
 
 /// The files with the tables of features and of events, which name all drivers.

@@ -38,6 +38,7 @@ const MAY_NAME: &[(&str, &[&str])] = &[
             "engine",
         ],
     ),
+    ("metrics", &["base", "config", "replication", "cluster", "engine", "commands"]),
     ("admin", &["base", "acl", "config", "tls", "resp", "http"]),
     (
         "runtime",
@@ -55,6 +56,7 @@ const MAY_NAME: &[(&str, &[&str])] = &[
             "script",
             "engine",
             "commands",
+            "metrics",
         ],
     ),
 ];

@@ -422,13 +422,42 @@ impl Job {
 const SILENT: &str = "Timed out after too long with no interaction";
 const OUT_OF_TURN: &str = "Unexpected state machine transition";
 
+/// What the jobs of a node have done since its start, without those that it only knows of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Jobs that are over: by [`End`], and then in the order of [`Totals::OUTCOMES`].
+    pub ended: [[u64; 3]; 2],
+    /// Slots of successful jobs, by [`End`].
+    pub moved_slots: [u64; 2],
+    pub sent_keys: u64,
+    pub sent_bytes: u64,
+}
+
+impl Totals {
+    pub const OUTCOMES: [State; 3] = [State::Success, State::Cancelled, State::Failed];
+
+    /// Counts a job, if it is over.
+    fn count_end(&mut self, job: &Job) {
+        let Some(outcome) = Totals::OUTCOMES.iter().position(|outcome| *outcome == job.state) else { return };
+        self.ended[job.end as usize][outcome] += 1;
+        if job.state == State::Success {
+            self.moved_slots[job.end as usize] += job.slots.count() as u64;
+        }
+    }
+}
+
 /// All jobs of a node, the latest first.
 #[derive(Debug, Default)]
 pub struct Jobs {
     list: VecDeque<Job>,
+    totals: Totals,
 }
 
 impl Jobs {
+    pub fn totals(&self) -> Totals {
+        self.totals
+    }
+
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Job> {
         self.list.iter()
     }
@@ -438,6 +467,8 @@ impl Jobs {
         if let Some(job) = self.list.iter_mut().find(|job| job.name == *name) {
             job.sent_keys += keys;
             job.sent_bytes += bytes;
+            self.totals.sent_keys += keys;
+            self.totals.sent_bytes += bytes;
         }
     }
 
@@ -502,9 +533,13 @@ impl Jobs {
     pub fn handle(&mut self, now: Moment, limits: &Limits, name: &HexId, event: Event) -> Vec<Act> {
         let mut acts = Vec::new();
         if let Some(job) = self.list.iter_mut().find(|job| job.name == *name) {
+            let was_open = !job.state.is_over() && !job.is_only_known();
             match job.end {
                 End::Export => job.export_event(now, limits, event, &mut acts),
                 End::Import => job.import_event(now, limits, event, &mut acts),
+            }
+            if was_open {
+                self.totals.count_end(job);
             }
         }
         acts

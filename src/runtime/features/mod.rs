@@ -18,6 +18,7 @@ mod events;
 pub mod host;
 pub mod key_moves;
 pub mod loading;
+pub mod metrics;
 pub mod migration;
 mod pace;
 pub mod relocation;
@@ -341,4 +342,5 @@ features! {
     scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,
+    metrics: metrics::MetricsDriver,
 }

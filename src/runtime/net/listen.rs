@@ -5,7 +5,7 @@
 //! 50 (at worst 72 %); counting gives it half.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener};
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
@@ -104,13 +104,36 @@ pub fn listen_for_bus(config: &Config) -> Result<Vec<Listener>, String> {
     open_tcp(config, ClusterSettings::bus_port(config), "cluster", START_PATIENCE)
 }
 
-/// `whose`: as Redis calls those who connect there.
+/// Opens the sockets of `metrics-port` at the addresses of `metrics-bind`; none without that port.
+///
+/// # Errors
+/// As [`listen`], or there is a port and no address for it.
+pub fn listen_for_metrics(config: &Config) -> Result<Vec<TcpListener>, String> {
+    let port = config.metrics_port;
+    let listeners = open_tcp_at(config, &config.metrics_bind, port, "metrics", START_PATIENCE)?;
+    if listeners.is_empty() && port != 0 {
+        return Err(format!("Failed listening on port {port} (metrics): metrics-bind has no address of this machine"));
+    }
+    Ok(listeners.into_iter().map(|listener| listener.descriptor.into()).collect())
+}
+
+/// Opens a port at the addresses of `bind`. `whose`: as Redis calls those who connect there.
 fn open_tcp(config: &Config, port: u16, whose: &str, patience: Duration) -> Result<Vec<Listener>, String> {
+    open_tcp_at(config, &config.bind, port, whose, patience)
+}
+
+fn open_tcp_at(
+    config: &Config,
+    addresses: &[String],
+    port: u16,
+    whose: &str,
+    patience: Duration,
+) -> Result<Vec<Listener>, String> {
     let mut listeners = Vec::new();
     if port == 0 {
         return Ok(listeners);
     }
-    for name in &config.bind {
+    for name in addresses {
         let (optional, address) = match name.strip_prefix('-') {
             Some(rest) => (true, rest),
             None => (false, name.as_str()),

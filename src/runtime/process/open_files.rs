@@ -4,11 +4,14 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::config::Config;
+use crate::http;
 
 /// What a node has once: standard streams, log, signals, folder, locks, manifest, snapshot, and files that are read for a moment.
 const OF_NODE: u64 = 32;
 /// A core's ring or epoll instance, its eventfd, its append-only file, and the next one during a rewrite.
 const OF_CORE: u64 = 4;
+/// The connections of `metrics-port`, some that are being closed, and the event loop of its thread.
+const OF_METRICS: u64 = http::CONNECTIONS_MAX as u64 + 16;
 
 /// What the node opens beside clients, at most.
 fn reserve(config: &Config, cores_count: usize) -> u64 {
@@ -16,7 +19,8 @@ fn reserve(config: &Config, cores_count: usize) -> u64 {
     let ports = 1 + if config.core_ports { cores_count } else { 0 };
     // CONFIG SET port opens the new sockets before it closes the old ones. The bus has one for each address, too.
     let listeners = config.bind.len() as u64 * (2 * ports + 1);
-    OF_NODE + OF_CORE * cores_count + listeners
+    let metrics = if config.metrics_port == 0 { 0 } else { OF_METRICS + config.metrics_bind.len() as u64 };
+    OF_NODE + OF_CORE * cores_count + listeners + metrics
 }
 
 /// Raises the limit of open files as far as the system lets it, and tells how many clients fit, `maxclients` at most.
@@ -63,5 +67,6 @@ mod tests {
         assert_eq!(reserve(&config("*", false), 1), 39);
         assert_eq!(reserve(&config("*", false), 32), 163);
         assert_eq!(reserve(&config("* ::1", true), 32), 294);
+        assert_eq!(reserve(&Config { metrics_port: 9121, ..config("*", false) }, 1), 39 + 146);
     }
 }

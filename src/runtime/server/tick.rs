@@ -4,11 +4,12 @@ use super::CoreServer;
 use super::waits::Until;
 use crate::base::clock::thread_cpu_ns;
 use crate::base::core_id::CoreId;
+use crate::commands::server::info::ClientFigures;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::own_expiries::{self, OwnExpiries};
 use crate::keyspace::ExpireRound;
-use crate::runtime::features;
+use crate::runtime::features::{self, metrics};
 use crate::runtime::net::connection::Connection;
 
 /// Buckets or entries that active expiry looks at after each tick, however few have expired: about 1 ms of work.
@@ -45,9 +46,14 @@ impl CoreServer {
         // What clients have sent since the last tick may not have been read: this core may have been busy.
         let idle_ms = timeout_ms.saturating_add_unsigned(unheard_ms);
         let mut idle = Vec::new();
+        // The sums for the metrics are made here, so that they need no walk of their own through the clients.
+        let mut sums = metrics::is_due(self).then(ClientFigures::default);
         for (index, client) in &mut self.core.clients {
             let connection = self.connections.at(index as u32);
             report(client, connection);
+            if let Some(sums) = &mut sums {
+                sums.count_in(client);
+            }
             connection.input.shrink();
             if now.since(client.last_interaction) > SHRINK_AFTER_MS {
                 connection.shrink();
@@ -77,6 +83,9 @@ impl CoreServer {
         if self.core.id == CoreId::FIRST {
             self.count_links();
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
+        }
+        if let Some(sums) = sums {
+            metrics::publish(self, sums);
         }
         self.core.stats.ticks_ns += self.core.nanos.now_ns().saturating_sub(begun_ns);
     }

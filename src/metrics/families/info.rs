@@ -1,0 +1,244 @@
+//! The families whose values are fields of INFO, and the fields that are not exported.
+
+use super::{Family, Source, counter, field, gauge, is, microseconds, milliseconds};
+
+const ACCESS_DENIED: Source = Source::InfoBy(
+    "reason",
+    &[
+        ("auth", "acl_access_denied_auth"),
+        ("command", "acl_access_denied_cmd"),
+        ("key", "acl_access_denied_key"),
+        ("channel", "acl_access_denied_channel"),
+        ("certificate", "acl_access_denied_tls_cert"),
+        ("database", "acl_access_denied_db"),
+    ],
+);
+const MEMORY_PARTS: Source = Source::InfoBy(
+    "part",
+    &[
+        ("clients", "mem_clients_normal"),
+        ("replicas", "mem_clients_slaves"),
+        ("replication_backlog", "mem_replication_backlog"),
+        ("cluster_links", "mem_cluster_links"),
+        ("aof_buffer", "mem_aof_buffer"),
+        ("lua", "used_memory_vm_total"),
+        ("scripts", "used_memory_scripts_eval"),
+        ("functions", "used_memory_functions"),
+    ],
+);
+const CPU_MODES: Source = Source::InfoBy("mode", &[("user", "used_cpu_user"), ("system", "used_cpu_sys")]);
+const SYNCS: Source = Source::InfoBy(
+    "kind",
+    &[("full", "sync_full"), ("partial", "sync_partial_ok"), ("partial_refused", "sync_partial_err")],
+);
+
+pub(super) const FAMILIES: &[Family] = &[
+    // Clients.
+    gauge("connected_clients", field("connected_clients"), "Connections of clients, without replicas."),
+    gauge("max_clients", field("maxclients"), "The setting maxclients."),
+    gauge("blocked_clients", field("blocked_clients"), "Clients that wait in a blocking command."),
+    gauge(
+        "blocked_clients_with_timeout",
+        field("clients_in_timeout_table"),
+        "Blocked clients whose wait has a timeout.",
+    ),
+    gauge("blocking_keys", field("total_blocking_keys"), "Keys that blocked clients wait for."),
+    gauge("blocking_keys_on_removal", field("total_blocking_keys_on_nokey"), "Keys whose removal ends a wait."),
+    gauge(
+        "client_input_buffer_max_bytes",
+        field("client_recent_max_input_buffer"),
+        "The largest recent input buffer of a client.",
+    ),
+    gauge(
+        "client_output_buffer_max_bytes",
+        field("client_recent_max_output_buffer"),
+        "The largest recent output buffer of a client.",
+    ),
+    counter("connections_received_total", field("total_connections_received"), "Accepted connections."),
+    counter("connections_rejected_total", field("rejected_connections"), "Refused connections."),
+    counter("evicted_clients_total", field("evicted_clients"), "Clients closed because of maxmemory-clients."),
+    counter("network_received_bytes_total", field("total_net_input_bytes"), "Bytes received, with replication."),
+    counter("network_sent_bytes_total", field("total_net_output_bytes"), "Bytes sent, with replication."),
+    counter("network_reads_total", field("total_reads_processed"), "Reads from connections."),
+    counter("network_writes_total", field("total_writes_processed"), "Writes to connections."),
+    counter("access_denied_total", ACCESS_DENIED, "Logins and requests that ACL has refused."),
+    gauge("pubsub_channels", field("pubsub_channels"), "Channels with subscribers."),
+    gauge("pubsub_patterns", field("pubsub_patterns"), "Patterns with subscribers."),
+    gauge("pubsub_shard_channels", field("pubsubshard_channels"), "Shard channels with subscribers."),
+    gauge("tracking_clients", field("tracking_clients"), "Clients with client-side caching."),
+    gauge("tracking_keys", field("tracking_total_keys"), "Keys that clients cache."),
+    gauge("tracking_items", field("tracking_total_items"), "Pairs of a cached key and a client."),
+    gauge("tracking_prefixes", field("tracking_total_prefixes"), "Prefixes that clients track."),
+    // Commands and keys.
+    counter("commands_processed_total", field("total_commands_processed"), "Commands that have run."),
+    counter("keyspace_hits_total", field("keyspace_hits"), "Reads that found their key."),
+    counter("keyspace_misses_total", field("keyspace_misses"), "Reads that did not find their key."),
+    counter("expired_keys_total", field("expired_keys"), "Keys removed because they had expired."),
+    counter(
+        "expire_cycle_seconds_total",
+        milliseconds("expire_cycle_cpu_milliseconds"),
+        "Time spent on finding expired keys.",
+    ),
+    counter(
+        "expire_cycle_interruptions_total",
+        field("expired_time_cap_reached_count"),
+        "Searches for expired keys that ran out of time.",
+    ),
+    counter("evicted_keys_total", field("evicted_keys"), "Keys evicted because of maxmemory."),
+    gauge("lazyfree_pending_objects", field("lazyfree_pending_objects"), "Values that wait to be freed."),
+    counter("lazyfreed_objects_total", field("lazyfreed_objects"), "Values freed in the background."),
+    gauge("cached_scripts", field("number_of_cached_scripts"), "Scripts in the cache."),
+    gauge("functions", field("number_of_functions"), "Loaded functions."),
+    gauge("function_libraries", field("number_of_libraries"), "Loaded libraries of functions."),
+    gauge("migrate_sockets", field("migrate_cached_sockets"), "Connections that MIGRATE keeps open."),
+    // Memory.
+    gauge("memory_used_bytes", field("used_memory"), "Memory allocated for keys, clients and buffers."),
+    gauge("memory_max_bytes", field("maxmemory"), "The setting maxmemory. 0 means no limit."),
+    gauge("memory_peak_bytes", field("used_memory_peak"), "The most memory that has been allocated."),
+    gauge("memory_resident_bytes", field("used_memory_rss"), "Physical memory of the process."),
+    gauge("memory_system_bytes", field("total_system_memory"), "Physical memory of the machine."),
+    gauge("memory_fragmentation_ratio", field("mem_fragmentation_ratio"), "Resident memory divided by used memory."),
+    gauge("memory_startup_bytes", field("used_memory_startup"), "Memory used before the first client came."),
+    gauge("memory_overhead_bytes", field("used_memory_overhead"), "Used memory that holds no data."),
+    gauge("memory_dataset_bytes", field("used_memory_dataset"), "Used memory that holds data."),
+    gauge(
+        "memory_not_counted_bytes",
+        field("mem_not_counted_for_evict"),
+        "Memory that does not count against maxmemory.",
+    ),
+    gauge("memory_part_bytes", MEMORY_PARTS, "Memory of clients, buffers and scripts."),
+    counter(
+        "memory_exceeded_seconds_total",
+        milliseconds("total_eviction_exceeded_time"),
+        "Time spent above maxmemory.",
+    ),
+    // CPU and cores.
+    counter("cpu_seconds_total", CPU_MODES, "CPU time of all threads."),
+    gauge("cores", field("cores"), "Threads that can serve clients."),
+    gauge("active_cores", field("active_cores"), "Cores that get clients."),
+    gauge("slot_cores", field("slot_cores"), "Cores that own slots."),
+    counter("active_cores_changes_total", field("active_cores_changes"), "Changes of the number of active cores."),
+    counter("relocated_slots_total", field("slots_relocated"), "Slots that have moved to another core."),
+    counter("relocated_clients_total", field("clients_relocated"), "Clients that have moved to another core."),
+    counter("turns_total", field("eventloop_cycles"), "Passes of the cores' loops that had work."),
+    counter("turn_seconds_total", microseconds("eventloop_duration_sum"), "Time of the passes that had work."),
+    gauge("turn_max_seconds", microseconds("eventloop_duration_max"), "The longest pass of a core's loop."),
+    gauge("turn_max_commands", field("eventloop_cmd_per_cycle_max"), "The most commands of one pass."),
+    counter("tick_seconds_total", microseconds("eventloop_duration_cron_sum"), "Time of the periodic work."),
+    // Persistence.
+    gauge("loading", field("loading"), "Whether data are being loaded."),
+    gauge("loading_size_bytes", field("loading_total_bytes"), "Size of the files that are being loaded."),
+    gauge("loading_loaded_bytes", field("loading_loaded_bytes"), "Bytes that have been loaded so far."),
+    gauge("last_load_keys", field("rdb_last_load_keys_loaded"), "Keys that the last load has added."),
+    gauge(
+        "last_load_expired_keys",
+        field("rdb_last_load_keys_expired"),
+        "Expired keys that the last load has skipped.",
+    ),
+    gauge("rdb_unsaved_changes", field("rdb_changes_since_last_save"), "Changes since the last snapshot."),
+    gauge("rdb_save_in_progress", field("rdb_bgsave_in_progress"), "Whether a snapshot is being saved."),
+    gauge("rdb_save_keys", field("current_save_keys_total"), "Keys of the snapshot under way."),
+    gauge(
+        "rdb_save_processed_keys",
+        field("current_save_keys_processed"),
+        "Keys that the snapshot has written so far.",
+    ),
+    gauge("rdb_save_elapsed_seconds", field("rdb_current_bgsave_time_sec"), "Age of the snapshot under way."),
+    counter("rdb_saves_total", field("rdb_saves"), "Snapshots since the start."),
+    gauge("rdb_last_save_ok", is("rdb_last_bgsave_status", "ok"), "Whether the last snapshot has succeeded."),
+    gauge(
+        "rdb_last_save_timestamp_seconds",
+        field("rdb_last_save_time"),
+        "Unix time of the last snapshot, or of the start.",
+    ),
+    gauge("rdb_last_save_duration_seconds", field("rdb_last_bgsave_time_sec"), "Duration of the last snapshot."),
+    gauge("aof_enabled", field("aof_enabled"), "Whether append-only files are on."),
+    gauge("aof_size_bytes", field("aof_current_size"), "Size of the append-only files."),
+    gauge("aof_base_size_bytes", field("aof_base_size"), "Size of the files at the start or after the last rewrite."),
+    gauge("aof_last_write_ok", is("aof_last_write_status", "ok"), "Whether the last writes and fsyncs have succeeded."),
+    gauge("aof_pending_fsyncs", field("aof_pending_bio_fsync"), "The fsyncs under way."),
+    counter(
+        "aof_delayed_fsyncs_total",
+        field("aof_delayed_fsync"),
+        "Times that replies waited for the disk with everysec.",
+    ),
+    gauge("aof_rewrite_in_progress", field("aof_rewrite_in_progress"), "Whether the files are being rewritten."),
+    gauge("aof_rewrite_scheduled", field("aof_rewrite_scheduled"), "Whether a rewrite waits to begin."),
+    gauge("aof_rewrite_elapsed_seconds", field("aof_current_rewrite_time_sec"), "Age of the rewrite under way."),
+    counter("aof_rewrites_total", field("aof_rewrites"), "Rewrites since the start."),
+    gauge("aof_last_rewrite_ok", is("aof_last_bgrewrite_status", "ok"), "Whether the last rewrite has succeeded."),
+    gauge("aof_last_rewrite_duration_seconds", field("aof_last_rewrite_time_sec"), "Duration of the last rewrite."),
+    gauge("aof_rewrite_consecutive_failures", field("aof_rewrites_consecutive_failures"), "Failed rewrites in a row."),
+    // Replication.
+    gauge("primary", is("role", "master"), "1 on a primary, 0 on a replica."),
+    gauge("connected_replicas", field("connected_slaves"), "Replicas of this node."),
+    gauge("good_replicas", field("min_slaves_good_slaves"), "Replicas that count for min-replicas-to-write."),
+    gauge("replication_offset_bytes", field("master_repl_offset"), "The replication offset."),
+    gauge("replication_backlog_bytes", field("repl_backlog_histlen"), "Bytes in the replication backlog."),
+    gauge("replication_backlog_max_bytes", field("repl_backlog_size"), "The setting repl-backlog-size."),
+    counter(
+        "replication_received_bytes_total",
+        field("total_net_repl_input_bytes"),
+        "Bytes received from the primary.",
+    ),
+    counter("replication_sent_bytes_total", field("total_net_repl_output_bytes"), "Bytes sent to replicas."),
+    counter("replication_syncs_total", SYNCS, "Synchronisations that replicas have asked for."),
+    counter(
+        "replication_errors_total",
+        field("unexpected_error_replies"),
+        "Commands of the primary that have failed here.",
+    ),
+    gauge("primary_link_up", is("master_link_status", "up"), "Whether this replica receives its primary's stream."),
+    gauge("primary_link_down_seconds", field("master_link_down_since_seconds"), "Time since the link was lost."),
+    gauge(
+        "primary_link_idle_seconds",
+        field("master_last_io_seconds_ago"),
+        "Time since the primary last sent anything.",
+    ),
+    gauge(
+        "primary_received_offset_bytes",
+        field("slave_read_repl_offset"),
+        "The offset that this replica has received.",
+    ),
+    gauge("primary_applied_offset_bytes", field("slave_repl_offset"), "The offset that this replica has applied."),
+    gauge("primary_sync_in_progress", field("master_sync_in_progress"), "Whether a full synchronisation is under way."),
+    gauge("primary_sync_size_bytes", field("master_sync_total_bytes"), "Size of the primary's snapshot. 0 if unknown."),
+    gauge("primary_sync_received_bytes", field("master_sync_read_bytes"), "Bytes of the snapshot received so far."),
+    gauge("replica_expiring_keys", field("slave_expires_tracked_keys"), "Keys whose expiry was set on this replica."),
+    // Cluster.
+    gauge("cluster_enabled", field("cluster_enabled"), "Whether the node is in cluster mode."),
+    gauge("cluster_links", field("cluster_connections"), "Connections of the cluster bus."),
+];
+
+/// The fields of INFO that can change and have no metric: the reason, and their names.
+#[cfg(test)]
+pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
+    (
+        "Prometheus computes rates from the counters",
+        "instantaneous_ops_per_sec instantaneous_input_kbps instantaneous_output_kbps instantaneous_input_repl_kbps \
+         instantaneous_output_repl_kbps instantaneous_eventloop_cycles_per_sec instantaneous_eventloop_duration_usec",
+    ),
+    (
+        "a metric in another form",
+        "used_memory_human used_memory_rss_human used_memory_peak_human total_system_memory_human maxmemory_human \
+         used_memory_lua_human used_memory_vm_total_human used_memory_scripts_human allocator_allocated \
+         allocator_active allocator_resident allocator_frag_ratio used_memory_lua used_memory_vm_eval \
+         mem_total_replication_buffers aof_buffer_length multiplexing_api",
+    ),
+    (
+        "it follows from other metrics",
+        "used_memory_peak_perc used_memory_dataset_perc used_memory_scripts allocator_frag_bytes \
+         mem_fragmentation_bytes current_fork_perc loading_start_time loading_loaded_perc loading_eta_seconds \
+         current_eviction_exceeded_time master_sync_left_bytes master_sync_perc master_sync_last_io_seconds_ago \
+         repl_backlog_active repl_backlog_first_byte_offset eventloop_duration_cmd_sum used_cpu_sys_main_thread \
+         used_cpu_user_main_thread",
+    ),
+    (
+        "a name, a setting or a clock, and no measurement",
+        "os process_id process_supervised run_id tcp_port server_time_usec hz configured_hz lru_clock executable \
+         config_file listener loading_rdb_used_mem slave_priority slave_read_only replica_announced master_replid \
+         master_replid2 second_repl_offset active_cores_reason",
+    ),
+    ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state"),
+    ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),
+];

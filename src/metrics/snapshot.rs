@@ -1,0 +1,118 @@
+//! What a core publishes once a second: plain data that another thread can read.
+
+use super::lag::{OffsetHistory, ReplicaLag};
+use super::probes::{Readiness, Trouble};
+use crate::base::clock::Clock;
+use crate::cluster::figures::ClusterFigures;
+use crate::cluster::migration::{End, Totals};
+use crate::commands::server::info::{ClientFigures, CommonFigures, Share, Wanted};
+use crate::config::Config;
+use crate::engine::core::{Core, NodeFacts};
+use crate::engine::durations::Buckets;
+use crate::engine::node::Node;
+
+/// One core's figures at one moment.
+pub struct Snapshot {
+    pub(super) clock: Clock,
+    pub(super) share: Share,
+    /// The durations of the commands that have run here with `latency-tracking`, each with its `CommandId::index`.
+    pub(super) durations: Vec<(usize, Buckets)>,
+    /// Whether a script has been running here for longer than `busy-reply-threshold`.
+    pub(super) has_busy_script: bool,
+    /// Only core 0 has this.
+    node: Option<Box<NodeSnapshot>>,
+}
+
+/// The figures that exist once per node.
+pub(super) struct NodeSnapshot {
+    pub config: Config,
+    pub facts: NodeFacts,
+    pub common: CommonFigures,
+    /// `None` without cluster mode.
+    pub cluster: Option<ClusterFigures>,
+    /// Slots of the migrations that are not over, by [`End`].
+    pub moving_slots: [usize; 2],
+    pub migrations: Totals,
+    pub replicas: Vec<ReplicaLag>,
+    /// Why the node is not ready, as far as core 0 knows.
+    pub trouble: Option<Trouble>,
+}
+
+/// What a core remembers from one snapshot to the next.
+#[derive(Default)]
+pub struct Collector {
+    offsets: OffsetHistory,
+    readiness: Readiness,
+}
+
+impl Collector {
+    /// Takes note of the core's state. Must precede each [`Collector::snapshot`].
+    pub fn observe(&mut self, core: &Core) {
+        let Some(node) = &core.node else { return };
+        self.offsets.note(core.clock.monotonic_us() / 1000, node.replication.log.end());
+        self.readiness.observe(node);
+    }
+
+    /// Copies the core's figures. `clients` has the sums over its clients. All memory that this allocates and does not
+    /// free belongs to the result.
+    pub fn snapshot(&self, core: &Core, clients: ClientFigures) -> Snapshot {
+        let wanted = Wanted { commands: true, memory: true, ..Wanted::default() };
+        let share = Share::with_clients(core, wanted, clients);
+        let commands = core.stats.commands.iter().enumerate();
+        let durations =
+            commands.filter_map(|(index, stats)| Some((index, stats.latency.as_ref()?.buckets(stats.duration_ns))));
+        Snapshot {
+            clock: core.clock,
+            share,
+            durations: durations.collect(),
+            has_busy_script: core.is_busy(),
+            node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node))),
+        }
+    }
+
+    fn node_snapshot(&self, core: &Core, node: &Node) -> NodeSnapshot {
+        let mut common = CommonFigures::of(core);
+        common.count_slots(core);
+        let (now_ms, offset) = (core.clock.monotonic_us() / 1000, node.replication.log.end());
+        let replicas = node.replication.replicas.list.iter();
+        let moving_slots = |end| {
+            let own_jobs = node.migrations.open(end).filter(|job| !job.is_only_known());
+            own_jobs.map(|job| job.slots.count()).sum()
+        };
+        let cluster = node.cluster.as_deref();
+        NodeSnapshot {
+            config: node.config.clone(),
+            facts: NodeFacts::clone(&core.facts),
+            common,
+            cluster: cluster.map(|cluster| ClusterFigures::of(cluster.state(), *cluster.machine().stats())),
+            moving_slots: [End::Export, End::Import].map(moving_slots),
+            migrations: node.migrations.totals(),
+            replicas: replicas.map(|replica| self.offsets.lag_of(replica, offset, now_ms)).collect(),
+            trouble: self.readiness.trouble(core, node),
+        }
+    }
+}
+
+/// The latest snapshot of every core, as seen at one moment.
+pub struct NodeView<'a> {
+    /// By the core's number.
+    pub(super) cores: Vec<&'a Snapshot>,
+    pub(super) node: &'a NodeSnapshot,
+    now_us: u64,
+}
+
+impl<'a> NodeView<'a> {
+    /// `cores` has one snapshot of each core, in their order. `now_us` is the monotonic time.
+    ///
+    /// # Panics
+    /// The first snapshot is not of core 0.
+    pub fn new(cores: Vec<&'a Snapshot>, now_us: u64) -> NodeView<'a> {
+        let node = cores[0].node.as_deref().expect("core 0 publishes the figures of the node");
+        NodeView { cores, node, now_us }
+    }
+
+    /// The age of each core's snapshot, in milliseconds.
+    pub(super) fn ages_ms(&self) -> impl Iterator<Item = u64> {
+        self.cores.iter().map(|core| self.now_us.saturating_sub(core.clock.monotonic_us()) / 1000)
+    }
+}

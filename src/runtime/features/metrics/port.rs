@@ -1,0 +1,62 @@
+//! The thread that serves `metrics-port`, and its paths. It only reads the cores' snapshots.
+
+use std::cell::RefCell;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use super::Snapshots;
+use crate::base::clock::monotonic_us;
+use crate::http::header::{ALLOW, HeaderValue};
+use crate::http::{self, Method, Request, Response, StatusCode};
+use crate::metrics::{self, Exporter, NodeView, Trouble};
+use crate::runtime::process::threads;
+
+const PATHS: &str = "This port of slotcore serves /metrics, /livez and /readyz.";
+
+/// Starts the thread, which ends with the process. Returns where the cores must publish.
+///
+/// # Errors
+/// One line: the system allows no more threads.
+pub fn serve(listeners: Vec<TcpListener>, cores_count: usize) -> Result<Arc<Snapshots>, String> {
+    for address in listeners.iter().flat_map(TcpListener::local_addr) {
+        tracing::info!("Serving metrics at http://{address}/metrics");
+    }
+    let snapshots = Arc::new(Snapshots::new(cores_count));
+    let shared = Arc::clone(&snapshots);
+    let run = move || {
+        let exporter = RefCell::new(Exporter::default());
+        let Err(error) = http::serve(listeners, async move |request| answer(&request, &shared, &exporter));
+        tracing::error!("Can't serve metrics-port: {error}");
+    };
+    threads::spawn("metrics", run).map_err(|error| format!("Can't start a thread: {error}"))?;
+    Ok(snapshots)
+}
+
+fn answer(request: &Request, snapshots: &Snapshots, exporter: &RefCell<Exporter>) -> Response {
+    if !matches!(*request.method(), Method::GET | Method::HEAD) {
+        let mut response = http::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET and HEAD are allowed.");
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        return response;
+    }
+    let latest = snapshots.latest();
+    let view = latest
+        .as_ref()
+        .map(|latest| NodeView::new(latest.iter().map(|published| &published.snapshot).collect(), monotonic_us()));
+    match (request.uri().path(), view.as_ref()) {
+        ("/metrics", Some(view)) => {
+            http::response(StatusCode::OK, Exporter::CONTENT_TYPE, exporter.borrow_mut().text(view))
+        }
+        ("/metrics", None) => verdict("ready", Err(Trouble::Starting)),
+        ("/livez", view) => verdict("alive", metrics::liveness(view)),
+        ("/readyz", view) => verdict("ready", metrics::readiness(view)),
+        ("/", _) => http::text(StatusCode::OK, PATHS),
+        _ => http::text(StatusCode::NOT_FOUND, PATHS),
+    }
+}
+
+fn verdict(state: &str, result: Result<(), Trouble>) -> Response {
+    match result {
+        Ok(()) => http::text(StatusCode::OK, state),
+        Err(trouble) => http::text(StatusCode::SERVICE_UNAVAILABLE, &format!("not {state}: {trouble}")),
+    }
+}

@@ -1,0 +1,195 @@
+# Alerts for slotcore nodes. After a change, run `promtool test rules alerts-test.yml` in this folder.
+groups:
+  - name: slotcore-availability
+    rules:
+      # A node that does not answer has no metrics, so its role is the last one that it reported.
+      - alert: SlotcorePrimaryDown
+        expr: up == 0 and on (job, instance) last_over_time(slotcore_primary[1d]) == 1
+        for: 20s
+        labels: {severity: critical}
+        annotations:
+          summary: "Primary {{ $labels.instance }} does not answer"
+          description: "Check that a replica has taken over, and start the node again."
+
+      - alert: SlotcoreReplicaDown
+        expr: up == 0 and on (job, instance) last_over_time(slotcore_primary[1d]) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replica {{ $labels.instance }} does not answer"
+          description: "Start the node again."
+
+      # The only rule that depends on the name of the job.
+      - alert: SlotcoreNodeUnknown
+        expr: up{job="slotcore"} == 0 unless on (job, instance) last_over_time(slotcore_primary[1d])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not answered within the last day"
+          description: "Check metrics-port and metrics-bind, or remove the target."
+
+      - alert: SlotcoreClusterDown
+        expr: count by (job, cluster) (slotcore_cluster_ok == 0 and slotcore_cluster_size > 0)
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.cluster }} report cluster_state:fail"
+          description: "These nodes refuse requests. Run `slotcore cluster check`."
+
+      # This also fires with `cluster-require-full-coverage no`. A new node that has joined no cluster does not count.
+      - alert: SlotcoreSlotsNotServed
+        expr: |
+          max by (job, cluster) (
+            sum without (state) (slotcore_cluster_slots{state=~"fail|unassigned"}) and slotcore_cluster_size > 0
+          ) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} slots of {{ $labels.cluster }} have no working primary"
+          description: "Start the failed nodes, or run `slotcore cluster fix`."
+
+      - alert: SlotcoreCoreBlocked
+        expr: slotcore_core_snapshot_age_seconds > 10 or slotcore_core_busy_script == 1
+        for: 20s
+        labels: {severity: critical}
+        annotations:
+          summary: "Core {{ $labels.core }} of {{ $labels.instance }} is blocked"
+          description: "A command or a script does not end. Try SCRIPT KILL, and read SLOWLOG GET."
+
+  - name: slotcore-replication
+    rules:
+      - alert: SlotcoreReplicationLag
+        expr: slotcore_replica_lag_seconds > 10
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replica {{ $labels.replica }} is {{ $value | humanizeDuration }} behind {{ $labels.instance }}"
+          description: "A failover would lose these writes. Check the network and the replica's CPU."
+
+      - alert: SlotcoreReplicationLinkDown
+        expr: slotcore_primary_link_up == 0 and slotcore_primary_sync_in_progress == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replica {{ $labels.instance }} has no link to its primary"
+          description: "The replica's log has the reason."
+
+      # Synchronisations that fail and begin again never keep the alert above active for long.
+      - alert: SlotcoreReplicationSyncSlow
+        expr: slotcore_primary_link_up == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replica {{ $labels.instance }} does not finish its synchronisation"
+          description: "Read the logs of both nodes. client-output-buffer-limit may be too small."
+
+      - alert: SlotcoreNoReplicaLeft
+        expr: |
+          slotcore_connected_replicas == 0 and slotcore_primary == 1
+            and max_over_time(slotcore_connected_replicas[1h]) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Primary {{ $labels.instance }} has lost all of its replicas"
+          description: "No node could take over from it."
+
+  - name: slotcore-resources
+    rules:
+      # With an allkeys policy, a full node is the normal state of a cache.
+      - alert: SlotcoreMemoryNearLimit
+        expr: |
+          (slotcore_memory_used_bytes - slotcore_memory_not_counted_bytes) / (slotcore_memory_max_bytes > 0) > 0.9
+            unless on (job, instance) slotcore_memory_policy_info{policy=~"allkeys-.*"}
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory"
+          description: "At the limit, writes are refused. Raise maxmemory, or add a shard."
+
+      - alert: SlotcoreSystemMemoryNearLimit
+        expr: slotcore_memory_resident_bytes / (slotcore_memory_system_bytes > 0) > 0.9
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the machine's memory"
+          description: "The kernel may kill the node. Set maxmemory, or add a shard."
+
+      - alert: SlotcoreCpuHigh
+        expr: rate(slotcore_core_cpu_seconds_total[2m]) > 0.9
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Core {{ $labels.core }} of {{ $labels.instance }} is {{ $value | humanizePercentage }} busy"
+          description: "Look for a hot key or slow commands, or add cores or a shard."
+
+      # The ratio of a small node is always high.
+      - alert: SlotcoreMemoryFragmented
+        expr: |
+          slotcore_memory_fragmentation_ratio > 1.5
+            and slotcore_memory_resident_bytes - slotcore_memory_used_bytes > 256 * 2^20
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} holds {{ $value }} times the memory that it uses"
+          description: "Try MEMORY PURGE. A restart after a failover frees the rest."
+
+      # 80 % of 1 Gbit/s. Set this for your network.
+      - alert: SlotcoreNetworkHigh
+        expr: |
+          rate(slotcore_network_sent_bytes_total[2m]) > 100e6 or rate(slotcore_network_received_bytes_total[2m]) > 100e6
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} transfers {{ $value | humanize }}B/s"
+          description: "Look for large values, or add a shard."
+
+      - alert: SlotcoreClientsNearLimit
+        expr: |
+          (slotcore_connected_clients + slotcore_connected_replicas + slotcore_cluster_links) / slotcore_max_clients > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of maxclients"
+          description: "Look for leaked connections with CLIENT LIST, or raise maxclients."
+
+  - name: slotcore-files
+    rules:
+      - alert: SlotcoreSaveFailed
+        expr: slotcore_rdb_last_save_ok == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot save its snapshot"
+          description: "The node may refuse writes. Check its disk and its log."
+
+      - alert: SlotcoreAofWriteFailed
+        expr: slotcore_aof_last_write_ok == 0
+        for: 20s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its append-only file"
+          description: "The node refuses writes. Check its disk and its log."
+
+      - alert: SlotcoreAofRewriteFailed
+        expr: slotcore_aof_last_rewrite_ok == 0 and slotcore_aof_enabled == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot rewrite its append-only files"
+          description: "The files grow until a rewrite succeeds. Check the disk and the log."
+
+      - alert: SlotcoreCertificateExpiring
+        expr: slotcore_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
+          description: "Replace it. This needs no restart."
+
+      - alert: SlotcoreCertificateExpiringNow
+        expr: slotcore_tls_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 2 days"
+          description: "Replace it now. New connections fail when it has expired."

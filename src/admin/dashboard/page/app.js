@@ -1,6 +1,6 @@
 // The start of the page: polls the server, chooses the view from the address, and draws the header and the login.
 
-import { Refusal, explain, logIn, request } from "./api.js";
+import { explain, logIn, Refusal, request } from "./api.js";
 import { drawDialog, progress } from "./changes.js";
 import { HISTORY_S } from "./charts.js";
 import { h, onRedraw, redraw, render } from "./dom.js";
@@ -36,7 +36,9 @@ async function poll() {
   const since = (asked.history.at(-1)?.second ?? -1) + 1;
   try {
     /** @type {State} */
-    const fresh = await request("GET", `state/${since}${asked.node ? `/${asked.node.id}` : ""}`, { limitMs: POLL_LIMIT_MS });
+    const fresh = await request("GET", `state/${since}${asked.node ? `/${asked.node.id}` : ""}`, {
+      limitMs: POLL_LIMIT_MS,
+    });
     const hasRestarted = fresh.second < since - 1;
     const known = asked.history.filter((point) => !hasRestarted && point.second < since);
     asked.history = [...known, ...fresh.history].filter((point) => point.second + HISTORY_S > fresh.second);
@@ -58,13 +60,18 @@ async function pollForEver() {
 function health() {
   if (pollError) return { kind: "critical", text: "Not connected" };
   const severities = state?.snapshot.findings.map((finding) => finding.severity) ?? [];
-  const [critical = 0, warnings = 0] = ["critical", "warning"].map((kind) => severities.filter((of) => of === kind).length);
+  const [critical = 0, warnings = 0] = ["critical", "warning"].map(
+    (kind) => severities.filter((of) => of === kind).length,
+  );
   if (critical > 0) return { kind: "critical", text: count(critical, "critical problem") };
   return warnings > 0 ? { kind: "warning", text: count(warnings, "warning") } : { kind: "up", text: "Healthy" };
 }
 
 function isDark() {
-  return (document.documentElement.dataset.theme ?? (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "")) === "dark";
+  return (
+    (document.documentElement.dataset.theme ?? (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "")) ===
+    "dark"
+  );
 }
 
 function toggleTheme() {
@@ -85,7 +92,13 @@ function login() {
       redraw();
     }
   };
-  const input = { type: "password", name: "password", autocomplete: "current-password", required: true, autofocus: true };
+  const input = {
+    type: "password",
+    name: "password",
+    autocomplete: "current-password",
+    required: true,
+    autofocus: true,
+  };
   return h(
     "form.login.panel",
     { key: "login", on: { submit } },
@@ -110,7 +123,10 @@ function draw() {
   render(main, [
     problem(pollError && `${pollError} ${shown ? "This is the last state that it has sent." : ""}`),
     needsLogin && login(),
-    shown && [progress(shown.change), route.node?.view(shown.snapshot, route.history) ?? overview(shown, route.history)],
+    shown && [
+      progress(shown.change),
+      route.node?.view(shown.snapshot, route.history) ?? overview(shown, route.history),
+    ],
   ]);
   drawDialog();
 }

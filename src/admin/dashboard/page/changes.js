@@ -38,8 +38,16 @@ function confirmation(title, body, label, start) {
     if (!start.error) dialog.close();
   };
   const props = { id: "confirm", class: "primary", "aria-disabled": String(!start || start.isLoading) };
-  const buttons = [button("Cancel", () => dialog.close(), { autofocus: true }), button(label, () => void confirm(), props)];
-  return [h("h2", { id: "dialog-title" }, title), body, problem(start ? start.error : ""), h("div.actions", { key: "actions" }, buttons)];
+  const buttons = [
+    button("Cancel", () => dialog.close(), { autofocus: true }),
+    button(label, () => void confirm(), props),
+  ];
+  return [
+    h("h2", { id: "dialog-title" }, title),
+    body,
+    problem(start ? start.error : ""),
+    h("div.actions", { key: "actions" }, buttons),
+  ];
 }
 
 /**
@@ -72,8 +80,16 @@ export function confirmRebalance(snapshot) {
     const { plan, start } = chosen;
     const body = [
       h("p", {}, "Slots move with their keys until each primary has the same number. Clients keep working."),
-      hasEmpty && h("label", { key: "empty" }, h("input", { type: "checkbox", on: { change } }), " Include primaries without slots"),
-      plan.value ? h("pre", { id: "plan" }, plan.value) : problem(plan.error) || hint(plan.value === null ? "The slots are even already." : "Planning…"),
+      hasEmpty &&
+        h(
+          "label",
+          { key: "empty" },
+          h("input", { type: "checkbox", on: { change } }),
+          " Include primaries without slots",
+        ),
+      plan.value
+        ? h("pre", { id: "plan" }, plan.value)
+        : problem(plan.error) || hint(plan.value === null ? "The slots are even already." : "Planning…"),
     ];
     return confirmation("Rebalance the cluster?", body, "Move slots", Boolean(plan.value) && start);
   });

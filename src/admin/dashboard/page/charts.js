@@ -51,7 +51,9 @@ function chartView({ field, title, about, format }, number, history, current, { 
     `${point.second - end + span},${(HEIGHT * (1 - (point.load[field] ?? 0) / top)).toFixed(1)}`;
   const runs = unbrokenRuns(history, field);
   const line = runs.map((run) => `M${run.map(place).join("L")}h0`).join("");
-  const area = runs.map((run) => `M${(run[0]?.second ?? 0) - end + span},${HEIGHT}L${run.map(place).join("L")}V${HEIGHT}Z`);
+  const area = runs.map(
+    (run) => `M${(run[0]?.second ?? 0) - end + span},${HEIGHT}L${run.map(place).join("L")}V${HEIGHT}Z`,
+  );
   const shown = cursorS === null ? current : history.find((point) => point.second + (cursorS ?? 0) === end)?.load;
   const plot = h(
     "svg",
@@ -66,8 +68,17 @@ function chartView({ field, title, about, format }, number, history, current, { 
     { id: field, style: { "--tint": `var(--series-${number})` } },
     h("figcaption", {}, h("h2", {}, title), h("span", {}, cursorS === null ? about : `${cursorS} s ago`)),
     h("strong", {}, format(shown?.[field] ?? null)),
-    h("div.plot", { tabindex: 0, role: "img", "aria-label": `${title}, at most ${format(highest)}`, on: cursor(span) }, plot),
-    h("div.axis", { "aria-hidden": "true" }, h("span", {}, `last ${duration(span)}`), h("span", {}, `top ${format(top)}`)),
+    h(
+      "div.plot",
+      { tabindex: 0, role: "img", "aria-label": `${title}, at most ${format(highest)}`, on: cursor(span) },
+      plot,
+    ),
+    h(
+      "div.axis",
+      { "aria-hidden": "true" },
+      h("span", {}, `last ${duration(span)}`),
+      h("span", {}, `top ${format(top)}`),
+    ),
   );
 }
 

@@ -29,7 +29,8 @@ export const bytes = (value) => scaled(value, 1024, [" B", " KiB", " MiB", " GiB
 export const microseconds = (value) => scaled(value, 1000, [" µs", " ms", " s"]);
 
 /** @param {number | null | undefined} share 1 is 100 %. */
-export const percent = (share) => (share === null || share === undefined ? DASH : `${Number((share * 100).toFixed(1))} %`);
+export const percent = (share) =>
+  share === null || share === undefined ? DASH : `${Number((share * 100).toFixed(1))} %`;
 
 /** @param {number} value */
 export const exact = (value) => value.toLocaleString("en-US");

@@ -1,7 +1,7 @@
 // The heat map of a node's slots: one cell for each slot, 256 in a row.
 
 import { h, redraw } from "./dom.js";
-import { SLOTS_COUNT, count, microseconds } from "./format.js";
+import { count, microseconds, SLOTS_COUNT } from "./format.js";
 import { button, hint, panel, problem, table } from "./parts.js";
 
 const COLUMNS = 256;
@@ -67,7 +67,8 @@ export function heatMap({ value: heat, error }) {
 /** @param {PointerEvent} event */
 function point(event) {
   const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
-  const cell = (/** @type {number} */ share, /** @type {number} */ cells) => Math.max(0, Math.min(cells - 1, Math.floor(share * cells)));
+  const cell = (/** @type {number} */ share, /** @type {number} */ cells) =>
+    Math.max(0, Math.min(cells - 1, Math.floor(share * cells)));
   const slot = cell(event.offsetY / box.height, ROWS) * COLUMNS + cell(event.offsetX / box.width, COLUMNS);
   pointedSlot = event.type === "pointerleave" ? null : slot;
   redraw();

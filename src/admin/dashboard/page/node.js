@@ -84,7 +84,10 @@ function facts(node, shard, isCluster) {
     ["Keys", stats && exact(stats.keys)],
     ["CPU", stats && percent(stats.cpu_percent === null ? null : Math.round(stats.cpu_percent) / 100)],
     ["Resident", stats && bytes(stats.resident_bytes)],
-    ["maxmemory", stats && (stats.memory_max_bytes ? `${bytes(stats.memory_max_bytes)}, ${stats.memory_policy}` : "none")],
+    [
+      "maxmemory",
+      stats && (stats.memory_max_bytes ? `${bytes(stats.memory_max_bytes)}, ${stats.memory_policy}` : "none"),
+    ],
     [node === shard.primary ? "Replicas" : "Primary", others.length > 0 && others.map(nodeLink)],
     ["Replication", replication && lag(replication)],
   ];
@@ -94,7 +97,10 @@ function facts(node, shard, isCluster) {
 
 /** @param {Core[]} all */
 function cores(all) {
-  const core = (/** @type {Core} */ { busy_percent, slots, keys, clients, memory_bytes }, /** @type {number} */ number) =>
+  const core = (
+    /** @type {Core} */ { busy_percent, slots, keys, clients, memory_bytes },
+    /** @type {number} */ number,
+  ) =>
     h(
       "li",
       {},
@@ -102,7 +108,12 @@ function cores(all) {
       bar(busy_percent / 100, `Load of core ${number}`),
       hint(`${count(slots, "slot")} · ${amount(keys)} keys · ${count(clients, "client")} · ${bytes(memory_bytes)}`),
     );
-  return panel("cores", "Cores", hint("Idle cores take over when the load needs them"), h("ul.cores", {}, all.map(core)));
+  return panel(
+    "cores",
+    "Cores",
+    hint("Idle cores take over when the load needs them"),
+    h("ul.cores", {}, all.map(core)),
+  );
 }
 
 /**
@@ -111,7 +122,9 @@ function cores(all) {
  * @param {Query<unknown>} query
  */
 function loader(label, query) {
-  return button(query.isLoading ? "Working…" : label, () => void query.load(), { "aria-disabled": String(query.isLoading) });
+  return button(query.isLoading ? "Working…" : label, () => void query.load(), {
+    "aria-disabled": String(query.isLoading),
+  });
 }
 
 /** @param {{ name: string, database: number }} key */
@@ -126,7 +139,11 @@ function largestKeys(query) {
     "Largest keys",
     loader("Sample", query),
     problem(query.error),
-    hint(value ? `Measured ${exact(value.sampled)} of ${count(value.total, "key")}.` : "Measures up to 50,000 keys, for up to three seconds."),
+    hint(
+      value
+        ? `Measured ${exact(value.sampled)} of ${count(value.total, "key")}.`
+        : "Measures up to 50,000 keys, for up to three seconds.",
+    ),
     rows.length > 0 && table("Largest keys", ["Key", "Type", ">Memory"], rows),
   );
 }
@@ -134,13 +151,18 @@ function largestKeys(query) {
 /** @param {Query<HottestKeys>} query */
 function hottestKeys(query) {
   const { value } = query;
-  const rows = value?.keys.map((key) => [keyName(key), exact(key.commands), percent(key.commands / value.commands)]) ?? [];
+  const rows =
+    value?.keys.map((key) => [keyName(key), exact(key.commands), percent(key.commands / value.commands)]) ?? [];
   return panel(
     "hottest",
     "Hottest keys",
     loader("Sample", query),
     problem(query.error),
-    hint(value ? `Saw ${count(value.commands, "command")} with a key.` : "Runs MONITOR for up to one second, which slows the node meanwhile."),
+    hint(
+      value
+        ? `Saw ${count(value.commands, "command")} with a key.`
+        : "Runs MONITOR for up to one second, which slows the node meanwhile.",
+    ),
     rows.length > 0 && table("Hottest keys", ["Key", ">Commands", ">Share"], rows),
   );
 }

@@ -3,7 +3,7 @@
 import { confirmFailover, confirmRebalance } from "./changes.js";
 import { charts } from "./charts.js";
 import { h, redraw } from "./dom.js";
-import { SLOTS_COUNT, address, amount, bytes, count, exact, ranges, rate, slotsCount } from "./format.js";
+import { address, amount, bytes, count, exact, ranges, rate, SLOTS_COUNT, slotsCount } from "./format.js";
 import { bar, button, hint, lag, nodeLink, nodesOf, panel, statusBadge } from "./parts.js";
 
 const FINDINGS_AT_FIRST = 3;
@@ -24,7 +24,12 @@ export function overview(state, history) {
   const nodes = snapshot.shards.flatMap(nodesOf);
   const facts = [count(nodes.length, "node"), count(snapshot.keys, "key"), count(snapshot.clients, "client")];
   return [
-    h("div.title", { key: "overview" }, h("h1", {}, snapshot.is_cluster ? "Cluster" : "Standalone"), hint(facts.join(" · "))),
+    h(
+      "div.title",
+      { key: "overview" },
+      h("h1", {}, snapshot.is_cluster ? "Cluster" : "Standalone"),
+      hint(facts.join(" · ")),
+    ),
     charts(history, snapshot.load),
     snapshot.findings.length > 0 && findings(snapshot.findings),
     shards(state),
@@ -37,7 +42,8 @@ function findings(all) {
     showsAllFindings = !showsAllFindings;
     redraw();
   };
-  const more = all.length > FINDINGS_AT_FIRST && button(showsAllFindings ? "Show fewer" : `Show all ${all.length}`, toggle);
+  const more =
+    all.length > FINDINGS_AT_FIRST && button(showsAllFindings ? "Show fewer" : `Show all ${all.length}`, toggle);
   const item = (/** @type {Finding} */ { severity, title, advice, command }) =>
     h(
       "li.finding",
@@ -45,7 +51,12 @@ function findings(all) {
       h(`span.badge.${severity}`, {}, severity),
       h("div", {}, h("p", {}, h("strong", {}, `${title}. `), advice), h("code.command", {}, command)),
     );
-  return panel("findings", "Findings", more, h("ul", {}, all.slice(0, showsAllFindings ? all.length : FINDINGS_AT_FIRST).map(item)));
+  return panel(
+    "findings",
+    "Findings",
+    more,
+    h("ul", {}, all.slice(0, showsAllFindings ? all.length : FINDINGS_AT_FIRST).map(item)),
+  );
 }
 
 /** @param {State} state */
@@ -80,7 +91,8 @@ function shards({ snapshot, allows_changes }) {
  */
 function matches(shard, text) {
   const hasSlot = /^\d+$/.test(text) && shard.slots.some(({ first, last }) => first <= +text && +text <= last);
-  const fits = (/** @type {Server} */ node) => address(node).includes(text) || node.id.startsWith(text) || node.status === text;
+  const fits = (/** @type {Server} */ node) =>
+    address(node).includes(text) || node.id.startsWith(text) || node.status === text;
   return hasSlot || nodesOf(shard).some(fits);
 }
 
@@ -93,7 +105,10 @@ function slotMap(snapshot) {
   const shape = (/** @type {SlotRange[]} */ slots) =>
     slots.map(({ first, last }) => `M${first},0H${last + 1}V1H${first}Z`).join("");
   const owned = snapshot.shards.map((shard, number) =>
-    h("path", { d: shape(shard.slots), style: { fill: shard.primary.status === "failed" ? "var(--bad)" : colour(number) } }),
+    h("path", {
+      d: shape(shard.slots),
+      style: { fill: shard.primary.status === "failed" ? "var(--bad)" : colour(number) },
+    }),
   );
   const moving = h("path.moving", { d: shape(snapshot.moves.flatMap((step) => step.slots)) });
   const served = snapshot.shards.filter((shard) => shard.primary.status !== "failed").flatMap((shard) => shard.slots);
@@ -130,21 +145,37 @@ function shardCard(shard, number, snapshot, canChange) {
   const { primary, slots } = shard;
   const keys = primary.stats && `${amount(primary.stats.keys)} keys`;
   const head = snapshot.is_cluster
-    ? [h("h3", {}, ranges(slots) || "No slots"), hint([count(slotsCount(slots), "slot"), keys].filter(Boolean).join(" · "))]
+    ? [
+        h("h3", {}, ranges(slots) || "No slots"),
+        hint([count(slotsCount(slots), "slot"), keys].filter(Boolean).join(" · ")),
+      ]
     : [h("h3", {}, primary.stats?.server ?? "Primary"), hint(keys ?? "")];
   const row = (/** @type {Server} */ node) => {
     const { stats, replication } = node;
     const canPromote = canChange && node !== primary && node.status === "up" && primary.status === "up";
-    const figures = replication ? lag(replication) : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;
+    const figures = replication
+      ? lag(replication)
+      : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;
     return h(
       "li.node",
       { key: node.id, "data-role": node.is_replica ? "replica" : "primary", "data-status": node.status },
       nodeLink(node),
       h("span.role", {}, node.is_replica ? "replica" : "primary"),
       statusBadge(node) || h("span.figures", {}, figures),
-      canPromote && button("Promote…", () => confirmFailover(node, primary), { "aria-label": `Promote ${address(node)}` }),
+      canPromote &&
+        button("Promote…", () => confirmFailover(node, primary), { "aria-label": `Promote ${address(node)}` }),
     );
   };
-  const tint = primary.status === "failed" ? "var(--bad)" : slots.length > 0 || !snapshot.is_cluster ? colour(number) : "var(--line)";
-  return h("article.shard", { key: primary.id, style: { "--tint": tint } }, h("div.shard-head", {}, head), h("ul", {}, nodesOf(shard).map(row)));
+  const tint =
+    primary.status === "failed"
+      ? "var(--bad)"
+      : slots.length > 0 || !snapshot.is_cluster
+        ? colour(number)
+        : "var(--line)";
+  return h(
+    "article.shard",
+    { key: primary.id, style: { "--tint": tint } },
+    h("div.shard-head", {}, head),
+    h("ul", {}, nodesOf(shard).map(row)),
+  );
 }

@@ -45,7 +45,12 @@ export function bar(share, label) {
 export function table(label, heads, rows) {
   const kind = (/** @type {number} */ column) => (heads[column]?.startsWith(">") ? ".number" : "");
   const head = heads.map((text, column) => h(`th${kind(column)}`, { scope: "col" }, text.replace(">", "")));
-  const row = (/** @type {Child[]} */ cells) => h("tr", {}, cells.map((cell, at) => h(`td${kind(at)}`, {}, cell)));
+  const row = (/** @type {Child[]} */ cells) =>
+    h(
+      "tr",
+      {},
+      cells.map((cell, at) => h(`td${kind(at)}`, {}, cell)),
+    );
   const content = h("table", {}, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows.map(row)));
   return h("div.scroller", { tabindex: 0, role: "group", "aria-label": label }, content);
 }

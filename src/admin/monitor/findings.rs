@@ -182,9 +182,11 @@ impl Findings<'_> {
                 self.add(Severity::Warning, title, advice, self.tool(&format!("del-node {{}} {}", node.id)));
             }
             (false, _) => {
-                let advice =
-                    problem.map_or("It answers here, but not to all other nodes. Check its bus port.", String::as_str);
-                self.add(Severity::Warning, title, advice, health);
+                let advice = match problem {
+                    Some(problem) => problem.replacen(&format!("{name} "), "It ", 1),
+                    None => "It answers here, but not to all other nodes. Check its bus port.".to_owned(),
+                };
+                self.add(Severity::Warning, title, &advice, health);
             }
         }
     }

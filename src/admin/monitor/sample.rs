@@ -94,6 +94,8 @@ pub fn largest_keys(client: &mut Client) -> Result<LargestKeys, Trouble> {
             largest.keys.push(LargeKey { name: printable(&key), database, kind, memory_bytes });
         }
     }
+    // Keys may have been added meanwhile.
+    largest.total = largest.total.max(largest.sampled);
     largest.keys.sort_by_key(|key| Reverse(key.memory_bytes));
     largest.keys.truncate(KEYS_SHOWN);
     Ok(largest)

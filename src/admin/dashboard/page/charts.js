@@ -7,15 +7,17 @@ import { bytes, duration, microseconds, percent, rate } from "./format.js";
 export const HISTORY_S = 300;
 const SPAN_MIN_S = 60;
 const HEIGHT = 100;
+/** Keeps the line below the label of the scale. */
+const HEADROOM = 1.25;
 
 /** @typedef {{ field: keyof Load, title: string, about: string, format: (value: number | null) => string }} Chart */
 
 /** @type {Chart[]} */
 const CHARTS = [
-  { field: "requests_per_s", title: "Requests", about: "without those of monitoring", format: rate },
+  { field: "requests_per_s", title: "Requests", about: "commands of clients", format: rate },
   { field: "command_us", title: "Command time", about: "mean time in the node", format: microseconds },
   { field: "ping_us", title: "Reply time", about: "round trip of a PING", format: microseconds },
-  { field: "memory_bytes", title: "Memory", about: "used_memory", format: bytes },
+  { field: "memory_bytes", title: "Memory", about: "used by data and clients", format: bytes },
   { field: "hit_ratio", title: "Hit ratio", about: "reads that found their key", format: percent },
   { field: "evictions_per_s", title: "Evictions", about: "keys removed for maxmemory", format: rate },
 ];
@@ -71,14 +73,10 @@ function chartView({ field, title, about, format }, number, history, current, { 
     h(
       "div.plot",
       { tabindex: 0, role: "img", "aria-label": `${title}, at most ${format(highest)}`, on: cursor(span) },
+      h("span", {}, format(top)),
       plot,
     ),
-    h(
-      "div.axis",
-      { "aria-hidden": "true" },
-      h("span", {}, `last ${duration(span)}`),
-      h("span", {}, `top ${format(top)}`),
-    ),
+    h("div.axis", { "aria-hidden": "true" }, h("span", {}, `${duration(span)} ago`), h("span", {}, "now")),
   );
 }
 
@@ -131,5 +129,5 @@ function roundUp(value, step) {
   if (value <= 0) return 1;
   const unit = step ** Math.max(0, Math.floor(Math.log(value) / Math.log(step)));
   const power = 10 ** Math.floor(Math.log10(value / unit));
-  return unit * power * ([1.5, 2, 3, 4, 6, 8].find((factor) => factor * power * unit > value) ?? 10);
+  return unit * power * ([1.5, 2, 3, 4, 6, 8, 10].find((factor) => factor * power * unit > value * HEADROOM) ?? 15);
 }

@@ -56,10 +56,11 @@ export function render(parent, children) {
   let next = parent.firstChild;
   for (const view of views) {
     const node = findReusable(next, view) ?? create(view);
-    if (node === next) next = next.nextSibling;
-    else parent.insertBefore(node, next);
     if (typeof view !== "string") update(/** @type {HTMLElement} */ (node), view);
     else if (node.nodeValue !== view) node.nodeValue = view;
+    // A new element is inserted with its attributes, or `autofocus` would have no effect.
+    if (node === next) next = next.nextSibling;
+    else parent.insertBefore(node, next);
   }
   while (next) {
     const surplus = next;

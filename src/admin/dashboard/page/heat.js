@@ -1,24 +1,27 @@
-// The heat map of a node's slots: one cell for each slot, 256 in a row.
+// The heat map of a node's slots: one cell for each slot of its shard, in ascending order.
 
 import { h, redraw } from "./dom.js";
-import { count, microseconds, SLOTS_COUNT } from "./format.js";
+import { count, microseconds } from "./format.js";
 import { button, hint, panel, problem, table } from "./parts.js";
 
-const COLUMNS = 256;
-const ROWS = SLOTS_COUNT / COLUMNS;
+/** The map is about this many times as wide as it is high. */
+const ASPECT = 6;
+const COLUMNS_MIN = 64;
 const TOP_SLOTS = 5;
 /** The colours of the lowest, a middle and the highest value. They can be told apart in both themes. */
 const SCALE = [
-  [79, 124, 255, 50],
-  [168, 115, 245, 230],
+  [79, 124, 255, 40],
+  [79, 124, 255, 200],
   [255, 140, 40, 255],
 ];
 
 /** @type {WeakMap<Element, unknown>} The values that each canvas shows. */
 const painted = new WeakMap();
 let showsCpu = false;
-/** @type {number | null} */
-let pointedSlot = null;
+/** The cell under the pointer; -1 for none. */
+let pointedCell = -1;
+
+/** @typedef {{ slot: number, value: number }} Cell */
 
 /** @param {import("./api.js").Query<SlotHeat>} query */
 export function heatMap({ value: heat, error }) {
@@ -33,20 +36,23 @@ export function heatMap({ value: heat, error }) {
     };
     return button(label, choose, { "aria-pressed": String(isCpu === cpu) });
   };
-  const top = values.flatMap((value, slot) => (value ? [{ slot, value }] : [])).sort((a, b) => b.value - a.value);
+  const cells = values.flatMap((value, slot) => (value === null ? [] : [{ slot, value }]));
+  if (cells.length === 0) return panel("heat", "Slots", null, hint("This shard has no slots."));
+  const top = cells.filter((cell) => cell.value > 0).sort((a, b) => b.value - a.value);
   const highest = top[0]?.value ?? 0;
-  const pointed = pointedSlot === null ? null : values[pointedSlot];
-  const caption =
-    pointedSlot === null
-      ? `One cell for each slot, ${COLUMNS} in a row`
-      : `Slot ${pointedSlot}: ${typeof pointed === "number" ? format(pointed) : "not in this shard"}`;
+  const pointed = cells[pointedCell];
+  const caption = pointed ? `Slot ${pointed.slot}: ${format(pointed.value)}` : "One cell for each slot of the shard";
+  const columns = Math.max(COLUMNS_MIN, Math.ceil(Math.sqrt(cells.length * ASPECT)));
   const canvas = h("canvas", {
-    width: COLUMNS,
-    height: ROWS,
+    width: columns,
+    height: Math.ceil(cells.length / columns),
     role: "img",
     "aria-label": "Heat map of the slots. The table has the highest.",
     on: { pointermove: point, pointerleave: point },
-    after: (element) => paint(/** @type {HTMLCanvasElement} */ (element), values, highest),
+    after(element) {
+      if (painted.get(element) !== values) paint(/** @type {HTMLCanvasElement} */ (element), cells, highest);
+      painted.set(element, values);
+    },
   });
   const legend = h("span.legend", {}, "0", h("i", {}), format(highest));
   const rows = top.slice(0, TOP_SLOTS).map(({ slot, value }) => [`${slot}`, format(value)]);
@@ -66,27 +72,21 @@ export function heatMap({ value: heat, error }) {
 
 /** @param {PointerEvent} event */
 function point(event) {
-  const box = /** @type {Element} */ (event.currentTarget).getBoundingClientRect();
-  const cell = (/** @type {number} */ share, /** @type {number} */ cells) =>
-    Math.max(0, Math.min(cells - 1, Math.floor(share * cells)));
-  const slot = cell(event.offsetY / box.height, ROWS) * COLUMNS + cell(event.offsetX / box.width, COLUMNS);
-  pointedSlot = event.type === "pointerleave" ? null : slot;
+  const canvas = /** @type {HTMLCanvasElement} */ (event.currentTarget);
+  const scale = canvas.width / canvas.getBoundingClientRect().width;
+  const cell = Math.floor(event.offsetY * scale) * canvas.width + Math.floor(event.offsetX * scale);
+  pointedCell = event.type === "pointerleave" ? -1 : cell;
   redraw();
 }
 
 /**
- * @param {HTMLCanvasElement} canvas
- * @param {(number | null)[]} values
+ * @param {HTMLCanvasElement} canvas Has one pixel for each cell.
+ * @param {Cell[]} cells
  * @param {number} highest
  */
-function paint(canvas, values, highest) {
-  if (painted.get(canvas) === values) return;
-  painted.set(canvas, values);
-  const image = new ImageData(COLUMNS, ROWS);
-  values.forEach((value, slot) => {
-    // The square root keeps ordinary slots visible beside one that is far above them.
-    if (value !== null) image.data.set(shade(Math.sqrt(value / (highest || 1))), slot * 4);
-  });
+function paint(canvas, cells, highest) {
+  const image = new ImageData(canvas.width, canvas.height);
+  for (const [place, { value }] of cells.entries()) image.data.set(shade(value / (highest || 1)), place * 4);
   canvas.getContext("2d")?.putImageData(image, 0, 0);
 }
 

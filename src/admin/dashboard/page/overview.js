@@ -147,7 +147,7 @@ function shardCard(shard, number, snapshot, canChange) {
   const head = snapshot.is_cluster
     ? [
         h("h3", {}, ranges(slots) || "No slots"),
-        hint([count(slotsCount(slots), "slot"), keys].filter(Boolean).join(" · ")),
+        hint([slots.length > 0 && count(slotsCount(slots), "slot"), keys].filter(Boolean).join(" · ")),
       ]
     : [h("h3", {}, primary.stats?.server ?? "Primary"), hint(keys ?? "")];
   const row = (/** @type {Server} */ node) => {

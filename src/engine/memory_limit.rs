@@ -225,14 +225,14 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     if !free_waste(core, begun_ns) {
         return Pressure::Easing;
     }
-    if excess_bytes(core) > 0 && bytes_to_evict(core) <= 0 {
+    // Other cores allocate meanwhile, so the node can be above its limit again while this core still has garbage.
+    let is_above = excess_bytes(core) > 0;
+    if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
     }
     let rule = EvictionRule::of(core.config.maxmemory_policy);
-    let is_above = excess_bytes(core) > 0;
     let Some(rule) = rule.filter(|_| is_above) else {
         core.ledger.answer(core.ledger.asked(core.id));
-        // Looked at once: other cores allocate meanwhile, and what is above the limit only now is the next command's business.
         return if is_above { Pressure::Full } else { Pressure::None };
     };
     // A core that turns out to have nothing leaves what it was asked for to the others: hence a second time.

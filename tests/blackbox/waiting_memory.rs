@@ -88,7 +88,8 @@ fn what_waits_to_be_freed_goes_before_a_write_is_refused() {
         client.pipeline(&(0..200).map(|number| format!("SADD s{number}{members}")).collect::<Vec<_>>());
         limit_to(client, "noeviction", 1 << 20);
         let value = "v".repeat(VALUE_BYTES);
-        let writes = (0..500).map(|number| format!("SET k{number} {value}"));
+        // Twice the room, and with the requests that wait between the cores still less than the sets took (6 MB).
+        let writes = (0..200).map(|number| format!("SET k{number} {value}"));
         let replies = client.pipeline(&std::iter::once(removes.clone()).chain(writes).collect::<Vec<_>>());
         let refused = replies[1..].iter().filter(|reply| reply.to_string() != "+OK").count();
         assert_eq!(refused, 0, "after {}", &removes[..6]);

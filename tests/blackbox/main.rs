@@ -44,6 +44,7 @@ mod limits;
 mod lists;
 mod loading;
 mod manual;
+mod metrics;
 mod migrate;
 mod protocol;
 mod pubsub;

@@ -1,6 +1,6 @@
 //! TLS for clients: requests and replies, certificates as users, new certificates, and handshakes that go wrong.
 
-mod authority;
+pub mod authority;
 mod handshakes;
 mod nodes;
 

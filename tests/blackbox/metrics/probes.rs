@@ -1,0 +1,69 @@
+//! `/livez` and `/readyz`.
+
+use nix::sys::signal::Signal;
+
+use super::Watched;
+use crate::cluster::nodes::{CLUSTER, join, replicate};
+use crate::support::check;
+
+fn kill(node: &mut Watched) {
+    node.server.signal(Signal::SIGKILL);
+    node.server.wait_for_exit();
+}
+
+#[test]
+fn a_node_that_loads_is_alive_and_not_ready() {
+    let slow = ["--key-load-delay", "10000", "--loading-process-events-interval-bytes", "1024"];
+    let mut node = Watched::start(&[&slow[..], &["--enable-debug-command", "yes"]].concat());
+    node.server.connect().pipeline(&["DEBUG POPULATE 20000", "SAVE"]);
+    node.expect_probe("/readyz", "ready");
+    kill(&mut node);
+    node.server.restart();
+    node.expect_probe("/readyz", "not ready: the node is loading");
+    node.assert_alive();
+    assert!(node.expect(&[("loading", 1.0), ("ready", 0.0)]).sum("loading_size_bytes") > 0.0);
+}
+
+#[test]
+fn a_node_with_a_slow_script_is_alive_and_not_ready() {
+    let node = Watched::start(&["--busy-reply-threshold", "10"]);
+    let (mut runner, mut client) = (node.server.connect(), node.server.connect());
+    runner.send(b"EVAL \"while true do end\" 0\r\n");
+    node.expect_probe("/readyz", "not ready: core 0 is busy with a slow script");
+    node.assert_alive();
+    node.expect(&[(r#"core_busy_script{core="0"}"#, 1.0)]);
+    check(&mut client, &[("SCRIPT KILL", "+OK")]);
+    node.expect_probe("/readyz", "ready");
+}
+
+#[test]
+fn a_replica_is_ready_only_with_its_link() {
+    let primary = Watched::start(&["--requirepass", "secret", "--repl-diskless-sync-delay", "0"]);
+    let replica = Watched::start(&["--replicaof", "127.0.0.1", &primary.server.port.to_string()]);
+    replica.expect_probe("/readyz", "not ready: the replica is not synchronised");
+    replica.assert_alive();
+    replica.server.connect().must("CONFIG SET masterauth secret");
+    replica.expect_probe("/readyz", "ready");
+}
+
+#[test]
+fn a_member_is_ready_without_other_shards_and_a_cluster_can_start_node_by_node() {
+    let args = [CLUSTER, &["--cluster-node-timeout", "1000", "--cluster-replica-no-failover", "yes"]].concat();
+    let [mut first, mut second, mut replica] = [(); 3].map(|()| Watched::start(&args));
+    first.expect_probe("/readyz", "not ready: the node is not part of a cluster");
+    first.assert_alive();
+    join(&[&first.server, &second.server]);
+    first.server.connect().must(&format!("CLUSTER MEET 127.0.0.1 {}", replica.server.port));
+    replicate(&[&first.server, &second.server, &replica.server], &replica.server, &second.server);
+    [&first, &second, &replica].into_iter().for_each(|node| node.expect_probe("/readyz", "ready"));
+
+    kill(&mut second);
+    replica.expect_probe("/readyz", "not ready: the replica is not synchronised");
+    first.expect(&[("cluster_ok", 0.0), (r#"cluster_slots{state="pfail"}"#, 8192.0), ("ready", 1.0)]);
+
+    [&mut first, &mut replica].into_iter().for_each(kill);
+    for node in [&mut replica, &mut first] {
+        node.server.restart();
+        node.expect_probe("/readyz", "ready");
+    }
+}

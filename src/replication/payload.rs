@@ -10,6 +10,7 @@
 use memchr::memmem::Finder;
 
 use crate::base::number::parse_i64;
+use crate::base::user_data;
 
 /// Bytes of the mark.
 pub const MARK_BYTES: usize = 40;
@@ -40,7 +41,7 @@ impl Form {
             return Err(format!(
                 "Bad protocol from MASTER, the first byte is not '$' (we received '{}'), are you sure the host and port \
                  are right?",
-                shown()
+                user_data::value(shown().as_bytes())
             ));
         };
         if let Some(mark) = rest.strip_prefix(b"EOF:") {

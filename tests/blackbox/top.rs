@@ -103,7 +103,7 @@ fn a_cluster_is_shown_at_80_and_200_columns_also_while_a_node_is_silent() {
     let terminal = Terminal::start(&addresses[1], "NO_COLOR=");
     let rows: Vec<String> = addresses.iter().map(|address| format!("{address} primary up")).collect();
     terminal.shows(&[
-        "3/3 up 1 keys",
+        "3/3 up 1 key ",
         "Requests",
         &rows[0],
         &rows[1],

@@ -30,6 +30,14 @@ impl App {
         App { has_colors, page: Page::Overview, list: NodeList::default(), shows_help: false }
     }
 
+    /// Returns the id of the node whose page is open, or else of the selected one.
+    pub fn node_id(&mut self, snapshot: &Snapshot) -> Option<String> {
+        match &self.page {
+            Page::Node(page) => Some(page.id.clone()),
+            _ => self.list.rows(snapshot).get(self.list.cursor.row).map(|row| row.node.id.clone()),
+        }
+    }
+
     /// Acts on a key. Breaks if the user quits.
     pub fn press(&mut self, key: Key, snapshot: &Snapshot) -> ControlFlow<()> {
         match (key, &mut self.page) {
@@ -42,8 +50,8 @@ impl App {
                 self.page = Page::Overview;
             }
             (Key::Enter, Page::Overview) => {
-                if let Some(row) = self.list.rows(snapshot).get(self.list.cursor.row) {
-                    self.page = Page::Node(Box::new(NodePage::new(row.node.id.clone())));
+                if let Some(id) = self.node_id(snapshot) {
+                    self.page = Page::Node(Box::new(NodePage::new(id)));
                 }
             }
             (_, Page::Overview) => self.list.press(key, snapshot),

@@ -14,6 +14,8 @@ mod app;
 mod details;
 mod keys;
 mod screen;
+#[cfg(test)]
+mod tests;
 mod view;
 
 use std::io;
@@ -71,15 +73,15 @@ fn show(mut monitor: Monitor, signals: Signals) -> io::Result<()> {
     let mut has_changed = true;
     loop {
         has_changed |= monitor.update();
-        let mut node_id = None;
         if let Page::Node(page) = &mut app.page {
             has_changed |= page.update(&monitor);
-            node_id = Some(page.id.as_str());
         }
         if has_changed {
-            let history: Vec<Point> = monitor.history(node_id).copied().collect();
+            let history = |node_id| monitor.history(node_id).copied().collect::<Vec<Point>>();
+            let node_id = app.node_id(monitor.snapshot());
+            let (total_history, node_history) = (&history(None), &history(node_id.as_deref()));
             let now_s = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
-            let scene = Scene { snapshot: monitor.snapshot(), history: &history, now_s };
+            let scene = Scene { snapshot: monitor.snapshot(), total_history, node_history, now_s };
             screen.draw(|frame| view::draw(frame, &mut app, &scene))?;
         }
         let events = screen.wait(UPDATE_INTERVAL)?;
@@ -88,7 +90,7 @@ fn show(mut monitor: Monitor, signals: Signals) -> io::Result<()> {
             match event {
                 Event::Key(key) if app.press(key, monitor.snapshot()).is_break() => return Ok(()),
                 Event::Key(_) => {}
-                Event::Redraw => screen.clear()?,
+                Event::Redraw => screen.reset()?,
                 Event::Suspend => screen.suspend()?,
                 Event::Quit => return Ok(()),
             }

@@ -101,8 +101,9 @@ impl Screen {
         self.terminal.draw(render).map(drop)
     }
 
-    /// Empties the screen, so that the next frame is sent in full.
-    pub fn clear(&mut self) -> io::Result<()> {
+    /// Empties the screen, so that the next frame is sent in full. Also sets raw mode, which a shell ends after SIGSTOP.
+    pub fn reset(&mut self) -> io::Result<()> {
+        self.mode.activate_raw_mode()?;
         // `Terminal::clear` would ask the terminal for its cursor, and swallow keys while it waits.
         let size = self.terminal.size()?;
         self.terminal.resize(size.into())
@@ -143,9 +144,8 @@ impl Screen {
     }
 
     fn enter(&mut self) -> io::Result<()> {
-        self.mode.activate_raw_mode()?;
         write!(self.mode, "{ToAlternateScreen}")?;
-        self.clear()
+        self.reset()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The row of charts: the present value of each figure, and its last seconds as an area of Braille dots.
 
+use std::convert::identity;
+
 use ratatui::buffer::Buffer;
 use ratatui::layout::Constraint::Fill;
 use ratatui::layout::{Layout, Rect};
@@ -8,7 +10,7 @@ use ratatui::text::Line;
 use ratatui::widgets::Widget;
 
 use super::{format, panel};
-use crate::admin::monitor::model::{Load, Point};
+use crate::admin::monitor::model::{Load, Node, Point};
 
 const CHART_WIDTH_MIN: u16 = 15;
 /// A Braille character has two columns of four dots. These are their bits, from the bottom up.
@@ -20,41 +22,53 @@ struct Chart {
     color: Color,
     value: fn(&Load) -> Option<f64>,
     text: fn(f64) -> String,
-    /// The value at the upper edge. Without one, the scale follows the values.
-    top: Option<f64>,
+    /// Returns the value at the upper edge for the highest value that is shown.
+    top: fn(f64) -> f64,
 }
 
 /// The most important first: a narrow terminal leaves out the last ones.
 const CHARTS: [Chart; 6] = [
-    Chart { title: "Requests", color: Color::Cyan, value: |load| load.requests_per_s, text: format::rate, top: None },
+    Chart {
+        title: "Requests",
+        color: Color::Cyan,
+        value: |load| load.requests_per_s,
+        text: format::rate,
+        top: identity,
+    },
     Chart {
         title: "Latency",
         color: Color::Magenta,
         value: |load| load.command_us,
         text: format::microseconds,
-        top: None,
+        top: identity,
     },
-    Chart { title: "Memory", color: Color::Blue, value: |load| load.memory_bytes, text: format::bytes, top: None },
+    Chart {
+        title: "Memory",
+        color: Color::Blue,
+        value: |load| load.memory_bytes,
+        text: format::bytes,
+        top: |peak| peak * 1.5,
+    },
     Chart {
         title: "Hit ratio",
         color: Color::Green,
         value: |load| load.hit_ratio,
         text: format::percent,
-        top: Some(1.0),
+        top: |_| 1.0,
     },
     Chart {
         title: "Evictions",
         color: Color::Yellow,
         value: |load| load.evictions_per_s,
         text: format::rate,
-        top: None,
+        top: identity,
     },
     Chart {
         title: "Round trip",
         color: Color::Magenta,
         value: |load| load.ping_us,
         text: format::microseconds,
-        top: None,
+        top: identity,
     },
 ];
 
@@ -75,6 +89,11 @@ pub fn draw(now: &Load, history: &[Point], area: Rect, buffer: &mut Buffer) {
     }
 }
 
+/// As [`draw`], for one node.
+pub fn draw_node(node: &Node, history: &[Point], area: Rect, buffer: &mut Buffer) {
+    draw(&node.stats.as_ref().map(|stats| stats.load).unwrap_or_default(), history, area, buffer);
+}
+
 impl Chart {
     fn draw(&self, now: &Load, history: &[Point], area: Rect, buffer: &mut Buffer) {
         let block = panel(self.title);
@@ -83,14 +102,14 @@ impl Chart {
             return;
         }
         let values = self.last_values(history, usize::from(inner.width) * 2);
-        let peak = values.iter().flatten().copied().fold(0.0, f64::max);
+        let peak = values.iter().flatten().copied().chain((self.value)(now)).fold(0.0, f64::max);
         let remark = Line::from(format!(" max {} ", (self.text)(peak))).right_aligned();
         let has_remark = peak > 0.0 && remark.width() <= usize::from(inner.width);
         if has_remark { block.title_bottom(remark) } else { block }.render(area, buffer);
         let present = (self.value)(now).map_or_else(|| "-".dim(), |value| (self.text)(value).bold());
         buffer.set_span(inner.x + 1, inner.y, &present, inner.width - 1);
         let plot = Rect { y: inner.y + 1, height: inner.height - 1, ..inner };
-        draw_area(&values, self.top.unwrap_or(peak), self.color, plot, buffer);
+        draw_area(&values, (self.top)(peak), self.color, plot, buffer);
     }
 
     /// Returns the value of each of the last `count` seconds, the oldest first.

@@ -43,8 +43,10 @@ const HELP: &[(&str, &str)] = &[
 /// What a frame shows of the nodes.
 pub struct Scene<'a> {
     pub snapshot: &'a Snapshot,
-    /// Of the node whose page is open, or else of all nodes. The oldest point comes first.
-    pub history: &'a [Point],
+    /// The oldest point comes first.
+    pub total_history: &'a [Point],
+    /// The same for the node that [`App::node_id`] names.
+    pub node_history: &'a [Point],
     /// Unix time.
     pub now_s: u64,
 }
@@ -79,17 +81,18 @@ fn summary(snapshot: &Snapshot, width: u16) -> Line<'static> {
         (critical, _) => format!("✗ {critical} critical").red(),
     };
     let up = snapshot.nodes().filter(|node| node.status == Status::Up).count();
-    let figure = |value: String, noun: &'static str| vec![value.bold(), noun.dim()];
-    let shards = snapshot.shards.len();
+    let total = |number: u64, noun: &str| {
+        vec![format::number(number as f64).bold(), format!(" {noun}{}", if number == 1 { "" } else { "s" }).dim()]
+    };
     let parts = [
         vec![Span::styled(" slotcore ", SELECTED.bold())],
         vec![health.bold()],
-        figure(format!("{up}/{}", snapshot.nodes().count()), " up"),
-        figure(format::number(snapshot.keys as f64), " keys"),
-        figure(format::number(snapshot.clients as f64), " clients"),
+        vec![format!("{up}/{}", snapshot.nodes().count()).bold(), " up".dim()],
+        total(snapshot.keys, "key"),
+        total(snapshot.clients, "client"),
         vec![snapshot.entry.clone().cyan()],
         match snapshot.is_cluster {
-            true => figure(shards.to_string(), if shards == 1 { " shard" } else { " shards" }),
+            true => total(snapshot.shards.len() as u64, "shard"),
             false => vec!["standalone".dim()],
         },
     ];

@@ -7,7 +7,7 @@ use ratatui::style::{Color, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Block, Paragraph, Widget, Wrap};
 
-use super::overview::{lag, name};
+use super::overview::{lag, name, short_id};
 use super::table::{self, Column, Place};
 use super::{
     SELECTED, Scene, bar, charts, draw_notice, fitting, focused, format, frame, gauge, panel, slots, status,
@@ -22,6 +22,8 @@ use crate::admin::top::details::Detail;
 
 /// The room in which the panels are shown together, in two columns and three rows.
 const ALL_PANELS_SIZE: Size = Size::new(140, 24);
+/// From this width on, the head shows the whole id of the node.
+const WHOLE_ID_WIDTH: u16 = 120;
 const BAR_WIDTH: usize = 10;
 const ASKING: &str = "Asking the node…";
 const LARGEST_KEYS_HINT: &str =
@@ -37,7 +39,7 @@ pub fn draw(page: &mut NodePage, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
     let [head, charts_area, panels] =
         Layout::vertical([Length(3), Length(charts::height(area.height)), Fill(1)]).areas(area);
     draw_head(shard, node, head.inner(Margin::new(1, 0)), buffer);
-    charts::draw(&node.stats.as_ref().map(|stats| stats.load).unwrap_or_default(), scene.history, charts_area, buffer);
+    charts::draw_node(node, scene.node_history, charts_area, buffer);
     page.shows_all = panels.width >= ALL_PANELS_SIZE.width && panels.height >= ALL_PANELS_SIZE.height;
     if !page.shows_all {
         return draw_panel(
@@ -69,7 +71,8 @@ fn draw_head(shard: &Shard, node: &Node, area: Rect, buffer: &mut Buffer) {
         first.push(vec![format!("replica of {}", name(&shard.primary)).into()]);
     }
     first.extend(node.replication.map(|_| fact("lag", lag(node))));
-    first.extend((node.id != node.address()).then(|| fact("id", node.id.clone().into())));
+    let id = if area.width < WHOLE_ID_WIDTH { short_id(node) } else { node.id.clone() };
+    first.extend((node.id != node.address()).then(|| fact("id", id.into())));
     let [top, below] = Layout::vertical([Length(1), Fill(1)]).areas(area);
     fitting(first, area.width).render(top, buffer);
     let Some(stats) = &node.stats else {

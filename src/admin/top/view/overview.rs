@@ -1,10 +1,14 @@
-//! The first page: charts of the totals, the slot map, all nodes, and the first findings.
+//! The first page: charts of the totals, the slot map, all nodes, and the first findings. Room that is left shows the
+//! charts of the selected node.
+
+use std::ops::RangeInclusive;
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::layout::{Layout, Rect};
 use ratatui::style::Stylize;
 use ratatui::text::{Line, Span};
+use ratatui::widgets::Widget;
 
 use super::table::{self, Column, Place};
 use super::{Scene, charts, draw_notice, findings, format, gauge, panel, shard_color, slots, status, with_remark};
@@ -16,14 +20,22 @@ use crate::admin::top::app::{NodeList, NodeRow, Order, role_name};
 const TABLE_FRAME_LINES: usize = 3;
 /// The other boxes give way until the table has this many rows.
 const TABLE_ROWS_MIN: usize = 3;
+/// The charts of the selected node with their title.
+const PREVIEW_LINES: RangeInclusive<usize> = 6..=15;
 const GAUGE_WIDTH: usize = 10;
 
 pub fn draw(list: &mut NodeList, scene: &Scene<'_>, area: Rect, buffer: &mut Buffer) {
     let snapshot = scene.snapshot;
-    let [charts_area, map_area, table_area, findings_area] = areas(snapshot, area);
+    let [charts_area, map_area, table_area, preview_area, findings_area] = areas(snapshot, area);
     let rows = list.rows(snapshot);
-    charts::draw(&snapshot.load, scene.history, charts_area, buffer);
-    slots::draw_map(snapshot, rows.get(list.cursor.row).map(|row| row.shard_index), map_area, buffer);
+    charts::draw(&snapshot.load, scene.total_history, charts_area, buffer);
+    let selected = rows.get(list.cursor.row);
+    slots::draw_map(snapshot, selected.map(|row| row.shard_index), map_area, buffer);
+    if let Some(row) = selected {
+        let [title, below] = Layout::vertical([Length(1), Fill(1)]).areas(preview_area);
+        Line::from(vec!["  ".into(), name(row.node).cyan().bold(), "  Enter shows more".dim()]).render(title, buffer);
+        charts::draw_node(row.node, scene.node_history, below, buffer);
+    }
     findings::draw_brief(&snapshot.findings, findings_area, buffer);
 
     let mut block = panel("Nodes");
@@ -41,21 +53,25 @@ pub fn draw(list: &mut NodeList, scene: &Scene<'_>, area: Rect, buffer: &mut Buf
     table::draw(&columns, &rows, Place { block, area: table_area, cursor: &mut list.cursor, has_focus: true }, buffer);
 }
 
-/// Shares the lines among the charts, the slot map, the table and the findings.
-fn areas(snapshot: &Snapshot, area: Rect) -> [Rect; 4] {
+/// Shares the lines among the charts, the slot map, the table, the selected node's charts and the findings.
+fn areas(snapshot: &Snapshot, area: Rect) -> [Rect; 5] {
     let height = usize::from(area.height);
     let mut left = height.saturating_sub(TABLE_FRAME_LINES + TABLE_ROWS_MIN);
     let mut take = |lines: usize| left.checked_sub(lines).inspect(|rest| left = *rest).map_or(0, |_| lines);
     let charts = take(usize::from(charts::height(area.height)));
     let mut findings = take(if snapshot.findings.is_empty() { 0 } else { 2 + findings::BRIEF_LINES });
     let map = take(usize::from(slots::map_height(snapshot)));
+    let more_rows = snapshot.nodes().count().saturating_sub(TABLE_ROWS_MIN);
     if findings > 0 {
         // More findings get the lines that the table does not need, or a quarter of what is left.
-        let unused = left.saturating_sub(snapshot.nodes().count().saturating_sub(TABLE_ROWS_MIN));
-        findings +=
-            (unused.max(left / 4) / findings::BRIEF_LINES).min(snapshot.findings.len() - 1) * findings::BRIEF_LINES;
+        let room = left.saturating_sub(more_rows).max(left / 4);
+        let lines = (room / findings::BRIEF_LINES).min(snapshot.findings.len() - 1) * findings::BRIEF_LINES;
+        (findings, left) = (findings + lines, left - lines);
     }
-    Layout::vertical([Length(charts as u16), Length(map as u16), Fill(1), Length(findings as u16)]).areas(area)
+    let unused = left.saturating_sub(more_rows).min(*PREVIEW_LINES.end());
+    let preview = if PREVIEW_LINES.contains(&unused) { unused } else { 0 };
+    let [charts, map, preview, findings] = [charts, map, preview, findings].map(|lines| Length(lines as u16));
+    Layout::vertical([charts, map, Fill(1), preview, findings]).areas(area)
 }
 
 /// With `is_tree`, each replica is drawn as a branch of the primary above it.
@@ -114,9 +130,7 @@ fn columns<'a>(snapshot: &Snapshot, is_tree: bool) -> Vec<Column<'static, NodeRo
             }),
         );
         columns.extend([
-            Column::text("Id", 17, |row: &NodeRow<'_>| {
-                row.node.id.chars().take(SHORT_ID_LEN).collect::<String>().dim()
-            }),
+            Column::text("Id", 17, |row: &NodeRow<'_>| short_id(row.node).dim()),
             Column::rest("Ranges", 18, 11, move |row: &NodeRow<'_>| of_primary(row, format::ranges(&row.shard.slots))),
         ]);
     }
@@ -125,7 +139,11 @@ fn columns<'a>(snapshot: &Snapshot, is_tree: bool) -> Vec<Column<'static, NodeRo
 
 /// Returns the address of a node, or the start of its id if the cluster knows no address.
 pub fn name(node: &Node) -> String {
-    if node.host.is_empty() { node.id.chars().take(SHORT_ID_LEN).collect() } else { node.address() }
+    if node.host.is_empty() { short_id(node) } else { node.address() }
+}
+
+pub fn short_id(node: &Node) -> String {
+    node.id.chars().take(SHORT_ID_LEN).collect()
 }
 
 /// Returns how far a replica is behind, or why that is not known.

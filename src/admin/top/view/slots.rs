@@ -30,6 +30,8 @@ const HOTTEST_SLOTS_SHOWN: usize = 8;
 enum Cell {
     /// With the index of the shard.
     Served(usize),
+    /// Their primary does not answer, but has not been declared failed.
+    InDoubt,
     Moving,
     Down,
 }
@@ -51,11 +53,15 @@ pub fn draw_map(snapshot: &Snapshot, selected: Option<usize>, area: Rect, buffer
     let failed = snapshot.shards.iter().filter(|shard| shard.primary.status == Status::Failed);
     let down: Vec<Range> = failed.flat_map(|shard| &shard.slots).chain(&snapshot.unassigned).copied().collect();
     let moving = snapshot.moves.iter().flat_map(|step| &step.slots).map(|range| (range, Cell::Moving));
-    for (range, cell) in moving.chain(down.iter().map(|range| (range, Cell::Down))) {
+    let silent =
+        snapshot.shards.iter().filter(|shard| matches!(shard.primary.status, Status::Unreachable | Status::Suspected));
+    let in_doubt = silent.flat_map(|shard| &shard.slots).map(|range| (range, Cell::InDoubt));
+    for (range, cell) in in_doubt.chain(moving).chain(down.iter().map(|range| (range, Cell::Down))) {
         cells[cells_of(*range, width)].fill(cell);
     }
     let symbol = |cell: &Cell| match *cell {
         Cell::Served(shard) => if Some(shard) == selected { "█" } else { "▄" }.fg(shard_color(shard)),
+        Cell::InDoubt => "?".yellow(),
         Cell::Moving => "»".yellow().bold(),
         Cell::Down => "✗".red().bold(),
     };

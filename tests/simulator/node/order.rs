@@ -109,6 +109,18 @@ fn a_monitor_sees_requests_in_the_order_in_which_they_ran() {
 }
 
 #[test]
+fn a_monitor_sees_exec_in_the_database_that_its_transaction_has_selected() {
+    let mut node = TestNode::new(2, "cluster-enabled no");
+    let (monitor, client) = (node.client(0), node.client(1));
+    node.expect(monitor, "MONITOR", &["+OK"]);
+    let library = r##""#!lua name=one\nredis.register_function('one', function() return 1 end)""##;
+    node.send(client, &format!("MULTI\nDEL k\nSELECT 1\nFUNCTION LOAD {library}\nEXEC"));
+    node.settle();
+    let last = node.frames(monitor).pop().unwrap();
+    assert!(last.contains("EXEC") && last.contains("[1 127.0.0.1:"), "{last}");
+}
+
+#[test]
 fn every_tracking_client_of_a_standalone_node_hears_of_every_flush_once() {
     let mut node = TestNode::new(2, "cluster-enabled no");
     let listeners = [(0, "BCAST"), (1, "BCAST"), (1, "")].map(|(core, mode)| {

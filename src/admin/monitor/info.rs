@@ -7,7 +7,8 @@ use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
 
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
-const NOT_REQUESTS: [&str; 9] = ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "ping"];
+const NOT_REQUESTS: [&str; 9] =
+    ["info", "cluster", "replconf", "slowlog", "memory", "config", "client", "auth", "ping"];
 
 /// The fields of one reply.
 #[derive(Clone, Debug, Default)]

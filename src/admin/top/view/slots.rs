@@ -137,8 +137,8 @@ pub fn draw_heat(heat: &SlotHeat, prefers_cpu: bool, block: Block<'static>, area
     let rows = usize::from(inner.height).saturating_sub(1).max(1);
     let highest = |cell: &[(usize, u64)]| (cell[0].0, cell.iter().map(|(_, value)| *value).max().unwrap_or(0) as f64);
     let cells: Vec<(usize, f64)> = slots.chunks(slots.len().div_ceil(columns * rows)).map(highest).collect();
-    let used = || cells.iter().map(|(_, value)| *value).filter(|value| *value > 0.0);
-    let top = used().fold(0.0, f64::max).max(HEAT_RANGE_MIN * used().sum::<f64>() / used().count().max(1) as f64);
+    let values = || cells.iter().map(|(_, value)| *value);
+    let top = values().fold(1.0, f64::max).max(HEAT_RANGE_MIN * values().sum::<f64>() / cells.len() as f64);
     let symbol = |(_, value): &(usize, f64)| match (value / top * HEAT.len() as f64).ceil() as usize {
         0 => "·".dim(),
         level => HEAT.get(level - 1).map_or_else(Span::default, |(symbol, color)| symbol.fg(*color)),

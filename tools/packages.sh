@@ -5,6 +5,25 @@ as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
 }
 
+# Unpacks Debian's prometheus and promtool in target/prometheus if they are missing. The tests look there first. To
+# install the package would start a service, which listens on all addresses.
+unpack_prometheus() {
+    local folder=target/prometheus packages=(prometheus) archive
+    if command -v prometheus >/dev/null && command -v promtool >/dev/null || [ -x "$folder/usr/bin/promtool" ]; then
+        return
+    fi
+    echo "$0: unpacking prometheus in $folder"
+    as_root apt-get update -q
+    # From Debian 13 on, promtool has its own package.
+    if apt-cache show promtool 2>/dev/null | grep '^Package: promtool$' >/dev/null; then packages+=(promtool); fi
+    mkdir -p "$folder"
+    (cd "$folder" && apt-get download -q "${packages[@]}")
+    for archive in "$folder"/*.deb; do
+        dpkg-deb --extract "$archive" "$folder"
+        rm "$archive"
+    done
+}
+
 # Installs the packages that are named, and a C compiler, openssl and Python's venv if they are missing.
 install_packages() {
     local missing=("$@")

@@ -9,6 +9,7 @@ import contextlib
 import http.client
 import resource
 import statistics
+import subprocess
 import time
 
 from benchmark.rounds import Report, median_and_range
@@ -16,6 +17,7 @@ from benchmark.server import Failure, Server, free_port, request, wait_until
 
 CLIENTS = 10_000
 ROUND_S, QUICK_ROUND_S = 20, 5
+CONNECT_LIMIT_S = 120
 LIMIT_PERCENT = 1
 # Each command gets its own histogram. KEY stands for a key of the group's type.
 GROUPS = (
@@ -29,7 +31,7 @@ GROUPS = (
 
 
 def prepare(node: Server, stack: contextlib.ExitStack) -> None:
-    """Runs the commands on keys of all cores, and connects the clients."""
+    """Runs the commands on keys of all cores, and connects the clients, which send nothing."""
     node.send_all(
         [
             request(*line.replace("KEY", f"key:{kind}:{number}").split())
@@ -38,11 +40,14 @@ def prepare(node: Server, stack: contextlib.ExitStack) -> None:
             for line in group.split(",")
         ]
     )
-    for _ in range(CLIENTS):
-        connection = stack.enter_context(node.connect())
-        connection.sendall(request("PING"))
-        if node.receive(connection) != b"+PONG\r\n":
-            raise Failure(f"{node.name} does not take {CLIENTS:,} clients\n{node.log()}")
+    words = ["redis-benchmark", "-h", "127.0.0.1", "-p", str(node.port), "-c", str(CLIENTS), "-I"]
+    clients = stack.enter_context(subprocess.Popen(words, stdout=subprocess.DEVNULL))
+    stack.callback(clients.kill)
+    deadline = time.monotonic() + CONNECT_LIMIT_S
+    while int(node.info_section("clients")["connected_clients"]) <= CLIENTS + 1:
+        if clients.poll() is not None or time.monotonic() > deadline:
+            raise Failure(f"{node.name} does not get {CLIENTS:,} clients\n{node.log()}")
+        time.sleep(0.5)
 
 
 def scrape(connection: http.client.HTTPConnection) -> bytes:
@@ -72,7 +77,7 @@ def one_round(plain: Server, scraped: Server, scraper: http.client.HTTPConnectio
 
 
 def table(options: argparse.Namespace, slotcore: str) -> Report:
-    wanted, (soft, hard) = 2 * CLIENTS + 1000, resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted, (soft, hard) = CLIENTS + 1000, resource.getrlimit(resource.RLIMIT_NOFILE)
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), max(hard, wanted)))
     except (OSError, ValueError) as error:

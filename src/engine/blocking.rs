@@ -63,6 +63,10 @@ pub enum Nothing {
     },
 }
 
+/// Redis refuses a timeout whose end, as a Unix time in milliseconds, overflows 63 bits. From this one on, it has done
+/// so since 2023.
+const TIMEOUT_OUT_OF_RANGE_MS: u64 = i64::MAX as u64 - 1_700_000_000_000;
+
 /// How long to wait, in milliseconds; `None` for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeout(pub Option<u64>);
@@ -79,11 +83,7 @@ impl Timeout {
             None if LongDouble::parse(argument).is_some() => f64::INFINITY,
             None => return Err(CommandError::text_static("ERR timeout is not a float or out of range")),
         };
-        let millis = (seconds * 1000.0).ceil();
-        if millis >= i64::MAX as f64 {
-            return Err(CommandError::text_static("ERR timeout is out of range"));
-        }
-        Timeout::of(millis as i64)
+        Timeout::of((seconds * 1000.0).ceil() as i64)
     }
 
     /// Whole milliseconds, 0 for ever.
@@ -100,6 +100,7 @@ impl Timeout {
         match u64::try_from(millis) {
             Err(_) => Err(CommandError::text_static("ERR timeout is negative")),
             Ok(0) => Ok(Timeout(None)),
+            Ok(TIMEOUT_OUT_OF_RANGE_MS..) => Err(CommandError::text_static("ERR timeout is out of range")),
             Ok(millis) => Ok(Timeout(Some(millis))),
         }
     }

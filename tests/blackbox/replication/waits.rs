@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use super::fake::Link;
 use super::nodes::{Info, SYNC_LIMIT, follow, follow_nobody, node, pair, pairs, settle, wait_for_replicas};
 use crate::support::client::encode;
-use crate::support::{Kind, check, holds_within, kinds};
+use crate::support::{Kind, Server, check, holds_within, kinds};
 
 /// A write is there when WAIT says so.
 #[test]
@@ -225,4 +225,14 @@ fn replica_refuses_waitaof(primary: &crate::support::Server) -> String {
     follow(&replica, primary.port);
     settle(primary, &replica);
     replica.connect().line("WAITAOF 0 0 0").to_string()
+}
+
+/// Alone, because redis-server 7.0 lacks the check.
+#[test]
+fn a_timeout_whose_end_overflows_is_refused() {
+    let server = Server::slotcore(&[]);
+    for line in ["WAIT 2 MAX", "WAITAOF 0 2 MAX", "XREAD BLOCK MAX STREAMS a $", "BLPOP a MAX"] {
+        let reply = server.connect().line(&line.replace("MAX", &i64::MAX.to_string()));
+        assert_eq!(reply.to_string(), "-ERR timeout is out of range", "{line}");
+    }
 }

@@ -25,11 +25,14 @@ struct Findings<'a> {
 /// Returns the findings, the most severe first. With `uses_tls`, their commands have `--tls`.
 pub fn find(snapshot: &Snapshot, uses_tls: bool) -> Vec<Finding> {
     let mut findings = Findings { snapshot, tls: if uses_tls { " --tls" } else { "" }, found: Vec::new() };
+    // Within one severity, findings keep this order. A node that is down comes first, as the cause of the others.
+    for shard in &snapshot.shards {
+        shard.nodes().for_each(|node| findings.check_status(node, shard));
+    }
     findings.check_slots();
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
         for node in shard.nodes() {
-            findings.check_status(node, shard);
             findings.check_replication(node);
             if let Some(stats) = &node.stats {
                 findings.check_limits(node, stats);

@@ -94,7 +94,7 @@ fn a_failover_shows_with_the_first_report_of_the_successor_though_the_entry_is_g
     // A newer report of a node that has not heard of it does not take it back.
     tell(&mut tracker, 3, 3, "", &SIX);
     assert_eq!(shards(tracker.snapshot()), ["4:5461", "2,5:5462", "3,6:5461", "1:0"]);
-    assert_eq!(titles(&tracker), ["10.0.0.4:6379 has no replica", "10.0.0.1:6379 has failed"]);
+    assert_eq!(titles(&tracker), ["10.0.0.1:6379 has failed", "10.0.0.4:6379 has no replica"]);
 }
 
 #[test]

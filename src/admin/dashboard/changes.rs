@@ -44,14 +44,21 @@ pub struct Progress {
 #[derive(Debug, Default)]
 pub struct Changes {
     last: Option<Progress>,
-    running: Option<(Receiver<Message>, Receiver<Result<(), Failure>>)>,
+    running: Option<Running>,
+}
+
+/// What the thread of a change sends.
+#[derive(Debug)]
+struct Running {
+    messages: Receiver<Message>,
+    result: Receiver<Result<(), Failure>>,
 }
 
 impl Changes {
     /// Returns the state of the running change, or else of the last one.
     pub fn progress(&mut self) -> Option<&Progress> {
         let progress = self.last.as_mut()?;
-        if let Some((messages, result)) = &self.running {
+        if let Some(Running { messages, result }) = &self.running {
             // The result is read first, so that no message before it is missed.
             let result = result.try_recv();
             for message in messages.try_iter() {
@@ -85,7 +92,7 @@ impl Changes {
         }
         let ((reader, messages), (ended, result)) = (mpsc::channel(), mpsc::channel());
         threads::spawn("change", move || drop(ended.send(change(&mut Output::to(reader)))))?;
-        self.running = Some((messages, result));
+        self.running = Some(Running { messages, result });
         self.last = Some(Progress { number: number + 1, title, is_running: true, ..Progress::default() });
         Ok(true)
     }

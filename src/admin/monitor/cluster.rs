@@ -98,7 +98,7 @@ fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Me
 /// Returns the newest of the views that list the same nodes as most others. So a node that has left the cluster, or
 /// has joined another one, does not change the picture. Old views count only if no node answers.
 fn reference_view<'a>(entry: &HostPort, addresses: &'a Addresses) -> Option<&'a View> {
-    let mut groups: BTreeMap<(bool, Vec<HexId>), Vec<(&HostPort, &Watched)>> = BTreeMap::new();
+    let mut groups: BTreeMap<(bool, Vec<HexId>), Vec<_>> = BTreeMap::new();
     for (address, watched) in addresses {
         let Some(view) = watched.view() else { continue };
         let mut ids: Vec<HexId> = view.settled().map(|node| node.id).collect();

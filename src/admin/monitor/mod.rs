@@ -61,9 +61,9 @@ impl Monitor {
     /// # Errors
     /// The target does not answer, or refuses. Later failures only show in the snapshot.
     pub fn start(target: Target) -> Result<Monitor, Failure> {
-        let (Target { address, credentials }, started) = (target, Instant::now());
+        let (Target { address, credentials, tls_options }, started) = (target, Instant::now());
         let report = Source::new(address.clone(), credentials.clone(), started).poll().map_err(Failure::line)?;
-        let mut tracker = Tracker::new(address.clone(), credentials.tls.is_some());
+        let mut tracker = Tracker::new(address.clone(), tls_options);
         tracker.record(&address, Ok(report));
         let (sender, outcomes) = mpsc::channel();
         let mut monitor = Monitor { credentials, started, tracker, pollers: BTreeMap::new(), sender, outcomes };

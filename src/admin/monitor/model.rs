@@ -177,6 +177,8 @@ pub struct Replication {
     pub is_link_up: bool,
     /// A full synchronisation is running.
     pub is_syncing: bool,
+    /// How far it has got in the stream. `None` if it has had no link since its start, so that it may have no data.
+    pub offset: Option<u64>,
     /// Bytes of the stream that the replica lacks. `None` if the link is down, or the primary does not answer.
     pub lag_bytes: Option<u64>,
     /// The age of the oldest of these bytes, in whole seconds. If the link is down, for how long it has been.

@@ -3,15 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use super::HISTORY_S;
 use super::model::{Shard, Snapshot};
 use super::watched::{Addresses, Watched};
 use crate::admin::client::HostPort;
 
 /// Returns the shards, and the addresses that must be polled to see them.
-///
-/// A primary stops listing a replica that is gone. The picture keeps it until [`HISTORY_S`] after its last reply.
-pub fn picture(entry: &HostPort, addresses: &Addresses, second: u64) -> (Snapshot, Vec<HostPort>) {
+pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPort>) {
     let names = names(entry, addresses);
     let direct_primary = |address: &HostPort| {
         let primary = addresses.get(address)?.last.as_ref()?.info.primary()?;
@@ -42,11 +39,10 @@ pub fn picture(entry: &HostPort, addresses: &Addresses, second: u64) -> (Snapsho
         slots: Vec::new(),
     };
     let shards = shown().filter(|address| root_of(address).is_none()).map(shard).collect();
-    let is_recent = |watched: &Watched| watched.last.as_ref().is_some_and(|last| last.second + HISTORY_S > second);
-    let recent = addresses.iter().filter(|(_, watched)| is_recent(watched)).map(|(address, _)| address.clone());
+    let answering = addresses.iter().filter(|(_, watched)| watched.current().is_some());
     let reports = addresses.values().filter_map(Watched::current);
     let linked = reports.flat_map(|report| report.info.primary().into_iter().chain(report.info.replicas()));
-    (Snapshot { shards, ..Snapshot::default() }, recent.chain(linked).collect())
+    (Snapshot { shards, ..Snapshot::default() }, answering.map(|(address, _)| address.clone()).chain(linked).collect())
 }
 
 /// Returns for each address the one under which its process is shown: `localhost:6379` and `127.0.0.1:6379` are one node.

@@ -55,7 +55,7 @@ fn silence(tracker: &mut Tracker, node: u8) {
 }
 
 fn six_nodes() -> Tracker {
-    let mut tracker = Tracker::new(address(1), false);
+    let mut tracker = Tracker::new(address(1), String::new());
     (1..=6).for_each(|node| tell(&mut tracker, node, 0, "db0:keys=10", &SIX));
     tracker
 }
@@ -86,9 +86,7 @@ fn a_failover_shows_with_the_first_report_of_the_successor_though_the_entry_is_g
     silence(&mut tracker, 1);
     assert_eq!(tracker.snapshot().shards[0].primary.status, Status::Unreachable);
     tell(&mut tracker, 2, 1, "", &[&["1 master,fail - 1 0-5460"], &SIX[1..]].concat());
-    let finding = &tracker.snapshot().findings[0];
-    assert_eq!(finding.severity, Severity::Critical);
-    assert_eq!(finding.command, "redis-cli -h 10.0.0.4 -p 6379 cluster failover force");
+    assert_eq!(tracker.snapshot().findings[0].severity, Severity::Critical);
 
     tell(&mut tracker, 4, 2, "", &["1 master,fail - 1", SIX[1], SIX[2], "4 master - 7 0-5460", SIX[4], SIX[5]]);
     // A newer report of a node that has not heard of it does not take it back.
@@ -107,7 +105,7 @@ fn a_slot_that_only_its_old_owner_has_reported_as_moved_is_not_unassigned() {
 
 #[test]
 fn an_entry_that_has_left_the_cluster_does_not_replace_it() {
-    let mut tracker = Tracker::new(address(6), false);
+    let mut tracker = Tracker::new(address(6), String::new());
     [6, 1, 2, 3, 4, 5].into_iter().for_each(|node| tell(&mut tracker, node, 0, "", &SIX));
     (1..=5).for_each(|node| tell(&mut tracker, node, 1, "", &SIX[..5]));
     tell(&mut tracker, 6, 2, "", &["6 master - 0"]);
@@ -120,6 +118,60 @@ fn the_last_picture_stays_while_no_node_answers() {
     (1..=6).for_each(|node| silence(&mut tracker, node));
     assert_eq!((shards(tracker.snapshot()).len(), tracker.addresses().count()), (3, 6));
     assert!(tracker.snapshot().nodes().all(|node| node.status == Status::Unreachable));
+    assert_eq!(titles(&tracker), ["No node answers"]);
+
+    // The entry returns first, and has forgotten the cluster.
+    tell(&mut tracker, 1, 1, "", &["7 myself,master - 0"]);
+    (2..=6).for_each(|node| tell(&mut tracker, node, 2, "", &SIX));
+    assert_eq!(shards(tracker.snapshot()), ["1,4:5461", "2,5:5462", "3,6:5461"]);
+}
+
+/// The fields of a replica of node 1 that has lost its link `down_s` seconds ago, or with -1 has never had one.
+fn cut_off(down_s: i64, offset: u64) -> String {
+    let link = format!("master_link_status:down master_link_down_since_seconds:{down_s} slave_repl_offset:{offset}");
+    format!("role:slave master_host:10.0.0.1 master_port:6379 db0:keys=1 {link}")
+}
+
+fn commands(tracker: &Tracker) -> Vec<&str> {
+    let critical = tracker.snapshot().findings.iter().filter(|finding| finding.severity == Severity::Critical);
+    critical.map(|finding| finding.command.as_str()).collect()
+}
+
+#[test]
+fn only_the_replica_with_the_most_data_is_advised_to_take_over() {
+    let mut tracker = six_nodes();
+    let view = ["1 master,fail - 1 0-5460", SIX[1], SIX[2], SIX[3], "5 slave 1 1", "6 slave 1 1"];
+    silence(&mut tracker, 1);
+    tell(&mut tracker, 4, 1, &cut_off(-1, 900), &view);
+    assert_eq!(commands(&tracker), ["slotcore health 10.0.0.1:6379"]);
+    tell(&mut tracker, 5, 1, &cut_off(3, 200), &view);
+    tell(&mut tracker, 6, 1, &cut_off(3, 100), &view);
+    assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.5 -p 6379 cluster failover force"]);
+}
+
+#[test]
+fn a_lost_majority_is_critical_though_its_nodes_are_only_suspected() {
+    let mut tracker = six_nodes();
+    [1, 2].into_iter().for_each(|node| silence(&mut tracker, node));
+    let view = [&["1 master,fail? - 1 0-5460", "2 master,fail? - 2 5461-10922"], &SIX[2..]].concat();
+    tell(&mut tracker, 4, 1, &cut_off(3, 100), &view);
+    assert_eq!(titles(&tracker)[0], "The majority of the primaries is down");
+    let takeover = "redis-cli -h 10.0.0.4 -p 6379 cluster failover takeover";
+    assert_eq!(commands(&tracker)[1..], [takeover, "slotcore health 10.0.0.2:6379"]);
+}
+
+#[test]
+fn advice_for_standalone_nodes_never_leads_to_two_primaries() {
+    let mut tracker = Tracker::new(address(1), String::new());
+    tell(&mut tracker, 1, 0, "role:master slave0:ip=10.0.0.2,port=6379 slave1:ip=10.0.0.3,port=6379", &[]);
+    tell(&mut tracker, 2, 0, &cut_off(3, 200), &[]);
+    tell(&mut tracker, 3, 0, &cut_off(3, 100).replace(":down", ":up"), &[]);
+    silence(&mut tracker, 1);
+    assert_eq!(commands(&tracker), ["slotcore health 10.0.0.1:6379"]);
+    tell(&mut tracker, 3, 1, &cut_off(3, 100), &[]);
+    assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.2 -p 6379 replicaof no one"]);
+    tell(&mut tracker, 2, 2, "role:master", &[]);
+    assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.3 -p 6379 replicaof 10.0.0.2 6379"]);
 }
 
 #[test]
@@ -191,20 +243,20 @@ fn limits_and_files_give_findings() {
 fn a_shard_on_one_host_is_a_warning_unless_all_nodes_are() {
     let mut snapshot = six_nodes().snapshot().clone();
     snapshot.shards[1].replicas[0].host = "10.0.0.2".to_owned();
-    let found = super::findings::find(&snapshot, true);
+    let found = super::findings::find(&snapshot, " --tls");
     assert_eq!((found.len(), found[0].title.as_str()), (1, "10.0.0.2:6379 and its replicas run on one host"));
     assert!(found[0].command.ends_with(&format!("--cluster-master-id {} --tls", id("2"))), "{found:?}");
     for shard in &mut snapshot.shards {
         (shard.primary.host, shard.replicas[0].host) = ("localhost".to_owned(), "127.0.0.2".to_owned());
     }
-    let found = super::findings::find(&snapshot, false);
+    let found = super::findings::find(&snapshot, "");
     assert_eq!((found.len(), found[0].severity), (1, Severity::Note));
 }
 
 #[test]
 fn standalone_nodes_are_found_from_a_replica_and_shown_once() {
     // The entry 9 is another address of node 2, and node 3 is a replica of that replica.
-    let mut tracker = Tracker::new(address(9), false);
+    let mut tracker = Tracker::new(address(9), String::new());
     let middle = "run_id:b role:slave master_host:10.0.0.1 master_port:6379 slave0:ip=10.0.0.3,port=6379";
     tell(&mut tracker, 9, 0, middle, &[]);
     tell(&mut tracker, 1, 0, "run_id:a role:master slave0:ip=10.0.0.2,port=6379", &[]);
@@ -216,8 +268,8 @@ fn standalone_nodes_are_found_from_a_replica_and_shown_once() {
     silence(&mut tracker, 3);
     let without_third = middle.split(" slave0").next().unwrap();
     for second in [1, HISTORY_S, HISTORY_S + 1] {
-        assert_eq!(shards(tracker.snapshot()), [if second > HISTORY_S { "1,9:0" } else { "1,3,9:0" }]);
         [9, 2].into_iter().for_each(|node| tell(&mut tracker, node, second, without_third, &[]));
+        assert_eq!(shards(tracker.snapshot()), [if second > HISTORY_S { "1,9:0" } else { "1,3,9:0" }]);
     }
 }
 

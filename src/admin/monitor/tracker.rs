@@ -1,6 +1,6 @@
 //! Turns the outcomes of polls into a [`Snapshot`] and a history. Pure: it has no thread, socket or clock.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use super::model::{Load, Move, Node, Point, Snapshot, Stats};
 use super::poller::Outcome;
@@ -15,7 +15,7 @@ const ADDRESSES_MAX: usize = 2048;
 #[derive(Debug)]
 pub struct Tracker {
     entry: HostPort,
-    uses_tls: bool,
+    tls_options: String,
     addresses: Addresses,
     snapshot: Snapshot,
     /// The second in which `snapshot` was made.
@@ -26,12 +26,12 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// `uses_tls` says whether the commands in findings need `--tls`.
-    pub fn new(entry: HostPort, uses_tls: bool) -> Tracker {
+    /// `tls_options` are added to the commands in findings.
+    pub fn new(entry: HostPort, tls_options: String) -> Tracker {
         Tracker {
             addresses: Addresses::from([(entry.clone(), Watched::default())]),
             entry,
-            uses_tls,
+            tls_options,
             snapshot: Snapshot::default(),
             second: 0,
             total_history: VecDeque::new(),
@@ -74,7 +74,7 @@ impl Tracker {
         let is_cluster = self.addresses.values().any(|watched| watched.view().is_some());
         let (mut snapshot, wanted) = match is_cluster {
             true => cluster::picture(&self.entry, &self.addresses),
-            false => standalone::picture(&self.entry, &self.addresses, second),
+            false => standalone::picture(&self.entry, &self.addresses),
         };
         snapshot.entry = self.entry.to_string();
         sort(&mut snapshot);
@@ -86,17 +86,20 @@ impl Tracker {
             let earlier = self.snapshot.moves.iter().find(is_same);
             step.idle_s = earlier.map_or(0, |earlier| earlier.idle_s + (second - self.second));
         }
-        snapshot.findings = findings::find(&snapshot, self.uses_tls);
+        snapshot.findings = findings::find(&snapshot, &self.tls_options);
         (self.snapshot, self.second) = (snapshot, second);
-        self.poll_only(wanted);
+        self.keep_polling(wanted);
     }
 
-    fn poll_only(&mut self, wanted: Vec<HostPort>) {
-        let wanted: BTreeSet<HostPort> = wanted.into_iter().take(ADDRESSES_MAX).chain([self.entry.clone()]).collect();
-        self.addresses.retain(|address, _| wanted.contains(address));
-        for address in wanted {
-            self.addresses.entry(address).or_default();
+    /// Polls `wanted`, and for [`HISTORY_S`] more what was wanted before. So a replica that its primary no longer lists
+    /// stays in sight, and a cluster is found again if the entry comes back first and has forgotten it.
+    fn keep_polling(&mut self, wanted: Vec<HostPort>) {
+        for address in wanted.into_iter().chain([self.entry.clone()]) {
+            if self.addresses.len() < ADDRESSES_MAX || self.addresses.contains_key(&address) {
+                self.addresses.entry(address).or_default().wanted_second = self.second;
+            }
         }
+        self.addresses.retain(|_, watched| watched.wanted_second + HISTORY_S > self.second);
     }
 
     /// Appends the last snapshot of the second that has ended.

@@ -18,6 +18,8 @@ pub struct Watched {
     pub last: Option<Report>,
     /// Why the last poll has failed.
     pub problem: Option<String>,
+    /// The last second in which the picture has needed this address.
+    pub wanted_second: u64,
     /// The replication offset in recent seconds, the oldest first.
     offsets: VecDeque<(u64, u64)>,
 }
@@ -82,12 +84,16 @@ impl Watched {
 fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
     let info = &replica.info;
     let is_link_up = info.text("master_link_status") == "up";
-    let offset = info.number("slave_repl_offset").filter(|_| is_link_up);
-    let lag = primary.zip(offset).and_then(|(primary, offset)| primary.lag_of(offset, replica.second));
+    // This is -1 until there has been a link.
+    let down_s = info.number("master_link_down_since_seconds");
+    let offset = info.number("slave_repl_offset").filter(|_| is_link_up || down_s.is_some());
+    let lag =
+        primary.zip(offset.filter(|_| is_link_up)).and_then(|(primary, offset)| primary.lag_of(offset, replica.second));
     Replication {
         is_link_up,
         is_syncing: info.is_set("master_sync_in_progress"),
+        offset,
         lag_bytes: lag.map(|(bytes, _)| bytes),
-        lag_s: lag.map(|(_, seconds)| seconds).or_else(|| info.number("master_link_down_since_seconds")),
+        lag_s: lag.map(|(_, seconds)| seconds).or(down_s),
     }
 }

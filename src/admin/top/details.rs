@@ -11,8 +11,10 @@ use crate::admin::threads;
 /// The shortest time between two questions that the user has not asked for.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 /// The pause is also this many times as long as the last answer took. So a question that is costly, such as CLIENT LIST
-/// with many clients, takes at most 1 % of the node's time.
+/// with many clients, takes about 1 % of the node's time.
 const PAUSE_FACTOR: u32 = 100;
+/// A slow answer can also come from a stall of the node, after which the user wants fresh figures.
+const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Work on another thread. If the job is dropped, the work still runs to its end.
 pub struct Job<T>(Receiver<T>);
@@ -96,7 +98,7 @@ impl<T: Send + 'static> Detail<T> {
     }
 
     fn finish(&mut self, answer: Answer<T>, took: Duration) {
-        self.due = self.is_repeated.then(|| Instant::now() + PAUSE_MIN.max(took * PAUSE_FACTOR));
+        self.due = self.is_repeated.then(|| Instant::now() + (took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX));
         (self.job, self.answer) = (None, Some(answer));
     }
 }

@@ -42,6 +42,7 @@ fn node(port: u16, is_replica: bool) -> Node {
             ..Stats::default()
         }),
         replication: is_replica.then_some(Replication {
+            offset: Some(1),
             is_link_up: true,
             lag_bytes: Some(512),
             ..Replication::default()

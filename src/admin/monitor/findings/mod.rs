@@ -1,5 +1,7 @@
 //! The rules that turn a picture of a cluster into findings, each with the command that mends it. Pure.
 
+mod outages;
+
 use super::model::{Finding, Node, Severity, Shard, Snapshot, Stats, Status, slots_count};
 use crate::admin::output::{count, duration};
 use crate::base::slot::SLOTS_COUNT;
@@ -17,18 +19,16 @@ const UNEVEN: f64 = 1.2;
 
 struct Findings<'a> {
     snapshot: &'a Snapshot,
-    /// ` --tls`, or nothing.
-    tls: &'static str,
+    /// The options for TLS, each after a blank.
+    tls: &'a str,
     found: Vec<Finding>,
 }
 
-/// Returns the findings, the most severe first. With `uses_tls`, their commands have `--tls`.
-pub fn find(snapshot: &Snapshot, uses_tls: bool) -> Vec<Finding> {
-    let mut findings = Findings { snapshot, tls: if uses_tls { " --tls" } else { "" }, found: Vec::new() };
+/// Returns the findings, the most severe first. `tls` has the options for TLS that their commands need.
+pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
+    let mut findings = Findings { snapshot, tls, found: Vec::new() };
     // Within one severity, findings keep this order. A node that is down comes first, as the cause of the others.
-    for shard in &snapshot.shards {
-        shard.nodes().for_each(|node| findings.check_status(node, shard));
-    }
+    findings.check_outages();
     findings.check_slots();
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
@@ -120,7 +120,10 @@ impl Findings<'_> {
     fn check_replicas(&mut self, shard: &Shard) {
         let primary = &shard.primary;
         // Without cluster mode, nobody else says whether a replica that does not answer us is alive.
-        let is_gone = |node: &Node| node.status == Status::Failed;
+        let is_gone = |node: &Node| {
+            let has_no_data = node.replication.is_some_and(|of| of.offset.is_none() && !of.is_syncing);
+            node.status == Status::Failed || has_no_data
+        };
         if self.serves(shard) && primary.status == Status::Up && shard.replicas.iter().all(is_gone) {
             let severity = if self.snapshot.is_cluster { Severity::Warning } else { Severity::Note };
             let title = format!(
@@ -150,47 +153,6 @@ impl Findings<'_> {
             let title = format!("{} and its replicas run on one host", primary.address());
             let advice = "If that host fails, the shard is lost. Add a replica on another host.";
             self.add(Severity::Warning, title, advice, self.add_replica(primary));
-        }
-    }
-
-    fn check_status(&mut self, node: &Node, shard: &Shard) {
-        let state = match node.status {
-            Status::Up | Status::Loading | Status::Connecting => return,
-            Status::Unreachable => "does not answer",
-            Status::Suspected => "is suspected to have failed",
-            Status::Failed => "has failed",
-        };
-        let name = if node.host.is_empty() { node.id.clone() } else { node.address() };
-        let (title, problem) = (format!("{name} {state}"), node.problem.as_ref());
-        let is_serving = node.id == shard.primary.id && self.serves(shard);
-        let is_down = node.status == Status::Failed || !self.snapshot.is_cluster;
-        let successor = shard.replicas.iter().find(|replica| replica.status == Status::Up);
-        let health = format!("slotcore health{} {name}", self.tls);
-        match (is_serving && is_down, successor) {
-            (true, Some(replica)) if self.snapshot.is_cluster => {
-                let advice =
-                    "Its slots are not served. A replica should take over within seconds. If none does, promote one.";
-                self.add(Severity::Critical, title, advice, self.cli(replica, "cluster failover force"));
-            }
-            (true, Some(replica)) => {
-                let advice = "Start it again. If it is gone for good and no Sentinel acts, promote a replica.";
-                self.add(Severity::Critical, title, advice, self.cli(replica, "replicaof no one"));
-            }
-            (true, None) => {
-                let advice = "Its keys are not served, and no replica can take over. Start it again, and check it.";
-                self.add(Severity::Critical, title, advice, health);
-            }
-            (false, _) if node.status == Status::Failed && problem.is_some() => {
-                let advice = "Start it again, and it rejoins. If it is gone for good, remove it from the cluster.";
-                self.add(Severity::Warning, title, advice, self.tool(&format!("del-node {{}} {}", node.id)));
-            }
-            (false, _) => {
-                let advice = match problem {
-                    Some(problem) => problem.replacen(&format!("{name} "), "It ", 1),
-                    None => "It answers here, but not to all other nodes. Check its bus port.".to_owned(),
-                };
-                self.add(Severity::Warning, title, &advice, health);
-            }
         }
     }
 

@@ -1,0 +1,106 @@
+//! The findings about nodes that are down. A wrong promotion loses data or leaves two primaries, so one is advised only
+//! for the replica with the most data, and only if its primary is gone for the replicas too.
+
+use super::Findings;
+use crate::admin::monitor::model::{Node, Severity, Shard, Status};
+
+impl<'a> Findings<'a> {
+    /// Adds a finding for each node that is down, and one if the cluster cannot fail over.
+    pub(super) fn check_outages(&mut self) {
+        let snapshot = self.snapshot;
+        if snapshot.nodes().count() > 1 && snapshot.nodes().all(|node| node.problem.is_some()) {
+            let advice = "The nodes are down, or this machine does not reach them. This is their last known state.";
+            return self.add(Severity::Critical, "No node answers".to_owned(), advice, self.health(&snapshot.entry));
+        }
+        let lost: Vec<&Node> = self.serving_primaries().filter(|node| is_lost(node)).collect();
+        let has_majority = 2 * lost.len() < self.serving_primaries().count();
+        if let Some(first) = lost.first().filter(|_| !has_majority) {
+            let title = "The majority of the primaries is down".to_owned();
+            let advice = "The cluster refuses requests, and cannot fail over by itself. Start them again.";
+            self.add(Severity::Critical, title, advice, self.health(&name_of(first)));
+        }
+        for shard in &snapshot.shards {
+            shard.nodes().for_each(|node| self.check_node(node, shard, has_majority));
+        }
+    }
+
+    fn serving_primaries(&self) -> impl Iterator<Item = &'a Node> {
+        self.snapshot.shards.iter().filter(|shard| self.serves(shard)).map(|shard| &shard.primary)
+    }
+
+    fn health(&self, address: &str) -> String {
+        format!("slotcore health{} {address}", self.tls)
+    }
+
+    fn check_node(&mut self, node: &Node, shard: &Shard, has_majority: bool) {
+        let state = match node.status {
+            Status::Up | Status::Loading | Status::Connecting => return,
+            Status::Unreachable => "does not answer",
+            Status::Suspected => "is suspected to have failed",
+            Status::Failed => "has failed",
+        };
+        let name = name_of(node);
+        let cause = match &node.problem {
+            Some(problem) => problem.replacen(&format!("{name} "), "It ", 1),
+            None => "It answers here, but not to all other nodes. Check its bus port.".to_owned(),
+        };
+        // Without a majority, a node stays suspected and is never declared failed.
+        let is_down = !self.snapshot.is_cluster || node.status == Status::Failed || is_lost(node) && !has_majority;
+        let (severity, remedy) = if is_down && node.id == shard.primary.id && self.serves(shard) {
+            (Severity::Critical, self.replace_primary(shard, has_majority))
+        } else {
+            let advice = "Start it again, and it rejoins. If it is gone for good, remove it from the cluster.";
+            let is_gone = node.status == Status::Failed && is_lost(node);
+            (Severity::Warning, is_gone.then(|| (advice, self.tool(&format!("del-node {{}} {}", node.id)))))
+        };
+        let (advice, command) = remedy.unwrap_or_else(|| (&cause, self.health(&name)));
+        self.add(severity, format!("{name} {state}"), advice, command);
+    }
+
+    /// Returns the advice and the command for a shard whose primary is down. `None` if the primary may be alive.
+    fn replace_primary(&self, shard: &Shard, has_majority: bool) -> Option<(&'static str, String)> {
+        let is_linked = |replica: &Node| replica.replication.is_some_and(|of| of.is_link_up);
+        if shard.primary.problem.is_none() || shard.replicas.iter().any(is_linked) {
+            return None;
+        }
+        let working = || shard.replicas.iter().filter(|replica| replica.status == Status::Up);
+        let promoted = self.serving_primaries().find(|node| node.status == Status::Up);
+        if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster) {
+            let advice = "Another node is a primary now. If it has taken over, let all others follow it.";
+            let follow = format!("replicaof {} {}", promoted.host, promoted.port);
+            return Some((advice, self.cli(working().next().unwrap_or(&shard.primary), &follow)));
+        }
+        let with_keys = working().filter(|replica| replica.stats.as_ref().is_some_and(|stats| stats.keys > 0));
+        let synchronised = with_keys.filter_map(|replica| Some((replica.replication?.offset?, replica)));
+        let Some((_, successor)) = synchronised.max_by_key(|(offset, _)| *offset) else {
+            let advice = "Its keys are not served, and no replica is known to have them. Start it again, and check it.";
+            // Without cluster mode, nobody confirms that a primary without replicas is down.
+            let is_confirmed = self.snapshot.is_cluster || !shard.replicas.is_empty();
+            return is_confirmed.then(|| (advice, self.health(&name_of(&shard.primary))));
+        };
+        let (advice, words) = match (self.snapshot.is_cluster, has_majority) {
+            (true, true) => (
+                "Its slots are not served. A replica should take over within seconds. If none does, promote this one.",
+                "cluster failover force",
+            ),
+            (true, false) => (
+                "Start it again. Only if it is gone for good, and not just cut off, promote this replica without a vote.",
+                "cluster failover takeover",
+            ),
+            (false, _) => (
+                "Start it again. If it is gone for good and no Sentinel acts, promote this replica.",
+                "replicaof no one",
+            ),
+        };
+        Some((advice, self.cli(successor, words)))
+    }
+}
+
+/// Whether neither the monitor nor the cluster reaches the node.
+fn is_lost(node: &Node) -> bool {
+    matches!(node.status, Status::Suspected | Status::Failed) && node.problem.is_some()
+}
+
+fn name_of(node: &Node) -> String {
+    if node.host.is_empty() { node.id.clone() } else { node.address() }
+}

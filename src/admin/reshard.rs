@@ -85,35 +85,53 @@ pub fn rebalance(
     settings: &Settings,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let mut cluster = Cluster::load(entry, settings, output)?;
-    let Some(moves) = balancing_moves(&cluster, balance)? else {
+    let Some(plan) = Rebalancing::plan(entry, balance, settings, output)? else {
         let percent = balance.threshold_percent;
         output.line(&format!("[OK] No rebalancing needed: all primaries are within {percent:.2} % of their part."));
         return Ok(());
     };
     if balance.simulate {
-        output.line(&plan_table(&cluster, &moves));
+        output.line(&plan.table());
         output.line("Nothing was changed (--cluster-simulate).");
         return Ok(());
     }
-    let question = format!("Move {}?", count(moves.len(), "slot"));
     // As with redis-cli, who says rebalance has said yes.
-    let settings = &Settings { yes: true, ..settings.clone() };
-    carry_out(&mut cluster, &moves, &question, moving, settings, output)
+    plan.run(moving, settings, output)
 }
 
-/// Returns the table of what [`rebalance`] would move; `None` if it would move nothing.
-///
-/// # Errors
-/// The cluster is not in order.
-pub fn preview(
-    entry: &HostPort,
-    balance: &Balance,
-    settings: &Settings,
-    output: &mut Output,
-) -> Result<Option<String>, Failure> {
-    let cluster = Cluster::load(entry, settings, output)?;
-    Ok(balancing_moves(&cluster, balance)?.map(|moves| plan_table(&cluster, &moves)))
+/// The moves that even out a cluster.
+pub struct Rebalancing {
+    cluster: Cluster,
+    moves: Vec<Move>,
+}
+
+impl Rebalancing {
+    /// Plans the moves; `None` if the cluster is even enough. Changes nothing.
+    ///
+    /// # Errors
+    /// The cluster is not in order, or `balance` names no primary.
+    pub fn plan(
+        entry: &HostPort,
+        balance: &Balance,
+        settings: &Settings,
+        output: &mut Output,
+    ) -> Result<Option<Rebalancing>, Failure> {
+        let cluster = Cluster::load(entry, settings, output)?;
+        Ok(balancing_moves(&cluster, balance)?.map(|moves| Rebalancing { cluster, moves }))
+    }
+
+    /// Returns which slots move between which nodes.
+    pub fn table(&self) -> String {
+        plan_table(&self.cluster, &self.moves)
+    }
+
+    /// Moves the slots, without a question.
+    ///
+    /// # Errors
+    /// The cluster has changed since the plan, or something went wrong on the way.
+    pub fn run(mut self, moving: &Moving, settings: &Settings, output: &mut Output) -> Result<(), Failure> {
+        carry_out(&mut self.cluster, &self.moves, "", moving, &Settings { yes: true, ..settings.clone() }, output)
+    }
 }
 
 /// Returns the moves that even out the cluster; `None` if it is even enough.

@@ -6,13 +6,15 @@ use std::sync::mpsc::{self, Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
 use miniserde::Serialize;
+use sha2::{Digest, Sha256};
 
 use crate::admin::arguments::{Moving, Settings};
 use crate::admin::members::Member;
 use crate::admin::monitor::Access;
 use crate::admin::output::{Message, Output};
-use crate::admin::reshard::{self, Balance};
+use crate::admin::reshard::{Balance, Rebalancing};
 use crate::admin::{Failure, threads};
+use crate::base::hex;
 
 /// Nodes give up a manual failover after five seconds.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(10);
@@ -101,11 +103,15 @@ impl Changes {
 /// Makes the replica `id` the primary of its shard, without losing a write.
 ///
 /// # Errors
-/// The node is not that replica any more, refuses, or has not taken over in time.
+/// The node is not that replica any more, has no link, refuses, or has not taken over in time.
 pub fn fail_over(replica: &Access, id: &str, output: &mut Output) -> Result<(), Failure> {
     let mut member = Member::connect(&replica.address, &replica.credentials)?;
     if member.id().as_str() != id || member.is_primary() {
         return Err(Failure::line(format!("nothing was changed: {} is no longer that replica", member.name())));
+    }
+    // The primary would pause its clients for seconds, and wait in vain.
+    if !member.client.ask(&["INFO", "replication"])?.text().contains("master_link_status:up") {
+        return Err(Failure::line(format!("nothing was changed: {} has no link to its primary", member.name())));
     }
     member.client.ask(&["CLUSTER", "FAILOVER"])?;
     output.line("The primary pauses its clients until the replica has all writes.");
@@ -121,25 +127,45 @@ pub fn fail_over(replica: &Access, id: &str, output: &mut Output) -> Result<(), 
     Ok(())
 }
 
-/// Runs `slotcore cluster rebalance` on the cluster of `node`. With `use_empty`, primaries without slots get some.
-///
-/// # Errors
-/// Those of that command.
-pub fn rebalance(node: &Access, use_empty: bool, output: &mut Output) -> Result<(), Failure> {
-    reshard::rebalance(&node.address, &balance(use_empty), &MOVING, &settings(node), output)
+/// What a rebalancing would move.
+#[derive(Debug, Serialize)]
+pub struct Preview {
+    table: String,
+    /// The hash of `table`, with which the page confirms this very plan.
+    id: String,
 }
 
-/// Returns what [`rebalance`] would move, as a table; `None` if the cluster is even.
+impl Preview {
+    fn of(plan: &Rebalancing) -> Preview {
+        let (table, mut id) = (plan.table(), Vec::new());
+        hex::encode(&Sha256::digest(&table), &mut id);
+        Preview { table, id: String::from_utf8_lossy(&id).into_owned() }
+    }
+}
+
+/// Returns the plan of `slotcore cluster rebalance` for the cluster of `node`; `None` if the cluster is even. With
+/// `use_empty`, primaries without slots get some.
 ///
 /// # Errors
 /// One line: the cluster is not in order.
-pub fn rebalance_plan(node: &Access, use_empty: bool) -> Result<Option<String>, String> {
-    let mut unread = Output::to(mpsc::channel().0);
-    reshard::preview(&node.address, &balance(use_empty), &settings(node), &mut unread).map_err(Failure::text)
+pub fn preview(node: &Access, use_empty: bool) -> Result<Option<Preview>, String> {
+    let plan = plan(node, use_empty, &mut Output::to(mpsc::channel().0)).map_err(Failure::text)?;
+    Ok(plan.as_ref().map(Preview::of))
 }
 
-fn balance(use_empty: bool) -> Balance {
-    Balance { weights: Vec::new(), use_empty, threshold_percent: THRESHOLD_PERCENT, simulate: false }
+/// Carries out the plan that [`preview`] has returned with `plan_id`.
+///
+/// # Errors
+/// The plan is another one by now, or those of `slotcore cluster rebalance`.
+pub fn rebalance(node: &Access, use_empty: bool, plan_id: &[u8], output: &mut Output) -> Result<(), Failure> {
+    let plan = plan(node, use_empty, output)?.filter(|plan| Preview::of(plan).id.as_bytes() == plan_id);
+    let changed = || Failure::line("nothing was moved: the cluster has changed since the plan was shown");
+    plan.ok_or_else(changed)?.run(&MOVING, &settings(node), output)
+}
+
+fn plan(node: &Access, use_empty: bool, output: &mut Output) -> Result<Option<Rebalancing>, Failure> {
+    let balance = Balance { weights: Vec::new(), use_empty, threshold_percent: THRESHOLD_PERCENT, simulate: false };
+    Rebalancing::plan(&node.address, &balance, &settings(node), output)
 }
 
 fn settings(node: &Access) -> Settings {

@@ -49,7 +49,8 @@ pub fn run(given: &ArgMatches) -> Result<(), Failure> {
 
     let mut output = Output::new();
     let mut password = chosen_password;
-    if password.is_none() && !listen.ip().to_canonical().is_loopback() {
+    // With a host name, a proxy brings other machines to the loopback address.
+    if password.is_none() && (!listen.ip().to_canonical().is_loopback() || given.contains_id("allow-host")) {
         let random = guard::secret().map_err(|error| failed("cannot make a password", error))?;
         output.line(&format!("Log in with the password {random}, or choose one in {PASSWORD_VARIABLE}."));
         password = Some(random.into_bytes());

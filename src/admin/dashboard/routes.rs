@@ -5,7 +5,7 @@
 //! | `GET /api/state/SECOND[/NODE]` | The snapshot, and the history from that second on: the total, or that of a node |
 //! | `GET /api/slots/NODE`, `slow-log`, `clients` | What `inspect` returns |
 //! | `POST /api/largest-keys/NODE`, `hottest-keys` | What `sample` returns |
-//! | `POST /api/plan/WHO`, `POST /api/rebalance/WHO` | The plan, or the start. `WHO` is `serving` or `all` primaries |
+//! | `POST /api/plan/WHO`, `POST /api/rebalance/WHO` | The plan, or its start by its id in the body. `WHO` is `serving` or `all` primaries |
 //! | `POST /api/failover/NODE` | The start |
 //! | `POST /api/login` | The token, for the password in the body |
 //!
@@ -95,11 +95,13 @@ impl Dashboard {
             ("POST", ["hottest-keys", node]) => self.ask(node, sample::hottest_keys).await,
             ("POST", ["plan", who @ ("serving" | "all")]) => {
                 let (node, use_empty) = (self.changes().and_then(|_| self.working_node())?, *who == "all");
-                on_other_thread(move || changes::rebalance_plan(&node, use_empty)).await
+                on_other_thread(move || changes::preview(&node, use_empty)).await
             }
             ("POST", ["rebalance", who @ ("serving" | "all")]) => {
-                let (node, use_empty) = (self.working_node()?, *who == "all");
-                self.start("Rebalancing".to_owned(), move |output| changes::rebalance(&node, use_empty, output))
+                let (node, use_empty, plan_id) = (self.working_node()?, *who == "all", request.body().clone());
+                self.start("Rebalancing".to_owned(), move |output| {
+                    changes::rebalance(&node, use_empty, &plan_id, output)
+                })
             }
             ("POST", ["failover", id]) => {
                 let (node, id) = (self.access(id)?, (*id).to_owned());

@@ -8,7 +8,7 @@ use nix::unistd::Pid;
 
 use super::http::{Json, request};
 use super::{Dashboard, LIMIT, form_cluster, id_of};
-use crate::admin::ended;
+use crate::admin::{cluster, ended};
 use crate::support::{Kind, Server, StopAtEnd, holds_within};
 
 fn statuses(state: &Json) -> Vec<String> {
@@ -87,10 +87,12 @@ fn a_standalone_replica_leads_to_its_primary_and_a_stopped_node_holds_up_nothing
 #[test]
 fn it_only_reads_and_refuses_foreign_hosts_origins_and_nodes() {
     let (server, other) = (Server::slotcore(&[]), Server::slotcore(&[]));
-    let mut dashboard = Dashboard::start(&server, &["--allow-host", "Ops.Example"]);
+    let mut dashboard = Dashboard::start(&server, &[]);
     let status = |start, headers: &[_]| request(&dashboard.address, start, headers, "").status;
     assert_eq!(status("GET /api/state/0", &[("Host", "other.example")]), 421);
-    assert_eq!(status("GET /api/state/0", &[("Host", "ops.example:80")]), 200);
+    // A host name stands for a proxy, so it needs a login.
+    let proxied = Dashboard::start(&server, &["--allow-host", "Ops.Example"]);
+    assert_eq!(request(&proxied.address, "GET /api/state/0", &[("Host", "ops.example:80")], "").status, 401);
     assert_eq!(status("POST /api/login", &[("Origin", "http://other.example")]), 403);
     assert_eq!(status("POST /api/login", &[]), 403);
     assert!(dashboard.get("/").head.contains("content-security-policy: default-src 'none'"));
@@ -107,6 +109,30 @@ fn it_only_reads_and_refuses_foreign_hosts_origins_and_nodes() {
     assert_eq!(dashboard.get("/").status, 200);
     kill(Pid::from_raw(dashboard.child.id().cast_signed()), Signal::SIGTERM).unwrap();
     assert_eq!(dashboard.child.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn a_stale_plan_and_a_replica_without_a_link_change_nothing() {
+    let servers = form_cluster(&[Kind::Slotcore; 6], "1");
+    let (entry, ids) = (servers[0].address(), servers.iter().map(id_of).collect::<Vec<_>>());
+    cluster(&["set-timeout", &entry, "60000"]);
+    let dashboard = Dashboard::start(&servers[0], &["--allow-changes"]);
+    let error_of = |path: &str, body: &str| {
+        dashboard.post(path, body).json();
+        dashboard.wait_for("the end", |state| state.at("change.is_running").text() == "false").at("change.error").text()
+    };
+    let reshard = || cluster(&["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", "300", "--yes"]);
+    reshard().must(0, &[]);
+    let plan = dashboard.post("/api/plan/serving", "").json().at("id").text();
+    reshard().must(0, &[]);
+    assert!(error_of("/api/rebalance/serving", &plan).contains("the cluster has changed"));
+
+    let mut replica = servers[3].connect();
+    assert!(holds_within(LIMIT, || replica.info("master_link_status").unwrap() == "up"));
+    replica.must("CONFIG SET masteruser nobody masterauth wrong");
+    replica.must("CLIENT KILL TYPE master");
+    assert!(holds_within(LIMIT, || replica.info("master_link_status").unwrap() == "down"));
+    assert!(error_of(&format!("/api/failover/{}", ids[3]), "").contains("has no link"));
 }
 
 #[test]

@@ -76,13 +76,16 @@ export class Query {
     this.#path = path;
   }
 
-  /** Sends the request unless it is under way, and redraws the page with the answer. */
-  async load() {
+  /**
+   * Sends the request unless it is under way, and redraws the page with the answer.
+   * @param {string} [body]
+   */
+  async load(body) {
     if (this.isLoading) return;
     this.isLoading = true;
     redraw();
     try {
-      this.value = await request(this.#method, this.#path);
+      this.value = await request(this.#method, this.#path, { body });
       this.error = "";
     } catch (error) {
       this.error = explain(error);

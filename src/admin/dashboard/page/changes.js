@@ -20,6 +20,7 @@ export function drawDialog() {
 /** @param {() => Child} content */
 function open(content) {
   dialogContent = content;
+  dialog.replaceChildren();
   render(dialog, content());
   dialog.showModal();
 }
@@ -30,11 +31,12 @@ function open(content) {
  * @param {Child} body
  * @param {string} label
  * @param {Query<null> | false} start Begins the change; `false` while there is nothing to confirm.
+ * @param {string} [planId]
  */
-function confirmation(title, body, label, start) {
+function confirmation(title, body, label, start, planId) {
   const confirm = async () => {
     if (!start) return;
-    await start.load();
+    await start.load(planId);
     if (!start.error) dialog.close();
   };
   const props = { id: "confirm", class: "primary", "aria-disabled": String(!start || start.isLoading) };
@@ -66,7 +68,7 @@ export function confirmRebalance(snapshot) {
   const hasEmpty = snapshot.shards.some((shard) => shard.slots.length === 0);
   /** @param {"all" | "serving"} who */
   const queries = (who) => ({
-    /** @type {Query<string | null>} */
+    /** @type {Query<{ table: string, id: string } | null>} */
     plan: new Query("POST", `plan/${who}`),
     /** @type {Query<null>} */
     start: new Query("POST", `rebalance/${who}`),
@@ -88,10 +90,10 @@ export function confirmRebalance(snapshot) {
           " Include primaries without slots",
         ),
       plan.value
-        ? h("pre", { id: "plan" }, plan.value)
+        ? h("pre", { id: "plan" }, plan.value.table)
         : problem(plan.error) || hint(plan.value === null ? "The slots are even already." : "Planning…"),
     ];
-    return confirmation("Rebalance the cluster?", body, "Move slots", Boolean(plan.value) && start);
+    return confirmation("Rebalance the cluster?", body, "Move slots", Boolean(plan.value) && start, plan.value?.id);
   });
   void chosen.plan.load();
 }

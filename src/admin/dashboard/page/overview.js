@@ -152,7 +152,7 @@ function shardCard(shard, number, snapshot, canChange) {
     : [h("h3", {}, primary.stats?.server ?? "Primary"), hint(keys ?? "")];
   const row = (/** @type {Server} */ node) => {
     const { stats, replication } = node;
-    const canPromote = canChange && node !== primary && node.status === "up" && primary.status === "up";
+    const canPromote = canChange && replication?.is_link_up && node.status === "up" && primary.status === "up";
     const figures = replication
       ? lag(replication)
       : stats && `${rate(stats.load.requests_per_s)} · ${bytes(stats.load.memory_bytes)}`;

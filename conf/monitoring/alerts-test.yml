@@ -135,11 +135,25 @@ tests:
       - {series: 'slotcore_primary{job="slotcore", instance="one-left"}', values: 1x40}
       - {series: 'slotcore_primary{job="slotcore", instance="alone"}', values: 1x40}
       - {series: 'slotcore_primary{job="slotcore", instance="demoted"}', values: 1 0x9}
+      - {series: 'slotcore_connected_replicas{job="slotcore", instance="promoted"}', values: 0x40}
+      - {series: 'slotcore_primary{job="slotcore", instance="promoted"}', values: 0 1x9}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples:
           - {labels: '{alertname="SlotcoreNoReplicaLeft", instance="lost"}', value: 1}
+          - {labels: '{alertname="SlotcoreNoReplicaLeft", instance="promoted"}', value: 1}
+
+  - name: a replica that loads its files needs no link
+    interval: 1m
+    input_series:
+      - {series: 'slotcore_primary_link_up{job="slotcore", instance="loading"}', values: 0x9}
+      - {series: 'slotcore_primary_sync_in_progress{job="slotcore", instance="loading"}', values: 0x9}
+      - {series: 'slotcore_loading{job="slotcore", instance="loading"}', values: 1x9}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
 
   - name: memory is near maxmemory
     interval: 1m

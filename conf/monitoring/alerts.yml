@@ -67,7 +67,7 @@ groups:
           description: "A failover would lose these writes. Check the network and the replica's CPU."
 
       - alert: SlotcoreReplicationLinkDown
-        expr: slotcore_primary_link_up == 0 and slotcore_primary_sync_in_progress == 0
+        expr: slotcore_primary_link_up == 0 and slotcore_primary_sync_in_progress == 0 unless slotcore_loading == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -83,10 +83,11 @@ groups:
           summary: "Replica {{ $labels.instance }} does not finish its synchronisation"
           description: "Read the logs of both nodes. client-output-buffer-limit may be too small."
 
+      # A replica that has taken over has never had a replica of its own.
       - alert: SlotcoreNoReplicaLeft
         expr: |
           slotcore_connected_replicas == 0 and slotcore_primary == 1
-            and max_over_time(slotcore_connected_replicas[1h]) > 0
+            and (max_over_time(slotcore_connected_replicas[1h]) > 0 or min_over_time(slotcore_primary[1h]) == 0)
         for: 2m
         labels: {severity: critical}
         annotations:

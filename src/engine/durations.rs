@@ -60,6 +60,7 @@ fn bucket_of(duration_ns: u64) -> usize {
 pub struct Durations {
     short: [u64; STEPS_COUNT],
     long: Histogram<u64>,
+    sum_ns: u64,
 }
 
 impl Durations {
@@ -67,12 +68,13 @@ impl Durations {
     #[cold]
     pub fn new() -> Box<Durations> {
         let long = Histogram::new_with_bounds(1, MAX_NS, DIGITS).expect("constant bounds are valid");
-        Box::new(Durations { short: [0; STEPS_COUNT], long })
+        Box::new(Durations { short: [0; STEPS_COUNT], long, sum_ns: 0 })
     }
 
     /// Counts a call. One of more than a second counts as a second.
     #[inline]
     pub fn record(&mut self, duration_ns: u64) {
+        self.sum_ns = self.sum_ns.wrapping_add(duration_ns);
         match self.short.get_mut((duration_ns / STEP_NS) as usize) {
             Some(count) => *count += 1,
             None => self.long.saturating_record(duration_ns),
@@ -83,6 +85,7 @@ impl Durations {
     pub fn add(&mut self, other: &Durations) {
         self.short.iter_mut().zip(other.short).for_each(|(ours, theirs)| *ours += theirs);
         self.long.add(&other.long).expect("both have the same bounds");
+        self.sum_ns = self.sum_ns.wrapping_add(other.sum_ns);
     }
 
     /// All calls, by their duration in nanoseconds.
@@ -94,10 +97,9 @@ impl Durations {
         all
     }
 
-    /// All calls in buckets, whose bounds are exact to 1 %. A call of more than a second counts as a second. `sum_ns`
-    /// is the duration of all calls.
-    pub fn buckets(&self, sum_ns: u64) -> Buckets {
-        let mut buckets = Buckets { sum_ns, ..Buckets::default() };
+    /// All calls in buckets, whose bounds are exact to 1 %. A call of more than a second counts as a second.
+    pub fn buckets(&self) -> Buckets {
+        let mut buckets = Buckets { sum_ns: self.sum_ns, ..Buckets::default() };
         for (step, count) in (0..).zip(&self.short).filter(|(_, count)| **count > 0) {
             buckets.counts[bucket_of(step * STEP_NS)] += count;
         }
@@ -138,7 +140,7 @@ mod tests {
             durations.record(duration_ns);
             expected.record(duration_ns);
         }
-        assert_eq!(durations.buckets(expected.sum_ns), expected);
+        assert_eq!(durations.buckets(), expected);
         expected.record(11 * MAX_NS);
         assert_eq!((expected.counts[0], expected.counts[BOUNDS_NS.len()]), (3, 1));
     }

@@ -1,7 +1,7 @@
 //! Liveness and readiness, for an orchestrator.
 //!
 //! A node is *alive* unless a restart is the only cure. It is *ready* if it can do its part, so that a rolling restart
-//! may go on to the next node. Readiness never depends on other shards, and never waits for a node that starts later.
+//! may go on to the next node. Readiness never depends on other shards, and does not block the start of a whole cluster.
 
 use std::fmt;
 

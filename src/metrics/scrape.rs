@@ -16,6 +16,10 @@ use crate::engine::stats::CoreStats;
 const ERROR_CODES_MAX: usize = 128;
 const REPLICAS_MAX: usize = 64;
 const DATABASES_MAX: usize = 256;
+/// The node's own error codes always get a label, however many scripts have invented.
+const OWN_ERROR_CODES: &str = "ASK BUSY BUSYGROUP BUSYKEY CLUSTERDOWN CROSSSLOT DENIED ERR EXECABORT IOERR LOADING \
+    MASTERDOWN MISCONF MOVED NOAUTH NOGROUP NOPERM NOPROTO NOREPLICAS NOSCRIPT NOTBUSY OOM READONLY TRYAGAIN UNBLOCKED \
+    UNKILLABLE WRONGPASS WRONGTYPE";
 
 /// Writes the text of scrapes.
 #[derive(Default)]
@@ -64,7 +68,8 @@ impl Exporter {
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for (code, count) in stats.errors() {
             let label = label_value(code);
-            if self.error_codes.len() < ERROR_CODES_MAX && !label.is_empty() && label != OTHER {
+            let is_own = OWN_ERROR_CODES.split(' ').any(|own| own == label);
+            if is_own || self.error_codes.len() < ERROR_CODES_MAX && is_error_code(&label) {
                 self.error_codes.insert(label.clone());
             }
             if self.error_codes.contains(&label) {
@@ -74,6 +79,12 @@ impl Exporter {
         counts.insert(OTHER.to_owned(), stats.error_replies.saturating_sub(counts.values().sum()));
         counts
     }
+}
+
+/// Whether `word` has the form of an error code. A script's error can begin with anything, also with a key.
+fn is_error_code(word: &str) -> bool {
+    word.starts_with(|first: char| first.is_ascii_uppercase())
+        && word.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_')
 }
 
 /// Merges the durations of all cores, but for snapshots from before the last CONFIG RESETSTAT.
@@ -113,14 +124,17 @@ mod tests {
     #[test]
     fn error_codes_keep_their_labels_and_the_rest_is_other() {
         let (mut exporter, mut stats) = (Exporter::default(), CoreStats::new(0));
-        ["other x", " x", "A\u{1} x", "A\u{2} x"].iter().for_each(|line| stats.error(line));
+        ["session:alice is locked", " x", "A_ x", "A_ y"].iter().for_each(|line| stats.error(line));
         assert_eq!(exporter.errors(&stats), BTreeMap::from([("A_".to_owned(), 2), (OTHER.to_owned(), 2)]));
         for (round, others_count) in [0, 73, 100].into_iter().enumerate() {
             stats.reset();
-            (0..100).for_each(|number| stats.error(format!("E{round}-{number} x")));
+            (0..100).for_each(|number| stats.error(format!("E{round}_{number} x")));
             let errors = exporter.errors(&stats);
             assert_eq!((errors.values().sum::<u64>(), errors[OTHER]), (100, others_count));
         }
+        stats.reset();
+        stats.error("WRONGTYPE x");
+        assert_eq!(exporter.errors(&stats)["WRONGTYPE"], 1);
     }
 
     #[test]

@@ -59,8 +59,7 @@ impl Collector {
         let wanted = Wanted { commands: true, memory: true, ..Wanted::default() };
         let share = Share::with_clients(core, wanted, clients);
         let commands = core.stats.commands.iter().enumerate();
-        let durations =
-            commands.filter_map(|(index, stats)| Some((index, stats.latency.as_ref()?.buckets(stats.duration_ns))));
+        let durations = commands.filter_map(|(index, stats)| Some((index, stats.latency.as_ref()?.buckets())));
         Snapshot {
             clock: core.clock,
             share,
@@ -74,7 +73,8 @@ impl Collector {
         let mut common = CommonFigures::of(core);
         common.count_slots(core);
         let (now_ms, offset) = (core.clock.monotonic_us() / 1000, node.replication.log.end());
-        let replicas = node.replication.replicas.list.iter();
+        // A client of SYNC, such as `redis-cli --replica`, acknowledges nothing, so it has no lag to show.
+        let replicas = node.replication.replicas.list.iter().filter(|replica| !replica.is_old);
         let moving_slots = |end| {
             let own_jobs = node.migrations.open(end).filter(|job| !job.is_only_known());
             own_jobs.map(|job| job.slots.count()).sum()

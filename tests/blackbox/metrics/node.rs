@@ -102,9 +102,7 @@ fn labels_that_clients_choose_are_escaped_and_bounded() {
 
     let scrape = node.expect(&[
         ("connected_replicas", 74.0),
-        (r#"error_replies_total{code="A\"}\\"}"#, 1.0),
-        (r#"error_replies_total{code="B__"}"#, 1.0),
-        (r#"error_replies_total{code="<b>é"}"#, 1.0),
+        (r#"error_replies_total{code="E0"}"#, 1.0),
         (r#"db_keys{db="255"}"#, 1.0),
         (r#"db_keys{db="other"}"#, 44.0),
         (r#"replica_online{replica="a\"} 1_slotcore_fake{b=\"\\:1"}"#, 0.0),
@@ -113,6 +111,7 @@ fn labels_that_clients_choose_are_escaped_and_bounded() {
     scrape.lint();
     assert_eq!(scrape.sum("error_replies_total"), 204.0);
     assert!(scrape.values("error_replies_total").len() <= 129);
+    assert!(scrape.samples.keys().all(|series| !series.contains("<b>")));
     assert_eq!(["db_keys", "replica_online"].map(|name| scrape.values(name).len()), [257, 64]);
     assert!(scrape.samples.keys().all(|series| series.len() < 200));
 }

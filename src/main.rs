@@ -4,6 +4,7 @@ use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 
+use nix::unistd::{AccessFlags, eaccess};
 use slotcore::acl::DEFAULT_USER;
 use slotcore::admin;
 use slotcore::commands::FAMILIES;
@@ -93,6 +94,13 @@ fn main() -> ExitCode {
         std::env::set_current_dir(&config.dir).map_err(|e| format!("Can't chdir to '{}': {e}", config.dir))
     {
         return fail(&line);
+    }
+    if let Err(error) = eaccess(".", AccessFlags::W_OK)
+        && !config.save.is_empty()
+    {
+        let dir = &config.dir;
+        warnings
+            .push(format!("Can't write to '{dir}' ({error}): snapshots will fail, and so will a shutdown that saves"));
     }
     if let Err(line) = runtime::process::log::open(&config) {
         return fail(&line);

@@ -44,9 +44,11 @@ pub fn command_error(line: &[u8]) -> String {
     if is_hidden() { only_code(line) } else { text(line) }
 }
 
-/// Returns a message for the log that may quote another node's reply to a request of this node.
+/// Returns a message for the log that may quote another node's reply to a request of this node. The arguments of AUTH
+/// are always left out: a node that has renamed the command repeats the password in its error.
 pub fn peer_reply(message: &str) -> String {
-    if is_hidden() { without_quoted_request(message) } else { message.to_owned() }
+    let quotes_auth = message.to_ascii_lowercase().replace('`', "'").contains("command 'auth'");
+    if is_hidden() || quotes_auth { without_quoted_request(message) } else { message.to_owned() }
 }
 
 fn only_code(line: &[u8]) -> String {
@@ -72,6 +74,14 @@ mod tests {
     #[test]
     fn bytes_that_are_not_utf8_are_escaped() {
         assert_eq!(text(b"gr\xc3\xbcn \xff\xc3 \"a\""), "grün \\xff\\xc3 \"a\"");
+    }
+
+    #[test]
+    fn a_password_that_a_peer_repeats_is_never_shown() {
+        for name in ["'AUTH'", "`auth`"] {
+            let shown = peer_reply(&format!("-ERR unknown command {name}, with args beginning with: 'secret' "));
+            assert!(shown.ends_with("with: *redacted*"), "{shown}");
+        }
     }
 
     #[test]

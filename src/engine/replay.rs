@@ -10,6 +10,7 @@ use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, key_slot};
+use crate::base::user_data;
 use crate::cluster::view::SlotOwners;
 use crate::resp::Args;
 
@@ -129,7 +130,7 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
     let name = args.get(0).unwrap_or_default();
     let shown = || String::from_utf8_lossy(name.get(..128).unwrap_or(name)).into_owned();
     let unknown = || match args.get(1).filter(|_| table().find_recorded(name, None).is_some()) {
-        Some(sub) => format!("Unknown command '{} {}'", shown(), sub.get(..128).unwrap_or(sub).escape_ascii()),
+        Some(sub) => format!("Unknown command '{} {}'", shown(), user_data::value(sub.get(..128).unwrap_or(sub))),
         None => format!("Unknown command '{}'", shown()),
     };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::base::user_data;
 use crate::engine::core::MemoryFigures;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::io::wake::Waker;
@@ -133,7 +134,7 @@ impl Attempt {
             socket.write_all(auth).map_err(lost)?;
             let (line, _) = answer(&mut socket).ok_or("Target node did not respond to AUTH command")?;
             if line.starts_with('-') {
-                return Err(format!("Failed to AUTH to target node: {line}"));
+                return Err(format!("Failed to AUTH to target node: {}", user_data::peer_reply(&line)));
             }
         }
         let lost = "Connection lost during handshake to target";

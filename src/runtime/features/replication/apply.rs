@@ -292,5 +292,6 @@ pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
 /// Ends the process, because the settings say that the replica must not go on.
 fn give_up(line: &str) -> ! {
     tracing::error!("{line}");
+    process::log::complain(line);
     process::abort()
 }

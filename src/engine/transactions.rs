@@ -277,7 +277,9 @@ pub fn write_aborted(core: &mut Core, exec: &Exec, output: &mut ReplyBuffer) {
 pub fn feed_exec(core: &mut Core, exec: &Exec) {
     if !core.monitors.is_empty() {
         let args: ArgsBuf = [&exec.spelling[..]].into_iter().collect();
-        let call = Call { command: exec.command, caller: exec.caller, slot: None, args: args.as_args() };
+        // A SELECT of the transaction has changed the copy of the client.
+        let caller = Caller { db: exec.guest.as_ref().map_or(exec.caller.db, |guest| guest.db), ..exec.caller };
+        let call = Call { command: exec.command, caller, slot: None, args: args.as_args() };
         monitor::feed(core, &call, exec.guest.as_ref().map(|guest| &guest.peer));
     }
 }

@@ -192,8 +192,6 @@ impl CoreServer {
                 return;
             }
         }
-        // A piece may have been SELECT.
-        pieces.exec.caller.db = self.core.clients[client.index as usize].db;
         transactions::feed_exec(&mut self.core, &pieces.exec);
         self.core.clients[client.index as usize].end_caching();
         self.carry_out_effects();

@@ -52,6 +52,9 @@ fn examples_print_what_the_manual_shows() {
     let mut count = 0;
     for entry in fs::read_dir(folder).expect("the folder of the manual") {
         let path = entry.expect("an entry").path();
+        if path.extension().is_none_or(|end| end != "md") {
+            continue;
+        }
         let text = fs::read_to_string(&path).expect("a page");
         for (command, expected) in examples(&text) {
             // Quotes keep a shell from reading `>` and `*`.

@@ -2,11 +2,15 @@
 //!
 //! The limits are about twice what a test build takes, and less than what the work would take at once.
 
+use std::time::Duration;
+
 use super::{Counted, LIMIT, all};
 use crate::support::{Client, holds_within};
 
 /// The instructions of a turn that does one slice of long work.
 const SLICE: u64 = 5_000_000;
+/// Under callgrind, a node that is asked without a pause spends its time on the replies, and little on its background work.
+const POLL_PAUSE: Duration = Duration::from_millis(300);
 
 impl Counted {
     /// Asserts that no turn takes more than `limit` instructions while `work` runs.
@@ -30,7 +34,10 @@ fn long(head: &str, each: &str, count: usize) -> String {
 }
 
 fn until_zero(client: &mut Client, section: &str, field: &str) {
-    let is_zero = || client.must(&format!("INFO {section}")).text().contains(&format!("\n{field}:0\r"));
+    let is_zero = || {
+        std::thread::sleep(POLL_PAUSE);
+        client.must(&format!("INFO {section}")).text().contains(&format!("\n{field}:0\r"))
+    };
     assert!(holds_within(LIMIT, is_zero), "{field} is not 0");
 }
 

@@ -9,7 +9,7 @@ use crate::support::{Client, holds_within};
 
 /// The instructions of a turn that does one slice of long work.
 const SLICE: u64 = 5_000_000;
-/// Under callgrind, a node that is asked without a pause spends its time on the replies, and little on its background work.
+/// Between two questions about background work. Each question adds turns, and slows that work.
 const POLL_PAUSE: Duration = Duration::from_millis(300);
 
 impl Counted {
@@ -38,7 +38,8 @@ fn until_zero(client: &mut Client, section: &str, field: &str) {
         std::thread::sleep(POLL_PAUSE);
         client.must(&format!("INFO {section}")).text().contains(&format!("\n{field}:0\r"))
     };
-    assert!(holds_within(LIMIT, is_zero), "{field} is not 0");
+    // Slices end by the clock, so a busy machine needs over a thousand turns, and callgrind writes a file for each.
+    assert!(holds_within(5 * LIMIT, is_zero), "{field} is not 0");
 }
 
 #[test]

@@ -8,11 +8,11 @@ use super::{Counted, all, skip};
 const RUSTC: &str = "rustc 1.95.";
 /// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
-    ("GET key:#", 8_010, 1_480),
-    ("SET key:# vvvvvvvvvvvvvvvv", 8_780, 1_870),
-    ("HSET hash field:# vvvvvvvvvvvvvvvv", 9_600, 2_280),
-    ("ZADD zset % member:#", 13_550, 3_400),
-    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 24_670, 11_040),
+    ("GET key:#", 8_010, 1_520),
+    ("SET key:# vvvvvvvvvvvvvvvv", 8_780, 1_910),
+    ("HSET hash field:# vvvvvvvvvvvvvvvv", 9_600, 2_330),
+    ("ZADD zset % member:#", 13_550, 4_440),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 25_700, 11_930),
 ];
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;

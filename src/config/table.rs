@@ -9,6 +9,8 @@
 //! The file is longer than others because the table is one table: split, it would have to be joined again to be
 //! swept, and a reader would search in two places.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
+
 use super::choice::*;
 use super::discovery;
 use super::notify::{NotifyFlags, NotifyKind};
@@ -324,6 +326,20 @@ directives! {
     cluster_announce_bus_port: u16 = 0; "cluster-announce-bus-port", integer(0, 65535), [], Now;
     cluster_announce_hostname: String = String::new(); "cluster-announce-hostname", text_or_unset().checked(host_name), [], Now;
     cluster_announce_human_nodename: String = String::new(); "cluster-announce-human-nodename", text_or_unset().checked(node_name), [], Now;
+    /// Of Valkey 8: the address that clients over IPv4 are given in place of the node's own.
+    cluster_announce_client_ipv4: String = String::new(); "cluster-announce-client-ipv4", text_or_unset().checked(ipv4), [], Now;
+    /// Of Valkey 8: the same for clients over IPv6.
+    cluster_announce_client_ipv6: String = String::new(); "cluster-announce-client-ipv6", text_or_unset().checked(ipv6), [], Now;
+    /// Of Valkey 9: the port that clients without TLS are given in place of the node's own.
+    cluster_announce_client_port: u16 = 0; "cluster-announce-client-port", integer(0, 65535), [], Now;
+    /// Of Valkey 9: the same for clients with TLS.
+    cluster_announce_client_tls_port: u16 = 0; "cluster-announce-client-tls-port", integer(0, 65535), [], Now;
+    /// Of Valkey 8.1: the zone that the node runs in.
+    availability_zone: String = String::new(); "availability-zone", text_or_empty().checked(zone_name), [], Now;
+    /// Of Valkey 8.1: milliseconds after which CLUSTER FAILOVER gives up.
+    cluster_manual_failover_timeout: u32 = 5000; "cluster-manual-failover-timeout", integer(1, INT), [], Now;
+    /// Of Valkey 8: seconds for which gossip does not bring back a node after CLUSTER FORGET.
+    cluster_blacklist_ttl: u64 = 60; "cluster-blacklist-ttl", integer(0, LONG), [], Now;
     cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip; "cluster-preferred-endpoint-type", choice(), [], Now;
 
     // TLS.
@@ -364,6 +380,12 @@ directives! {
     /// `dns:NAME[:PORT]` or `hosts:HOST:PORT,...`; read by [`super::Discovery::parse`].
     cluster_discovery: String = String::new(); "cluster-discovery", text_or_empty().checked(discovery::check), [IMMUTABLE], Now;
     cluster_discovery_replicas: u32 = 1; "cluster-discovery-replicas", integer(0, 100), [IMMUTABLE], Now;
+    /// Added nodes become new shards and get slots, and leaving nodes give theirs away.
+    cluster_discovery_resize: bool = false; "cluster-discovery-resize", YesNo, [], Now;
+    /// The machine that the node runs on; empty for its IP address.
+    cluster_discovery_host: String = String::new(); "cluster-discovery-host", text_or_unset(), [], Now;
+    /// The node is about to leave for good.
+    cluster_discovery_leaving: bool = false; "cluster-discovery-leaving", YesNo, [], Now;
     /// 0 is none.
     metrics_port: u16 = 0; "metrics-port", integer(0, 65535), [IMMUTABLE], Now;
     /// Loopback by default, because the port has no login.
@@ -415,6 +437,25 @@ fn node_name(name: &str) -> Result<(), &'static str> {
         return Err("Announced human node name contained invalid character");
     }
     Ok(())
+}
+
+/// A zone is written into the nodes.conf of every node. Valkey accepts any text, and then cannot read that file.
+fn zone_name(name: &str) -> Result<(), &'static str> {
+    if name.len() >= 256 {
+        return Err("Availability zones must be less than 256 characters");
+    }
+    if name.contains('=') || node_name(name).is_err() {
+        return Err("Availability zone contained invalid character");
+    }
+    Ok(())
+}
+
+fn ipv4(text: &str) -> Result<(), &'static str> {
+    if text.is_empty() || text.parse::<Ipv4Addr>().is_ok() { Ok(()) } else { Err("Invalid IPv4 address") }
+}
+
+fn ipv6(text: &str) -> Result<(), &'static str> {
+    if text.is_empty() || text.parse::<Ipv6Addr>().is_ok() { Ok(()) } else { Err("Invalid IPv6 address") }
 }
 
 /// A title must have only known variables, `{{` for a brace, and something to show besides `{title}`.

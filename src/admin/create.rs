@@ -13,6 +13,7 @@ use super::arguments::Settings;
 use super::client::{HostPort, Trouble};
 use super::members::{Member, nodes_table};
 use super::output::{Output, count, table};
+use super::place::Place;
 use super::plan::{Affinity, Plan, plan};
 use super::topology::{SlotRange, show_ranges};
 use crate::base::hex::HexId;
@@ -34,9 +35,9 @@ pub fn create(nodes: &[HostPort], replicas: usize, settings: &Settings, output: 
         return Ok(());
     }
     collect(members.iter_mut().map(Member::must_be_empty))?;
-    let hosts: Vec<IpAddr> = members.iter().map(|member| member.client.address().ip().to_canonical()).collect();
-    let plan = plan(&hosts, replicas);
-    show(&plan, &hosts, &members, output);
+    let places: Vec<Place> = members.iter().map(|member| member.client.address().ip().into()).collect();
+    let plan = plan(&places, replicas);
+    show(&plan, &places, &members, output);
     if !settings.yes && !output.ask("Form this cluster?") {
         return Err(Failure::line("nothing was changed: the plan was not accepted; type 'yes', or give --cluster-yes"));
     }
@@ -127,7 +128,7 @@ fn must_be_whole(
 }
 
 /// The plan as a table, and what is to be said of it.
-fn show(plan: &Plan, hosts: &[IpAddr], members: &[Member], output: &mut Output) {
+fn show(plan: &Plan, places: &[Place], members: &[Member], output: &mut Output) {
     let name = |node: usize| members[node].name().to_owned();
     let primaries = plan.primaries.iter().map(|primary| {
         let slots = show_ranges([(primary.first, primary.last)]);
@@ -140,9 +141,9 @@ fn show(plan: &Plan, hosts: &[IpAddr], members: &[Member], output: &mut Output) 
         .map(|replica| vec![name(replica.node), "replica".to_owned(), format!("of {}", name(replica.primary))]);
     let rows: Vec<Vec<String>> = primaries.chain(replicas).collect();
     output.line(&table(&["Node", "Role", "Task"], &rows));
-    match plan.affinity(hosts) {
+    match plan.affinity(places) {
         Affinity::Perfect => {}
-        _ if hosts.iter().all(|host| Some(host) == hosts.first()) => {
+        _ if places.iter().all(|place| place.host == places[0].host) => {
             output.line("All nodes are on one host: when it fails, so does the cluster.");
         }
         Affinity::ReplicasTogether => {
@@ -150,6 +151,10 @@ fn show(plan: &Plan, hosts: &[IpAddr], members: &[Member], output: &mut Output) 
         }
         Affinity::WithPrimary => output.warning("a replica is on the host of its primary; more hosts would mend that"),
     }
+    if plan.has_shard_in_one_zone(places) {
+        output.warning("a primary and all its replicas are in one zone; more nodes in other zones would mend that");
+    }
+    let hosts: Vec<IpAddr> = members.iter().map(|member| member.client.address().ip().to_canonical()).collect();
     if hosts.iter().any(IpAddr::is_loopback) && !hosts.iter().all(IpAddr::is_loopback) {
         output.warning("some nodes are at a loopback address, where nodes on other machines do not reach them");
     }

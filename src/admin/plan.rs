@@ -1,12 +1,11 @@
 //! Who serves which slots and who replicates whom, for nodes that are about to become a cluster. Pure.
 //!
-//! Nodes of different hosts take turns in becoming primaries, so that these are spread evenly; replicas are placed away from
-//! their primary, and away from each other. The ranges of slots and the first placement are redis-cli's. Where that
-//! placement can be bettered, replicas change places until no exchange of two betters it, and then at random, with a fixed
-//! seed: the same nodes always get the same plan.
+//! Zones take turns in giving primaries, and so do the hosts of each zone, so that primaries are spread evenly.
+//! Replicas are placed away from their primary, and away from each other. Without zones, the ranges of slots and the
+//! first placement are redis-cli's. Replicas then change places until no exchange of two improves the placement, and
+//! then at random, with a fixed seed: the same nodes always get the same plan.
 
-use std::net::IpAddr;
-
+use super::place::Place;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
@@ -15,6 +14,8 @@ pub const PRIMARIES_MIN: usize = 3;
 
 /// What a replica beside its primary weighs against two replicas beside each other.
 const WITH_PRIMARY: i64 = 10_000;
+/// The same for a replica in its primary's zone. One on the same host costs both, so three times as much.
+const IN_PRIMARY_ZONE: i64 = WITH_PRIMARY / 2;
 /// Random exchanges for each node, when exchanges that better the placement have come to an end.
 const RANDOM_EXCHANGES_PER_NODE: usize = 500;
 /// One in so many exchanges is made although it is for the worse.
@@ -23,7 +24,7 @@ const WORSE_ONE_IN: u64 = 16;
 const STEPS_FROM_BEST: usize = 64;
 const SEED: u64 = 1;
 
-/// Indexes are those of the hosts that `plan` was given.
+/// Indexes are those of the places that `plan` was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     pub primaries: Vec<PlannedPrimary>,
@@ -55,29 +56,41 @@ pub enum Affinity {
     WithPrimary,
 }
 
-/// A plan for nodes on these hosts with at least `replicas` replicas for each primary. What the division leaves over
+/// A plan for nodes at these places with at least `replicas` replicas for each primary. What the division leaves over
 /// become further replicas, so with `replicas` 0 every node is a primary.
 ///
 /// # Panics
 /// With fewer nodes than one primary and its replicas, or more primaries than slots.
-pub fn plan(hosts: &[IpAddr], replicas: usize) -> Plan {
-    let count = hosts.len() / (replicas + 1);
+pub fn plan(places: &[Place], replicas: usize) -> Plan {
+    let count = places.len() / (replicas + 1);
     assert!((1..=SLOTS_COUNT).contains(&count), "{count} primaries");
-    let order = interleave(hosts);
+    let order = interleave(places);
     let (primaries, others) = order.split_at(count);
     let ranges = slot_ranges(count);
     let planned = primaries.iter().zip(ranges).map(|(&node, (first, last))| PlannedPrimary { node, first, last });
-    Plan { primaries: planned.collect(), replicas: place_replicas(hosts, primaries, others, replicas) }
+    Plan { primaries: planned.collect(), replicas: place_replicas(places, primaries, others, replicas) }
 }
 
 impl Plan {
     /// How well the plan survives the loss of one of these hosts.
-    pub fn affinity(&self, hosts: &[IpAddr]) -> Affinity {
-        match Placement::new(hosts, &self.replicas).score() {
+    pub fn affinity(&self, places: &[Place]) -> Affinity {
+        match Domains::of_hosts(places, &self.replicas).score() {
             0 => Affinity::Perfect,
             score if score < WITH_PRIMARY => Affinity::ReplicasTogether,
             _ => Affinity::WithPrimary,
         }
+    }
+
+    /// Whether a primary and all its replicas are in one zone, although there are several zones.
+    pub fn has_shard_in_one_zone(&self, places: &[Place]) -> bool {
+        let is_in_one_zone = |primary: &PlannedPrimary| {
+            let own = &places[primary.node];
+            let mut replicas = self.replicas.iter().filter(|replica| replica.primary == primary.node).peekable();
+            replicas.peek().is_some()
+                && replicas.all(|replica| places[replica.node].shares_zone(own))
+                && places.iter().any(|other| !other.zone.is_empty() && other.zone != own.zone)
+        };
+        self.primaries.iter().any(is_in_one_zone)
     }
 }
 
@@ -105,21 +118,34 @@ fn slot(index: usize) -> Slot {
     Slot::checked(index as i64).expect("ranges end with the last slot")
 }
 
-/// The nodes in turns: one of each host, in the order in which the hosts come up.
-fn interleave(hosts: &[IpAddr]) -> Vec<usize> {
-    let mut groups: Vec<(IpAddr, Vec<usize>)> = Vec::new();
-    for (node, host) in hosts.iter().enumerate() {
-        match groups.iter_mut().find(|(known, _)| known == host) {
-            Some((_, nodes)) => nodes.push(node),
-            None => groups.push((*host, vec![node])),
-        }
-    }
-    let rounds = groups.iter().map(|(_, nodes)| nodes.len()).max().unwrap_or(0);
-    (0..rounds).flat_map(|round| groups.iter().filter_map(move |(_, nodes)| nodes.get(round).copied())).collect()
+/// The nodes in turns: one of each zone, and within a zone one of each host, in the order in which these come up.
+fn interleave(places: &[Place]) -> Vec<usize> {
+    let zones = group(0..places.len(), |node| &places[node].zone);
+    let zones: Vec<Vec<usize>> =
+        zones.into_iter().map(|nodes| in_turns(&group(nodes, |node| &places[node].host))).collect();
+    in_turns(&zones)
 }
 
-/// A first placement that takes for each primary the next node of another host, then exchanges.
-fn place_replicas(hosts: &[IpAddr], primaries: &[usize], others: &[usize], replicas: usize) -> Vec<PlannedReplica> {
+/// The nodes with the same name, in the order in which the names come up.
+fn group<'p>(nodes: impl IntoIterator<Item = usize>, name: impl Fn(usize) -> &'p String) -> Vec<Vec<usize>> {
+    let mut groups: Vec<Vec<usize>> = Vec::new();
+    for node in nodes {
+        match groups.iter_mut().find(|group| name(group[0]) == name(node)) {
+            Some(group) => group.push(node),
+            None => groups.push(vec![node]),
+        }
+    }
+    groups
+}
+
+/// The first of each group, then the second of each, and so on.
+fn in_turns(groups: &[Vec<usize>]) -> Vec<usize> {
+    let rounds = groups.iter().map(Vec::len).max().unwrap_or(0);
+    (0..rounds).flat_map(|round| groups.iter().filter_map(move |nodes| nodes.get(round).copied())).collect()
+}
+
+/// A first placement that takes for each primary the next of the nodes that are farthest from it, then exchanges.
+fn place_replicas(places: &[Place], primaries: &[usize], others: &[usize], replicas: usize) -> Vec<PlannedReplica> {
     let mut free = others.to_vec();
     // Nodes follow the primaries host by host; moved on by one, the first choice is more often right.
     if !free.is_empty() {
@@ -128,7 +154,7 @@ fn place_replicas(hosts: &[IpAddr], primaries: &[usize], others: &[usize], repli
     let mut placed = Vec::with_capacity(free.len());
     let mut place = |primary: usize, free: &mut Vec<usize>| {
         if !free.is_empty() {
-            let elsewhere = free.iter().position(|&node| hosts[node] != hosts[primary]);
+            let elsewhere = (0..free.len()).min_by_key(|&at| places[free[at]].closeness(&places[primary]));
             placed.push(PlannedReplica { node: free.remove(elsewhere.unwrap_or(0)), primary });
         }
     };
@@ -136,63 +162,105 @@ fn place_replicas(hosts: &[IpAddr], primaries: &[usize], others: &[usize], repli
         (0..replicas).for_each(|_| place(primary, &mut free));
     }
     primaries.iter().cycle().take(free.len()).for_each(|&primary| place(primary, &mut free));
-    let mut placement = Placement::new(hosts, &placed);
+    let mut placement = Placement::new(places, &placed);
     placement.better();
     placement.replicas
 }
 
-/// Replicas in their places, with what tells at once how an exchange would change the score.
+/// The hosts, or the zones: groups of nodes that fail together, and how many replicas of each primary are in each.
 #[derive(Clone)]
-struct Placement {
-    /// A number for each node's host.
-    hosts: Vec<usize>,
-    replicas: Vec<PlannedReplica>,
-    hosts_count: usize,
-    /// How many replicas of a primary are on a host, at `primary * hosts_count + host`.
+struct Domains {
+    /// The number of each node's domain.
+    of_node: Vec<usize>,
+    domains_count: usize,
+    /// At `primary * domains_count + domain`.
     counts: Vec<u32>,
+    /// The cost of a replica in the domain of its primary.
+    with_primary: i64,
 }
 
-impl Placement {
-    fn new(hosts: &[IpAddr], replicas: &[PlannedReplica]) -> Placement {
-        let mut names: Vec<IpAddr> = hosts.to_vec();
-        names.sort_unstable();
-        names.dedup();
-        let number = |host: &IpAddr| names.binary_search(host).expect("every host is among the names");
-        let hosts: Vec<usize> = hosts.iter().map(number).collect();
-        let mut counts = vec![0; hosts.len() * names.len()];
+impl Domains {
+    fn of_hosts(places: &[Place], replicas: &[PlannedReplica]) -> Domains {
+        let hosts: Vec<&str> = places.iter().map(|place| place.host.as_str()).collect();
+        Domains::new(&hosts, replicas, WITH_PRIMARY)
+    }
+
+    /// `None` if no node has a zone. A node without one shares it with no other.
+    fn of_zones(places: &[Place], replicas: &[PlannedReplica]) -> Option<Domains> {
+        let named = places.iter().enumerate();
+        let zones: Vec<_> = named.map(|(node, place)| (&place.zone, place.zone.is_empty().then_some(node))).collect();
+        places.iter().any(|place| !place.zone.is_empty()).then(|| Domains::new(&zones, replicas, IN_PRIMARY_ZONE))
+    }
+
+    fn new<Name: Ord + Copy>(names: &[Name], replicas: &[PlannedReplica], with_primary: i64) -> Domains {
+        let mut distinct = names.to_vec();
+        distinct.sort_unstable();
+        distinct.dedup();
+        let of_node: Vec<usize> = names.iter().map(|name| distinct.partition_point(|other| other < name)).collect();
+        let mut counts = vec![0; names.len() * distinct.len()];
         for replica in replicas {
-            counts[replica.primary * names.len() + hosts[replica.node]] += 1;
+            counts[replica.primary * distinct.len() + of_node[replica.node]] += 1;
         }
-        Placement { hosts, replicas: replicas.to_vec(), hosts_count: names.len(), counts }
+        Domains { of_node, domains_count: distinct.len(), counts, with_primary }
     }
 
-    /// 0 is perfect; the sum of what is wrong on each host with the replicas of each primary.
+    /// 0 is perfect; the sum of the costs of each primary's replicas in each domain.
     fn score(&self) -> i64 {
-        let cells = self.counts.iter().enumerate();
-        cells.map(|(cell, count)| self.cost(cell / self.hosts_count, cell % self.hosts_count, *count)).sum()
+        (0..self.counts.len()).map(|cell| self.cost(cell / self.domains_count, cell % self.domains_count)).sum()
     }
 
-    fn cost(&self, primary: usize, host: usize, count: u32) -> i64 {
-        match count {
-            0 => 0,
-            count if self.hosts[primary] == host => WITH_PRIMARY * i64::from(count),
+    fn cost(&self, primary: usize, domain: usize) -> i64 {
+        match self.counts[primary * self.domains_count + domain] {
+            count if self.of_node[primary] == domain => self.with_primary * i64::from(count),
             1 => 0,
             count => i64::from(count),
         }
     }
 
+    /// The sum of the costs that change if two replicas of different primaries exchange these.
+    fn cost_around(&self, first: PlannedReplica, second: PlannedReplica) -> i64 {
+        let domains = [self.of_node[first.node], self.of_node[second.node]];
+        domains.into_iter().map(|domain| self.cost(first.primary, domain) + self.cost(second.primary, domain)).sum()
+    }
+
+    fn reassign(&mut self, replica: PlannedReplica, primary: usize) {
+        let domain = self.of_node[replica.node];
+        self.counts[replica.primary * self.domains_count + domain] -= 1;
+        self.counts[primary * self.domains_count + domain] += 1;
+    }
+}
+
+/// Replicas in their places, with what tells at once how an exchange would change the score.
+#[derive(Clone)]
+struct Placement {
+    nodes_count: usize,
+    replicas: Vec<PlannedReplica>,
+    /// The hosts, and the zones if there are any.
+    levels: Vec<Domains>,
+}
+
+impl Placement {
+    fn new(places: &[Place], replicas: &[PlannedReplica]) -> Placement {
+        let levels = [Some(Domains::of_hosts(places, replicas)), Domains::of_zones(places, replicas)];
+        let levels = levels.into_iter().flatten().collect();
+        Placement { nodes_count: places.len(), replicas: replicas.to_vec(), levels }
+    }
+
+    /// 0 is perfect.
+    fn score(&self) -> i64 {
+        self.levels.iter().map(Domains::score).sum()
+    }
+
     /// What it costs that the replica is where it is.
     fn cost_of(&self, replica: &PlannedReplica) -> i64 {
-        let host = self.hosts[replica.node];
-        self.cost(replica.primary, host, self.counts[replica.primary * self.hosts_count + host])
+        self.levels.iter().map(|level| level.cost(replica.primary, level.of_node[replica.node])).sum()
     }
 
     fn exchange(&mut self, one: usize, other: usize) {
         let (first, second) = (self.replicas[one], self.replicas[other]);
-        for (replica, primary) in [(first, second.primary), (second, first.primary)] {
-            let host = self.hosts[replica.node];
-            self.counts[replica.primary * self.hosts_count + host] -= 1;
-            self.counts[primary * self.hosts_count + host] += 1;
+        for level in &mut self.levels {
+            level.reassign(first, second.primary);
+            level.reassign(second, first.primary);
         }
         self.replicas[one].primary = second.primary;
         self.replicas[other].primary = first.primary;
@@ -201,14 +269,12 @@ impl Placement {
     /// By how much the score would change; negative is better.
     fn change(&mut self, one: usize, other: usize) -> i64 {
         let (first, second) = (self.replicas[one], self.replicas[other]);
-        let (here, there) = (self.hosts[first.node], self.hosts[second.node]);
-        if first.primary == second.primary || here == there {
+        let are_together = |level: &Domains| level.of_node[first.node] == level.of_node[second.node];
+        if first.primary == second.primary || self.levels.iter().all(are_together) {
             return 0;
         }
-        let cells = [(first.primary, here), (first.primary, there), (second.primary, here), (second.primary, there)];
         let sum = |placement: &Placement| -> i64 {
-            let count = |(primary, host)| placement.counts[primary * placement.hosts_count + host];
-            cells.iter().map(|&(primary, host)| placement.cost(primary, host, count((primary, host)))).sum()
+            placement.levels.iter().map(|level| level.cost_around(first, second)).sum()
         };
         let before = sum(self);
         self.exchange(one, other);
@@ -222,7 +288,7 @@ impl Placement {
         while let Some((one, other)) = self.best_exchange() {
             self.exchange(one, other);
         }
-        if self.hosts_count > 1 {
+        if self.levels.iter().any(|level| level.domains_count > 1) {
             self.wander();
         }
     }
@@ -233,7 +299,7 @@ impl Placement {
         let mut score = self.score();
         let (mut best, mut best_score) = (self.clone(), score);
         let mut random = Random::new(SEED);
-        for step in 0..RANDOM_EXCHANGES_PER_NODE * self.hosts.len() {
+        for step in 0..RANDOM_EXCHANGES_PER_NODE * self.nodes_count {
             let all = 0..self.replicas.len();
             let wrong: Vec<usize> = all.filter(|&index| self.cost_of(&self.replicas[index]) > 0).collect();
             if wrong.is_empty() {
@@ -278,15 +344,46 @@ impl Placement {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use std::net::Ipv4Addr;
 
     /// What the last slots of so many primaries add up to as digits of base 31, from a build of redis-cli's lines.
     const DIGESTS: &[(usize, u64)] =
         &[(100, 17266755938443165376), (333, 13290806274252328440), (1000, 17804241933911355649)];
 
     /// One node for each letter, on the host with that letter.
-    fn hosts(letters: &str) -> Vec<IpAddr> {
-        letters.bytes().map(|letter| IpAddr::V4(Ipv4Addr::new(10, 0, 0, letter))).collect()
+    fn hosts(letters: &str) -> Vec<Place> {
+        letters.chars().map(|letter| Place { zone: String::new(), host: letter.to_string() }).collect()
+    }
+
+    /// One node for each word, such as `a1`: in the zone `a`, on the host `1`.
+    fn places(words: &str) -> Vec<Place> {
+        words.split(' ').map(|word| Place { zone: word[..1].to_owned(), host: word[1..].to_owned() }).collect()
+    }
+
+    #[test]
+    fn primaries_are_spread_over_zones_and_replicas_are_in_another() {
+        for (words, replicas, zones) in [
+            ("a1 a2 b3 b4 c5 c6", 1, "abc"),
+            ("a1 a2 a3 b4 b5 b6", 1, "aba"),
+            ("a1 a2 a3 b4 b5 c6", 1, "abc"),
+            ("a1 a1 b1 b1 c1 c1", 1, "abc"),
+            ("a1 a2 a3 b4 b5 b6 c7 c8 c9", 2, "abc"),
+        ] {
+            let places = places(words);
+            let plan = plan(&places, replicas);
+            let of_primaries: String = plan.primaries.iter().map(|one| places[one.node].zone.as_str()).collect();
+            assert_eq!(of_primaries, zones, "{words}");
+            assert!(plan.replicas.iter().all(|one| places[one.node].zone != places[one.primary].zone), "{words}");
+            assert!(!plan.has_shard_in_one_zone(&places), "{words}");
+        }
+    }
+
+    #[test]
+    fn a_replica_that_must_share_the_zone_is_on_another_host() {
+        let uneven = places("a1 a1 a1 a2 b3 c4");
+        let plan = plan(&uneven, 1);
+        assert_eq!((plan.affinity(&uneven), plan.has_shard_in_one_zone(&uneven)), (Affinity::Perfect, true));
+        let one_zone = places("a1 a1 a2 a2 a3 a3");
+        assert!(!super::plan(&one_zone, 1).has_shard_in_one_zone(&one_zone));
     }
 
     /// `0<4 1<5`: who replicates whom.

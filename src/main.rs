@@ -31,6 +31,7 @@ Usage: slotcore [/path/to/redis.conf] [options] [-]
        slotcore top <host:port> (shows a cluster live in the terminal)
        slotcore announce [--once] [--ip <address>] [--socket <path>] [--project <name>] (tells nodes in containers which ports lead to them)
        slotcore health [--live] [--tls] [host:port] (is the node ready, or at least alive? exit code 0 if so)
+       slotcore leave [--timeout <seconds>] [--statefulset <name>] (takes the node out of its cluster for good)
        slotcore --completion bash (prints what lets the shell complete the words of these tools)
 
 Every directive of redis.conf can be given as an option: --port 7000 --cores 2 --save \"\"
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
         Some(b"check-aof") => return check_aof(&arguments[1..]),
         Some(b"check-rdb") => return check_rdb(&arguments[1..]),
         Some(b"health") => return ExitCode::from(admin::health(&arguments[1..])),
+        Some(b"leave") => return ExitCode::from(admin::leave(&arguments[1..])),
         Some(b"dashboard") => return ExitCode::from(admin::dashboard(&arguments[1..])),
         Some(b"top") => return ExitCode::from(admin::top(&arguments[1..])),
         Some(b"announce") => return ExitCode::from(admin::announce(&arguments[1..])),

@@ -6,18 +6,19 @@
 //! tells each node that announces something else. It only ever reads from the engine: GET /containers/json. A password is said to
 //! nodes of that project alone.
 
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::ArgMatches;
-use miniserde::json::{self, Number, Object, Value};
+use miniserde::json::{Number, Value};
 
 use super::access;
 use super::arguments::{self, Words, grammar};
 use super::client::{Client, Credentials, HostPort, Trouble};
+use super::json_api::{self, array, at, object, text};
 use super::output::Output;
 use super::reply::Reply;
 use super::{EXIT_FAILED, EXIT_OK, EXIT_USAGE};
@@ -31,8 +32,6 @@ const PROJECT_LABEL: &str = "com.docker.compose.project";
 const BUS_PORT_OFFSET: u16 = 10_000;
 const INTERVAL: Duration = Duration::from_secs(1);
 const ENGINE_LIMIT: Duration = Duration::from_secs(5);
-/// More than a list of a thousand containers.
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
 
 /// The command line.
 struct Task {
@@ -235,32 +234,6 @@ fn public_port(ports: &[Value], private: u16, address: IpAddr) -> Option<u16> {
     ports.iter().filter_map(rank_and_number).min_by_key(|(rank, _)| *rank).map(|(_, number)| number)
 }
 
-fn at<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
-    object(value)?.get(name)
-}
-
-fn object(value: &Value) -> Option<&Object> {
-    match value {
-        Value::Object(object) => Some(object),
-        _ => None,
-    }
-}
-
-/// The items of an array; none of anything else.
-fn array(value: &Value) -> &[Value] {
-    match value {
-        Value::Array(items) => items,
-        _ => &[],
-    }
-}
-
-fn text(value: &Value) -> Option<&str> {
-    match value {
-        Value::String(text) => Some(text),
-        _ => None,
-    }
-}
-
 /// A port; 0 is none.
 fn number(value: &Value) -> Option<u16> {
     match value {
@@ -269,29 +242,12 @@ fn number(value: &Value) -> Option<u16> {
     }
 }
 
-/// Asks the engine for one thing, in whichever version of its interface it speaks. HTTP 1.0, so that the answer ends with the connection and is not cut into chunks.
+/// Asks the engine for one thing, in whichever version of its interface it speaks.
 fn get(socket: &Path, path: &str) -> io::Result<Value> {
-    let mut stream = UnixStream::connect(socket)?;
+    let stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(ENGINE_LIMIT))?;
     stream.set_write_timeout(Some(ENGINE_LIMIT))?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: engine\r\n\r\n").as_bytes())?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer)?;
-    read_answer(&answer)
-}
-
-fn read_answer(answer: &[u8]) -> io::Result<Value> {
-    let wrong = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-    let end =
-        answer.windows(4).position(|window| window == b"\r\n\r\n").ok_or_else(|| wrong("no HTTP answer".into()))?;
-    let (head, body) = answer.split_at(end);
-    let status = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let status = String::from_utf8_lossy(status).into_owned();
-    if status.split(' ').nth(1) != Some("200") {
-        return Err(wrong(format!("the engine answers '{status}'")));
-    }
-    let body = std::str::from_utf8(body).map_err(|_| wrong("the engine's answer is no text".to_owned()))?;
-    json::from_str(body).map_err(|_| wrong("the engine's answer is no JSON".to_owned()))
+    json_api::get(stream, path, &[("Host", "engine")])
 }
 
 #[cfg(test)]
@@ -303,7 +259,7 @@ mod tests {
             r#"{{"Labels": {{"slotcore.announce": "6379"}}, "Ports": [{ports}], "NetworkSettings": {{"Networks":
             {{"other": {{"IPAddress": "10.0.0.2", "Gateway": "10.0.0.1"}}, "shared": {{"IPAddress": "172.18.0.3", "Gateway": "172.18.0.1"}}}}}}}}"#
         );
-        json::from_str(&text).unwrap()
+        miniserde::json::from_str(&text).unwrap()
     }
 
     #[test]
@@ -346,14 +302,6 @@ mod tests {
             format!("620 610 254:1 /var/lib/docker/containers/{id}/hostname /etc/hostname rw - ext4 /dev/vda1 rw");
         assert_eq!(id_in(&format!("611 610 0:50 / /proc rw - proc proc rw\n{line}\n")), Some(id.as_str()));
         assert_eq!(id_in("1 0 254:1 / / rw - ext4 /dev/vda1 rw\n"), None);
-    }
-
-    #[test]
-    fn only_an_answer_with_json_is_one() {
-        assert_eq!(array(&read_answer(b"HTTP/1.0 200 OK\r\nA: b\r\n\r\n[1, 2]\n").unwrap()).len(), 2);
-        for wrong in [&b""[..], b"HTTP/1.0 404 Not Found\r\n\r\n{}", b"HTTP/1.0 200 OK\r\n\r\n<", b"\r\n\r\n"] {
-            assert!(read_answer(wrong).is_err());
-        }
     }
 
     #[test]

@@ -129,7 +129,7 @@ fn connect(
 }
 
 /// Who to log in as: what the command line and the environment say stands before the node's configuration.
-fn accounts(user: Option<&OsString>, own: &Config) -> Result<Credentials, String> {
+pub(super) fn accounts(user: Option<&OsString>, own: &Config) -> Result<Credentials, String> {
     let user = user.map(|user| user.clone().into_vec());
     let password = super::password_variable().map_err(|lines| lines.join("; "))?;
     let own = access::accounts(own);
@@ -142,7 +142,7 @@ fn accounts(user: Option<&OsString>, own: &Config) -> Result<Credentials, String
 
 /// What the node of this container was started with: its arguments, its file, and the environment, which is the same here. Without
 /// arguments, or where they cannot be read, the environment alone; where that makes no sense, the defaults.
-fn own_configuration() -> Config {
+pub(super) fn own_configuration() -> Config {
     let words = left_arguments().unwrap_or_default();
     let mut words: Vec<Vec<u8>> = words.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
     words.pop();

@@ -16,6 +16,7 @@
 //! | `topology` | what CLUSTER NODES and CLUSTER INFO say, as values |
 //! | `members` | connections to all nodes of a cluster |
 //! | `agreement` | what every node should say, and waiting until it does |
+//! | `place` | the zone and the host of a node |
 //! | `plan` | which node serves which slots, which replicates which |
 //! | `create` | forming a cluster |
 //! | `check` | `check` and `info` |
@@ -28,6 +29,8 @@
 //! | `everywhere` | `call` and `set-timeout` |
 //! | `announce` | `slotcore announce`: the ports of containers, told to their nodes |
 //! | `health` | whether a node is ready, for those who watch over containers |
+//! | `leave` | `slotcore leave`: the node of this machine leaves its cluster for good |
+//! | `json_api` | requests to a container engine and to Kubernetes |
 //! | `monitor` | a live model of a cluster |
 //! | `dashboard` | `slotcore dashboard`: that model as a web page |
 //! | `top` | `slotcore top`: that model in a terminal |
@@ -46,12 +49,15 @@ mod diagnosis;
 mod discovery;
 mod everywhere;
 mod health;
+mod json_api;
+mod leave;
 mod members;
 mod membership;
 mod monitor;
 mod names;
 mod output;
 mod own_node;
+mod place;
 mod plan;
 mod repair;
 mod reply;
@@ -125,6 +131,11 @@ pub fn dashboard(words: &[Vec<u8>]) -> u8 {
 /// Runs `slotcore top` with the words that follow it, until the user quits. Returns the exit code, as [`run`] does.
 pub fn top(words: &[Vec<u8>]) -> u8 {
     run_tool(grammar::top(), words, top::run)
+}
+
+/// Runs `slotcore leave` with the words that follow it. Returns the exit code, as [`run`] does.
+pub fn leave(words: &[Vec<u8>]) -> u8 {
+    run_tool(grammar::leave(), words, leave::run)
 }
 
 /// Reads `words` as `grammar` has them, and runs `tool` unless they ask for help. Returns the exit code.

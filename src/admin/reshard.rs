@@ -120,6 +120,29 @@ impl Rebalancing {
         Ok(balancing_moves(&cluster, balance)?.map(|moves| Rebalancing { cluster, moves }))
     }
 
+    /// Plans at most `moves_max` of the moves that share all slots evenly among `takers`, and returns how many more
+    /// are needed. Changes nothing.
+    ///
+    /// # Errors
+    /// The cluster is not in order, or one of `takers` is no primary.
+    pub fn plan_among(
+        entry: &HostPort,
+        takers: &[HexId],
+        moves_max: usize,
+        settings: &Settings,
+        output: &mut Output,
+    ) -> Result<(Rebalancing, usize), Failure> {
+        let cluster = Cluster::load(entry, settings, output)?;
+        must_be_in_order(&cluster)?;
+        for id in takers {
+            primary(&cluster, id.as_str())?;
+        }
+        let mut moves = shares::share_among(cluster.primaries().map(share).collect(), takers);
+        let left = moves.len().saturating_sub(moves_max);
+        moves.truncate(moves_max);
+        Ok((Rebalancing { cluster, moves }, left))
+    }
+
     /// Returns which slots move between which nodes.
     pub fn table(&self) -> String {
         plan_table(&self.cluster, &self.moves)

@@ -83,6 +83,22 @@ pub fn rebalance(primaries: &[Weighted], threshold_percent: f32) -> Option<Vec<M
     Some(pair_up(primaries, &balances))
 }
 
+/// Shares all slots evenly among the primaries that `takers` names. The others end without slots.
+pub fn share_among(shares: Vec<Share>, takers: &[HexId]) -> Vec<Move> {
+    let mut primaries: Vec<Weighted> = shares.into_iter().map(|share| Weighted { share, weight: 1.0 }).collect();
+    // The remainder of the division stays with those that have the most.
+    primaries
+        .sort_by_key(|primary| (!takers.contains(&primary.share.id), std::cmp::Reverse(primary.share.slots.len())));
+    let count = primaries.iter().filter(|primary| takers.contains(&primary.share.id)).count();
+    if count == 0 {
+        return Vec::new();
+    }
+    let part =
+        |place: usize| if place < count { SLOTS_COUNT / count + usize::from(place < SLOTS_COUNT % count) } else { 0 };
+    let balance = |(place, primary): (usize, &Weighted)| primary.share.slots.len() as i64 - part(place) as i64;
+    pair_up(&primaries, &primaries.iter().enumerate().map(balance).collect::<Vec<_>>())
+}
+
 /// Lets those with the most to give serve those that lack the most.
 fn pair_up(primaries: &[Weighted], balances: &[i64]) -> Vec<Move> {
     let mut order: Vec<usize> = (0..primaries.len()).collect();

@@ -98,6 +98,7 @@ pub fn tools() -> Command {
         dashboard(),
         top(),
         health(),
+        leave(),
         announce(),
         check_aof(),
         check_rdb(),
@@ -150,6 +151,17 @@ pub fn health() -> Command {
         .arg(plain_flag("live", "A node that answers at all is good enough"))
         .arg(user())
         .args(tls())
+}
+
+/// `slotcore leave`.
+pub fn leave() -> Command {
+    let value = |name: &'static str, value: &'static str, help: &'static str| {
+        Arg::new(name).long(name).value_name(value).help(help)
+    };
+    program("leave", "Take the node of this machine out of its cluster, once others have its slots")
+        .arg(value("timeout", "seconds", "Give up after so long").default_value("600").value_parser(value_parser!(u64)))
+        .arg(value("statefulset", "name", "In a pod: leave only if this StatefulSet is scaled down below the pod"))
+        .arg(user())
 }
 
 /// `slotcore announce`.

@@ -1,8 +1,9 @@
 //! What a node does next, given what it and the others say. Pure: values in, steps out.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
+use super::super::place::Place;
 use super::super::plan::{PRIMARIES_MIN, plan};
 use super::super::topology::{KnownNode, SlotRange, View};
 use crate::base::hex::HexId;
@@ -15,8 +16,10 @@ pub const LOOKS_TO_FORM: u32 = 3;
 const LOOKS_TO_GIVE_UP: u32 = 15;
 
 /// What a node that answered says.
+#[derive(Clone)]
 pub struct Told {
     pub address: SocketAddr,
+    pub place: Place,
     pub view: View,
     pub has_keys: bool,
     /// Its config epoch; 0 for none.
@@ -59,8 +62,6 @@ pub enum Step {
     Form(Vec<Claim>),
     /// Let this node meet the one there.
     Meet(SocketAddr),
-    /// Let this node replicate that one.
-    Replicate(HexId),
 }
 
 /// What one node is given when a cluster is formed.
@@ -91,7 +92,6 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
     if steps.is_empty() && situation.me.settled().count() == 1 {
         steps.extend(introduce(situation));
     }
-    steps.extend(role(situation).map(Step::Replicate));
     steps
 }
 
@@ -148,8 +148,8 @@ fn form(situation: &Situation<'_>) -> Step {
 /// Who gets what. What an earlier attempt has given, by this node before it was started again, stays if the plan is the same.
 fn claims(situation: &Situation<'_>) -> Result<Vec<Claim>, String> {
     let told = situation.told;
-    let hosts: Vec<IpAddr> = told.iter().map(|told| told.address.ip()).collect();
-    let plan = plan(&hosts, situation.replicas);
+    let places: Vec<Place> = told.iter().map(|told| told.place.clone()).collect();
+    let plan = plan(&places, situation.replicas);
     let taken: Vec<u64> = told.iter().map(|told| told.epoch).collect();
     let mut free = (1..).filter(|epoch| !taken.contains(epoch));
     let claim = |(number, told): (usize, &Told)| {
@@ -210,46 +210,15 @@ pub fn is_well(node: &KnownNode) -> bool {
     node.is_myself || node.is_connected && !node.has_failed && !node.may_have_failed && !node.has_no_address
 }
 
-/// The primary that this node should replicate, if it is free to and one lacks a replica.
-///
-/// Free are primaries without slots, and replicas beyond the wanted number. All of them decide at once, each by itself: the first in
-/// the order of their ids takes the primary with the fewest replicas, the next the next. Where views differ for a moment two may
-/// choose the same one; one of them is then one too many, and free.
-fn role(situation: &Situation<'_>) -> Option<HexId> {
-    let me = situation.me;
-    if assigned([me].into_iter()).count() < SLOTS_COUNT {
-        return None;
-    }
-    if situation.same_looks < LOOKS_TO_FORM || !situation.all_known && situation.same_looks < LOOKS_TO_GIVE_UP {
-        return None;
-    }
-    let alive: Vec<&KnownNode> = me.settled().filter(|node| !is_lost(node)).collect();
-    let mut primaries: Vec<(usize, HexId, Vec<HexId>)> = Vec::new();
-    for primary in alive.iter().filter(|node| !node.is_replica && !node.slots.is_empty()) {
-        let mut replicas: Vec<HexId> =
-            alive.iter().filter(|node| node.primary == Some(primary.id)).map(|node| node.id).collect();
-        replicas.sort_unstable();
-        primaries.push((replicas.len(), primary.id, replicas));
-    }
-    primaries.sort_unstable();
-    let idle = alive.iter().filter(|node| !node.is_replica && node.slots.is_empty()).map(|node| node.id);
-    let surplus = primaries.iter().flat_map(|(_, _, replicas)| replicas.iter().skip(situation.replicas).copied());
-    let mut free: Vec<HexId> = idle.chain(surplus).collect();
-    free.sort_unstable();
-    let mut wanted: Vec<(usize, HexId)> = Vec::new();
-    for (count, id, _) in &primaries {
-        wanted.extend((*count..situation.replicas).map(|count| (count, *id)));
-    }
-    wanted.sort_unstable();
-    let rank = free.iter().position(|id| *id == me.myself().id)?;
-    // A primary with keys and no slots is one whose slots have just left; it is told to go by who moves them.
-    let may_replicate = me.myself().is_replica || !situation.has_keys;
-    wanted.get(rank).map(|(_, id)| *id).filter(|_| may_replicate)
+/// Whether roles can be given out: this node knows who serves every slot, and nodes have stopped arriving.
+pub fn is_settled(situation: &Situation<'_>) -> bool {
+    let looks = if situation.all_known { LOOKS_TO_FORM } else { LOOKS_TO_GIVE_UP };
+    situation.same_looks >= looks && assigned([situation.me].into_iter()).count() == SLOTS_COUNT
 }
 
 /// Failed; or without an address, which a node is when another one answers where it was: nobody looks for it any more, and so
 /// nobody will find that it has failed.
-fn is_lost(node: &KnownNode) -> bool {
+pub fn is_lost(node: &KnownNode) -> bool {
     node.has_failed || node.has_no_address
 }
 
@@ -262,6 +231,11 @@ pub fn departed(me: &View, ids_there: &BTreeSet<HexId>) -> Vec<HexId> {
 /// Whether others can forget this node: it serves nothing.
 pub fn serves_nothing(me: &View, id: HexId) -> bool {
     me.get(id).is_some_and(|node| node.slots.is_empty())
+}
+
+/// Whether slots are unserved until this node returns: it has some, and no replica that could take over.
+pub fn is_irreplaceable(me: &View, id: HexId) -> bool {
+    !serves_nothing(me, id) && !me.settled().any(|node| node.primary == Some(id) && !is_lost(node))
 }
 
 /// The primary of this replica, if it is one that has lost its address with its slots: it will not fail, and so nobody takes over by
@@ -305,7 +279,8 @@ mod tests {
     }
 
     fn told(number: usize, lines: &[String]) -> Told {
-        Told { address: address(number), view: view(lines), has_keys: false, epoch: 0 }
+        let place = Place::from(address(number).ip());
+        Told { address: address(number), place, view: view(lines), has_keys: false, epoch: 0 }
     }
 
     /// Three primaries with all slots, of which `me` is one or not, and these lines more.
@@ -435,37 +410,18 @@ mod tests {
     }
 
     #[test]
-    fn free_nodes_take_the_primaries_that_lack_a_replica_in_turn() {
-        let line_of = |number: usize, me: usize, primary: Option<usize>| {
-            let role = if primary.is_some() { "slave" } else { "master" };
-            let flags = if number == me { format!("myself,{role}") } else { role.to_owned() };
-            line(number, &flags, primary, "")
+    fn roles_wait_for_nodes_that_are_arriving_but_not_for_ever() {
+        let there = [told(4, &cluster(4, &[line(4, "myself,master", None, "")]))];
+        let settles = |all_known: bool, same_looks: u32| {
+            let mut answer = false;
+            steps(&there, 4, |situation| {
+                (situation.all_known, situation.same_looks) = (all_known, same_looks);
+                answer = is_settled(situation);
+            });
+            answer
         };
-        let role_of = |me: usize, more: &[(usize, Option<usize>)]| {
-            let more: Vec<String> = more.iter().map(|(number, primary)| line_of(*number, me, *primary)).collect();
-            let [step] = &steps(&[told(me, &cluster(me, &more))], me, |_| ())[..] else { return None };
-            match step {
-                Step::Replicate(id) => Some(*id),
-                other => panic!("{other:?}"),
-            }
-        };
-        let none = [(4, None), (5, None), (6, None), (7, None)];
-        assert_eq!(
-            (4..=7).map(|me| role_of(me, &none)).collect::<Vec<_>>(),
-            [Some(hex(1)), Some(hex(2)), Some(hex(3)), None]
-        );
-        // One has come twice to the same primary.
-        let crowded = [(4, Some(1)), (5, Some(1)), (6, Some(2))];
-        assert_eq!((4..=6).map(|me| role_of(me, &crowded)).collect::<Vec<_>>(), [None, Some(hex(3)), None]);
-        let full = [(4, Some(1)), (5, Some(2)), (6, Some(3)), (7, None)];
-        assert!((4..=7).all(|me| role_of(me, &full).is_none()));
-        let there = [told(4, &cluster(4, &[line_of(4, 4, None)]))];
-        assert_eq!(steps(&there, 4, |situation| situation.same_looks = 1), []);
-        assert_eq!(steps(&there, 4, |situation| situation.all_known = false), []);
-        assert_eq!(steps(&there, 4, |situation| situation.has_keys = true), []);
-        let patient =
-            steps(&there, 4, |situation| (situation.all_known, situation.same_looks) = (false, LOOKS_TO_GIVE_UP));
-        assert_eq!(patient, [Step::Replicate(hex(1))]);
+        assert!(settles(true, LOOKS_TO_FORM) && settles(false, LOOKS_TO_GIVE_UP));
+        assert!(!settles(true, 1) && !settles(false, LOOKS_TO_FORM));
     }
 
     #[test]

@@ -12,9 +12,8 @@
 //! gives up; and it finds slots assigned when it looks again. Then come the slots, then introductions. Who dies in
 //! between goes on when it is started again, since the same addresses give the same plan.
 //!
-//! **Joining.** A node that is alone meets a member. What becomes of it, every free node decides for itself by one rule (`decide::role`):
-//! a replica where one is lacking, else a primary without slots, which waits until one lacks, or until slots are moved to it. One that
-//! somebody takes out of the cluster (CLUSTER RESET) stays out until it is started again.
+//! **Joining.** A node that is alone meets a member. `layout` plans what becomes of it, and `arranger` carries that out. A
+//! node that somebody takes out of the cluster (CLUSTER RESET) stays out until it is started again.
 //!
 //! **Leaving.** A node whose container was removed has failed, and its address is gone. When that has lasted (`FORGET_AFTER`), and its slots are
 //! another's, the member with the lowest address of those that know it lets all others forget it, and itself last, so that it repeats what
@@ -24,9 +23,12 @@
 //! comes back later, with its data, is met again. A primary that is gone without a replica keeps its slots: nothing is given away
 //! whose keys may come back.
 
+mod arranger;
 mod decide;
+pub mod layout;
 mod logins;
 mod resolve;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -34,9 +36,15 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use decide::{Claim, Situation, Step, Told, decide, departed, is_well, serves_nothing, stranded_primary};
-use logins::Logins;
+use arranger::Arranger;
+pub use arranger::obstacle;
+use decide::{
+    Claim, Situation, Step, Told, decide, departed, is_irreplaceable, is_settled, is_well, serves_nothing,
+    stranded_primary,
+};
+pub use logins::Logins;
 use resolve::Addresses;
+pub use survey::{Access, LEAVING_DIRECTIVE, Peers, Profile};
 
 use super::Failure;
 use super::client::{Credentials, HostPort, Trouble};
@@ -68,10 +76,17 @@ const REMOVED_LIMIT: Duration = Duration::from_secs(60);
 /// Random bytes of the node's own secret.
 const SECRET_BYTES: usize = 32;
 
+/// A node that has failed and is at none of the addresses.
+struct Absence {
+    since: Instant,
+    /// The log has said that its slots are unserved.
+    is_reported: bool,
+}
+
 /// A node's discovery, ready to run.
 pub struct Discoverer {
     addresses: Addresses,
-    replicas: usize,
+    arranger: Arranger,
     own_secret: Vec<u8>,
     logins: Logins,
     forget_after: Duration,
@@ -89,7 +104,7 @@ pub struct Discoverer {
     /// Nodes that were well when somebody took them out of the cluster, and since when.
     removed: BTreeMap<HexId, Instant>,
     /// Since when nodes have been gone.
-    gone: BTreeMap<HexId, Instant>,
+    gone: BTreeMap<HexId, Absence>,
     /// Nodes that refuse this one's login, and are in the log with that.
     refusing: BTreeSet<SocketAddr>,
     /// What the log was told last.
@@ -103,11 +118,12 @@ impl Discoverer {
         let discovery =
             Discovery::parse(&config.cluster_discovery).ok().flatten().filter(|_| config.cluster_enabled)?;
         let timeouts = Duration::from_millis(config.cluster_node_timeout.saturating_mul(FORGET_AFTER_TIMEOUTS));
+        let replicas = usize::try_from(config.cluster_discovery_replicas).unwrap_or(0);
         config.own_secret = secret().unwrap_or_default();
         Some(Discoverer {
             own_secret: config.own_secret.clone(),
             addresses: Addresses::new(discovery),
-            replicas: usize::try_from(config.cluster_discovery_replicas).unwrap_or(0),
+            arranger: Arranger::new(replicas, FORGET_AFTER.max(timeouts)),
             logins: Logins::new(config),
             forget_after: FORGET_AFTER.max(timeouts),
             node_timeout: Duration::from_millis(config.cluster_node_timeout),
@@ -156,7 +172,7 @@ impl Discoverer {
         };
         self.learn_password(&mut member)?;
         let mut others = self.ask(&member);
-        let told: Vec<Told> = others.iter().map(|other| &other.told).map(copy).collect();
+        let told: Vec<Told> = others.iter().map(|other| other.told.clone()).collect();
         let has_keys = member.keys_count()? > 0;
         self.was_member |= member.view.settled().count() > 1;
         self.note_removed(&member.view);
@@ -167,11 +183,11 @@ impl Discoverer {
             same_looks: self.addresses.same_looks(),
             told: &told,
             all_known: self.addresses.now().iter().all(|address| self.is_known_and_well(&member, address)),
-            replicas: self.replicas,
+            replicas: self.arranger.replicas(),
             was_member: self.was_member,
             removed: self.removed.keys().copied().collect(),
         };
-        let steps = decide(&situation);
+        let (steps, is_settled) = (decide(&situation), is_settled(&situation));
         for step in steps {
             self.take(step, &mut member, &mut others)?;
         }
@@ -179,6 +195,12 @@ impl Discoverer {
         self.note_departed(&member);
         self.take_over(&mut member)?;
         self.forget(&mut member)?;
+        if is_settled {
+            let access = Access { found: &self.ids, credentials: &self.logins.others };
+            self.arranger.arrange(&mut member, access).iter().for_each(|line| self.say(line));
+        } else {
+            self.arranger.pause();
+        }
         self.member = Some(member);
         Ok(())
     }
@@ -274,10 +296,6 @@ impl Discoverer {
                     member.client.ask(&words_of(&other.meeting))?;
                 }
             }
-            Step::Replicate(id) => {
-                self.say(&format!("replicating {id}, which lacks a replica"));
-                member.client.ask(&["CLUSTER", "REPLICATE", id.as_str()])?;
-            }
         }
         Ok(())
     }
@@ -311,7 +329,14 @@ impl Discoverer {
         let departed = departed(&member.view, &there);
         self.gone.retain(|id, _| departed.contains(id));
         for id in departed {
-            self.gone.entry(id).or_insert_with(Instant::now);
+            let absence = self.gone.entry(id).or_insert_with(|| Absence { since: Instant::now(), is_reported: false });
+            if !absence.is_reported && is_irreplaceable(&member.view, id) {
+                absence.is_reported = true;
+                tracing::warn!(
+                    "Discovery: the primary {id} is gone, and no replica can serve its slots. Start it again with its \
+                     files. On Kubernetes, scale the StatefulSet back up if it was scaled down"
+                );
+            }
         }
     }
 
@@ -319,7 +344,7 @@ impl Discoverer {
     /// never agree that it has failed. The others still vote.
     fn take_over(&mut self, member: &mut Member) -> Result<(), Trouble> {
         let Some(primary) = stranded_primary(&member.view) else { return Ok(()) };
-        let is_due = self.gone.get(&primary).is_some_and(|since| since.elapsed() >= self.node_timeout);
+        let is_due = self.gone.get(&primary).is_some_and(|gone| gone.since.elapsed() >= self.node_timeout);
         let was_tried = self.tried_at.is_some_and(|tried| tried.elapsed() < TAKE_OVER_INTERVAL);
         if !is_due || was_tried {
             return Ok(());
@@ -338,7 +363,8 @@ impl Discoverer {
         let Some(rank) = rank.and_then(|rank| u32::try_from(rank).ok()) else { return Ok(()) };
         let patience = self.forget_after.saturating_add(FORGET_STAGGER.saturating_mul(rank));
         let is_due = |id: &HexId, since: &Instant| since.elapsed() >= patience && serves_nothing(&member.view, *id);
-        let due: Vec<HexId> = self.gone.iter().filter(|(id, since)| is_due(id, since)).map(|(id, _)| *id).collect();
+        let due: Vec<HexId> =
+            self.gone.iter().filter(|(id, gone)| is_due(id, &gone.since)).map(|(id, _)| *id).collect();
         for id in due {
             let others = well.iter().filter(|address| self.ids.get(address) != Some(&member.id()));
             let refused = others.filter(|address| forget_at(**address, id, &self.logins.others).is_err()).count();
@@ -362,7 +388,8 @@ struct Other {
 
 impl Other {
     fn ask(address: SocketAddr, credentials: &Credentials) -> Result<Other, Trouble> {
-        let mut member = connect(address, credentials)?;
+        let mut member = connect(&host_port(address), credentials)?;
+        let place = Profile::ask(&mut member.client)?.place;
         let has_keys = member.keys_count()? > 0;
         let announced = announced(&mut member)?.unwrap_or_default();
         let myself = member.myself();
@@ -374,20 +401,19 @@ impl Other {
             // Writing to a string does not fail.
             let _ = write!(meeting, " {}", myself.bus_port);
         }
-        let told = Told { address, view: member.view.clone(), has_keys, epoch: member.info.my_epoch };
+        let told = Told { address, place, view: member.view.clone(), has_keys, epoch: member.info.my_epoch };
         Ok(Other { told, member, meeting })
     }
 }
 
-fn copy(told: &Told) -> Told {
-    Told { address: told.address, view: told.view.clone(), has_keys: told.has_keys, epoch: told.epoch }
-}
-
-fn connect(address: SocketAddr, credentials: &Credentials) -> Result<Member, Trouble> {
-    let place = HostPort { host: address.ip().to_string(), port: address.port() };
-    let mut member = Member::connect(&place, credentials)?;
+fn connect(node: &HostPort, credentials: &Credentials) -> Result<Member, Trouble> {
+    let mut member = Member::connect(node, credentials)?;
     member.client.wait_for_replies(REPLY_LIMIT);
     Ok(member)
+}
+
+fn host_port(address: SocketAddr) -> HostPort {
+    HostPort { host: address.ip().to_string(), port: address.port() }
 }
 
 fn words_of(meeting: &str) -> Vec<&str> {
@@ -443,7 +469,7 @@ fn form(claims: &[Claim], others: &mut [Other]) -> Result<(), Trouble> {
 }
 
 fn forget_at(address: SocketAddr, id: HexId, credentials: &Credentials) -> Result<(), Trouble> {
-    forget_by(&mut connect(address, credentials)?, id)
+    forget_by(&mut connect(&host_port(address), credentials)?, id)
 }
 
 fn forget_by(member: &mut Member, id: HexId) -> Result<(), Trouble> {

@@ -1,5 +1,7 @@
 //! Nodes with `cluster-discovery`: they form a cluster, take a newcomer in, and forget who is gone. Redis has no such thing.
 
+mod resizing;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
@@ -22,7 +24,12 @@ struct Node {
 }
 
 impl Node {
+    /// A node that has no CONFIG command, as with many files that harden a node.
     fn start(port: u16, hosts: &str) -> Node {
+        Node::start_with(port, hosts, &["--rename-command", "CONFIG", ""])
+    }
+
+    fn start_with(port: u16, hosts: &str, more: &[&str]) -> Node {
         let dir = fresh_dir();
         let words = [
             ["--cluster-enabled", "yes"],
@@ -34,9 +41,7 @@ impl Node {
             ["--cores", "1"],
             ["--save", ""],
         ];
-        // As many files do that harden a node.
-        let renamed = ["--rename-command", "CONFIG", ""];
-        let words: Vec<String> = words.concat().into_iter().chain(renamed).map(str::to_owned).collect();
+        let words: Vec<String> = words.concat().into_iter().chain(more.iter().copied()).map(str::to_owned).collect();
         let mut command = Server::command(Kind::Slotcore, None, port, &dir, &words);
         let log = std::fs::File::create(dir.join("output.log")).expect("a log file");
         let child = command.stdout(log).stderr(Stdio::null()).spawn().expect("the node starts");
@@ -92,7 +97,7 @@ fn disorder(nodes: &[&Node]) -> Option<String> {
                 (false, false) => return Some(format!("{}: {line} is idle", node.port)),
             }
         }
-        if known != nodes.len() || replicas.len() != 3 || replicas.values().any(|count| *count != 1) {
+        if known != nodes.len() || replicas.len() != nodes.len() / 2 || replicas.values().any(|count| *count != 1) {
             return Some(format!("{}: {known} nodes, replicas {replicas:?}", node.port));
         }
     }
@@ -109,16 +114,17 @@ fn must_be_in_order(nodes: &[&Node], limit: Duration, what: &str) {
     assert!(ok, "{what}: {last:?}");
 }
 
+fn hosts(ports: &[u16]) -> String {
+    let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    format!("hosts:{}", hosts.join(","))
+}
+
 #[test]
 fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
     let ports: Vec<u16> = (0..7).map(|_| free_port()).collect();
-    let hosts = |ports: &[u16]| {
-        let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        format!("hosts:{}", hosts.join(","))
-    };
     let mut nodes: Vec<Node> = ports[..6].iter().map(|port| Node::start(*port, &hosts(&ports[..6]))).collect();
     must_be_in_order(&nodes.iter().collect::<Vec<_>>(), FORM_LIMIT, "no cluster of six");
     // Not before now, so that the six do not wait for it; it knows more hosts than they do, and comes by itself.

@@ -1,0 +1,98 @@
+//! `slotcore leave`: takes the node of this machine out of its cluster for good, without losing a key.
+//!
+//! It sets `cluster-discovery-leaving` and waits. The coordinator of the cluster's discovery does the work: it moves the
+//! node's slots, replaces it in its shard, and resets it. With `--statefulset` this is a pod's preStop hook, which
+//! leaves only if the pod is being scaled away.
+
+mod kubernetes;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::ArgMatches;
+
+use super::client::Credentials;
+use super::discovery::{Access, LEAVING_DIRECTIVE, Logins, Peers, Profile, layout, obstacle};
+use super::members::Member;
+use super::output::{Output, count};
+use super::{Failure, health, own_node};
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// If this node is the coordinator, it still tells the others to forget it after its own reset.
+const FAREWELL_TIME: Duration = Duration::from_secs(1);
+/// What to do if the node cannot leave.
+const ADVICE: &str = "the node keeps its slots and data. If it is stopped now, keep its files and start it again: on \
+                      Kubernetes, scale the StatefulSet back up";
+
+/// Runs `slotcore leave`.
+///
+/// # Errors
+/// The node does not answer, cannot leave, or has not left in time. It has lost nothing then.
+pub fn run(given: &ArgMatches) -> Result<(), Failure> {
+    let output = &mut Output::new();
+    let limit = Duration::from_secs(given.get_one("timeout").copied().unwrap_or_default());
+    let begun = Instant::now();
+    if let Some(name) = given.get_one::<String>("statefulset")
+        && !kubernetes::is_scaled_away(name).map_err(Failure::line)?
+    {
+        output.line("This pod is not being scaled away: its node stays in the cluster.");
+        return Ok(());
+    }
+    let (mut node, credentials) = connect(given)?;
+    if !has_left(&node) {
+        if !Profile::ask(&mut node.client)?.resizes {
+            return Err(Failure::line(format!(
+                "{} needs cluster-discovery and cluster-discovery-resize yes to leave by itself; else move its slots \
+                 away, and use 'slotcore cluster del-node'",
+                node.name()
+            )));
+        }
+        node.client.ask(&["CONFIG", "SET", LEAVING_DIRECTIVE, "yes"])?;
+        output.begin("Leaving the cluster");
+        wait(&mut node, &credentials, limit.saturating_sub(begun.elapsed()), output)?;
+    }
+    output.line(&format!("[OK] {} is part of no cluster, and can be stopped.", node.name()));
+    Ok(())
+}
+
+/// Connects to the node of this machine, and returns how the other nodes are logged in to.
+fn connect(given: &ArgMatches) -> Result<(Member, Credentials), Failure> {
+    let config = health::own_configuration();
+    let mut logins = Logins::new(&config);
+    logins.refresh(None).map_err(Failure::line)?;
+    let account = health::accounts(given.get_one("user"), &config).map_err(Failure::line)?;
+    let own = Credentials { tls: logins.own_tls, ..account.clone() };
+    let node = Member::over(own_node::connect(&own_node::places(&config, config.dir.as_ref()), &own)?)?;
+    Ok((node, Credentials { tls: logins.others.tls, ..account }))
+}
+
+fn has_left(node: &Member) -> bool {
+    node.view.settled().count() == 1 && node.myself().slots.is_empty()
+}
+
+fn wait(node: &mut Member, credentials: &Credentials, limit: Duration, output: &mut Output) -> Result<(), Failure> {
+    let (begun, mut peers) = (Instant::now(), Peers::default());
+    let access = Access { found: &BTreeMap::new(), credentials };
+    loop {
+        node.refresh()?;
+        if has_left(node) {
+            std::thread::sleep(FAREWELL_TIME);
+            return Ok(());
+        }
+        let survey = peers.survey(&node.view, access);
+        let state = obstacle(&survey).unwrap_or_else(|| match node.myself().slots_count() {
+            0 => "waiting until the other nodes no longer need this one".to_owned(),
+            slots => format!("this node still serves {}", count(slots, "slot")),
+        });
+        let is_hopeless = survey.outage.is_none() && layout::check_remaining(survey.nodes.iter()).is_err();
+        if is_hopeless || begun.elapsed() >= limit {
+            return Err(Failure::Failed(vec![
+                format!("{} has not left: {state}", node.name()),
+                ADVICE.to_owned(),
+                format!("while it runs, it goes on trying, until you send it CONFIG SET {LEAVING_DIRECTIVE} no"),
+            ]));
+        }
+        output.progress(&state);
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}

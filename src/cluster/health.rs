@@ -8,7 +8,7 @@ use super::state::ClusterState;
 use crate::base::slot::SLOTS_COUNT;
 
 /// A primary that comes back to its cluster serves nothing for so long, so that the others can tell it what it missed.
-const RETURN_DELAY_MS: u64 = 2_000;
+pub(super) const RETURN_DELAY_MS: u64 = 2_000;
 /// A primary that was cut off with a minority waits for the node timeout, within these bounds, before it serves again.
 const REJOIN_DELAY_MS: RangeInclusive<u64> = 500..=5_000;
 
@@ -40,6 +40,8 @@ pub(super) struct Outlook {
     cut_off_ms: Option<u64>,
     /// Since when this node may have missed what the others agreed on, until a majority has answered a ping that was sent later.
     doubted_ms: Option<u64>,
+    /// This primary has started without its data, and serves nothing while a replica may take over.
+    pub(super) has_lost_data: bool,
 }
 
 impl Outlook {
@@ -135,7 +137,7 @@ impl ClusterState {
 
     /// The health that the nodes and slots add up to; counts the primaries and notes a minority.
     fn judge(&mut self, now_ms: u64) -> Health {
-        let mut health = Health::Ok;
+        let mut health = if self.outlook.has_lost_data { Health::Fail } else { Health::Ok };
         let covered: usize = self.nodes.iter().filter(|node| !node.has_failed()).map(ClusterNode::slots_count).sum();
         if self.settings.require_full_coverage && covered < SLOTS_COUNT {
             health = Health::Fail;

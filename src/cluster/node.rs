@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::core_ports::CorePorts;
 use super::machine::{LinkId, Now};
-use super::standing::Standing;
+use super::standing::{Lifecycle, Standing};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -216,6 +216,10 @@ pub struct Contact {
     pub gossiped_in: u64,
     /// When it was let in by order: what others were told before, to forget it, does not count.
     pub let_in_ms: Option<u64>,
+    /// What its last packet said of its start and its end.
+    pub lifecycle: Lifecycle,
+    /// Its last ping or pong said that this node has the flag FAIL there.
+    pub sees_me_failed: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
     /// It understands extensions of pings.

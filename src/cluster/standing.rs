@@ -49,6 +49,18 @@ pub struct Kin {
     pub is_last_word: bool,
     /// A replica that will not ask for votes: it has no data, or they are too old.
     pub stands_back: bool,
+    pub lifecycle: Lifecycle,
+}
+
+/// Where a slotcore node is between its start and its end. Earlier releases and other servers set none of these.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Lifecycle {
+    /// It is shutting down, so it takes over from no primary.
+    pub is_leaving: bool,
+    /// A primary that has started without its data, and waits for a replica to take over.
+    pub has_lost_data: bool,
+    /// Since its start it has been connected with all primaries that have slots, so the cluster is not starting.
+    pub has_seen_all_primaries: bool,
 }
 
 /// What a node says of its data.
@@ -64,7 +76,7 @@ pub struct Standing {
 impl Standing {
     /// As a packet has it.
     pub fn told(header: &Header) -> Standing {
-        let Kin { place, is_last_word, stands_back } = header.kin.unwrap_or_default();
+        let Kin { place, is_last_word, stands_back, .. } = header.kin.unwrap_or_default();
         Standing { offset: header.offset, place, is_last_word, stands_back }
     }
 

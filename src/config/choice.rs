@@ -239,13 +239,17 @@ pub struct ShutdownOptions {
     pub now: bool,
     /// Ignore errors that would prevent the exit.
     pub force: bool,
+    /// Refuse to end while this node is a primary with slots.
+    pub safe: bool,
+    /// Let a replica take over first.
+    pub failover: bool,
 }
 
-/// Any of default, save, nosave, now, force; save and nosave exclude each other.
+/// Any of default, save, nosave, now, force, safe, failover; save and nosave exclude each other.
 pub struct ShutdownKind;
 
 impl ShutdownKind {
-    const NAMES: [&'static str; 5] = ["default", "save", "nosave", "now", "force"];
+    const NAMES: [&'static str; 7] = ["default", "save", "nosave", "now", "force", "safe", "failover"];
 }
 
 impl Kind for ShutdownKind {
@@ -263,6 +267,8 @@ impl Kind for ShutdownKind {
                 b"nosave" => options.nosave = true,
                 b"now" => options.now = true,
                 b"force" => options.force = true,
+                b"safe" => options.safe = true,
+                b"failover" => options.failover = true,
                 _ => return Err(must_be_one_of(Self::NAMES.into_iter())),
             }
         }
@@ -273,7 +279,7 @@ impl Kind for ShutdownKind {
     }
 
     fn format(&self, value: &ShutdownOptions) -> Vec<u8> {
-        let set = [value.save, value.nosave, value.now, value.force];
+        let set = [value.save, value.nosave, value.now, value.force, value.safe, value.failover];
         let [default, rest @ ..] = Self::NAMES;
         let names: Vec<&str> = rest.into_iter().zip(set).filter(|(_, set)| *set).map(|(name, _)| name).collect();
         if names.is_empty() { default.as_bytes().to_vec() } else { names.join(" ").into_bytes() }

@@ -13,6 +13,7 @@ use super::flush;
 use super::replay::{Destination, Routes};
 use super::table::{CommandId, table};
 use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::format::{CommandReader, Step};
@@ -37,6 +38,8 @@ pub enum Action {
     SlotChanges(Box<SlotChanges>),
     /// REPLCONF GETACK: the primary wants to know how far the replica is.
     Acknowledge,
+    /// CLUSTER FAILOVER FORCE REPLICAID: a primary of Valkey ends, and the replica with this id is to take over.
+    TakeOver(Box<HexId>),
     /// It cannot be run, for this reason. The primary has run it all the same.
     Wrong(String),
 }
@@ -314,6 +317,9 @@ fn action_without_data(args: &Args<'_>) -> Option<Action> {
     match command.spec().name {
         "publish" | "spublish" => Some(Action::Node(command)),
         "cluster|setslot" => Some(Action::SlotState),
+        "cluster|failover" if is_word(args.get(2)?, "FORCE") && is_word(args.get(3)?, "REPLICAID") => {
+            Some(Action::TakeOver(Box::new(HexId::parse(args.get(4)?)?)))
+        }
         _ => None,
     }
 }

@@ -6,6 +6,8 @@
 //! REPLCONF listening-port <port>              +OK
 //! REPLCONF ip-address <address>               +OK, when one is announced
 //! REPLCONF capa eof capa psync2 capa slot-states   +OK
+//! REPLCONF version 9.0.0                      +OK, in a cluster
+//! REPLCONF set-cluster-node-id <id>           +OK, in a cluster
 //! CLUSTER MYID                                $40 <id>, in a cluster
 //! PSYNC <id> <offset>                         +FULLRESYNC <id> <offset> | +CONTINUE [<id>] | an error
 //! ```
@@ -28,6 +30,9 @@ use crate::resp::write_request;
 /// Longest line that an answer may have.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
+/// A primary of Valkey hands over at its shutdown only if all its replicas have at least this version.
+const VALKEY_VERSION: &[u8] = b"9.0.0";
+
 /// What a replica introduces itself with.
 #[derive(Clone, Debug, Default)]
 pub struct Introduction {
@@ -44,6 +49,8 @@ pub struct Introduction {
     pub hands_over: bool,
     /// The node that must be there; outside of a cluster it may be any.
     pub primary: Option<HexId>,
+    /// This node's id in the cluster. With it, a primary that shuts down can ask this node to take over.
+    pub node_id: Option<HexId>,
 }
 
 /// What comes next.
@@ -70,6 +77,8 @@ enum Asked {
     Port,
     Address,
     Abilities,
+    Version,
+    NodeId,
     /// The line that says how long the id is.
     Identity,
     /// The id itself.
@@ -112,6 +121,8 @@ impl Handshake {
             Asked::Port => not_understood("listening-port", line),
             Asked::Address => not_understood("ip-address", line),
             Asked::Abilities => not_understood("capa", line),
+            Asked::Version => not_understood("version", line),
+            Asked::NodeId => not_understood("set-cluster-node-id", line),
             Asked::Identity if line == b"$40" => self.asked.push_front(Asked::Id),
             // Who may not tell, or does not know yet, is taken for the one.
             Asked::Identity if line.first() == Some(&b'-') => {
@@ -138,7 +149,7 @@ impl Handshake {
     }
 
     fn introduce(&mut self) -> Vec<u8> {
-        let Introduction { user, password, port, address, .. } = self.introduction.clone();
+        let Introduction { user, password, port, address, node_id, .. } = self.introduction.clone();
         let port = port.to_string();
         let auth: Vec<&[u8]> = match (user.is_empty(), password.is_empty()) {
             (_, true) => Vec::new(),
@@ -156,6 +167,11 @@ impl Handshake {
             lines.push((Asked::Address, &address_line));
         }
         lines.push((Asked::Abilities, &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"slot-states"]));
+        let id_line = node_id.as_ref().map(|id| [&b"REPLCONF"[..], b"set-cluster-node-id", id.as_bytes()]);
+        if let Some(id_line) = &id_line {
+            lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
+            lines.push((Asked::NodeId, id_line));
+        }
         if self.introduction.primary.is_some() {
             lines.push((Asked::Identity, &[b"CLUSTER", b"MYID"]));
         }

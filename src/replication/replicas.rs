@@ -27,6 +27,8 @@ pub struct PeerFacts {
     pub filter: Option<SnapshotFilter>,
     /// It understands CLUSTER SETSLOT in the stream: it is a slotcore node.
     pub slot_states: bool,
+    /// Its id in the cluster. slotcore and Valkey 9 say it, Redis does not.
+    pub node_id: Option<HexId>,
 }
 
 /// What a snapshot without keys has: REPLCONF rdb-filter-only.
@@ -181,6 +183,8 @@ pub struct Replicas {
     waits: Vec<ReplicaWait>,
     /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
     pub must_be_asked: bool,
+    /// This primary has started without its data, so a replica that synchronised would lose its own.
+    pub are_refused: bool,
     /// Since when there has been none.
     pub none_since: Option<UnixMillis>,
     /// Counters of INFO.

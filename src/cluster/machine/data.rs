@@ -7,7 +7,7 @@
 use super::Machine;
 use crate::base::slot::SlotSet;
 use crate::cluster::node::NodeIndex;
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Standing};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Lifecycle, Standing};
 
 /// What this node's data are like, as replication has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,7 +133,7 @@ impl Machine {
     }
 
     /// Where this node's data are, if they are its shard's.
-    fn own_place(&self) -> Option<HistoryPlace> {
+    pub(super) fn own_place(&self) -> Option<HistoryPlace> {
         let (data, is_replica) = (&self.data, self.state.myself().is_replica());
         // With another role the history gets another name, which comes with the next facts.
         let place = data.facts.place.filter(|_| data.facts.upstream.is_some() == is_replica)?;
@@ -161,14 +161,28 @@ impl Machine {
             offset: place.map_or(0, |place| place.offset),
             place: self.own_place(),
             is_last_word: self.holds_acknowledgements(),
-            stands_back: self.state.myself().is_replica() && (self.lacks_data() || !self.has_recent_data()),
+            stands_back: self.state.myself().is_replica()
+                && (self.lacks_data() || !self.has_recent_data() || self.is_leaving()),
         }
     }
 
     /// The same for the header of a packet.
     pub(super) fn own_kin(&self, standing: &Standing) -> Kin {
         let Standing { place, is_last_word, stands_back, .. } = *standing;
-        Kin { place, is_last_word, stands_back }
+        Kin { place, is_last_word, stands_back, lifecycle: self.lifecycle() }
+    }
+
+    fn lifecycle(&self) -> Lifecycle {
+        Lifecycle {
+            is_leaving: self.is_leaving(),
+            has_lost_data: self.has_lost_data(),
+            has_seen_all_primaries: self.has_seen_all_primaries(),
+        }
+    }
+
+    /// Whether this node has started without a key of its shard, and has not synchronised since.
+    pub fn has_started_empty(&self) -> bool {
+        self.data.is_unfit
     }
 
     /// Whether this node could serve at all.

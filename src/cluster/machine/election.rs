@@ -87,7 +87,7 @@ impl Machine {
         let myself = self.state.myself();
         let is_ordered = self.may_start_manual();
         let Some(primary) = myself.primary.filter(|_| myself.is_replica()) else { return };
-        let no_failover = self.state.settings.no_failover && !is_ordered;
+        let no_failover = self.state.settings.no_failover && !is_ordered || self.is_leaving();
         self.give_last_word();
         let leader = self.state.node(primary);
         if !leader.has_failed() && !is_ordered || no_failover || leader.slots_count() == 0 {

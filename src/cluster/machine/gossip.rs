@@ -63,6 +63,8 @@ impl Machine {
             flags.has(NodeFlags::PFAIL) && !flags.has_any(NodeFlags::HANDSHAKE.and(NodeFlags::NO_ADDRESS))
         };
         let suspected: Vec<NodeIndex> = self.state.indexes().skip(1).filter(is_suspected).collect();
+        // A slotcore node is told that it has the flag FAIL here, because it is not ready until that is cleared.
+        named.extend(to.filter(|to| self.state.node(*to).has_failed() && self.state.node(*to).contact.is_kin));
         // The bus counts them in 16 bits, as this node counts nodes.
         named.into_iter().chain(suspected).map(|index| self.gossip_about(self.state.node(index))).collect()
     }

@@ -128,11 +128,6 @@ impl Machine {
         matches!(self.manual, Some(ManualFailover { part: Part::Primary { .. }, .. }))
     }
 
-    /// Whether this node, a primary, has told or is to tell an offset that stands still.
-    pub(super) fn has_paused(&self) -> bool {
-        matches!(self.manual, Some(ManualFailover { part: Part::Primary { has_paused: true, .. }, .. }))
-    }
-
     /// Whether this replica is the one to take over: it is kept up to date with each tick.
     pub(super) fn is_handing_over_to(&self, id: &HexId) -> bool {
         let manual = self.manual.as_ref().map(|manual| &manual.part);

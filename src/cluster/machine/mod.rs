@@ -26,11 +26,13 @@ mod election;
 mod failure;
 mod gossip;
 mod grants;
+mod handover;
 mod manual_failover;
 mod open_slots;
 mod orders;
 mod packets;
 mod peers;
+mod presence;
 mod replica_migration;
 mod settle;
 mod slots;
@@ -39,6 +41,7 @@ mod taken;
 pub use claims::ClaimRefusal;
 pub use data::{DataFacts, UpstreamFacts};
 pub use grants::Grant;
+pub use handover::Heir;
 pub use manual_failover::FailoverKind;
 pub use orders::{FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
 pub use peers::standstill_ms;
@@ -62,8 +65,10 @@ use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use data::OwnData;
 use election::Election;
+use handover::Handover;
 use manual_failover::ManualFailover;
 use open_slots::Reported;
+use presence::Presence;
 use taken::TakenSlots;
 
 /// The time of an event.
@@ -177,6 +182,8 @@ pub struct Machine {
     banned: BTreeMap<HexId, Ban>,
     election: Election,
     manual: Option<ManualFailover>,
+    handover: Handover,
+    presence: Presence,
     data: OwnData,
     random: Random,
     ticks: u64,
@@ -246,6 +253,8 @@ impl Machine {
             banned: BTreeMap::new(),
             election: Election::default(),
             manual: None,
+            handover: Handover::default(),
+            presence: Presence::default(),
             data: OwnData::default(),
             random,
             ticks: 0,

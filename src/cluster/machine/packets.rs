@@ -56,6 +56,9 @@ impl Machine {
             (Body::VoteRequest, Some(sender)) => self.consider_vote(now, sender, &header),
             (Body::Vote, Some(sender)) => self.count_vote(sender, &header),
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.hear_update(now, node, config_epoch, &slots),
+            (Body::ManualFailoverStart, Some(sender)) if self.state.myself().primary == Some(sender) => {
+                self.handle_takeover_request(now, sender);
+            }
             (Body::ManualFailoverStart, Some(sender)) => self.begin_handing_over(now, sender),
             (Body::Module | Body::Unknown(_), _) => {}
         }
@@ -88,6 +91,7 @@ impl Machine {
         node.contact.data_ms = now.ms;
         node.contact.current_epoch = node.contact.current_epoch.max(header.current_epoch);
         node.contact.is_kin = header.kin.is_some();
+        node.contact.lifecycle = header.kin.unwrap_or_default().lifecycle;
         let had_data = node.contact.offset != 0;
         (node.contact.standing, node.contact.offset) = (standing, standing.shown_offset());
         // A replica is shown to clients once it has data.
@@ -145,6 +149,7 @@ impl Machine {
         if kind != Contact::Pong {
             self.answer(link, Some(sender));
         }
+        self.note_own_flags(sender, &gossip.nodes);
         self.hear_gossip(now, Some(sender), &gossip.nodes);
         self.hear_extensions(now, sender, &gossip.extensions);
     }

@@ -41,6 +41,8 @@ impl Machine {
         }
         self.state.indexes().skip(1).for_each(|node| self.watch(now, node));
         self.ask_to_hand_over();
+        self.tick_handover(now);
+        self.tick_presence(now);
         self.consider_migration(now);
         self.settle_uncertain(now);
         self.is_unjudged |= self.state.health() == Health::Fail;
@@ -330,7 +332,7 @@ impl Machine {
             primary: myself.primary.map(|primary| self.state.node(primary).id),
             offset: standing.offset,
             is_ok: self.state.health() == Health::Ok,
-            is_paused: myself.is_primary() && self.has_paused(),
+            is_paused: false,
             is_ordered: false,
             kin: Some(self.own_kin(&standing)),
         }
@@ -344,7 +346,10 @@ impl Machine {
     }
 
     pub(super) fn send(&mut self, link: LinkId, body: Body) {
-        self.send_message(link, &Message { header: self.header(), body });
+        // Only one replica is told that writes have stopped. Others that have asked must not begin an election too.
+        let receiver = self.links.get(&link).and_then(|link| link.node);
+        let is_paused = receiver.is_some_and(|receiver| self.is_handing_over_to(&self.state.node(receiver).id));
+        self.send_message(link, &Message { header: Header { is_paused, ..self.header() }, body });
     }
 
     pub(super) fn send_message(&mut self, link: LinkId, message: &Message) {

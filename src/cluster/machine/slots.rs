@@ -259,13 +259,16 @@ impl Machine {
     }
 
     /// This node, which serves nothing, copies another from now on.
-    pub(super) fn become_replica_of(&mut self, _: Now, primary: NodeIndex) {
+    pub(super) fn become_replica_of(&mut self, now: Now, primary: NodeIndex) {
         // Open slots stay with the shard's data. But only a slotcore primary reports when they are closed.
         if !self.is_one_shard(NodeIndex::MYSELF, primary) || !self.state.node(primary).contact.is_kin {
             self.close_all_slots();
         }
         self.note_new_primary(primary);
         self.has_handed_over = self.is_handing_over_to(&self.state.node(primary).id);
+        if self.state.myself().is_primary() && self.is_one_shard(NodeIndex::MYSELF, primary) {
+            self.announce_successor(now, primary);
+        }
         let shard = self.state.node(primary).shard;
         let myself = self.state.myself_mut();
         if myself.is_primary() {

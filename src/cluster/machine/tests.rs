@@ -82,6 +82,7 @@ impl Rogue {
             is_paused: self.below(4) == 0,
             is_ordered: self.below(4) == 0,
             kin: (self.below(2) == 0).then(|| Kin {
+                lifecycle: Default::default(),
                 place: self.place(),
                 is_last_word: self.below(2) == 0,
                 stands_back: self.below(4) == 0,

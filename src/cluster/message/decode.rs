@@ -10,8 +10,8 @@ use bytes::Bytes;
 use super::layout::{
     EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES,
     EXTENSION_HOSTNAME, EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
-    LAST_WORD, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES, RESERVED_BYTES, SIGNATURE, STANDS_BACK,
-    STATE_OK, TOTAL_AT, VERSION,
+    LAST_WORD, LEAVING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES, RESERVED_BYTES,
+    SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, TOTAL_AT, VERSION,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -21,7 +21,7 @@ use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
 use crate::cluster::node::{Epoch, NodeFlags};
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
+use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Lifecycle};
 
 /// Why bytes are no packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +154,12 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
     let [flags] = *reserved.array()?;
     let place = HistoryPlace { history: HistoryMark(reserved.u64()?), offset: reserved.u64()? };
     let place = (flags & HAS_PLACE != 0).then_some(place);
-    Ok(Some(Kin { place, is_last_word: flags & LAST_WORD != 0, stands_back: flags & STANDS_BACK != 0 }))
+    let lifecycle = Lifecycle {
+        is_leaving: flags & LEAVING != 0,
+        has_lost_data: flags & LOST_DATA != 0,
+        has_seen_all_primaries: flags & SEEN_ALL_PRIMARIES != 0,
+    };
+    Ok(Some(Kin { place, is_last_word: flags & LAST_WORD != 0, stands_back: flags & STANDS_BACK != 0, lifecycle }))
 }
 
 fn primary(bytes: &[u8]) -> Result<Option<HexId>, Damage> {

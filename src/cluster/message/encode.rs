@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::layout::{
     EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES,
     EXTENSION_HOSTNAME, EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, HAS_EXTENSIONS, HAS_PLACE, KIN_BYTES,
-    KIN_MARK, LAST_WORD, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES, RESERVED_BYTES, SIGNATURE,
-    STANDS_BACK, STATE_FAIL, STATE_OK, TOTAL_AT, VERSION,
+    KIN_MARK, LAST_WORD, LEAVING, LOST_DATA, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES,
+    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_FAIL, STATE_OK, TOTAL_AT, VERSION,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -157,11 +157,16 @@ fn write_header(header: &Header, frame: &Frame, out: &mut BytesMut) {
 
 fn write_kin(kin: &Kin, out: &mut BytesMut) {
     let place = kin.place.unwrap_or(HistoryPlace { history: HistoryMark(0), offset: 0 });
-    let has_place = if kin.place.is_some() { HAS_PLACE } else { 0 };
-    let last_word = if kin.is_last_word { LAST_WORD } else { 0 };
+    let flags = [
+        (kin.place.is_some(), HAS_PLACE),
+        (kin.is_last_word, LAST_WORD),
+        (kin.stands_back, STANDS_BACK),
+        (kin.lifecycle.is_leaving, LEAVING),
+        (kin.lifecycle.has_lost_data, LOST_DATA),
+        (kin.lifecycle.has_seen_all_primaries, SEEN_ALL_PRIMARIES),
+    ];
     out.put_slice(KIN_MARK);
-    let stands_back = if kin.stands_back { STANDS_BACK } else { 0 };
-    out.put_u8(has_place | last_word | stands_back);
+    out.put_u8(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
     out.put_u64(place.history.0);
     out.put_u64(place.offset);
     out.put_bytes(0, RESERVED_BYTES - KIN_BYTES);

@@ -19,6 +19,7 @@
 //! 2214     2  how many extensions there are
 //! 2216    30  reserved: zero bytes, but from a node of this kind
 //!             8 "slotcore", 1 flags: 1 the place follows, 2 the last word on a primary that has failed, 4 will not ask for votes,
+//!               8 is shutting down, 16 has started without its data, 32 has seen all primaries since its start;
 //!             8 mark of the history that its data are of, 8 offset in it, 5 zero bytes
 //! 2246     2  the other port for clients
 //! 2248     2  port of the bus
@@ -72,6 +73,9 @@ pub(super) const KIN_MARK: &[u8; 8] = b"slotcore";
 pub(super) const HAS_PLACE: u8 = 1;
 pub(super) const LAST_WORD: u8 = 2;
 pub(super) const STANDS_BACK: u8 = 4;
+pub(super) const LEAVING: u8 = 8;
+pub(super) const LOST_DATA: u8 = 16;
+pub(super) const SEEN_ALL_PRIMARIES: u8 = 32;
 /// Bytes of all that it has there.
 pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8;
 

@@ -39,7 +39,7 @@ fn header() -> Header {
 
 fn kin() -> Kin {
     let place = HistoryPlace { history: HistoryMark(0x0a0b_0c0d_0e0f_1011), offset: 0x1234 };
-    Kin { place: Some(place), is_last_word: true, stands_back: false }
+    Kin { place: Some(place), is_last_word: true, ..Kin::default() }
 }
 
 fn gossip() -> Gossip {
@@ -481,7 +481,7 @@ prop_compose! {
         stands_back in any::<bool>(),
     ) -> Kin {
         let place = place.map(|(mark, offset)| HistoryPlace { history: HistoryMark(mark), offset });
-        Kin { place, is_last_word, stands_back }
+        Kin { place, is_last_word, stands_back, ..Kin::default() }
     }
 }
 

@@ -160,6 +160,12 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             b"capa" if is_word(value, "SLOT-STATES") => facts.slot_states = true,
             // Capabilities that we do not know are no concern of ours.
             b"capa" => {}
+            b"set-cluster-node-id" => match HexId::parse(value) {
+                Some(id) => facts.node_id = Some(id),
+                None => break Err(CommandError::quoting("ERR Unknown node ", value, "")),
+            },
+            // Valkey's replicas say it. Nothing here depends on it.
+            b"version" => {}
             b"rdb-only" => match parse_i64(value) {
                 Some(number @ 0..=1) => facts.rdb_only = number == 1,
                 None => break Err(CommandError::NotAnInteger),

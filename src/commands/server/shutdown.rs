@@ -27,7 +27,7 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
     since: "1.0.0",
     summary: "Ends the node, saving the data first if it is told or configured to.",
     complexity: "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)",
-    syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]",
+    syntax: "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
     run: Run::OnFirstCore(shutdown),
 }];
 
@@ -40,6 +40,8 @@ fn options(args: &Args<'_>) -> Result<Option<ShutdownOptions>, CommandError> {
             () if is_word(word, "SAVE") && options.save != Some(false) => options.save = Some(true),
             () if is_word(word, "NOW") => options.now = true,
             () if is_word(word, "FORCE") => options.force = true,
+            () if is_word(word, "SAFE") => options.safe = true,
+            () if is_word(word, "FAILOVER") => options.failover = true,
             () if is_word(word, "ABORT") => abort = true,
             () => return Err(CommandError::Syntax),
         }
@@ -54,7 +56,7 @@ fn options(args: &Args<'_>) -> Result<Option<ShutdownOptions>, CommandError> {
 /// What SIGINT and SIGTERM ask for: `shutdown-on-sigint`, `shutdown-on-sigterm`.
 pub fn by_signal(options: config::ShutdownOptions) -> ShutdownOptions {
     let save = (options.save || options.nosave).then_some(options.save);
-    ShutdownOptions { now: options.now, force: options.force, save }
+    ShutdownOptions { now: options.now, force: options.force, safe: options.safe, failover: options.failover, save }
 }
 
 /// Whether the data would be in a file: with `appendonly yes` they are in none before the first rewrite has ended, nor would a start
@@ -62,7 +64,10 @@ pub fn by_signal(options: config::ShutdownOptions) -> ShutdownOptions {
 pub fn may_end(core: &mut Core, options: ShutdownOptions) -> bool {
     // While data are being loaded, the file has them.
     let is_partial = !core.disk.loading && !core.has_whole_data();
+    let has_slots = core.node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0);
     let obstacle = match () {
+        // With FAILOVER this is judged when the handover is over.
+        () if options.safe && !options.failover && has_slots => "This primary has slots, and the cluster may go down",
         () if core.awaits_base() => "Writing initial AOF",
         () if is_partial && options.save == Some(true) => "The data could not be loaded completely and are not saved",
         () => return true,
@@ -82,7 +87,7 @@ pub fn log_failure() {
     tracing::warn!("Errors trying to shut down the server. Check the logs for more information.");
 }
 
-/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]: no reply but the end of the connection.
+/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]: no reply but the end of the connection.
 ///
 /// With save points the data are saved first, or with SAVE. A node that cannot save, or whose first append-only files are being made,
 /// does not end, unless FORCE says so; then this has a reply.
@@ -125,7 +130,7 @@ mod tests {
         }
         assert_eq!(parse("shutdown ABORT"), Ok(None));
         assert_eq!(parse("shutdown"), Ok(Some(ShutdownOptions::default())));
-        let all = ShutdownOptions { now: true, force: true, save: Some(true) };
-        assert_eq!(parse("shutdown save save now FORCE"), Ok(Some(all)));
+        let all = ShutdownOptions { now: true, force: true, safe: true, failover: true, save: Some(true) };
+        assert_eq!(parse("shutdown save save now FORCE safe Failover"), Ok(Some(all)));
     }
 }

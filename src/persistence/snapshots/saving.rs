@@ -10,6 +10,8 @@ use crate::config::{Config, SavePoint};
 pub struct ShutdownOptions {
     pub now: bool,
     pub force: bool,
+    pub safe: bool,
+    pub failover: bool,
     /// `Some(true)` for SAVE, `Some(false)` for NOSAVE.
     pub save: Option<bool>,
 }

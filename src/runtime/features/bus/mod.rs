@@ -304,6 +304,11 @@ fn open_if_loaded(host: &mut impl Host) -> bool {
     let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
     on_bus.is_open = true;
     on_bus.sockets().accept_from_now_on();
+    // Append-only files have every write, so they are right even if they leave no key.
+    if !host.core().config.appendonly {
+        let loaded = progress::loaded_offset(host.core_mut());
+        step(host, |machine, now| machine.recover_if_empty(now, loaded));
+    }
     tick(host);
     true
 }

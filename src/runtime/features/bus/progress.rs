@@ -30,3 +30,9 @@ pub fn report(core: &mut Core) -> bool {
     // The node lacks its data from when the primary's are loaded until they are there.
     cluster.note_data(data, core.disk.replaces_files)
 }
+
+/// The replication offset of the snapshot that this node has loaded at its start as a primary, if the snapshot has one.
+pub fn loaded_offset(core: &mut Core) -> Option<HistoryPlace> {
+    let (id, first_missing) = core.node().replication.history.second();
+    Some(HistoryPlace { history: HistoryMark::of(&id), offset: u64::try_from(first_missing).ok()?.checked_sub(1)? })
+}

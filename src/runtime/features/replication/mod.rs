@@ -185,6 +185,7 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Machines, &mut Context<
     let (Core { node, config, clock, random, facts, .. }, own) = host.split::<ReplicationDriver>();
     let node = node.as_mut().expect("only core 0 has the machines");
     let holds_acks = node.cluster.as_deref().is_some_and(|cluster| cluster.machine().holds_acknowledgements());
+    node.replication.replicas.are_refused = node.cluster.as_deref().is_some_and(|own| own.machine().has_lost_data());
     let (books, clock, cores_count) = (&mut node.replication, *clock, facts.cores_count);
     let mut cx = Context { books, config, clock, random, cores_count, has_files, holds_acks, actions: Vec::new() };
     let outcome = event(&mut own.machines, &mut cx);

@@ -74,6 +74,7 @@ pub(super) fn left(host: &mut impl Host, client_id: u64) {
     // A command that has failed just now has ended the link already.
     if is_the_link(following(host)) {
         step(host, |machines, cx| machines.following.left(cx));
+        stream::take_over_if_ordered(host);
     }
 }
 
@@ -149,6 +150,7 @@ pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
             known,
             hands_over: upstream.takes_over,
             primary: node.cluster.as_deref().and_then(|cluster| cluster.machine().primary_id()),
+            node_id: node.cluster.as_deref().map(|cluster| cluster.state().myself().id),
         },
         folder: config.dir.clone().into(),
         file_name: config.dbfilename.clone(),

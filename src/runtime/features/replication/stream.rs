@@ -10,6 +10,7 @@ use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::cluster::machine::FailoverKind;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
@@ -18,7 +19,7 @@ use crate::engine::table::{CommandId, table};
 use crate::engine::{flush, monitor};
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
-use crate::resp::{Args, ReplyBuffer};
+use crate::resp::{Args, ReplyBuffer, write_request};
 use crate::runtime::features::events::Condition;
 use crate::runtime::features::{Driver, Host, bus};
 use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
@@ -40,6 +41,8 @@ pub(super) struct Dealer {
     aside_bytes: usize,
     /// Those bytes begin with a flush, which waits for the barrier.
     awaits_barrier: bool,
+    /// The offset after the primary's order that this node take over.
+    takeover_offset: Option<u64>,
 }
 
 impl Dealer {
@@ -111,7 +114,19 @@ pub(super) fn begin(host: &mut impl Host) {
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
     dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
-    dealer.aside_bytes = 0;
+    (dealer.aside_bytes, dealer.takeover_offset) = (0, None);
+}
+
+/// The link to the primary is lost. Begins a forced failover if the stream has ended with the order for that. An order
+/// that has more after it comes from a backlog, or from a primary that went on, and would lose writes.
+pub(super) fn take_over_if_ordered(host: &mut impl Host) {
+    let end = host.core_mut().node().replication.place_of_all();
+    if dealer(host).takeover_offset.take() == Some(end) {
+        tracing::info!("The master has shut down, and has asked this replica to take over.");
+        if let Some(Err(refusal)) = bus::step(host, |machine, now| machine.fail_over(now, FailoverKind::Force)) {
+            tracing::warn!("This node cannot take over: {refusal:?}");
+        }
+    }
 }
 
 /// Slots have changed their core. Everything that has not gone to a core yet goes to the new owners.
@@ -365,6 +380,13 @@ fn run_item(
         Action::SlotChanges(changes) => bus::apply_slot_changes(host, changes),
         // As in Redis, what is acknowledged ends where the question begins.
         Action::Acknowledge => state_mut(host).machines.following.ack_is_wanted(begin + item.start as u64),
+        Action::TakeOver(id) => {
+            if host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().id == **id) {
+                let mut order = Vec::new();
+                write_request(&mut order, args.iter());
+                dealer(host).takeover_offset = Some(begin + (item.start + order.len()) as u64);
+            }
+        }
         Action::Data(Destination::Nowhere) => {}
         Action::Wrong(reason) => {
             let error = format!("ERR {reason}");

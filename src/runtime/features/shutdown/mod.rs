@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! `may_end`   the node's data would not be lost with it (`commands::server::shutdown`)
+//! `handover`  with FAILOVER: a replica takes over, and clients are redirected to it
 //! `Leaving`   keys that MIGRATE moves arrive, and replicas get everything, for `shutdown-timeout` at most
 //! `Ending`    with save points or SAVE: a snapshot, unless data are being loaded. Otherwise a running SAVE ends first
 //!             then, when no core waits for an append-only file, every core stops after its turn
@@ -11,12 +12,12 @@
 //! node goes on. BGSAVE and BGREWRITEAOF begin anew if they were given up. A SIGINT after another signal ends the process
 //! at once.
 
-use std::convert::Infallible;
+mod handover;
 
 use super::aof::manager;
 use super::replies::error_reply;
 use super::snapshots::Waiting;
-use super::{Feature, Host, loading, replication, snapshots};
+use super::{Feature, Host, bus, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
 use crate::engine::core::Effect;
@@ -27,18 +28,25 @@ use crate::replication::state::{Hold, HoldStage};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, supervisor};
+use handover::{Handover, Progress, RedirectMessage};
 
-/// Core 0's state.
+/// One core's state. All but the first field are core 0's.
 #[derive(Default)]
 pub struct ShutdownDriver {
+    /// How many MOVED replies this core had sent when core 0 last asked.
+    redirects_count: u64,
+    /// Some core has sent more of them since the handover last looked.
+    has_redirected: bool,
     leaving: Option<Leaving>,
     ending: Option<Ending>,
     /// A signal with this name has come while the first base of the append-only files was being named.
     signalled: Option<(&'static str, ShutdownOptions)>,
 }
 
-/// The wait for keys that move, and for replicas. Writes wait only for the replicas.
+/// The handover, and then the wait for keys that move, and for replicas. Writes wait only for the replicas.
 struct Leaving {
+    /// Set until a replica has taken over, or none will.
+    handover: Option<Handover>,
     options: ShutdownOptions,
     waiting: Vec<Waiting>,
     deadline_ms: u64,
@@ -59,7 +67,11 @@ struct Ending {
 }
 
 impl Feature for ShutdownDriver {
-    type Message = Infallible;
+    type Message = RedirectMessage;
+
+    fn receive(host: &mut impl Host, _: CoreId, message: RedirectMessage) {
+        handover::receive(host, message);
+    }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
@@ -67,6 +79,7 @@ impl Feature for ShutdownDriver {
             stop_if_files_are_done(host);
         }
         if state_mut(host).leaving.is_some() {
+            continue_handover(host);
             leave_if_replicas_follow(host);
         }
         false
@@ -181,16 +194,20 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
     replication::stream::apply_now(host);
     host.run_deferred();
     host.run_deferred_on_other_cores();
-    let may_wait = host.core().config.shutdown_timeout > 0 && host.core_mut().node().replication.upstream.is_none();
+    let is_primary = host.core_mut().node().replication.upstream.is_none();
+    let may_wait = !options.now && host.core().config.shutdown_timeout > 0;
+    let hands_over = options.failover && handover::has_slots(host);
+    set_leaving(host, true);
     match &mut state_mut(host).leaving {
         Some(leaving) if !options.now && !leaving.is_over => leaving.waiting.extend(waiting),
-        None if !options.now && may_wait => begin_leaving(host, options, waiting),
+        None if is_primary && (may_wait || hands_over) => begin_leaving(host, options, waiting, hands_over),
         _ => begin_ending(host, options, waiting),
     }
 }
 
 /// Cancels the shutdown, for SHUTDOWN ABORT or because the data could not be saved. Clients that wait get an error.
 pub fn cancel(host: &mut impl Host) {
+    set_leaving(host, false);
     if let Some(leaving) = state_mut(host).leaving.take() {
         let node = host.core_mut().node();
         node.persistence.saving.set_shutting_down(false);
@@ -217,6 +234,13 @@ pub fn cancel(host: &mut impl Host) {
     }
 }
 
+/// Tells the cluster whether this node is shutting down.
+fn set_leaving(host: &mut impl Host, is_leaving: bool) {
+    if !host.core().disk.loading || !is_leaving {
+        bus::step(host, |machine, _| machine.set_leaving(is_leaving));
+    }
+}
+
 fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
     for (client, _) in waiting {
         host.answer(client, error_reply(&CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.")));
@@ -225,13 +249,16 @@ fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
 
 // ---- the wait for replicas -------------------------------------------------------------------------------------------
 
-fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
-    let (now_ms, timeout_ms) = (host.now_ms(), u64::from(host.core().config.shutdown_timeout) * 1000);
+fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>, hands_over: bool) {
+    let timeout_ms = if options.now { 0 } else { u64::from(host.core().config.shutdown_timeout) * 1000 };
+    let now_ms = host.now_ms();
+    let handover = hands_over.then(|| Handover::begin(host, timeout_ms));
     let leaves_by = host.core().clock.unix().plus(timeout_ms.cast_signed());
     let node = host.core_mut().node();
     node.replication.leaves_by = Some(leaves_by);
     node.persistence.saving.set_shutting_down(true);
     state_mut(host).leaving = Some(Leaving {
+        handover,
         options,
         waiting: waiting.into_iter().collect(),
         deadline_ms: now_ms + timeout_ms,
@@ -239,7 +266,32 @@ fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option
         place: None,
         is_over: false,
     });
-    replication::holds::begin(host, Hold::Leaving);
+    if !hands_over {
+        replication::holds::begin(host, Hold::Leaving);
+    }
+}
+
+/// Goes on with the handover, if there is one. When it is over, writes stop as in any shutdown.
+fn continue_handover(host: &mut impl Host) {
+    let own = state_mut(host);
+    let Some(leaving) = own.leaving.as_mut().filter(|_| own.ending.is_none()) else { return };
+    let Some(mut handover) = leaving.handover else { return };
+    let options = ShutdownOptions { failover: false, ..leaving.options };
+    let progress = handover.advance(host);
+    let Some(leaving) = &mut state_mut(host).leaving else { return };
+    if progress == Progress::Pending {
+        leaving.handover = Some(handover);
+        return;
+    }
+    (leaving.handover, leaving.options) = (None, options);
+    if progress == Progress::Done {
+        end_leaving(host, options);
+    } else if options.safe && !options.force && !shutdown::may_end(host.core_mut(), options) {
+        supervisor::cannot_stop();
+        cancel(host);
+    } else {
+        replication::holds::begin(host, Hold::Leaving);
+    }
 }
 
 /// Notes the offset that the replicas must reach, now that all cores have stopped writing.
@@ -259,7 +311,9 @@ pub fn on_writes_stopped(host: &mut impl Host) {
 pub fn leave_if_replicas_follow(host: &mut impl Host) {
     let now_ms = host.now_ms();
     let (core, own) = host.split::<ShutdownDriver>();
-    let Some(leaving) = own.leaving.as_ref().filter(|leaving| !leaving.is_over) else { return };
+    let Some(leaving) = own.leaving.as_ref().filter(|leaving| !leaving.is_over && leaving.handover.is_none()) else {
+        return;
+    };
     let (is_late, options) = (now_ms >= leaving.deadline_ms, leaving.options);
     let books = &core.node().replication;
     let count = books.replicas.list.len();
@@ -279,6 +333,10 @@ pub fn leave_if_replicas_follow(host: &mut impl Host) {
     if count > 0 {
         tracing::info!("{} of {count} replicas are in sync when shutting down.", count - lagging_count);
     }
+    end_leaving(host, options);
+}
+
+fn end_leaving(host: &mut impl Host, options: ShutdownOptions) {
     // Append-only files may have been switched on meanwhile.
     if !shutdown::may_end(host.core_mut(), options) {
         return cancel(host);

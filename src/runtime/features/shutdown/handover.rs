@@ -1,0 +1,183 @@
+//! SHUTDOWN FAILOVER: a replica takes over before this primary ends.
+//!
+//! ```text
+//! Choosing     clients are served. The first replica that acknowledges all writes up to the shutdown is chosen
+//! Asked        it does a manual failover, as after CLUSTER FAILOVER: writes wait until it has them all and is elected
+//! Redirecting  this node is its replica, and answers MOVED until clients and nodes know the new primary
+//! ```
+//!
+//! A slotcore replica is asked over the cluster bus. Other servers get CLUSTER FAILOVER in the replication stream.
+
+use super::{ShutdownDriver, state_mut};
+use crate::base::clock::UnixMillis;
+use crate::base::core_id::CoreId;
+use crate::base::hex::HexId;
+use crate::cluster::machine::{Heir, Machine};
+use crate::engine::node::Node;
+use crate::replication::replicas::{Having, Replica};
+use crate::resp::write_request;
+use crate::runtime::features::{Driver, Host, bus, replication};
+
+/// The handover may take this long with NOW, or with `shutdown-timeout 0`.
+const TIMEOUT_MIN_MS: u64 = 1000;
+/// A replica gives a manual failover up after so long.
+const FAILOVER_MS: u64 = 5000;
+/// The node ends when it has redirected no client for so long, and after `REDIRECTING_MAX_MS` at the latest.
+const QUIET_MS: u64 = 1000;
+const REDIRECTING_MAX_MS: u64 = 5000;
+/// The cores are asked so often whether they have redirected a client.
+const COUNT_EVERY_MS: u64 = 100;
+
+/// How core 0 learns that clients still come to this node for its old slots.
+pub enum RedirectMessage {
+    /// The receiver sends `Redirected` if it has answered MOVED since it was last asked.
+    Count,
+    Redirected,
+}
+
+/// A handover that is under way. Times are monotonic milliseconds.
+#[derive(Clone, Copy)]
+pub(super) struct Handover {
+    stage: Stage,
+    deadline_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+enum Stage {
+    /// A replica must acknowledge `offset` after `asked`, which shows that it is alive. The time after `until_ms` is for
+    /// the usual wait for replicas.
+    Choosing {
+        offset: u64,
+        asked: UnixMillis,
+        until_ms: u64,
+    },
+    /// `replica` is `None` if the replica has not said its id.
+    Asked {
+        replica: Option<HexId>,
+        until_ms: u64,
+    },
+    Redirecting {
+        counted_ms: u64,
+        redirected_ms: u64,
+        until_ms: u64,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Progress {
+    Pending,
+    /// This node is a replica, and may end.
+    Done,
+    /// This node is still the primary.
+    Failed,
+}
+
+impl Handover {
+    /// Asks the replicas how far they are. The handover takes `timeout_ms` at most, or a second if that is more.
+    pub fn begin(host: &mut impl Host, timeout_ms: u64) -> Handover {
+        let (now_ms, timeout_ms) = (host.now_ms(), timeout_ms.max(TIMEOUT_MIN_MS));
+        let replication = &mut host.core_mut().node().replication;
+        replication.replicas.must_be_asked = true;
+        let offset = replication.place_of_all();
+        let stage = Stage::Choosing { offset, asked: host.core().clock.unix(), until_ms: now_ms + timeout_ms / 2 };
+        Handover { stage, deadline_ms: now_ms + timeout_ms }
+    }
+
+    /// Takes the next step if it is due.
+    pub fn advance(&mut self, host: &mut impl Host) -> Progress {
+        let now_ms = host.now_ms();
+        let node = &*host.core_mut().node();
+        let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return Progress::Failed };
+        let obstacle = match self.stage {
+            Stage::Redirecting { .. } => return self.redirect(host),
+            _ if machine.state().myself().is_replica() => {
+                tracing::info!("A replica has taken over. Redirecting clients to it before shutting down.");
+                let until_ms = self.deadline_ms.min(now_ms + REDIRECTING_MAX_MS);
+                self.stage = Stage::Redirecting { counted_ms: now_ms, redirected_ms: now_ms, until_ms };
+                return Progress::Pending;
+            }
+            Stage::Choosing { .. } if candidates(node, machine).next().is_none() => "no replica can take over",
+            _ if !machine.reaches_majority() => "too few primaries are up to elect a replica",
+            Stage::Choosing { offset, asked, until_ms } => {
+                let is_in_step =
+                    |replica: &Replica| replica.heard >= asked && replica.has(Having::Applied, Some(offset));
+                let in_step = candidates(node, machine).filter(|(replica, _)| is_in_step(replica));
+                match in_step.max_by_key(|(replica, _)| replica.acked) {
+                    Some((replica, heir)) => {
+                        tracing::info!("Asking replica {} to take over before shutting down.", replica.name());
+                        let replica = replica.facts.node_id;
+                        self.stage = Stage::Asked { replica, until_ms: self.deadline_ms.min(now_ms + FAILOVER_MS) };
+                        ask(host, replica, heir);
+                        return Progress::Pending;
+                    }
+                    None if now_ms < until_ms => return Progress::Pending,
+                    None => "no replica has caught up in time",
+                }
+            }
+            Stage::Asked { until_ms, .. } if now_ms >= until_ms => "the replica has not taken over in time",
+            Stage::Asked { replica, .. } if machine.heir(replica).is_some() => return Progress::Pending,
+            Stage::Asked { .. } => "the replica is gone, or is shutting down too",
+        };
+        tracing::warn!("No failover before the shutdown: {obstacle}.");
+        bus::step(host, |machine, _| machine.ask_to_take_over(None));
+        Progress::Failed
+    }
+
+    fn redirect(&mut self, host: &mut impl Host) -> Progress {
+        let now_ms = host.now_ms();
+        let Stage::Redirecting { counted_ms, redirected_ms, until_ms } = &mut self.stage else { return Progress::Done };
+        if now_ms >= *counted_ms + COUNT_EVERY_MS {
+            *counted_ms = now_ms;
+            ShutdownDriver::send_to_all(host, || RedirectMessage::Count);
+        }
+        if std::mem::take(&mut state_mut(host).has_redirected) {
+            *redirected_ms = now_ms;
+        }
+        let cluster = host.core_mut().node().cluster.as_deref();
+        let is_known = cluster.is_none_or(|cluster| cluster.machine().is_successor_known());
+        let is_over = now_ms >= *until_ms || is_known && now_ms >= *redirected_ms + QUIET_MS;
+        if is_over { Progress::Done } else { Progress::Pending }
+    }
+}
+
+/// Whether this node has anything to hand over.
+pub(super) fn has_slots(host: &mut impl Host) -> bool {
+    host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0)
+}
+
+pub(super) fn receive(host: &mut impl Host, message: RedirectMessage) {
+    match message {
+        RedirectMessage::Count => {
+            let errors = host.core().stats.errors();
+            let count = errors.iter().find(|(code, _)| *code == "MOVED").map_or(0, |(_, count)| *count);
+            if std::mem::replace(&mut state_mut(host).redirects_count, count) != count {
+                ShutdownDriver::send(host, CoreId::FIRST, RedirectMessage::Redirected);
+            }
+        }
+        RedirectMessage::Redirected => state_mut(host).has_redirected = true,
+    }
+}
+
+/// The replicas that are connected and could be elected, whether or not they have the data yet.
+fn candidates<'a>(node: &'a Node, machine: &'a Machine) -> impl Iterator<Item = (&'a Replica, Heir)> {
+    // An earlier release of slotcore says no id, and cannot be asked. Nor can a tool that only reads the stream.
+    let can_be_asked = |replica: &&Replica| {
+        let facts = &replica.facts;
+        facts.node_id.is_some() || !facts.slot_states && !facts.rdb_only && facts.port != 0
+    };
+    let replicas = node.replication.replicas.list.iter().filter(can_be_asked);
+    replicas.filter_map(|replica| Some((replica, machine.heir(replica.facts.node_id)?)))
+}
+
+fn ask(host: &mut impl Host, replica: Option<HexId>, heir: Heir) {
+    if heir == Heir::Slotcore {
+        bus::step(host, |machine, _| machine.ask_to_take_over(replica));
+        return;
+    }
+    // Without an id, every replica that is no slotcore node tries, and the first one gets this node's help.
+    let mut words: Vec<&[u8]> = vec![b"CLUSTER", b"FAILOVER"];
+    words.extend(replica.iter().flat_map(|id| [&b"REPLICAID"[..], id.as_bytes()]));
+    let mut order = Vec::new();
+    write_request(&mut order, words.into_iter());
+    replication::feed::append(host, order);
+}

@@ -32,6 +32,7 @@ pub mod own_expiries;
 pub mod pause;
 pub mod primary_stream;
 pub mod pubsub;
+pub mod readiness;
 mod redact;
 pub mod relocation;
 pub mod replay;

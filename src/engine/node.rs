@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use super::accounts::log::RefusalLog;
 use super::error::CommandError;
 use super::host::Host;
+use super::readiness::Readiness;
 use crate::base::clock::{Clock, UnixMillis};
 use crate::base::slot::Slot;
 use crate::cluster::machine::LinkId;
@@ -35,6 +36,7 @@ pub struct Node {
     pub links: HashMap<LinkId, LinkBuffers>,
     /// The way to the other nodes while a script runs. `None` without cluster mode.
     pub lifeline: Option<Lifeline>,
+    pub readiness: Readiness,
 }
 
 /// Keeps the cluster from replacing this node while a script keeps core 0 from its turns.

@@ -1,7 +1,6 @@
 //! What a core publishes once a second: plain data that another thread can read.
 
 use super::lag::{OffsetHistory, ReplicaLag};
-use super::probes::{Readiness, Trouble};
 use crate::base::clock::Clock;
 use crate::cluster::figures::ClusterFigures;
 use crate::cluster::migration::{End, Totals};
@@ -10,6 +9,7 @@ use crate::config::Config;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::durations::Buckets;
 use crate::engine::node::Node;
+use crate::engine::readiness::{self, ProbeFailure};
 
 /// One core's figures at one moment.
 pub struct Snapshot {
@@ -34,15 +34,14 @@ pub(super) struct NodeSnapshot {
     pub moving_slots: [usize; 2],
     pub migrations: Totals,
     pub replicas: Vec<ReplicaLag>,
-    /// Why the node is not ready, as far as core 0 knows.
-    pub trouble: Option<Trouble>,
+    /// Whether the node is ready, as far as core 0 knows.
+    pub readiness: Result<(), ProbeFailure>,
 }
 
 /// What a core remembers from one snapshot to the next.
 #[derive(Default)]
 pub struct Collector {
     offsets: OffsetHistory,
-    readiness: Readiness,
 }
 
 impl Collector {
@@ -50,7 +49,6 @@ impl Collector {
     pub fn observe(&mut self, core: &Core) {
         let Some(node) = &core.node else { return };
         self.offsets.note(core.clock.monotonic_us() / 1000, node.replication.log.end());
-        self.readiness.observe(node);
     }
 
     /// Copies the core's figures. `clients` has the sums over its clients. All memory that this allocates and does not
@@ -88,7 +86,7 @@ impl Collector {
             moving_slots: [End::Export, End::Import].map(moving_slots),
             migrations: node.migrations.totals(),
             replicas: replicas.map(|replica| self.offsets.lag_of(replica, offset, now_ms)).collect(),
-            trouble: self.readiness.trouble(core, node),
+            readiness: readiness::check(core, node),
         }
     }
 }

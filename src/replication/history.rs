@@ -16,15 +16,13 @@ pub struct History {
     second: Option<(HexId, u64)>,
 }
 
-/// The place of a snapshot in a history: its AUX fields `repl-id`, `repl-offset` and `repl-stream-db`.
+/// The place of loaded data in a history: `repl-id`, `repl-offset` and `repl-stream-db` of a snapshot or an offset file.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HistoryFacts {
     pub id: Option<HexId>,
     pub place: Option<u64>,
     /// The database that the stream has selected there.
     pub db: Option<u16>,
-    /// The snapshot is the base of append-only files, so the data have gone on from its place.
-    pub is_base: bool,
 }
 
 impl History {

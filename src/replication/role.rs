@@ -46,7 +46,7 @@ impl Replication {
 
     /// The node has loaded its files at the start, and they say this about their history.
     pub fn take_history_up(&mut self, facts: HistoryFacts, now: UnixMillis) {
-        let (Some(id), Some(place), false) = (facts.id, facts.place, facts.is_base) else {
+        let (Some(id), Some(place)) = (facts.id, facts.place) else {
             return self.log.drop_kept();
         };
         if self.upstream.is_some() {
@@ -55,6 +55,7 @@ impl Replication {
             self.stream_db = facts.db.unwrap_or(0);
         } else {
             // Replicas that have all of it can go on with what this node has recorded since it started.
+            self.log.keep();
             self.log.put_behind(place);
             self.history.remember(id, place);
             self.replicas.none_since = Some(now);

@@ -221,6 +221,7 @@ fn new_node(
         refusals: Default::default(),
         links: HashMap::new(),
         lifeline: None,
+        readiness: Default::default(),
     })
 }
 

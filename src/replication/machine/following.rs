@@ -102,6 +102,12 @@ impl Following {
         cx.actions.push(Action::CutStreamOff);
     }
 
+    /// Closes the link, so that the offset stays as it is. The next attempt is due at once.
+    pub fn disconnect(&mut self, cx: &mut Context<'_>) {
+        self.drop_link(cx);
+        self.link_is_down(cx, 0);
+    }
+
     /// Whether an attempt waits for [`Following::begin_if_due`].
     #[inline]
     pub fn awaits_attempt(&self) -> bool {

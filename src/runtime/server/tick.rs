@@ -8,6 +8,7 @@ use crate::commands::server::info::ClientFigures;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
 use crate::engine::own_expiries::{self, OwnExpiries};
+use crate::engine::readiness;
 use crate::keyspace::ExpireRound;
 use crate::runtime::features::{self, metrics};
 use crate::runtime::net::connection::Connection;
@@ -82,6 +83,7 @@ impl CoreServer {
         features::tick(self);
         if self.core.id == CoreId::FIRST {
             self.count_links();
+            readiness::observe(&mut self.core);
             self.core.stats.clients_peak = self.core.stats.clients_peak.max(u64::from(self.census.clients_count()));
         }
         if let Some(sums) = sums {

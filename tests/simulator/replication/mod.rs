@@ -178,11 +178,11 @@ impl World {
     }
 
     /// A node crashes, and starts from its last snapshot. Or that is the base of append-only files, which have what came
-    /// after it. Valkey writes the place of the history into such a base.
+    /// after it. Their place in the history is not known after a crash.
     fn restart(&mut self, number: usize) {
         let (node, mut files) = (&mut self.nodes[number], self.saved[number].clone());
         if self.around.random.below(2) == 0 {
-            files = Files { data: node.data.clone(), history: HistoryFacts { is_base: true, ..files.history } };
+            files = Files { data: node.data.clone(), history: HistoryFacts::default() };
         }
         let primary = node.books.upstream.as_ref().map(|upstream| usize::from(upstream.port));
         node.crash(&mut self.around);

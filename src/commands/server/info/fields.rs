@@ -199,6 +199,7 @@ pub const FIELDS: &[Field] = &[
     always(Server, "io_threads_active", "0", NO_IO_THREADS),
     is(Server, "cores", |f| f.facts.cores_count.to_string()),
     is(Server, "io_backend", |f| f.facts.io_backend.to_owned()),
+    is(Server, "readiness", |f| f.readiness.map_or_else(|failure| failure.to_string(), |()| "ready".to_owned())),
     maybe(Server, "shutdown_in_milliseconds", |f| f.replication.leaves_in_ms.map(|ms| ms.to_string())),
     lines(Server, "listener", listeners),
     lines(Server, "certificates", certificates),

@@ -8,6 +8,7 @@ use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
+use crate::engine::readiness::{self, ProbeFailure};
 use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
@@ -75,6 +76,7 @@ struct NodeShare {
     rewrite: RewriteFigures,
     saving: SavingFigures,
     bus: BusFigures,
+    readiness: Result<(), ProbeFailure>,
 }
 
 /// The connections of the cluster bus.
@@ -158,6 +160,7 @@ pub struct Figures<'a> {
     pub loading: Loading,
     pub saving: SavingFigures,
     pub bus: BusFigures,
+    pub readiness: Result<(), ProbeFailure>,
     /// By the core's number.
     pub cores: Vec<CoreFigures>,
     allocated_bytes: i64,
@@ -189,6 +192,7 @@ impl Share {
                 links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().links().count()),
                 links_bytes: node.links_bytes(),
             },
+            readiness: readiness::check(core, node),
         });
         Share {
             stats: core.stats.copy(wanted.commands || wanted.latencies, wanted.latencies),
@@ -340,6 +344,7 @@ impl<'a> Figures<'a> {
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
+            readiness: Err(ProbeFailure::Starting),
             cores: Vec::new(),
             allocated_bytes: 0,
             startup_bytes: 0,
@@ -385,6 +390,7 @@ impl<'a> Figures<'a> {
             self.rewrite = node.rewrite;
             self.saving = node.saving;
             self.bus = node.bus;
+            self.readiness = node.readiness;
         }
     }
 

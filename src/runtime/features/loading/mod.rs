@@ -33,7 +33,6 @@ use crate::persistence::loading::Reload;
 use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::persistence::state::DiskView;
-use crate::replication::history::HistoryFacts;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, log, supervisor};
@@ -414,8 +413,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
 }
 
 fn finish_start(host: &mut impl Host, reading: &Reading, slots: &SlotSet, view: DiskView) {
-    let is_base = reading.source == Source::AppendOnly;
-    emit(host, Event::HistoryLoaded(HistoryFacts { is_base, ..reading.shared.history() }));
+    emit(host, Event::HistoryLoaded(reading.shared.history()));
     if let Some((folder, files)) = reading.shared.take_folder() {
         manager::start(host, folder, files);
     }

@@ -23,7 +23,7 @@ use crate::persistence::rdb::{
     ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
 };
 use crate::resp::Span;
-use crate::runtime::features::aof::{Folder, Loaded};
+use crate::runtime::features::aof::{Folder, Loaded, offset_file};
 
 /// What the reader does as the settings say.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +87,11 @@ impl FileReader {
             Source::AppendOnly => "append only file",
         };
         tracing::info!("DB loaded from {from}: {:.3} seconds", begun.elapsed().as_secs_f64());
+        if self.plan.source == Source::AppendOnly {
+            // A base may name an offset, but the incremental files have gone on from there.
+            let at_end = self.folder.as_ref().map(|(folder, _)| offset_file::read(folder)).unwrap_or_default();
+            self.dealer.shared.note_history(|history| *history = at_end);
+        }
         self.take_up_folder(&files)?;
         self.put_in_place();
         Ok(())

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use super::Snapshots;
 use crate::base::clock::monotonic_us;
+use crate::engine::readiness::ProbeFailure;
 use crate::http::header::{ALLOW, HeaderValue};
 use crate::http::{self, Method, Request, Response, StatusCode};
-use crate::metrics::{self, Exporter, NodeView, Trouble};
+use crate::metrics::{self, Exporter, NodeView};
 use crate::runtime::process::threads;
 
 const PATHS: &str = "This port of slotcore serves /metrics, /livez and /readyz.";
@@ -46,7 +47,7 @@ fn answer(request: &Request, snapshots: &Snapshots, exporter: &RefCell<Exporter>
         ("/metrics", Some(view)) => {
             http::response(StatusCode::OK, Exporter::CONTENT_TYPE, exporter.borrow_mut().text(view))
         }
-        ("/metrics", None) => verdict("ready", Err(Trouble::Starting)),
+        ("/metrics", None) => verdict("ready", Err(ProbeFailure::Starting)),
         ("/livez", view) => verdict("alive", metrics::liveness(view)),
         ("/readyz", view) => verdict("ready", metrics::readiness(view)),
         ("/", _) => http::text(StatusCode::OK, PATHS),
@@ -54,9 +55,9 @@ fn answer(request: &Request, snapshots: &Snapshots, exporter: &RefCell<Exporter>
     }
 }
 
-fn verdict(state: &str, result: Result<(), Trouble>) -> Response {
+fn verdict(state: &str, result: Result<(), ProbeFailure>) -> Response {
     match result {
         Ok(()) => http::text(StatusCode::OK, state),
-        Err(trouble) => http::text(StatusCode::SERVICE_UNAVAILABLE, &format!("not {state}: {trouble}")),
+        Err(failure) => http::text(StatusCode::SERVICE_UNAVAILABLE, &format!("not {state}: {failure}")),
     }
 }

@@ -64,6 +64,12 @@ pub(super) fn abandon(host: &mut impl Host) {
     }
 }
 
+/// Applies what has come from the primary, and closes the link. No other is made while the node is shutting down.
+pub fn disconnect(host: &mut impl Host) {
+    stream::apply_now(host);
+    step(host, |machines, cx| machines.following.disconnect(cx));
+}
+
 /// A connection to a primary is gone.
 pub(super) fn left(host: &mut impl Host, client_id: u64) {
     // The node may have another primary by now.
@@ -91,7 +97,8 @@ fn poll_now(host: &mut impl Host) -> bool {
         reported(host, report);
     }
     // When all cores have the new role, the log has what they have recorded as those of a primary.
-    if following(host).awaits_attempt() && !host.core().disk.loading && !host.is_publishing() {
+    let may_connect = || !host.core().disk.loading && !host.is_publishing() && !Condition::ShuttingDown.holds(host);
+    if following(host).awaits_attempt() && may_connect() {
         step(host, |machines, cx| machines.following.begin_if_due(cx));
     }
     worked |= stream::apply_if_due(host);

@@ -8,7 +8,7 @@
 //!
 //! A slotcore replica is asked over the cluster bus. Other servers get CLUSTER FAILOVER in the replication stream.
 
-use super::{ShutdownDriver, state_mut};
+use super::{ShutdownDriver, ShutdownMessage, state_mut};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -27,13 +27,6 @@ const QUIET_MS: u64 = 1000;
 const REDIRECTING_MAX_MS: u64 = 5000;
 /// The cores are asked so often whether they have redirected a client.
 const COUNT_EVERY_MS: u64 = 100;
-
-/// How core 0 learns that clients still come to this node for its old slots.
-pub enum RedirectMessage {
-    /// The receiver sends `Redirected` if it has answered MOVED since it was last asked.
-    Count,
-    Redirected,
-}
 
 /// A handover that is under way. Times are monotonic milliseconds.
 #[derive(Clone, Copy)]
@@ -128,7 +121,7 @@ impl Handover {
         let Stage::Redirecting { counted_ms, redirected_ms, until_ms } = &mut self.stage else { return Progress::Done };
         if now_ms >= *counted_ms + COUNT_EVERY_MS {
             *counted_ms = now_ms;
-            ShutdownDriver::send_to_all(host, || RedirectMessage::Count);
+            ShutdownDriver::send_to_all(host, || ShutdownMessage::CountRedirects);
         }
         if std::mem::take(&mut state_mut(host).has_redirected) {
             *redirected_ms = now_ms;
@@ -145,16 +138,12 @@ pub(super) fn has_slots(host: &mut impl Host) -> bool {
     host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.state().myself().slots_count() > 0)
 }
 
-pub(super) fn receive(host: &mut impl Host, message: RedirectMessage) {
-    match message {
-        RedirectMessage::Count => {
-            let errors = host.core().stats.errors();
-            let count = errors.iter().find(|(code, _)| *code == "MOVED").map_or(0, |(_, count)| *count);
-            if std::mem::replace(&mut state_mut(host).redirects_count, count) != count {
-                ShutdownDriver::send(host, CoreId::FIRST, RedirectMessage::Redirected);
-            }
-        }
-        RedirectMessage::Redirected => state_mut(host).has_redirected = true,
+/// Tells core 0 if this core has answered MOVED since it was last asked.
+pub(super) fn report_redirects(host: &mut impl Host) {
+    let errors = host.core().stats.errors();
+    let count = errors.iter().find(|(code, _)| *code == "MOVED").map_or(0, |(_, count)| *count);
+    if std::mem::replace(&mut state_mut(host).redirects_count, count) != count {
+        ShutdownDriver::send(host, CoreId::FIRST, ShutdownMessage::Redirected);
     }
 }
 

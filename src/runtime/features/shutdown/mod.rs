@@ -5,6 +5,7 @@
 //! `handover`  with FAILOVER: a replica takes over, and clients are redirected to it
 //! `Leaving`   keys that MIGRATE moves arrive, and replicas get everything, for `shutdown-timeout` at most
 //! `Ending`    with save points or SAVE: a snapshot, unless data are being loaded. Otherwise a running SAVE ends first
+//!             a replica with append-only files saves its replication offset (`last_offset`)
 //!             then, when no core waits for an append-only file, every core stops after its turn
 //! ```
 //!
@@ -13,6 +14,7 @@
 //! at once.
 
 mod handover;
+mod last_offset;
 
 use super::aof::manager;
 use super::replies::error_reply;
@@ -28,14 +30,27 @@ use crate::replication::state::{Hold, HoldStage};
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, supervisor};
-use handover::{Handover, Progress, RedirectMessage};
+use handover::{Handover, Progress};
+use last_offset::LastOffset;
 
-/// One core's state. All but the first field are core 0's.
+/// What the cores tell each other about a shutdown.
+pub enum ShutdownMessage {
+    /// The receiver sends `Redirected` if it has answered MOVED since it was last asked.
+    CountRedirects,
+    Redirected,
+    /// The receiver sends `JournalWritten` with this replication offset when its append-only file has its journal.
+    WriteJournal(u64),
+    JournalWritten(u64),
+}
+
+/// One core's state. All but the first two fields are core 0's.
 #[derive(Default)]
 pub struct ShutdownDriver {
     /// How many MOVED replies this core had sent when core 0 last asked.
     redirects_count: u64,
-    /// Some core has sent more of them since the handover last looked.
+    /// `WriteJournal` has come with this offset, and is not answered yet.
+    offset_to_write: Option<u64>,
+    /// Some core has answered MOVED since the handover last looked.
     has_redirected: bool,
     leaving: Option<Leaving>,
     ending: Option<Ending>,
@@ -63,18 +78,31 @@ struct Ending {
     /// It makes a snapshot of its own. Otherwise it waits for that of SAVE, as if nothing had run beside it.
     saves: bool,
     waiting: Vec<Waiting>,
-    awaits_files: bool,
+    /// Set once only the append-only files are waited for.
+    last_offset: Option<LastOffset>,
 }
 
 impl Feature for ShutdownDriver {
-    type Message = RedirectMessage;
+    type Message = ShutdownMessage;
 
-    fn receive(host: &mut impl Host, _: CoreId, message: RedirectMessage) {
-        handover::receive(host, message);
+    fn receive(host: &mut impl Host, _: CoreId, message: ShutdownMessage) {
+        match message {
+            ShutdownMessage::CountRedirects => handover::report_redirects(host),
+            ShutdownMessage::Redirected => state_mut(host).has_redirected = true,
+            ShutdownMessage::WriteJournal(offset) => state_mut(host).offset_to_write = Some(offset),
+            ShutdownMessage::JournalWritten(offset) => {
+                if let Some(Ending { last_offset: Some(last_offset), .. }) = &mut state_mut(host).ending {
+                    *last_offset = last_offset.written(offset);
+                }
+            }
+        }
     }
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
+        if let Some(offset) = state(host).offset_to_write {
+            last_offset::report_if_written(host, offset);
+        }
         if state_mut(host).ending.is_some() {
             stop_if_files_are_done(host);
         }
@@ -362,8 +390,7 @@ fn begin_ending(host: &mut impl Host, options: ShutdownOptions, waiting: Option<
     let saves = host.core().has_whole_data() && options.save.unwrap_or(!host.core().config.save.is_empty());
     snapshots::take_back(host, |purpose| saves || purpose != SaveFor::Foreground);
     host.core_mut().node().persistence.saving.set_shutting_down(true);
-    state_mut(host).ending =
-        Some(Ending { options, saves, waiting: waiting.into_iter().collect(), awaits_files: false });
+    state_mut(host).ending = Some(Ending { options, saves, waiting: waiting.into_iter().collect(), last_offset: None });
     match saves && snapshots::current(host).is_some() {
         true => snapshots::cancel(host, Outcome::GivenUp),
         false => resume(host),
@@ -402,16 +429,23 @@ pub fn on_saved(host: &mut impl Host, outcome: Outcome) {
 }
 
 fn await_files(host: &mut impl Host) {
-    let Some(ending) = &mut state_mut(host).ending else { return };
-    ending.awaits_files = true;
+    let Some(Ending { last_offset, .. }) = state(host).ending else { return };
+    let last_offset = last_offset.unwrap_or_else(|| LastOffset::begin(host));
+    set_last_offset(host, last_offset);
     manager::end_with_node(host);
     stop_if_files_are_done(host);
 }
 
+fn set_last_offset(host: &mut impl Host, last_offset: LastOffset) {
+    state_mut(host).ending.iter_mut().for_each(|ending| ending.last_offset = Some(last_offset));
+}
+
 /// Stops every core after its turn, if none waits for a file any more.
 fn stop_if_files_are_done(host: &mut impl Host) {
-    let Some(Ending { options, awaits_files: true, .. }) = state_mut(host).ending else { return };
-    if host.is_stopping() || !manager::lets_node_end(host) {
+    let Some(Ending { options, last_offset: Some(last_offset), .. }) = state_mut(host).ending else { return };
+    let last_offset = last_offset.advance(host);
+    set_last_offset(host, last_offset);
+    if host.is_stopping() || last_offset.is_pending() || !manager::lets_node_end(host) {
         return;
     }
     // Append-only files may have been switched on meanwhile.
@@ -422,6 +456,7 @@ fn stop_if_files_are_done(host: &mut impl Host) {
     assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
     // It cannot be called off any more.
     supervisor::stopping();
+    last_offset.save(host);
     host.core_mut().node().persistence.saving.set_shutting_down(false);
     manager::release_node(host);
     snapshots::remove_unfinished_file(host);

@@ -1,0 +1,188 @@
+//! Whether this node is ready: it can do its part, so that a rolling restart may go on to the next node.
+//!
+//! `/readyz` and `slotcore health --ready` both show this rule. It never depends on the health of other shards, and does
+//! not block the start of a whole cluster.
+
+use std::fmt;
+
+use super::core::Core;
+use super::node::Node;
+use crate::cluster::machine::Machine;
+use crate::cluster::node::ClusterNode;
+use crate::replication::upstream::Upstream;
+
+/// A replica that has had no link to a primary that is down waits so long before it is ready without one. An orchestrator
+/// may start the primary only then.
+const PRIMARY_WAIT_MS: u64 = 30_000;
+
+/// Why a probe fails. `Display` gives one line for the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeFailure {
+    Starting,
+    Loading,
+    ShuttingDown,
+    Stalled { core: usize, seconds: u64 },
+    BusyScript { core: usize },
+    NoCluster,
+    Rejoining,
+    UnknownToCluster,
+    NotLinked,
+    CatchingUp,
+}
+
+impl fmt::Display for ProbeFailure {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Starting => write!(out, "the node is starting"),
+            Self::Loading => write!(out, "the node is loading its data"),
+            Self::ShuttingDown => write!(out, "the node is shutting down"),
+            Self::Stalled { core, seconds } => write!(out, "core {core} has been blocked for {seconds} seconds"),
+            Self::BusyScript { core } => write!(out, "core {core} is busy with a slow script"),
+            Self::NoCluster => write!(out, "the node is not part of a cluster that has slots"),
+            Self::Rejoining => write!(out, "the node is rejoining its cluster"),
+            Self::UnknownToCluster => write!(out, "a primary has not reached the node yet or takes it for failed"),
+            Self::NotLinked => write!(out, "the replica is not synchronised with its primary"),
+            Self::CatchingUp => write!(out, "the replica is catching up with its primary"),
+        }
+    }
+}
+
+/// What core 0 remembers for the rule.
+#[derive(Default)]
+pub struct Readiness {
+    /// Since its link came up, the replica has once had all that its primary has announced on the cluster bus. This is
+    /// remembered because under load a replica is always a little behind.
+    has_caught_up: bool,
+    /// Since when the replica has no connection with its primary on the cluster bus, in monotonic milliseconds.
+    primary_down_ms: Option<u64>,
+}
+
+/// What decides whether a replica is ready although its primary is down.
+#[derive(Clone, Copy)]
+struct Outage {
+    lasted_ms: u64,
+    is_cold_start: bool,
+    /// The replica has keys of its shard, or a replication offset.
+    has_data: bool,
+}
+
+impl Outage {
+    /// A replica with data is of use as it is. An empty one is ready only so that a whole cluster can start.
+    fn allows_readiness(self) -> bool {
+        match (self.has_data, self.is_cold_start) {
+            (true, true) => true,
+            (false, false) => false,
+            _ => self.lasted_ms >= PRIMARY_WAIT_MS,
+        }
+    }
+}
+
+/// Takes note of the state of replication. Core 0 calls this with each tick.
+pub fn observe(core: &mut Core) {
+    let now_ms = core.clock.monotonic_us() / 1000;
+    let node = core.node();
+    let primary = machine_of(node).and_then(primary_of);
+    // Without a cluster, a replica does not know its primary's offset.
+    let announced = primary.map_or(0, |primary| primary.contact.offset);
+    let is_down = primary.is_some_and(|primary| !primary.is_connected || primary.is_unreachable());
+    node.readiness.note_link(node.replication.upstream.as_ref(), announced);
+    node.readiness.primary_down_ms = is_down.then(|| node.readiness.primary_down_ms.unwrap_or(now_ms));
+}
+
+/// Judges the node on core 0. The caller must check that no other core is blocked.
+///
+/// # Errors
+/// The first reason why the node is not ready.
+pub fn check(core: &Core, node: &Node) -> Result<(), ProbeFailure> {
+    let now_ms = core.clock.monotonic_us() / 1000;
+    if node.persistence.saving.is_shutting_down() || node.replication.leaves_by.is_some() {
+        return Err(ProbeFailure::ShuttingDown);
+    }
+    if core.disk.loading {
+        return Err(ProbeFailure::Loading);
+    }
+    let machine = machine_of(node);
+    if let Some(upstream) = &node.replication.upstream {
+        let outage = machine.zip(node.readiness.primary_down_ms).map(|(machine, since_ms)| Outage {
+            lasted_ms: now_ms.saturating_sub(since_ms),
+            is_cold_start: machine.is_cold_start(),
+            has_data: upstream.resumes && (!machine.has_started_empty() || node.replication.log.end() > 0),
+        });
+        node.readiness.check_link(upstream, outage)?;
+    }
+    let Some(machine) = machine else { return Ok(()) };
+    let state = machine.state();
+    if state.myself().is_replica() && node.replication.upstream.is_none() {
+        // It does not know the address of its primary.
+        Err(ProbeFailure::NotLinked)
+    } else if state.nodes().iter().all(|node| node.slots_count() == 0) {
+        Err(ProbeFailure::NoCluster)
+    } else if state.myself().is_primary() && machine.is_rejoining(now_ms) {
+        Err(ProbeFailure::Rejoining)
+    } else if !machine.is_known_to_cluster() {
+        Err(ProbeFailure::UnknownToCluster)
+    } else {
+        Ok(())
+    }
+}
+
+impl Readiness {
+    fn note_link(&mut self, upstream: Option<&Upstream>, announced: u64) {
+        let has_enough = |upstream: &Upstream| self.has_caught_up || upstream.applied >= announced;
+        self.has_caught_up = upstream.is_some_and(|upstream| upstream.is_linked() && has_enough(upstream));
+    }
+
+    fn check_link(&self, upstream: &Upstream, outage: Option<Outage>) -> Result<(), ProbeFailure> {
+        match upstream.is_linked() {
+            true if !self.has_caught_up => Err(ProbeFailure::CatchingUp),
+            false if !outage.is_some_and(Outage::allows_readiness) => Err(ProbeFailure::NotLinked),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn machine_of(node: &Node) -> Option<&Machine> {
+    node.cluster.as_deref().map(|cluster| cluster.machine())
+}
+
+fn primary_of(machine: &Machine) -> Option<&ClusterNode> {
+    Some(machine.state().node(machine.state().myself().primary?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::clock::UnixMillis;
+    use crate::config::Primary;
+    use crate::replication::upstream::LinkState;
+
+    #[test]
+    fn a_replica_must_catch_up_once_for_each_link() {
+        let (mut readiness, primary) = (Readiness::default(), Primary { host: "primary".to_owned(), port: 1 });
+        for (link, applied, announced, expected) in [
+            (LinkState::Syncing, 0, 0, Err(ProbeFailure::NotLinked)),
+            (LinkState::Up, 10, 100, Err(ProbeFailure::CatchingUp)),
+            (LinkState::Up, 100, 100, Ok(())),
+            (LinkState::Up, 150, 200, Ok(())),
+            (LinkState::Down, 200, 200, Err(ProbeFailure::NotLinked)),
+            (LinkState::Up, 200, 300, Err(ProbeFailure::CatchingUp)),
+        ] {
+            let upstream = Upstream { link, applied, ..Upstream::new(&primary, UnixMillis(0)) };
+            readiness.note_link(Some(&upstream), announced);
+            assert_eq!(readiness.check_link(&upstream, None), expected, "{link:?} at {applied} of {announced}");
+        }
+    }
+
+    #[test]
+    fn without_its_primary_an_empty_replica_is_ready_only_in_a_cold_start() {
+        for (has_data, is_cold_start, expected) in [
+            (true, true, [true, true]),
+            (true, false, [false, true]),
+            (false, true, [false, true]),
+            (false, false, [false, false]),
+        ] {
+            let is_ready = |lasted_ms| Outage { lasted_ms, is_cold_start, has_data }.allows_readiness();
+            assert_eq!([0, PRIMARY_WAIT_MS].map(is_ready), expected, "data {has_data}, cold {is_cold_start}");
+        }
+    }
+}

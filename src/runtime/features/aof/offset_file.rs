@@ -1,0 +1,85 @@
+//! The file that says at which replication offset the append-only files end: `appendonly.aof.offset`.
+//!
+//! A replica writes it when it shuts down, so that it can continue with a partial resynchronisation. It counts only
+//! while every file of the manifest has the size and the time that it lists. So whatever is written later, by this node
+//! or by another server, makes it void, and nobody needs to delete it. Other servers do not read it.
+//!
+//! ```text
+//! repl-id <40 hexadecimal digits>
+//! repl-offset <bytes>
+//! repl-stream-db <database>
+//! file <name> <bytes> <modified, in Unix nanoseconds>      one line for the base, and for each incremental file
+//! crc64 <16 hexadecimal digits>                            of the lines above
+//! ```
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+
+use super::Folder;
+use crate::base::hex::HexId;
+use crate::persistence::rdb::Checksum;
+use crate::replication::history::HistoryFacts;
+
+/// No more of the file is read.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Where a replica stands in its primary's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamOffset {
+    pub id: HexId,
+    pub offset: u64,
+    /// The database that the stream has selected there.
+    pub db: u16,
+}
+
+/// Notes that the files, as they are now, lead to the data at this offset.
+///
+/// # Errors
+/// A file cannot be examined, or the offset file cannot be written. What is left of it counts for nothing.
+pub fn write(folder: &Folder, at: StreamOffset) -> io::Result<()> {
+    let text = text_of(folder, at)?;
+    File::create(path_of(folder))?.write_all(text.as_bytes())
+}
+
+/// Returns the offset at which the files end. It has no id and no offset if that is not known.
+pub fn read(folder: &Folder) -> HistoryFacts {
+    let mut text = String::new();
+    if File::open(path_of(folder)).and_then(|file| file.take(FILE_BYTES_MAX).read_to_string(&mut text)).is_err() {
+        return HistoryFacts::default();
+    }
+    match parse(&text).filter(|at| text_of(folder, *at).is_ok_and(|expected| expected == text)) {
+        Some(StreamOffset { id, offset, db }) => HistoryFacts { id: Some(id), place: Some(offset), db: Some(db) },
+        None => {
+            tracing::info!("The append-only files have changed since their replication offset was saved.");
+            HistoryFacts::default()
+        }
+    }
+}
+
+fn path_of(folder: &Folder) -> PathBuf {
+    folder.path().join(format!("{}.offset", folder.file_name()))
+}
+
+fn parse(text: &str) -> Option<StreamOffset> {
+    let mut lines = text.lines();
+    let mut value = |name: &str| lines.next()?.strip_prefix(name);
+    Some(StreamOffset {
+        id: HexId::parse(value("repl-id ")?.as_bytes())?,
+        offset: value("repl-offset ")?.parse::<i64>().ok()?.try_into().ok()?,
+        db: value("repl-stream-db ")?.parse().ok()?,
+    })
+}
+
+fn text_of(folder: &Folder, StreamOffset { id, offset, db }: StreamOffset) -> io::Result<String> {
+    let mut text = format!("repl-id {id}\nrepl-offset {offset}\nrepl-stream-db {db}\n");
+    for entry in folder.manifest().base.iter().chain(&folder.manifest().increments) {
+        let file = fs::metadata(folder.path_of(entry))?;
+        let modified_ns = file.modified()?.duration_since(UNIX_EPOCH).map_err(io::Error::other)?.as_nanos();
+        text += &format!("file {} {} {modified_ns}\n", entry.name.escape_ascii(), file.len());
+    }
+    let mut checksum = Checksum::new();
+    checksum.update(text.as_bytes());
+    Ok(format!("{text}crc64 {:016x}\n", checksum.value()))
+}

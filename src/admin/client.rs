@@ -10,6 +10,7 @@ use super::names::Names;
 use super::own_node::ListenAddress;
 use super::reply::{Reply, read_reply};
 use super::stream::Stream;
+use super::topology::View;
 use crate::base::text::trim_value;
 use crate::resp::write_request;
 use crate::tls::{Connector, Fault};
@@ -194,6 +195,8 @@ pub struct Client {
     names: Names,
     /// A reply did not come: if it comes later, it answers nothing.
     is_broken: bool,
+    /// The node has refused CLUSTER NODES INTERNAL, as Redis and Valkey do.
+    lacks_internal: bool,
 }
 
 impl Client {
@@ -253,7 +256,8 @@ impl Client {
             }
         };
         let (stream, names) = (BufReader::new(stream), Names::from_environment());
-        let mut client = Client { name, credentials: None, limit, address, stream, names, is_broken: false };
+        let mut client =
+            Client { name, credentials: None, limit, address, stream, names, is_broken: false, lacks_internal: false };
         client.log_in(credentials)?;
         Ok(client)
     }
@@ -342,6 +346,30 @@ impl Client {
         Ok(items.as_chunks().0.iter().map(|[name, value]| (name.text(), value.text())).collect())
     }
 
+    /// Asks for the node's view of the cluster, with the nodes' own addresses where the node can tell them. Waits for a
+    /// node that loads its data, as `ask` does.
+    ///
+    /// # Errors
+    /// Those of `ask`, and a reply that makes no sense.
+    pub fn view(&mut self) -> Result<View, Trouble> {
+        while_loading(|| self.view_at_once())
+    }
+
+    /// As `view`, but a node that loads its data is not asked again.
+    ///
+    /// # Errors
+    /// Those of `view`.
+    pub fn view_at_once(&mut self) -> Result<View, Trouble> {
+        let words: [&[u8]; 3] = [b"CLUSTER", b"NODES", b"INTERNAL"];
+        let mut reply = self.raw(if self.lacks_internal { &words[..2] } else { &words })?;
+        if !self.lacks_internal && matches!(&reply, Reply::Error(text) if text.starts_with(b"ERR ")) {
+            self.lacks_internal = true;
+            reply = self.raw(&words[..2])?;
+        }
+        View::parse(self.accepted("CLUSTER NODES", reply)?.bytes())
+            .map_err(|why| Trouble { node: self.name.clone(), kind: TroubleKind::Unclear(why) })
+    }
+
     /// Sends a request and returns its reply, which may be an error reply.
     ///
     /// # Errors
@@ -379,16 +407,7 @@ impl Client {
         let bytes: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         // Long commands (ADDSLOTS) are named by their beginning.
         let name = words.get(..words.len().min(2)).unwrap_or_default().join(" ");
-        let begun = Instant::now();
-        loop {
-            let reply = self.raw(&bytes)?;
-            match self.accepted(&name, reply) {
-                Err(trouble) if trouble.is_loading() && begun.elapsed() < REPLY_LIMIT => {
-                    std::thread::sleep(LOADING_INTERVAL);
-                }
-                other => return other,
-            }
-        }
+        while_loading(|| self.raw(&bytes).and_then(|reply| self.accepted(&name, reply)))
     }
 
     /// Many requests of text; the replies in their order.
@@ -470,6 +489,19 @@ impl Client {
             _ => TroubleKind::Broken(error),
         };
         Trouble { node: self.name.clone(), kind }
+    }
+}
+
+/// Repeats `request` while the node answers that it loads its data, for as long as a reply may take.
+fn while_loading<T>(mut request: impl FnMut() -> Result<T, Trouble>) -> Result<T, Trouble> {
+    let begun = Instant::now();
+    loop {
+        match request() {
+            Err(trouble) if trouble.is_loading() && begun.elapsed() < REPLY_LIMIT => {
+                std::thread::sleep(LOADING_INTERVAL);
+            }
+            other => return other,
+        }
     }
 }
 

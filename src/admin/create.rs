@@ -35,7 +35,7 @@ pub fn create(nodes: &[HostPort], replicas: usize, settings: &Settings, output: 
         return Ok(());
     }
     collect(members.iter_mut().map(Member::must_be_empty))?;
-    let places: Vec<Place> = members.iter().map(|member| member.client.address().ip().into()).collect();
+    let places = members.iter_mut().map(Member::place).collect::<Result<Vec<_>, _>>()?;
     let plan = plan(&places, replicas);
     show(&plan, &places, &members, output);
     if !settings.yes && !output.ask("Form this cluster?") {

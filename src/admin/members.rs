@@ -1,9 +1,11 @@
 //! Connections to the nodes of a cluster, each with what its node said last.
 
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::client::{Client, Credentials, HostPort, Trouble, TroubleKind, takes_connections};
+use super::client::{Client, Credentials, HostPort, Trouble, takes_connections};
 use super::output::{Output, count, table};
+use super::place::Place;
 use super::reply::Reply;
 use super::topology::{ClusterInfo, KnownNode, View, show_ranges};
 use super::{Failure, arguments::Settings, turns};
@@ -20,6 +22,8 @@ pub struct Member {
     pub client: Client,
     pub view: View,
     pub info: ClusterInfo,
+    /// The node's end of the connection, behind whatever forwards it. Asked only of a node with an address for clients.
+    local_ip: Option<IpAddr>,
 }
 
 impl Member {
@@ -37,7 +41,8 @@ impl Member {
     /// It is gone, refuses, or is not in cluster mode.
     pub fn over(mut client: Client) -> Result<Member, Trouble> {
         let (view, info) = look(&mut client)?;
-        Ok(Member { client, view, info })
+        let local_ip = if view.myself().client_address.is_some() { local_ip(&mut client)? } else { None };
+        Ok(Member { client, view, info, local_ip })
     }
 
     /// Asks for the node's view again.
@@ -76,9 +81,37 @@ impl Member {
         self.client.ask(&words).map(drop)
     }
 
+    /// The address by which other nodes know this one. That is the address of our connection, unless the node has
+    /// another one for clients.
+    fn own_address(&self) -> SocketAddr {
+        let (ours, myself) = (self.client.address(), self.myself());
+        if myself.client_address.is_none() {
+            return ours;
+        }
+        // A node does not know its IP address before it has met another, and may name an old one after a restart.
+        let direct = self.local_ip.filter(|ip| *ip == ours.ip() && !myself.is_client_address(ours));
+        let ip = direct.or(myself.ip.parse().ok()).or(self.local_ip).unwrap_or(ours.ip());
+        SocketAddr::new(ip, myself.port)
+    }
+
+    /// Asks for the node's zone and host. Where the node does not tell them, it has no zone and its IP address is
+    /// the host.
+    ///
+    /// # Errors
+    /// The node is gone.
+    pub fn place(&mut self) -> Result<Place, Trouble> {
+        let info = self.client.raw(&[b"INFO", b"server"])?.text();
+        let zone = info.lines().find_map(|line| line.strip_prefix("availability_zone:")).unwrap_or_default();
+        let host = match self.client.raw(&[b"CONFIG", b"GET", b"cluster-discovery-host"])?.items() {
+            [_, host] if !host.bytes().is_empty() => host.text(),
+            _ => Place::from(self.own_address().ip()).host,
+        };
+        Ok(Place { zone: zone.to_owned(), host })
+    }
+
     /// Where other nodes meet this one.
     pub fn meeting(&self) -> Meeting {
-        let address = self.client.address();
+        let address = self.own_address();
         let mut words = vec![address.ip().to_canonical().to_string(), address.port().to_string()];
         // Redis 3 knows no third word.
         if !self.myself().has_usual_bus_port() {
@@ -87,10 +120,15 @@ impl Member {
         Meeting { words }
     }
 
+    /// Where other nodes reach this one with MIGRATE.
+    pub fn address_for_nodes(&self, client: &mut Client) -> HostPort {
+        HostPort { host: self.own_address().ip().to_canonical().to_string(), port: self.port_for_nodes(client) }
+    }
+
     /// The port at which other nodes reach this one with MIGRATE: the TLS port with `tls-cluster yes`, and else the plain one.
     /// We may have come in at the other. If the node does not tell, it is the port that we use.
-    pub fn port_for_nodes(&self, client: &mut Client) -> u16 {
-        let ours = self.client.address().port();
+    fn port_for_nodes(&self, client: &mut Client) -> u16 {
+        let ours = self.own_address().port();
         // The bus is 10000 above the cluster's port, unless it is set.
         if self.myself().has_usual_bus_port() {
             return ours;
@@ -159,11 +197,16 @@ pub struct Meeting {
 }
 
 fn look(client: &mut Client) -> Result<(View, ClusterInfo), Trouble> {
-    let nodes = client.ask(&["CLUSTER", "NODES"])?;
-    let view = View::parse(nodes.bytes())
-        .map_err(|why| Trouble { node: client.name().to_owned(), kind: TroubleKind::Unclear(why) })?;
+    let view = client.view()?;
     let info = client.ask(&["CLUSTER", "INFO"])?;
     Ok((view, ClusterInfo::parse(info.bytes())))
+}
+
+/// The IP address at which the node has accepted this connection. `None` if it refuses CLIENT INFO.
+fn local_ip(client: &mut Client) -> Result<Option<IpAddr>, Trouble> {
+    let line = client.raw(&[b"CLIENT", b"INFO"])?.text();
+    let address = line.split(' ').find_map(|field| field.strip_prefix("laddr=")?.parse::<SocketAddr>().ok());
+    Ok(address.map(|address| address.ip()))
 }
 
 /// A node of the cluster that is not there.
@@ -177,11 +220,11 @@ pub struct Missing {
 impl Missing {
     /// Whether the node's process lives. A refusal is a sign of life, too: the node loads its data, or wants another password.
     pub fn is_alive(&self, credentials: &Credentials) -> bool {
-        if self.node.has_no_address || self.node.ip.is_empty() || self.node.port == 0 {
-            return false;
-        }
-        let place = HostPort { host: self.node.ip.clone(), port: self.node.port };
-        let client = Client::connect_within(&place, credentials, SIGN_LIMIT, SIGN_LIMIT);
+        self.node.addresses(false).iter().any(|address| self.is_alive_at(address, credentials))
+    }
+
+    fn is_alive_at(&self, address: &HostPort, credentials: &Credentials) -> bool {
+        let client = Client::connect_within(address, credentials, SIGN_LIMIT, SIGN_LIMIT);
         match client.and_then(|mut client| client.raw(&[b"CLUSTER", b"MYID"])) {
             // Another node may have the address by now.
             Ok(Reply::Bulk(id)) => id == self.node.id.as_str().as_bytes(),
@@ -221,9 +264,10 @@ impl Cluster {
     pub fn load(entry: &HostPort, settings: &Settings, output: &mut Output) -> Result<Cluster, Failure> {
         let entry = Member::connect(entry, &settings.credentials)?;
         let others: Vec<KnownNode> = entry.view.settled().filter(|node| !node.is_myself).cloned().collect();
+        let mut is_outside = entry.myself().is_client_address(entry.client.address());
         let mut cluster = Cluster { entry: entry.id(), members: vec![entry], missing: Vec::new() };
         for node in others {
-            match connect_to(&node, &settings.credentials) {
+            match connect_to(&node, &mut is_outside, &settings.credentials) {
                 Ok(member) => cluster.members.push(member),
                 Err(why) => cluster.missing.push(Missing { node, why }),
             }
@@ -269,13 +313,25 @@ impl Cluster {
         self.members.iter().filter(|member| member.myself().primary == Some(id)).count()
     }
 
-    /// The primary with the fewest replicas, but not `without`; those that serve slots come first.
+    /// The primary that a replica at `place` should follow, but not `without`. Those that serve slots come first, then
+    /// those with the fewest replicas. If nodes have zones, the one that is farthest from `place` wins among these.
     ///
     /// # Errors
-    /// There is none.
-    pub fn primary_with_fewest_replicas(&self, without: Option<HexId>) -> Result<&Member, Failure> {
+    /// There is none, or a member is gone.
+    pub fn primary_for(&mut self, place: &Place, without: Option<HexId>) -> Result<&Member, Failure> {
+        let places = self.members.iter_mut().map(Member::place).collect::<Result<Vec<_>, _>>()?;
+        let has_zones = places.iter().chain([place]).any(|place| !place.zone.is_empty());
+        let closeness = |is_meant: &dyn Fn(&Member) -> bool| -> u32 {
+            let meant = self.members.iter().zip(&places).filter(|(member, _)| has_zones && is_meant(member));
+            meant.map(|(_, other)| other.closeness(place)).sum()
+        };
         let candidates = self.primaries().filter(|member| Some(member.id()) != without);
-        let rank = |member: &&Member| (member.myself().slots.is_empty(), self.replicas_count(member.id()));
+        let rank = |primary: &&Member| {
+            let id = primary.id();
+            let to_primary = closeness(&|member| member.id() == id);
+            let to_replicas = closeness(&|member| member.myself().primary == Some(id));
+            (primary.myself().slots.is_empty(), self.replicas_count(id), to_primary, to_replicas)
+        };
         candidates.min_by_key(rank).ok_or_else(|| Failure::line("no primary is left that could have a replica"))
     }
 
@@ -296,22 +352,28 @@ impl Cluster {
     }
 }
 
-fn connect_to(node: &KnownNode, credentials: &Credentials) -> Result<Member, String> {
-    let name = format!("{}:{}", node.ip, node.port);
-    if node.has_no_address || node.ip.is_empty() || node.port == 0 {
+/// Connects to the first of the node's addresses at which it answers. `is_outside` says which to try first, and is
+/// turned if the other one answers, so that the next node is found without a wait.
+fn connect_to(node: &KnownNode, is_outside: &mut bool, credentials: &Credentials) -> Result<Member, String> {
+    let addresses = node.addresses(*is_outside);
+    let Some((first, others)) = addresses.split_first() else {
         return Err(format!("the node {} is left out: its address is not known", node.id));
-    }
+    };
     if node.has_failed {
         return Err(format!(
-            "{name} is left out: the cluster holds it for failed; start it again, or remove it with del-node"
+            "{first} is left out: the cluster holds it for failed; start it again, or remove it with del-node"
         ));
     }
-    let place = HostPort { host: node.ip.clone(), port: node.port };
-    let member = Member::connect(&place, credentials).map_err(|trouble| format!("a node is left out: {trouble}"))?;
-    if member.id() != node.id {
-        return Err(format!("{name} is left out: the node there is {} and not {}", member.id(), node.id));
-    }
-    Ok(member)
+    let connect = |address: &HostPort| match Member::connect(address, credentials) {
+        Err(trouble) => Err(format!("a node is left out: {trouble}")),
+        Ok(member) if member.id() == node.id => Ok(member),
+        Ok(member) => Err(format!("{address} is left out: the node there is {} and not {}", member.id(), node.id)),
+    };
+    connect(first).or_else(|why| {
+        let member = others.iter().find_map(|address| connect(address).ok()).ok_or(why)?;
+        *is_outside = !*is_outside;
+        Ok(member)
+    })
 }
 
 /// The members as a table: primaries with their slots, replicas below.

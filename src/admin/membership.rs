@@ -25,10 +25,9 @@ pub fn add(
 ) -> Result<(), Failure> {
     let mut cluster = Cluster::load(existing, settings, output)?;
     must_be_in_order(&cluster)?;
-    let primary = match role {
-        NewRole::Primary => None,
-        NewRole::Replica(None) => Some(cluster.primary_with_fewest_replicas(None)?.id()),
+    let named = match role {
         NewRole::Replica(Some(id)) => Some(primary_with_id(&cluster, id)?),
+        _ => None,
     };
     let mut member = Member::connect(new, &settings.credentials)?;
     if cluster.members.iter().any(|known| known.id() == member.id()) {
@@ -36,6 +35,10 @@ pub fn add(
             "{new} is a node of this cluster already; 'slotcore cluster info' shows it"
         )));
     }
+    let primary = match role {
+        NewRole::Replica(None) => Some(cluster.primary_for(&member.place()?, None)?.id()),
+        _ => named,
+    };
     member.reserve()?;
     if primary.is_none() {
         copy_functions(cluster.entry(), &mut member)?;
@@ -177,7 +180,8 @@ fn must_hold_nothing(cluster: &mut Cluster, id: HexId, name: &str) -> Result<(),
 fn move_replicas(cluster: &mut Cluster, id: HexId, output: &mut Output) -> Result<(), Failure> {
     while let Some(number) = cluster.members.iter().position(|member| member.myself().primary == Some(id)) {
         let (primary, name) = {
-            let primary = cluster.primary_with_fewest_replicas(Some(id))?;
+            let place = cluster.members[number].place()?;
+            let primary = cluster.primary_for(&place, Some(id))?;
             (primary.id(), primary.name().to_owned())
         };
         let replica = &mut cluster.members[number];

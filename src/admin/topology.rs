@@ -2,7 +2,13 @@
 //!
 //! Every version's form is read: addresses without a bus port (Redis 3), with a host name (7.0) and with further fields
 //! (7.2). What a later version adds is passed over.
+//!
+//! A node may have two addresses: its own, which other nodes use, and one for clients outside of the cluster's network.
+//! CLUSTER NODES INTERNAL shows both. A tool may run on either side, so it tries both: see [`KnownNode::addresses`].
 
+use std::net::SocketAddr;
+
+use super::client::HostPort;
 use crate::base::hex::HexId;
 use crate::base::number::{parse_i64, parse_u64};
 use crate::base::slot::Slot;
@@ -21,6 +27,8 @@ pub struct KnownNode {
     pub ip: String,
     pub port: u16,
     pub bus_port: u16,
+    /// Where clients are sent, if that is not `ip` and `port`. Its host is empty if `ip` is unknown and stands for it.
+    pub client_address: Option<HostPort>,
     pub is_myself: bool,
     pub is_replica: bool,
     /// FAIL: a majority says so.
@@ -46,6 +54,24 @@ impl KnownNode {
     /// How many slots the node serves.
     pub fn slots_count(&self) -> usize {
         self.slots.iter().map(|(first, last)| last.index() - first.index() + 1).sum()
+    }
+
+    /// The addresses at which a tool may reach the node, in the order in which to try them. Empty if none is known.
+    pub fn addresses(&self, is_outside: bool) -> Vec<HostPort> {
+        let mut all = vec![HostPort { host: self.ip.clone(), port: self.port }];
+        all.extend(self.client_address.clone());
+        all.retain(|address| !self.has_no_address && !address.host.is_empty() && address.port != 0);
+        if is_outside {
+            all.reverse();
+        }
+        all
+    }
+
+    /// Whether this is the node's address for clients.
+    pub fn is_client_address(&self, address: SocketAddr) -> bool {
+        self.client_address.as_ref().is_some_and(|client| {
+            client.port == address.port() && (client.host.is_empty() || client.host.parse() == Ok(address.ip()))
+        })
     }
 
     /// Whether the bus is where MEET looks for it by itself.
@@ -118,6 +144,7 @@ fn parse_node(line: &[u8]) -> Option<KnownNode> {
         ip: ip.to_owned(),
         port,
         bus_port,
+        client_address: parse_client_address(address),
         is_myself: has("myself"),
         is_replica: has("slave"),
         has_failed: has("fail"),
@@ -147,6 +174,12 @@ fn parse_address(word: &str) -> Option<(&str, u16, u16)> {
         Some((port, bus_port)) => (ip, number(port)?, number(bus_port)?),
         None => (ip, number(ports)?, 0),
     })
+}
+
+/// The field `client=ip:port` after the host name.
+fn parse_client_address(word: &str) -> Option<HostPort> {
+    let (host, port, _) = parse_address(word.split(',').skip(2).find_map(|field| field.strip_prefix("client="))?)?;
+    Some(HostPort { host: host.to_owned(), port })
 }
 
 /// `7`, `0-5460`, `[93->-id]` (migrating) or `[77-<-id]` (importing).
@@ -230,6 +263,21 @@ e7d1eecce10fd6bb5eb35b9f99a514335d9ba9ca :30001@31001,,shard-id=1 myself,master 
         assert_eq!((view.settled().count(), view.get(stranger.id)), (3, None));
         let owners: Vec<HexId> = view.slot_map().into_iter().map(|(id, _)| id).collect();
         assert_eq!(owners, [primary.id, myself.id]);
+    }
+
+    #[test]
+    fn a_tool_outside_tries_the_address_for_clients_first() {
+        let text = NODES.replace(",hostname4", ",,client=fd00::4:1").replace("shard-id=1", "client=:2");
+        let view = View::parse(text.as_bytes()).unwrap();
+        let tried = |at: usize, is_outside| -> Vec<String> {
+            view.nodes()[at].addresses(is_outside).iter().map(HostPort::to_string).collect()
+        };
+        assert_eq!(tried(0, false), ["127.0.0.1:30004", "fd00::4:1"]);
+        assert_eq!(tried(0, true), ["fd00::4:1", "127.0.0.1:30004"]);
+        assert_eq!(tried(1, true), ["127.0.0.1:30002"]);
+        assert!(tried(2, true).is_empty() && tried(3, true).is_empty());
+        assert!(view.nodes()[0].is_client_address("[fd00::4]:1".parse().unwrap()));
+        assert!(view.myself().is_client_address("192.0.2.1:2".parse().unwrap()));
     }
 
     #[test]

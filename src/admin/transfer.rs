@@ -525,7 +525,7 @@ impl MoveEnd {
             Reply::Bulk(text) => text.windows(20).any(|line| line == b"server_name:slotcore"),
             _ => false,
         };
-        let address_for_nodes = HostPort { port: member.port_for_nodes(&mut client), ..address.clone() };
+        let address_for_nodes = member.address_for_nodes(&mut client);
         let moves_whole = MoveEnd::knows_whole_moves(&mut client)?;
         Ok(MoveEnd {
             id: member.id(),

@@ -23,6 +23,8 @@ struct Member<'a> {
     listed: &'a KnownNode,
     /// Where it is asked.
     address: Option<HostPort>,
+    /// Its addresses that were tried first, in vain. They are still polled, so that they are known to be of no use.
+    tried: Vec<HostPort>,
     /// `None` until its address is polled, and if another node answers there.
     watched: Option<&'a Watched>,
 }
@@ -68,7 +70,7 @@ pub fn picture(entry: &HostPort, addresses: &Addresses) -> (Snapshot, Vec<HostPo
         moves: moves.map(|step| Move { from: name(step.from), to: name(step.to), ..step }).collect(),
         ..Snapshot::default()
     };
-    (snapshot, members.values().filter_map(|member| member.address.clone()).collect())
+    (snapshot, members.values().flat_map(|member| member.address.iter().chain(&member.tried)).cloned().collect())
 }
 
 fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Member<'a>> {
@@ -77,9 +79,9 @@ fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Me
     // The user may reach the entry in a way that the cluster does not know, such as through a tunnel.
     let entry_id = id_at(entry);
     let entry_answers = addresses.get(entry).is_some_and(|watched| watched.current().is_some());
+    let is_outside = view.nodes().iter().any(|node| node.client_address.as_ref() == Some(entry));
     let member = |listed: &'a KnownNode| {
-        let announced = (is_host(&listed.ip) && listed.port != 0 && !listed.has_no_address)
-            .then(|| HostPort { host: listed.ip.clone(), port: listed.port });
+        let (announced, tried) = choose_address(listed, is_outside, addresses);
         // A node may not know its own IP address, or name an old one.
         let known = || addresses.keys().find(|address| id_at(address) == Some(listed.id)).cloned();
         let address = match announced {
@@ -90,9 +92,27 @@ fn members<'a>(entry: &HostPort, addresses: &'a Addresses) -> BTreeMap<HexId, Me
         let is_other = address.as_ref().and_then(id_at).is_some_and(|id| id != listed.id);
         let watched = address.as_ref().and_then(|address| addresses.get(address)).filter(|_| !is_other);
         let own = watched.and_then(|watched| watched.current()?.view.as_ref()).map(View::myself);
-        (listed.id, Member { line: own.unwrap_or(listed), listed, address, watched })
+        (listed.id, Member { line: own.unwrap_or(listed), listed, address, tried, watched })
     };
     view.settled().map(member).collect()
+}
+
+/// Returns the first of a node's addresses that is not known to be of no use, and those before it. If all are of no
+/// use, returns the one at which the node has answered before, or else the first, and the others.
+fn choose_address(node: &KnownNode, is_outside: bool, addresses: &Addresses) -> (Option<HostPort>, Vec<HostPort>) {
+    let mut all = node.addresses(is_outside);
+    all.retain(|address| is_host(&address.host));
+    let id_at = |address: &HostPort| Some(addresses.get(address)?.view()?.myself().id);
+    let is_useless = |address: &HostPort| {
+        let has_failed = addresses.get(address).is_some_and(|watched| watched.problem.is_some());
+        has_failed || id_at(address).is_some_and(|id| id != node.id)
+    };
+    if let Some(at) = all.iter().position(|address| !is_useless(address)) {
+        all.truncate(at + 1);
+        return (all.pop(), all);
+    }
+    let at = all.iter().position(|address| id_at(address) == Some(node.id)).unwrap_or(0);
+    ((at < all.len()).then(|| all.remove(at)), all)
 }
 
 /// Returns the newest of the views that list the same nodes as most others. So a node that has left the cluster, or

@@ -130,6 +130,7 @@ impl Info {
             .filter_map(|name| self.number(&format!("tls_{name}_cert_expires_in_seconds")));
         Stats {
             server: printable(format!("{program} {version}").as_bytes()),
+            zone: printable(self.text("availability_zone").as_bytes()),
             uptime_s: number("uptime_in_seconds"),
             keys: self.databases().iter().fold(0, |sum, (_, keys)| sum.saturating_add(*keys)),
             clients: number("connected_clients"),

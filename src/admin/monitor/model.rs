@@ -90,6 +90,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Returns the node's zone, if it answers and has one.
+    pub fn zone(&self) -> Option<&str> {
+        Some(self.stats.as_ref()?.zone.as_str()).filter(|zone| !zone.is_empty())
+    }
+
     /// Returns `host:port`.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
@@ -124,6 +129,8 @@ pub enum Status {
 pub struct Stats {
     /// The program and its version, such as `slotcore 0.1.0` or `Redis 8.8.0`.
     pub server: String,
+    /// `availability-zone`; empty if the node has none.
+    pub zone: String,
     pub uptime_s: u64,
     pub keys: u64,
     pub clients: u64,

@@ -10,7 +10,7 @@ use super::info::{Counters, Info};
 use super::model::Stats;
 use super::moves::{MoveReader, NodeMoves};
 use super::text::printable;
-use crate::admin::client::{Client, Credentials, HostPort, Trouble, TroubleKind};
+use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::threads;
 use crate::admin::topology::View;
 
@@ -131,12 +131,9 @@ impl Session {
     }
 
     fn read_view(&mut self) -> Result<Option<View>, Trouble> {
-        self.client.send_words(&[b"CLUSTER", b"NODES"])?;
-        match self.client.receive_reply("CLUSTER NODES") {
+        match self.client.view_at_once() {
             Err(trouble) if trouble.is_loading() => Ok(None),
-            reply => View::parse(reply?.bytes())
-                .map(Some)
-                .map_err(|why| Trouble { node: self.client.name().to_owned(), kind: TroubleKind::Unclear(why) }),
+            view => view.map(Some),
         }
     }
 }

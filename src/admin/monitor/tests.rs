@@ -282,3 +282,45 @@ fn the_history_has_one_point_a_second_and_a_limit() {
         assert_eq!(seconds, (999 - HISTORY_S..999).collect::<Vec<_>>());
     }
 }
+
+#[test]
+fn a_shard_in_one_of_several_zones_is_a_finding() {
+    let mut tracker = six_nodes();
+    let mut with_zones = |zones: &str| {
+        for (node, zone) in (1..).zip(zones.chars()) {
+            tell(&mut tracker, node, 0, &format!("availability_zone:{zone}"), &SIX);
+        }
+        titles(&tracker).join("; ")
+    };
+    assert_eq!(with_zones("aaaaaa"), "");
+    assert_eq!(with_zones("abcbca"), "");
+    assert_eq!(with_zones("abcacb"), "10.0.0.1:6379 and its replicas run in one zone, a");
+}
+
+#[test]
+fn a_node_that_does_not_answer_at_its_own_address_is_asked_at_that_for_clients() {
+    let outside = HostPort { host: "192.0.2.2".to_owned(), port: 30_002 };
+    let report_of = |node: u8| {
+        let flags = |of: u8| if of == node { "myself,master" } else { "master" };
+        let text = format!(
+            "{} 10.0.0.1:6379@16379 {} - 0 0 1 connected 0-99\n\
+             {} 10.0.0.2:6379@16379,,client={outside} {} - 0 0 2 connected 100-16383\n",
+            id("1"),
+            flags(1),
+            id("2"),
+            flags(2)
+        );
+        Ok(Report { view: View::parse(text.as_bytes()).ok(), ..Report::default() })
+    };
+    let mut tracker = Tracker::new(address(1), String::new());
+    tracker.record(&address(1), report_of(1));
+    tracker.refresh(0);
+    assert_eq!(tracker.addresses().collect::<Vec<_>>(), [&address(1), &address(2)]);
+    silence(&mut tracker, 2);
+    tracker.record(&outside, report_of(2));
+    for second in [1, 2 * HISTORY_S, 4 * HISTORY_S] {
+        tracker.refresh(second);
+        let node = tracker.snapshot().node(&id("2")).unwrap();
+        assert_eq!((node.address(), node.status), (outside.to_string(), Status::Up));
+    }
+}

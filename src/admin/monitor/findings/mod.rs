@@ -41,6 +41,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
         }
     }
     findings.check_hosts();
+    findings.check_zones();
     findings.found.sort_by_key(|finding| finding.severity);
     findings.found
 }
@@ -134,6 +135,24 @@ impl Findings<'_> {
             let advice =
                 "If this primary fails, no node can take over. Start an empty node on another host, and add it.";
             self.add(severity, title, advice, self.add_replica(primary));
+        }
+    }
+
+    /// Warns of each shard that lies in one zone, if there are several. A shard on one host has its own warning.
+    fn check_zones(&mut self) {
+        let snapshot = self.snapshot;
+        for shard in &snapshot.shards {
+            let primary = &shard.primary;
+            let Some(zone) = primary.zone() else { continue };
+            let is_at_risk = self.serves(shard)
+                && shard.replicas.iter().all(|replica| replica.zone() == Some(zone))
+                && shard.replicas.iter().any(|replica| !is_same_host(replica, primary))
+                && snapshot.nodes().filter_map(Node::zone).any(|other| other != zone);
+            if is_at_risk {
+                let title = format!("{} and its replicas run in one zone, {zone}", primary.address());
+                let advice = "If that zone fails, the shard is lost. Add a replica in another zone.";
+                self.add(Severity::Warning, title, advice, self.add_replica(primary));
+            }
         }
     }
 
@@ -234,8 +253,10 @@ impl Findings<'_> {
     }
 }
 
-/// Whether two nodes have the same host name or address. All loopback addresses are one host.
+/// Whether two nodes have the same host name or address. All loopback addresses are one host. Nodes in
+/// different zones are not on one host, also if one load balancer leads to both.
 fn is_same_host(one: &Node, other: &Node) -> bool {
     let is_local = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
-    one.host == other.host || is_local(&one.host) && is_local(&other.host)
+    let zones_differ = one.zone().zip(other.zone()).is_some_and(|(one, other)| one != other);
+    !zones_differ && (one.host == other.host || is_local(&one.host) && is_local(&other.host))
 }

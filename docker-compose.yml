@@ -23,6 +23,8 @@ x-image: &image
 x-node: &node
   <<: *image
   restart: unless-stopped
+  # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
+  stop_grace_period: 30s
   # io_uring needs 256 KiB of lockable memory per core. Since Linux 6.14 all containers of one user count together: this is enough for
   # 32 cores. Every client and every peer is an open file.
   ulimits:
@@ -35,6 +37,7 @@ x-environment: &environment
   # A new replica gets its data at once: until it has them it cannot take over.
   SLOTCORE_REPL_DISKLESS_SYNC_DELAY: "0"
   SLOTCORE_APPENDONLY: "yes"
+  SLOTCORE_SHUTDOWN_ON_SIGTERM: failover
   SLOTCORE_REQUIREPASS: ${SLOTCORE_PASSWORD:-}
   SLOTCORE_MASTERAUTH: ${SLOTCORE_PASSWORD:-}
   # Without a password too the nodes must reach each other; only this network and this machine reach them.

@@ -32,6 +32,8 @@ services:
         BASE_IMAGE: ${SLOTCORE_BASE_IMAGE:-debian:bookworm-slim}
         PREBUILT: ${SLOTCORE_PREBUILT:-}
     scale: 6
+    # A primary hands over to a replica within shutdown-timeout (10 s), and then the node saves.
+    stop_grace_period: 30s
     environment:
       SLOTCORE_CLUSTER_ENABLED: "yes"
       SLOTCORE_CLUSTER_DISCOVERY: dns:node
@@ -39,6 +41,7 @@ services:
       SLOTCORE_CLUSTER_NODE_TIMEOUT: ${SLOTCORE_CLUSTER_NODE_TIMEOUT:-5000}
       SLOTCORE_REPL_DISKLESS_SYNC_DELAY: "0"
       SLOTCORE_APPENDONLY: "yes"
+      SLOTCORE_SHUTDOWN_ON_SIGTERM: failover
       SLOTCORE_REQUIREPASS: ${SLOTCORE_PASSWORD:-}
       SLOTCORE_MASTERAUTH: ${SLOTCORE_PASSWORD:-}
       SLOTCORE_PROTECTED_MODE: "no"

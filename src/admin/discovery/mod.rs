@@ -389,7 +389,7 @@ struct Other {
 impl Other {
     fn ask(address: SocketAddr, credentials: &Credentials) -> Result<Other, Trouble> {
         let mut member = connect(&host_port(address), credentials)?;
-        let place = Profile::ask(&mut member.client)?.place;
+        let place = member.place()?;
         let has_keys = member.keys_count()? > 0;
         let announced = announced(&mut member)?.unwrap_or_default();
         let myself = member.myself();

@@ -8,6 +8,7 @@ use super::layout::Node;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::members::Member;
 use crate::admin::place::Place;
+use crate::admin::reply::Reply;
 use crate::admin::topology::{KnownNode, View};
 use crate::base::hex::HexId;
 
@@ -17,7 +18,6 @@ pub const LEAVING_DIRECTIVE: &str = "cluster-discovery-leaving";
 /// A node's directives for discovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Profile {
-    pub place: Place,
     pub uses_discovery: bool,
     pub resizes: bool,
     pub is_leaving: bool,
@@ -29,25 +29,17 @@ impl Profile {
     /// # Errors
     /// The node does not answer, or refuses.
     pub fn ask(client: &mut Client) -> Result<Profile, Trouble> {
-        let place = Place::from(client.address().ip());
-        let mut profile = Profile { place, uses_discovery: false, resizes: false, is_leaving: false };
-        let mut settings = match client.settings("cluster-discovery*") {
-            Err(trouble) if trouble.is_unknown_command() => return Ok(Profile { uses_discovery: true, ..profile }),
-            settings => settings?,
-        };
-        settings.extend(client.settings("availability-zone")?);
-        for (name, value) in settings.into_iter().filter(|(_, value)| !value.is_empty()) {
-            match name.as_str() {
-                "availability-zone" => profile.place.zone = value,
-                "cluster-discovery-host" => profile.place.host = value,
-                "cluster-discovery" => profile.uses_discovery = true,
-                "cluster-discovery-resize" => profile.resizes = value == "yes",
-                LEAVING_DIRECTIVE => profile.is_leaving = value == "yes",
-                _ => {}
+        let names = ["cluster-discovery", "cluster-discovery-resize", LEAVING_DIRECTIVE];
+        let replies = match client.ask_all(&names.map(|name| ["CONFIG", "GET", name].map(str::to_owned).to_vec())) {
+            Err(trouble) if trouble.is_unknown_command() => {
+                return Ok(Profile { uses_discovery: true, resizes: false, is_leaving: false });
             }
-        }
-        profile.resizes &= profile.uses_discovery;
-        Ok(profile)
+            replies => replies?,
+        };
+        let value = |index: usize| replies.get(index).and_then(|pair| pair.items().get(1)).map(Reply::text);
+        let is_on = |index: usize| value(index).is_some_and(|value| value == "yes");
+        let uses_discovery = value(0).is_some_and(|value| !value.is_empty());
+        Ok(Profile { uses_discovery, resizes: uses_discovery && is_on(1), is_leaving: is_on(2) })
     }
 }
 
@@ -145,7 +137,8 @@ pub fn address_of(known: &KnownNode, access: Access<'_>) -> HostPort {
 fn describe(member: &mut Member) -> Result<Node, Trouble> {
     member.refresh()?;
     let profile = Profile::ask(&mut member.client)?;
-    let mut node = Node { is_leaving: profile.is_leaving, ..fixed_node(member.myself(), profile.place) };
+    let place = member.place()?;
+    let mut node = Node { is_leaving: profile.is_leaving, ..fixed_node(member.myself(), place) };
     if node.primary.is_some() {
         node.is_movable = profile.uses_discovery;
         node.is_synchronised = is_linked(&mut member.client, profile.resizes)?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 
 use super::Failure;
+use super::backup::options::Job;
 use super::client::{Credentials, HostPort};
 use super::plan::PRIMARIES_MIN;
 use super::repair::Extent;
@@ -22,8 +23,6 @@ use crate::tls::ConnectorOptions;
 
 /// How long waiting for agreement may take, unless `--cluster-wait` says otherwise.
 const WAIT_SECONDS_DEFAULT: u64 = 60;
-/// Subcommands of redis-cli that this version does not have.
-const NOT_AVAILABLE: &[&str] = &["import", "backup"];
 
 /// What the environment says.
 #[derive(Clone, Debug, Default)]
@@ -115,6 +114,8 @@ pub enum Command {
         node: HostPort,
         timeout_ms: u64,
     },
+    /// `backup`, `restore` or `import`.
+    Copy(Job),
 }
 
 /// What a node becomes that joins.
@@ -181,10 +182,6 @@ fn one_line(text: &str) -> String {
 pub fn parse(words: &[Vec<u8>], environment: Environment) -> Result<Invocation, Failure> {
     let grammar = grammar::cluster();
     let words = order::in_order(&grammar, words);
-    let missing = |name: &&&str| words.first().is_some_and(|first| first == name.as_bytes());
-    if let Some(name) = NOT_AVAILABLE.iter().find(missing) {
-        return Err(usage(format!("{name} is not available in this version")));
-    }
     let given = match read(grammar, &words).map_err(Failure::Usage)? {
         Words::Given(given) => given,
         Words::Help(text) => {
@@ -283,6 +280,9 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
             Command::Call { node: node(), words: words.map(|word| word.clone().into_vec()).collect(), only }
         }
         "set-timeout" => Command::SetTimeout { node: node(), timeout_ms: one(given, "milliseconds") },
+        "backup" => Command::Copy(Job::backup(given)),
+        "restore" => Command::Copy(Job::restore(given)),
+        "import" => Command::Copy(Job::import(about(given)?, given)?),
         _ => unreachable!("the grammar has no subcommand {name}"),
     })
 }

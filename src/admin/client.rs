@@ -471,12 +471,25 @@ impl Client {
         }
     }
 
-    fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
+    /// Returns the socket, for a protocol other than requests and replies. No reply may be half read.
+    pub fn into_stream(self) -> Stream {
+        self.stream.into_inner()
+    }
+
+    /// Sends requests that are encoded already.
+    ///
+    /// # Errors
+    /// The node is gone.
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
         let stream = self.stream.get_mut();
         stream.write_all(bytes).and_then(|()| stream.flush()).map_err(|error| self.broken(error))
     }
 
-    fn receive(&mut self) -> Result<Reply, Trouble> {
+    /// Returns the next reply, which may be an error reply.
+    ///
+    /// # Errors
+    /// No reply came.
+    pub fn receive(&mut self) -> Result<Reply, Trouble> {
         let reply = read_reply(&mut self.stream);
         self.is_broken |= reply.is_err();
         reply.map_err(|error| self.broken(error))

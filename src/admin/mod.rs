@@ -26,6 +26,7 @@
 //! | `repair`, `diagnosis` | `fix`, and what is to be done about a slot |
 //! | `transfer` | slots moved with CLUSTER SETSLOT and MIGRATE |
 //! | `turns` | one administrator at a time for each node |
+//! | `backup` | `backup`, `restore` and `import` |
 //! | `everywhere` | `call` and `set-timeout` |
 //! | `announce` | `slotcore announce`: the ports of containers, told to their nodes |
 //! | `health` | whether a node is ready, for those who watch over containers |
@@ -41,6 +42,7 @@ mod access;
 mod agreement;
 mod announce;
 mod arguments;
+mod backup;
 mod check;
 mod client;
 mod create;
@@ -258,6 +260,7 @@ fn perform(invocation: &Invocation, output: &mut Output) -> Result<(), Failure> 
         Command::Rebalance { node, balance, moving } => reshard::rebalance(node, balance, moving, settings, output),
         Command::Fix { node, extent, moving } => repair::fix(node, *extent, moving, settings, output),
         Command::Call { node, words, only } => everywhere::call(node, words, *only, settings, output),
+        Command::Copy(job) => backup::run(job, settings, output),
         Command::SetTimeout { node, timeout_ms } => everywhere::set_timeout(node, *timeout_ms, settings, output),
     }
 }

@@ -50,6 +50,12 @@ impl Reply {
         if let Reply::Array(items) = self { items } else { &[] }
     }
 
+    /// Returns the words of a request, which has the form of an array of strings.
+    pub fn into_words(self) -> Option<Vec<Vec<u8>>> {
+        let Reply::Array(items) = self else { return None };
+        items.into_iter().map(|item| if let Reply::Bulk(word) = item { Some(word) } else { None }).collect()
+    }
+
     /// Returns an integer that is not negative.
     pub fn count(&self) -> Option<u64> {
         if let Reply::Integer(number) = self { u64::try_from(*number).ok() } else { None }

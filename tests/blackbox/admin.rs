@@ -469,13 +469,13 @@ fn nodes_that_do_not_find_each_other_are_named_in_time() {
 fn wrong_command_lines_end_with_2_and_help_with_0() {
     cluster(&["help", "create"]).must(0, &["Usage: slotcore cluster create", "--cluster-replicas"]);
     for words in [&["help"][..], &["--help"], &["-h"]] {
-        let help = cluster(words).must(0, &["create", "add-node", "del-node", "reshard", "set-timeout"]);
-        assert!(!help.out.contains("backup") && help.err.is_empty(), "{}", help.all());
+        let help = cluster(words).must(0, &["create", "add-node", "del-node", "reshard", "set-timeout", "backup"]);
+        assert!(help.err.is_empty(), "{}", help.all());
     }
     for words in [
         &[][..],
         &["reshard", "h:1", "--cluster-slots", "0"],
-        &["backup", "h:1", "folder"],
+        &["backup", "h:1"],
         &["dance"],
         &["check"],
         &["check", "nowhere"],
@@ -486,7 +486,7 @@ fn wrong_command_lines_end_with_2_and_help_with_0() {
         let wrong = cluster(words).must(2, &["error: "]);
         assert!(wrong.out.is_empty() && wrong.err.lines().count() == 1, "{}", wrong.all());
     }
-    cluster(&["import", "h:1"]).must(2, &["import is not available in this version"]);
+    cluster(&["import", "h:1"]).must(2, &["--cluster-from"]);
 }
 
 /// tools/cluster in a folder of its own; dropped, its nodes are gone.

@@ -39,7 +39,8 @@ const MAY_NAME: &[(&str, &[&str])] = &[
         ],
     ),
     ("metrics", &["base", "config", "replication", "cluster", "engine", "commands"]),
-    ("admin", &["base", "acl", "config", "tls", "resp", "http"]),
+    // Of the last three it needs the formats, for backups.
+    ("admin", &["base", "acl", "config", "tls", "resp", "http", "keyspace", "persistence", "replication"]),
     (
         "runtime",
         &[

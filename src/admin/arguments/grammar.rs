@@ -79,6 +79,20 @@ pub fn cluster() -> Command {
                     .required(true)
                     .value_parser(value_parser!(u64).range(NODE_TIMEOUT_MS_MIN..=NODE_TIMEOUT_MS_MAX)),
             ),
+        subcommand("backup", "Save a snapshot of each shard to a new folder, with a manifest")
+            .arg(nodes("node", 1).help("Any node of the cluster, or a standalone server"))
+            .arg(Arg::new("folder").required(true).value_parser(value_parser!(PathBuf))),
+        loading(subcommand("restore", "Load a backup, or RDB files, into a cluster of any shape"))
+            .arg(nodes("node", 1).help("Any node of the cluster, or a standalone server"))
+            .arg(
+                Arg::new("paths")
+                    .value_name("folder|file")
+                    .help("A backup, a folder of RDB files, or RDB files")
+                    .num_args(1..)
+                    .required(true)
+                    .value_parser(value_parser!(PathBuf)),
+            ),
+        import(),
     ];
     program("cluster", "Form a cluster, look at it and change its nodes, as redis-cli --cluster does")
         .subcommand_required(true)
@@ -89,6 +103,32 @@ pub fn cluster() -> Command {
              --replicas 1, --yes. host:port is any node of the cluster.\n\
              Exit code: 0 done, 1 failed or something was found, 2 a wrong command line.",
         )
+}
+
+fn import() -> Command {
+    let secret = |name, value, help| option(name, value, help).value_parser(value_parser!(OsString));
+    loading(about_one("import", "Copy the keys of a running server or cluster into this one"))
+        .arg(
+            option("cluster-from", "host:port", "The source: a server, or any node")
+                .required(true)
+                .value_parser(host_port),
+        )
+        .arg(secret("cluster-from-user", "name", "For AUTH at the source"))
+        .arg(secret("cluster-from-pass", "password", "For AUTH at the source"))
+        .arg(flag("cluster-from-askpass", "Read that password from standard input").conflicts_with("from-pass"))
+        .arg(flag("cluster-follow", "Then apply the source's writes, until SIGINT or SIGTERM"))
+        .arg(flag("cluster-copy", "No effect: the source always keeps its keys"))
+        .arg(
+            option("cluster-tls-only", "side", "Use TLS only there").value_parser(["source", "target"]).requires("tls"),
+        )
+}
+
+/// Options of the subcommands that write a data set to the cluster.
+fn loading(subcommand: Command) -> Command {
+    subcommand
+        .arg(flag("cluster-replace", "Overwrite keys and libraries that the target has with other contents"))
+        .arg(number("cluster-db", "number", 0..=i32::MAX as u64, "Copy only this database, into database 0"))
+        .arg(wait().help("How long a node may be unavailable (default 60)"))
 }
 
 /// All of slotcore's tools, for the completion of shells.
@@ -149,6 +189,7 @@ pub fn health() -> Command {
     program("health", "Is the node ready, or at least alive? Exit code 0 if so, else 1")
         .arg(nodes("node", 1).required(false).help("Default: the node of this container, or port 6379 of this machine"))
         .arg(plain_flag("live", "A node that answers at all is good enough"))
+        .arg(plain_flag("ready", "The rule of /readyz: a rolling restart may go on").conflicts_with("live"))
         .arg(user())
         .args(tls())
 }

@@ -124,7 +124,8 @@ fn each_subcommand_is_built_from_its_words() {
 fn wrong_command_lines_say_what_is_wrong() {
     let cases = [
         ("", "requires a subcommand"),
-        ("import h:7", "import is not available in this version"),
+        ("import h:7", "--cluster-from <host:port>"),
+        ("import h:7 --from s:1 --from-user u", "--cluster-from-user needs --cluster-from-pass"),
         ("reshard h:7 --slots 0", "invalid value '0' for '--cluster-slots <count>': 0 is not in 1..=16384"),
         ("reshard h:7 --weight a=1", "unexpected argument '--weight'"),
         ("rebalance h:7 --weight a=x", "'x' is no number from 0 on"),

@@ -92,6 +92,11 @@ impl Info {
         self.numbered("db").into_iter().map(|(number, line)| (number, count(line, "keys"))).collect()
     }
 
+    /// Returns how many keys of all databases have an expiry.
+    pub fn keys_with_expiry(&self) -> u64 {
+        self.numbered("db").into_iter().fold(0, |sum, (_, line)| sum.saturating_add(count(line, "expires")))
+    }
+
     /// Returns the counters. They include all PINGs but the `own_pings` that the monitor has sent.
     pub fn counters(&self, own_pings: u64) -> Counters {
         let number = |name| self.number(name).unwrap_or(0);

@@ -28,6 +28,8 @@ pub mod text;
 mod tracker;
 mod watched;
 
+pub use info::Info;
+
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::{Duration, Instant};

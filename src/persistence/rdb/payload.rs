@@ -31,6 +31,21 @@ pub fn write(value: Value<'_>, encoder: &mut Encoder, out: &mut Vec<u8>) {
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
+/// Appends the payload of a value that is serialized already, as a file of this `format` has it.
+pub fn seal(kind: u8, value: &[u8], format: Format, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.push(kind);
+    out.extend_from_slice(value);
+    out.extend_from_slice(&format.payload_version(kind).to_le_bytes());
+    let checksum = Checksum::of(&out[start..]);
+    out.extend_from_slice(&checksum.to_le_bytes());
+}
+
+/// The type and the value of a payload, without version and checksum.
+pub fn body(payload: &[u8]) -> &[u8] {
+    &payload[..payload.len().saturating_sub(FOOTER_BYTES)]
+}
+
 /// A string of so many bytes is shared with its key instead of copied, and not compressed.
 const SHARED_BYTES_MIN: usize = 64 << 10;
 /// Bytes that are summed up in the time in which one byte is encoded.

@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 
 use super::checksum::Checksum;
-use super::cursor::{Cursor, Stop};
+use super::cursor::{Cursor, Stop, string_end};
 use super::error::RdbError;
 use super::grammar::{Part, Scan, opcode_parts, value_parts};
 use super::types::*;
@@ -109,6 +109,7 @@ pub struct RecordReader {
     access: StoredAccess,
     checksum: Checksum,
     finished: bool,
+    is_for_copying: bool,
 }
 
 /// What is being passed over.
@@ -136,7 +137,14 @@ impl RecordReader {
             access: StoredAccess::Unknown,
             checksum: Checksum::new(),
             finished: false,
+            is_for_copying: false,
         }
+    }
+
+    /// A reader for a tool that passes values on to a server. It also reads newer versions of Redis, as far as their
+    /// types are known. Its error for any other type names the key.
+    pub fn for_copying(options: ReaderOptions) -> RecordReader {
+        RecordReader { is_for_copying: true, ..RecordReader::new(options) }
     }
 
     /// Whether the last record has been read. What follows in the file is not RDB (an AOF may go on with commands).
@@ -276,7 +284,8 @@ impl<'w> Batch<'_, 'w> {
 
     fn magic(&mut self) -> Result<Option<Record<'w>>, Halt> {
         let magic = self.window.first_chunk::<MAGIC_BYTES>().ok_or(Stop::More(MAGIC_BYTES as u64))?;
-        let format = Format::of_magic(magic).map_err(|reason| Halt::Error(self.error(0, reason)))?;
+        let redis_max = if self.reader.is_for_copying { REDIS_COPIED_VERSION_MAX } else { REDIS_VERSION_MAX };
+        let format = Format::of_magic(magic, redis_max).map_err(|reason| Halt::Error(self.error(0, reason)))?;
         self.reader.format = Some(format);
         self.reader.at = MAGIC_BYTES;
         Ok(Some(Record::Start(format)))
@@ -289,6 +298,7 @@ impl<'w> Batch<'_, 'w> {
         let code = *self.window.get(at).ok_or(Stop::More(at as u64 + 1))?;
         let parts = match (value_parts(code), opcode_parts(code)) {
             (Some(_), _) if format.has_type(code) => KEY,
+            _ if self.reader.is_for_copying && code < OPCODES_MIN => return Err(self.unsupported_value(code, at)),
             (None, Some(parts)) => parts,
             _ => return Err(Halt::Error(self.error(at, why_not(code)))),
         };
@@ -297,6 +307,24 @@ impl<'w> Batch<'_, 'w> {
         let item = Item { code, body: at + 1, value: None };
         self.reader.item = Some(item);
         Ok(item)
+    }
+
+    /// The error for a value of the type `kind` at `at`, once its key is in the window.
+    fn unsupported_value(&self, kind: u8, at: usize) -> Halt {
+        match string_end(self.window, at + 1) {
+            Ok(end) if end > self.window.len() as u64 => return Stop::More(end).into(),
+            Ok(_) => {}
+            Err(stop) => return stop.into(),
+        }
+        let key = Cursor::new(&self.window[at + 1..]).string().unwrap_or_default();
+        let shown = key.get(..SHOWN_KEY_BYTES).unwrap_or(&key).escape_ascii();
+        let what = match kind {
+            MODULE_PRE_GA | MODULE => "a value of a module",
+            22..=25 => "a hash whose fields expire",
+            26 | 27 => "a stream of Redis 8",
+            _ => "unknown",
+        };
+        Halt::Error(self.error(at, format!("the key '{shown}' has RDB type {kind} ({what}), which is not supported")))
     }
 
     #[inline]
@@ -406,6 +434,7 @@ fn why_not(code: u8) -> String {
 /// What stands between a type and its value.
 const KEY: &[Part] = &[Part::String];
 const CHECKSUM_BYTES: usize = 8;
+const SHOWN_KEY_BYTES: usize = 256;
 
 /// The name of a module's type: nine letters of six bits above ten bits of a version.
 fn module_name(id: u64) -> String {

@@ -4,6 +4,8 @@
 pub const WRITTEN_VERSION: u16 = 10;
 /// The newest version of Redis that is read.
 pub(super) const REDIS_VERSION_MAX: u16 = 12;
+/// The newest version of Redis (8.8) whose records are known to have the same frame, so that its values can be copied.
+pub(super) const REDIS_COPIED_VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, with a magic of its own.
 pub(super) const VALKEY_VERSION: u16 = 80;
 /// Files have a checksum from this version on.
@@ -23,8 +25,8 @@ impl Format {
     /// What the first nine bytes of a file say: `REDIS` and four digits, or `VALKEY` and three.
     ///
     /// # Errors
-    /// Why the file cannot be read.
-    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES]) -> Result<Format, String> {
+    /// Why the file cannot be read, for example a version of Redis above `redis_max`.
+    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES], redis_max: u16) -> Result<Format, String> {
         let version = |digits: &[u8]| {
             digits
                 .iter()
@@ -36,9 +38,10 @@ impl Format {
             _ => None,
         };
         match format {
-            Some(format @ (Format::Redis(1..=REDIS_VERSION_MAX) | Format::Valkey(VALKEY_VERSION))) => Ok(format),
+            Some(format @ Format::Redis(version)) if (1..=redis_max).contains(&version) => Ok(format),
+            Some(format @ Format::Valkey(VALKEY_VERSION)) => Ok(format),
             Some(Format::Redis(version)) => Err(format!(
-                "RDB version {version} is not supported (1 to {REDIS_VERSION_MAX} and Valkey's {VALKEY_VERSION} are)"
+                "RDB version {version} is not supported (1 to {redis_max} and Valkey's {VALKEY_VERSION} are)"
             )),
             Some(Format::Valkey(version)) => {
                 Err(format!("Valkey's RDB version {version} is not supported ({VALKEY_VERSION} is)"))
@@ -61,6 +64,16 @@ impl Format {
         kind != HASH_WITH_EXPIRIES || matches!(self, Format::Valkey(_))
     }
 
+    /// The oldest version that has this type of value, so that as many servers as possible accept its payload.
+    pub(super) fn payload_version(self, kind: u8) -> u16 {
+        match kind {
+            ..=STREAM => 9,
+            HASH_LISTPACK..=STREAM_2 => 10,
+            SET_LISTPACK | STREAM_3 => 11,
+            _ => self.version(),
+        }
+    }
+
     pub(super) fn version(self) -> u16 {
         match self {
             Format::Redis(version) | Format::Valkey(version) => version,
@@ -70,6 +83,8 @@ impl Format {
 
 // ---- opcodes --------------------------------------------------------------------------------------------------------
 
+/// Codes from here on are opcodes, and those below are types of values.
+pub(super) const OPCODES_MIN: u8 = 240;
 /// Slots that a Valkey node was importing when it wrote the file.
 pub(super) const OP_SLOT_IMPORT: u8 = 243;
 /// How many keys the slot has that follows.

@@ -1,0 +1,258 @@
+//! `import --follow` after the copy: reads the source's writes, reports the lag, and verifies the count at the end.
+
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+use super::import::{Event, Import, Reader};
+use super::layout::{Layout, read_info};
+use super::loader::count_keys;
+use super::source::{Link, Position};
+use super::{CHUNK_BYTES, keys};
+use crate::admin::Failure;
+use crate::admin::client::{Client, HostPort, Trouble, TroubleKind};
+use crate::admin::monitor::Info;
+use crate::admin::output::Output;
+
+/// Between two measurements of the lag.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest that a measurement may hold the writes up.
+const PROBE_LIMIT: Duration = Duration::from_secs(2);
+/// The least time between two lines that say that the lag is zero.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the end looks for a moment at which both sides have the same writes and the same count.
+const VERIFY_ATTEMPTS: usize = 10;
+const VERIFY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// SIGINT and SIGTERM, as something to poll.
+pub struct Interrupt {
+    signals: SigSet,
+    pending: SignalFd,
+}
+
+impl Interrupt {
+    /// Blocks the signals in this thread, and in those that it starts later.
+    ///
+    /// # Errors
+    /// No more file descriptors.
+    pub fn catch() -> Result<Interrupt, Failure> {
+        let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+        let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
+        let pending = signals.thread_block().and_then(|()| SignalFd::with_flags(&signals, flags));
+        Ok(Interrupt {
+            signals,
+            pending: pending.map_err(|error| Failure::line(format!("cannot catch signals: {error}")))?,
+        })
+    }
+
+    /// Whether a signal has arrived. A second one then ends the process at once.
+    pub fn has_arrived(&self) -> bool {
+        let has_arrived = matches!(self.pending.read_signal(), Ok(Some(_)));
+        if has_arrived {
+            let _ = self.signals.thread_unblock();
+        }
+        has_arrived
+    }
+}
+
+/// Applies writes until a signal arrives, and then those that the source has run by then. Returns the last line to print.
+///
+/// # Errors
+/// A write cannot be applied, a link cannot continue, or the counts differ.
+pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -> Result<String, Failure> {
+    check_slots(import)?;
+    output
+        .line("The copy is complete. To finish, stop the writes to the source, then send SIGINT (Ctrl-C) or SIGTERM.");
+    output.begin("Following");
+    let (mut probe, mut probed_at) = (Probe::default(), Instant::now());
+    // The number of writes at the last line that said that the lag is zero, and its time.
+    let mut announced: Option<(u64, Instant)> = None;
+    while !interrupt.has_arrived() {
+        import.step(output)?;
+        if probed_at.elapsed() < PROBE_INTERVAL {
+            continue;
+        }
+        import.loader.settle()?;
+        let writes = import.applier.writes;
+        match probe.read(import).map(|infos| lag_bytes(import, &infos)) {
+            Ok(0) if announced.is_some_and(|(then, at)| then == writes || at.elapsed() < ANNOUNCE_INTERVAL) => {}
+            Ok(0) => {
+                output.line(&format!("The lag is zero, after {writes} writes."));
+                announced = Some((writes, Instant::now()));
+            }
+            Ok(bytes) => output.progress(&format!("{writes} writes applied, the lag is {bytes} bytes")),
+            Err(trouble) => output.progress(&format!("{writes} writes applied, the lag is unknown: {trouble}")),
+        }
+        probed_at = Instant::now();
+    }
+    output.begin("Applying the last writes");
+    let verdict = verify(import, &mut probe, output)?;
+    check_slots(import).map(|()| verdict)
+}
+
+/// Catches up with the source, and compares the counts at a moment at which no write is on its way.
+fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result<String, Failure> {
+    let mut mismatch = None;
+    for _ in 0..VERIFY_ATTEMPTS {
+        let read = |probe: &mut Probe, import: &Import| {
+            probe
+                .read(import)
+                .map_err(|trouble| Failure::line(format!("the target may lack the last writes: {trouble}")))
+        };
+        let before = read(probe, import)?;
+        while lag_bytes(import, &before) > 0 {
+            import.step(output)?;
+        }
+        import.loader.settle()?;
+        let found = count_keys(&mut import.loader.pipeline)?.total;
+        let after = read(probe, import)?;
+        mismatch = None;
+        if before.iter().map(offset).eq(after.iter().map(offset)) {
+            let databases = after.iter().flat_map(Info::databases);
+            let copied = databases.filter(|(db, _)| import.loader.options.target_db(*db).is_some());
+            let expected = copied.fold(0_u64, |sum, (_, keys)| sum.saturating_add(keys));
+            // Both the source's stray keys and the target's own keys may have been deleted since they were counted.
+            let least = expected.saturating_sub(import.loader.tally.stray);
+            if (least..=expected.saturating_add(import.applier.foreign_keys)).contains(&found) {
+                let (found, writes) = (keys(found), import.applier.writes);
+                return Ok(format!(
+                    "[OK] The count is verified: the target has {found} and the source {expected}, after {writes} writes."
+                ));
+            }
+            mismatch = Some(format!("the target has {}, but the source has {expected}", keys(found)));
+        }
+        std::thread::sleep(VERIFY_INTERVAL);
+    }
+    if let Some(line) = mismatch {
+        return Err(Failure::line(format!(
+            "{line}: the target has evicted or lost keys, or other clients write to it"
+        )));
+    }
+    output.warning("the source still gets writes, so the count cannot be verified; the target lacks the later ones");
+    Ok(format!("Stopped after {} writes.", import.applier.writes))
+}
+
+/// Checks that the source's slots have stayed in their shards. Two streams have no common order, so a key that has moved
+/// from one to the other could be lost.
+fn check_slots(import: &Import) -> Result<(), Failure> {
+    let Some(feed) = import.feeds.first().filter(|_| import.source.is_cluster) else { return Ok(()) };
+    match Layout::read_at_rest(&feed.node, &import.credentials)?.has_same_slots(&import.source) {
+        true => Ok(()),
+        false => {
+            Err(Failure::line("slots have moved between shards of the source; empty the target and repeat the import"))
+        }
+    }
+}
+
+fn offset(info: &Info) -> u64 {
+    info.number("master_repl_offset").unwrap_or(u64::MAX)
+}
+
+/// How many bytes of the sources' streams are not applied, given each source's INFO.
+fn lag_bytes(import: &Import, infos: &[Info]) -> u64 {
+    let lags = import.feeds.iter().zip(infos).map(|(feed, info)| offset(info).saturating_sub(feed.offset));
+    lags.fold(0, u64::saturating_add)
+}
+
+/// Connections for INFO to the nodes that send the writes.
+#[derive(Default)]
+struct Probe {
+    clients: Vec<Client>,
+}
+
+impl Probe {
+    /// Returns the INFO of each feed's node. After an error, the next call connects again.
+    fn read(&mut self, import: &Import) -> Result<Vec<Info>, Trouble> {
+        let mut old = std::mem::take(&mut self.clients).into_iter();
+        let mut infos = Vec::new();
+        for feed in &import.feeds {
+            let mut client = match old.next().filter(|client| client.name() == feed.node.to_string()) {
+                Some(client) => client,
+                None => Client::connect_within(&feed.node, &import.credentials, PROBE_LIMIT, PROBE_LIMIT)?,
+            };
+            client.renew()?;
+            infos.push(read_info(&mut client)?);
+            self.clients.push(client);
+        }
+        Ok(infos)
+    }
+}
+
+/// Hands the writes of one shard to the main thread, until that ends. A broken link continues where it broke.
+///
+/// # Errors
+/// The link cannot continue within `reconnect_limit`, or the import has ended.
+pub fn read_writes(reader: &Reader, mut link: Link, reconnect_limit: Duration) -> Result<(), Failure> {
+    loop {
+        let position = link.position();
+        match read_commands(&mut link) {
+            Ok(commands) => reader.send(Event::Commands { commands, offset: link.offset() })?,
+            Err(trouble) if matches!(trouble.kind, TroubleKind::NotRedis) => {
+                return Err(Failure::line(format!(
+                    "{} has sent a damaged command, or an argument above 512 MB",
+                    link.node
+                )));
+            }
+            Err(trouble) => {
+                reader.send(Event::Interrupted(trouble.to_string()))?;
+                link = reconnect(reader, &position, reconnect_limit)?;
+                reader.send(Event::Resumed(link.node.clone()))?;
+            }
+        }
+    }
+}
+
+/// Waits for a command, and adds those that have arrived with it. Never ends inside of a transaction.
+fn read_commands(link: &mut Link) -> Result<Vec<Vec<Vec<u8>>>, Trouble> {
+    let (start, mut commands, mut is_in_transaction) = (link.offset(), Vec::new(), false);
+    loop {
+        let words = link.read_command()?;
+        let is = |name: &[u8]| words.first().is_some_and(|own| own.eq_ignore_ascii_case(name));
+        is_in_transaction = is(b"MULTI") || is_in_transaction && !is(b"EXEC");
+        commands.push(words);
+        if !is_in_transaction && (!link.has_more() || link.offset() - start >= CHUNK_BYTES as u64) {
+            return Ok(commands);
+        }
+    }
+}
+
+/// Finds the node of the shard that continues the stream at `position`. After a failover, that is a former replica.
+fn reconnect(reader: &Reader, position: &Position, limit: Duration) -> Result<Link, Failure> {
+    let (shard, begun) = (&reader.shard, Instant::now());
+    let lost = |why: String| Failure::line(format!("{why}; empty the target and repeat the import"));
+    loop {
+        let mut last_trouble = None;
+        for node in [&shard.primary].into_iter().chain(&shard.replicas) {
+            match can_continue(node, reader, position)
+                .and_then(|can| can.then(|| Link::resume(node, &reader.credentials, position)).transpose())
+            {
+                Ok(Some(Some(link))) => return Ok(link),
+                Ok(Some(None)) => {
+                    return Err(lost(format!(
+                        "{node} no longer has the missed writes, so its repl-backlog-size may be too small"
+                    )));
+                }
+                Ok(None) => {}
+                Err(trouble) => last_trouble = Some(trouble),
+            }
+        }
+        match last_trouble {
+            Some(trouble) if begun.elapsed() >= limit => return Err(lost(trouble.to_string())),
+            None if shard.replicas.is_empty() || begun.elapsed() >= limit => {
+                return Err(lost(format!("{} has restarted or has other data now", shard.primary)));
+            }
+            _ => std::thread::sleep(RECONNECT_INTERVAL),
+        }
+    }
+}
+
+/// Whether `node` knows the stream of `position`, and is not a mere replica of the shard. Any other node would answer
+/// PSYNC with a needless snapshot, or report a lag that is not the primary's.
+fn can_continue(node: &HostPort, reader: &Reader, position: &Position) -> Result<bool, Trouble> {
+    let info = read_info(&mut Client::connect(node, &reader.credentials)?)?;
+    let knows = ["master_replid", "master_replid2"].iter().any(|field| info.text(field) == position.replication_id);
+    // The user may have named a standalone replica as the source.
+    Ok(knows && (!info.is_replica() || reader.shard.replicas.is_empty()))
+}

@@ -1,0 +1,492 @@
+//! Writes the keys and libraries of snapshots to the target, and verifies the target's count at the end.
+//!
+//! A key is first sent without REPLACE. If the target has it already, it is replaced where the user allows that.
+//! Otherwise it must have the same contents and expiry, as it has after an interrupted run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::options::LoadOptions;
+use super::pipeline::{Pipeline, Purpose, Refusal};
+use super::splitter::Item;
+use super::values::{Decoder, append_command, for_each_element};
+use super::{CHUNK_BYTES, expiries, keys};
+use crate::admin::Failure;
+use crate::admin::monitor::Info;
+use crate::admin::monitor::text::printable;
+use crate::admin::output::{Output, duration};
+use crate::admin::reply::Reply;
+use crate::base::clock::Clock;
+use crate::base::number::parse_i64;
+use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::persistence::rdb::{Format, KeyRecord, form_name, payload};
+
+/// The default of `proto-max-bulk-len`, and the longest string that `read_reply` takes.
+const PAYLOAD_BYTES_MAX: usize = 512 << 20;
+/// The least value that servers allow for `proto-max-bulk-len` and `client-query-buffer-limit`.
+const LIMIT_BYTES_MIN: usize = 1 << 20;
+/// Room in the query buffer for the other words of a request, and for the beginning of the next.
+const REQUEST_MARGIN_BYTES: usize = 64 << 10;
+/// A run is taken to end before expiries that are further ahead. This bounds the table of expiries.
+const EXPIRY_HORIZON_S: i64 = 86_400;
+/// How far the clocks of the target's nodes may be apart.
+const CLOCK_MARGIN_S: i64 = 2;
+/// A count that is too low is taken again, since a slot may just have been between two nodes.
+const COUNT_ATTEMPTS: usize = 5;
+const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+const OOM_ADVICE: &str = "; raise maxmemory there or add shards, and repeat the command";
+
+/// What became of the keys of the snapshots.
+#[derive(Default)]
+pub struct Tally {
+    /// Sent to the target. This includes the next two.
+    pub sent: u64,
+    pub equal: u64,
+    pub replaced: u64,
+    pub expired: u64,
+    /// In a database that `--cluster-db` leaves out.
+    pub other_db: u64,
+    /// In a slot that their shard did not serve. Clients of the source could not see them.
+    pub stray: u64,
+}
+
+/// The keys of all primaries of the target.
+#[derive(Clone, Default)]
+pub struct KeyCount {
+    pub total: u64,
+    pub with_expiry: u64,
+    /// The databases that have keys.
+    pub databases: BTreeSet<u64>,
+}
+
+pub struct Loader {
+    pub pipeline: Pipeline,
+    pub options: LoadOptions,
+    pub tally: Tally,
+    /// Whether expiries are suspended, as `import --follow` needs it.
+    suspends_expiries: bool,
+    before: KeyCount,
+    begun: Instant,
+    /// The target's clock minus ours.
+    clock_offset_ms: i64,
+    /// The target's time at the last `poll`.
+    now_ms: i64,
+    /// For each second, how many of the sent keys expire in it.
+    expiring: BTreeMap<i64, u64>,
+    /// A larger payload is sent in pieces.
+    payload_bytes_max: usize,
+    payload: Vec<u8>,
+    libraries: BTreeSet<Vec<u8>>,
+    decoder: Decoder,
+}
+
+impl Loader {
+    /// Reads the target's limits, time and number of keys.
+    ///
+    /// # Errors
+    /// A primary is gone or refuses.
+    pub fn new(mut pipeline: Pipeline, options: LoadOptions, suspends_expiries: bool) -> Result<Loader, Failure> {
+        let mut payload_bytes_max = PAYLOAD_BYTES_MAX;
+        for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+            // A node that refuses CONFIG is taken to have the defaults.
+            for (_, reply) in pipeline.ask_primaries(&[b"CONFIG", b"GET", name.as_bytes()])? {
+                let limit = reply.field(name).and_then(|value| value.text().parse::<usize>().ok());
+                payload_bytes_max = limit.map_or(payload_bytes_max, |limit| limit.min(payload_bytes_max));
+            }
+        }
+        let times = pipeline.ask_primaries(&[b"INFO", b"server"])?;
+        let time_us = times.first().and_then(|(_, reply)| Info::parse(reply.bytes()).number("server_time_usec"));
+        let own_ms = Clock::read().unix().get();
+        let now_ms = time_us.map_or(own_ms, |time_us| (time_us / 1000).cast_signed());
+        Ok(Loader {
+            before: count_keys(&mut pipeline)?,
+            pipeline,
+            options,
+            tally: Tally::default(),
+            suspends_expiries,
+            begun: Instant::now(),
+            clock_offset_ms: now_ms - own_ms,
+            now_ms,
+            expiring: BTreeMap::new(),
+            payload_bytes_max: payload_bytes_max.max(LIMIT_BYTES_MIN) - REQUEST_MARGIN_BYTES,
+            payload: Vec::new(),
+            libraries: BTreeSet::new(),
+            decoder: Decoder::new(),
+        })
+    }
+
+    /// How many keys the target had at the start.
+    pub fn keys_before(&self) -> u64 {
+        self.before.total
+    }
+
+    /// The target's time in milliseconds since the unix epoch, as of the last `poll`.
+    pub fn now_ms(&self) -> i64 {
+        self.now_ms
+    }
+
+    /// Checks that the target has room for these databases of the source, before anything is written.
+    ///
+    /// # Errors
+    /// It lacks one.
+    pub fn check_databases(&mut self, databases: impl Iterator<Item = u64>) -> Result<(), Failure> {
+        let options = self.options;
+        databases.filter_map(|db| options.target_db(db)).try_for_each(|db| self.select(db))
+    }
+
+    /// Sends later requests to this database of the target.
+    ///
+    /// # Errors
+    /// Those of `settle`, or the target has no such database.
+    pub fn select(&mut self, db: u64) -> Result<(), Failure> {
+        if db != self.pipeline.db() {
+            self.settle()?;
+            self.pipeline.select(db)?;
+        }
+        Ok(())
+    }
+
+    /// Queues an item of the snapshot of a shard with these `slots`. Call `poll` after each chunk of a snapshot.
+    ///
+    /// # Errors
+    /// Those of `settle`.
+    pub fn load(&mut self, item: &Item<'_>, slots: &SlotSet) -> Result<(), Failure> {
+        match item {
+            Item::Key(record, format) => self.load_key(record, *format, slots),
+            Item::Library(code) => self.load_library(code),
+        }
+    }
+
+    /// Handles the error replies that have arrived.
+    ///
+    /// # Errors
+    /// Those of `settle`.
+    pub fn poll(&mut self) -> Result<(), Failure> {
+        self.now_ms = Clock::read().unix().get().saturating_add(self.clock_offset_ms);
+        loop {
+            let refusals = self.pipeline.take_refusals();
+            if refusals.is_empty() {
+                return Ok(());
+            }
+            self.handle_refusals(&refusals)?;
+            self.pipeline.drain()?;
+        }
+    }
+
+    /// Waits until the target has everything that was queued.
+    ///
+    /// # Errors
+    /// The target has a key with other contents, refuses a request, or is gone.
+    pub fn settle(&mut self) -> Result<(), Failure> {
+        self.pipeline.drain()?;
+        self.poll()
+    }
+
+    /// `1000 keys, 500 a second`.
+    pub fn progress(&self) -> String {
+        format!(
+            "{}, {:.0} a second",
+            keys(self.tally.sent),
+            self.tally.sent as f64 / self.begun.elapsed().as_secs_f64()
+        )
+    }
+
+    /// Settles, and prints what became of the keys.
+    ///
+    /// # Errors
+    /// Those of `settle`.
+    pub fn report(&mut self, output: &mut Output) -> Result<(), Failure> {
+        self.settle()?;
+        let seconds = self.begun.elapsed().as_secs_f64();
+        let Tally { sent, equal, replaced, expired, other_db, stray } = self.tally;
+        let libraries =
+            format!("{} {}", self.libraries.len(), if self.libraries.len() == 1 { "library" } else { "libraries" });
+        let rate = sent as f64 / seconds;
+        output.line(&format!(
+            "Copied {} and {libraries} in {}, {rate:.0} keys a second.",
+            keys(sent),
+            duration(seconds)
+        ));
+        for (number, what) in [
+            (equal, "Already there with the same contents"),
+            (replaced, "Replaced"),
+            (expired, "Skipped as expired"),
+            (other_db, "Skipped in other databases"),
+            (stray, "Skipped in slots that their shard did not serve"),
+        ] {
+            if number > 0 {
+                output.line(&format!("{what}: {}.", keys(number)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many keys the target has. Keys that had an expiry at the start, and sent keys that have expired, may
+    /// be gone. All others must be there.
+    ///
+    /// # Errors
+    /// Those of `settle`, or keys are missing.
+    pub fn verify_count(&mut self) -> Result<u64, Failure> {
+        let mut attempts = 1..COUNT_ATTEMPTS;
+        loop {
+            let found = count_keys(&mut self.pipeline)?;
+            self.poll()?;
+            let may_be_gone: u64 =
+                self.expiring.range(..=self.now_ms / 1000 + CLOCK_MARGIN_S).map(|(_, keys)| keys).sum();
+            let created = self.tally.sent - self.tally.equal - self.tally.replaced;
+            let kept = self.before.total.saturating_sub(self.before.with_expiry);
+            let least = kept.saturating_add(created).saturating_sub(may_be_gone);
+            if found.total >= least {
+                return Ok(found.total);
+            }
+            if attempts.next().is_none() {
+                return Err(Failure::line(format!(
+                    "the target has {}, but should have at least {least}: it has evicted keys, lost them in a failover, \
+                     or a client has deleted them; repeat the command",
+                    keys(found.total)
+                )));
+            }
+            std::thread::sleep(COUNT_INTERVAL);
+        }
+    }
+
+    fn load_key(&mut self, record: &KeyRecord<'_>, format: Format, slots: &SlotSet) -> Result<(), Failure> {
+        let slot = key_slot(&record.key);
+        let Some(db) = self.options.target_db(record.db) else {
+            self.tally.other_db += 1;
+            return Ok(());
+        };
+        if !slots.contains(slot) {
+            self.tally.stray += 1;
+            return Ok(());
+        }
+        let expiry_ms = match record.expiry.map(|expiry| expiry.get()) {
+            None => 0,
+            Some(at_ms) if self.suspends_expiries => expiries::suspended(at_ms),
+            Some(at_ms) if at_ms <= self.now_ms => {
+                self.tally.expired += 1;
+                return Ok(());
+            }
+            Some(at_ms) => {
+                if at_ms / 1000 - self.now_ms / 1000 < EXPIRY_HORIZON_S {
+                    *self.expiring.entry(at_ms / 1000).or_default() += 1;
+                }
+                at_ms
+            }
+        };
+        self.select(db)?;
+        self.tally.sent += 1;
+        self.payload.clear();
+        payload::seal(record.kind, record.value, format, &mut self.payload);
+        if self.payload.len() + record.key.len() > self.payload_bytes_max {
+            let payload = std::mem::take(&mut self.payload);
+            return self.load_in_pieces(&record.key, &payload, expiry_ms);
+        }
+        let mut digits = itoa::Buffer::new();
+        let words = [b"RESTORE", &*record.key, digits.format(expiry_ms).as_bytes(), &self.payload, b"ABSTTL"];
+        self.pipeline.push(slot, Purpose::Repeatable, &words)
+    }
+
+    fn handle_refusals(&mut self, refusals: &[Refusal]) -> Result<(), Failure> {
+        let mut existing = Vec::new();
+        for refusal in refusals {
+            match (refusal.purpose, refusal.words.as_slice()) {
+                (Purpose::Repeatable, [_, key, expiry, payload, _]) if refusal.error.starts_with("BUSYKEY") => {
+                    existing.push((key.as_slice(), expiry.as_slice(), payload.as_slice()));
+                }
+                _ => return Err(describe(refusal)),
+            }
+        }
+        if !self.options.replace {
+            return self.compare(&existing);
+        }
+        self.tally.replaced += existing.len() as u64;
+        existing.into_iter().try_for_each(|(key, expiry, payload)| {
+            self.pipeline.push(
+                key_slot(key),
+                Purpose::Repeatable,
+                &[b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"],
+            )
+        })
+    }
+
+    /// Checks that the target has these keys with this expiry and payload.
+    fn compare(&mut self, existing: &[(&[u8], &[u8], &[u8])]) -> Result<(), Failure> {
+        let dumps = self.pipeline.query("DUMP", existing.iter().map(|(key, ..)| *key))?;
+        let times = self.pipeline.query("PEXPIRETIME", existing.iter().map(|(key, ..)| *key))?;
+        for ((&(key, expiry, payload), dump), time) in existing.iter().zip(dumps).zip(times) {
+            let wanted_ms = parse_i64(expiry).unwrap_or(0);
+            let found_ms = match (&dump, time) {
+                (Reply::Bulk(_), Reply::Integer(at_ms @ -1..)) => at_ms.max(0),
+                // The key has expired or was deleted meanwhile.
+                _ => {
+                    self.pipeline.push(
+                        key_slot(key),
+                        Purpose::Repeatable,
+                        &[b"RESTORE", key, expiry, payload, b"ABSTTL"],
+                    )?;
+                    continue;
+                }
+            };
+            if expiries::resumed(found_ms) != expiries::resumed(wanted_ms)
+                || !self.decoder.are_equal(payload, dump.bytes())
+            {
+                return Err(conflict("key", key));
+            }
+            if found_ms != wanted_ms {
+                self.pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, expiry])?;
+            }
+            self.tally.equal += 1;
+        }
+        Ok(())
+    }
+
+    /// Builds a value that is too large for one request under a temporary name, and renames it. So an interruption
+    /// leaves no partial value under the key.
+    fn load_in_pieces(&mut self, key: &[u8], payload: &[u8], expiry_ms: i64) -> Result<(), Failure> {
+        let expiry = expiry_ms.to_string();
+        let exists = self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)];
+        if exists && !self.options.replace {
+            return match payload.len() <= PAYLOAD_BYTES_MAX {
+                true => self.compare(&[(key, expiry.as_bytes(), payload)]),
+                false => Err(conflict("key", key)),
+            };
+        }
+        self.tally.replaced += u64::from(exists);
+        let value = self.decoder.decode(payload);
+        let Some((command, value)) = value.as_ref().and_then(|value| Some((append_command(value)?, value))) else {
+            return Err(Failure::line(format!(
+                "the key '{}' ({}, {} bytes) is too large for one request and cannot be sent in pieces; raise \
+                 proto-max-bulk-len and client-query-buffer-limit in the target",
+                printable(key),
+                type_name(payload),
+                payload.len()
+            )));
+        };
+        let (slot, write) = (key_slot(key), Purpose::Write { key_hash: None });
+        let temporary = temporary_key(slot);
+        self.pipeline.push(slot, write, &[b"UNLINK", &temporary])?;
+        let (mut piece, mut piece_bytes) = (Vec::<Vec<u8>>::new(), 0);
+        let send = |pipeline: &mut Pipeline, piece: &mut Vec<Vec<u8>>| {
+            let piece = std::mem::take(piece);
+            let words = [command.as_bytes(), &temporary].into_iter().chain(piece.iter().map(Vec::as_slice));
+            if piece.is_empty() { Ok(()) } else { pipeline.push(slot, write, &words.collect::<Vec<_>>()) }
+        };
+        // Refusals from here on are those of the pieces.
+        self.settle()?;
+        for_each_element(value, |words| {
+            // Each word also has a header on the wire.
+            let bytes: usize = words.iter().map(|word| word.len() + 16).sum();
+            if piece_bytes + bytes > CHUNK_BYTES {
+                send(&mut self.pipeline, &mut piece)?;
+                piece_bytes = 0;
+                self.check_pieces(key, payload, &temporary)?;
+            }
+            piece.extend(words.iter().map(|word| word.to_vec()));
+            piece_bytes += bytes;
+            Ok(())
+        })?;
+        send(&mut self.pipeline, &mut piece)?;
+        self.check_pieces(key, payload, &temporary)?;
+        // RENAME keeps the expiry. A value that expired meanwhile is deleted by PEXPIREAT, and has nothing to rename.
+        if expiry_ms != 0 {
+            self.pipeline.push(slot, write, &[b"PEXPIREAT", &temporary, expiry.as_bytes()])?;
+            self.check_pieces(key, payload, &temporary)?;
+        }
+        self.pipeline.push(slot, write, &[b"RENAME", &temporary, key])?;
+        self.pipeline.drain()?;
+        let has_expired = |refusal: &Refusal| expiry_ms != 0 && refusal.error == "ERR no such key";
+        self.pipeline
+            .take_refusals()
+            .iter()
+            .find(|refusal| !has_expired(refusal))
+            .map_or(Ok(()), |refusal| Err(describe(refusal)))
+    }
+
+    /// Waits for the pieces that were sent. If the target has refused one, removes the partial value.
+    fn check_pieces(&mut self, key: &[u8], payload: &[u8], temporary: &[u8]) -> Result<(), Failure> {
+        self.pipeline.drain()?;
+        let Some(Refusal { node, error, .. }) = self.pipeline.take_refusals().into_iter().next() else { return Ok(()) };
+        self.pipeline.query("UNLINK", [temporary].into_iter())?;
+        Err(Failure::line(format!("{node} refuses the key '{}' ({}): {error}", printable(key), type_name(payload))))
+    }
+
+    fn load_library(&mut self, code: &[u8]) -> Result<(), Failure> {
+        if !self.libraries.insert(code.to_vec()) {
+            return Ok(());
+        }
+        let words: &[&[u8]] = if self.options.replace {
+            &[b"FUNCTION", b"LOAD", b"REPLACE", code]
+        } else {
+            &[b"FUNCTION", b"LOAD", code]
+        };
+        let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        for (node, reply) in self.pipeline.ask_primaries(words)? {
+            let Reply::Error(_) = reply else { continue };
+            let error = reply.text();
+            if !(error.starts_with("ERR Library") && error.ends_with("already exists")) {
+                return Err(Failure::line(format!("{node} refuses the library '{}': {error}", printable(first_line))));
+            }
+            let listed = self.pipeline.ask(&node, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
+            if !listed.items().iter().filter_map(|library| library.field("library_code")).any(|own| own.bytes() == code)
+            {
+                return Err(conflict("library", first_line));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Counts the keys of all primaries, after all earlier requests.
+///
+/// # Errors
+/// A primary is gone or refuses.
+pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
+    pipeline.current_layout()?;
+    let mut count = KeyCount::default();
+    for (node, reply) in pipeline.ask_primaries(&[b"INFO", b"keyspace"])? {
+        if let Reply::Error(_) = reply {
+            return Err(Failure::line(format!("{node} refuses INFO: {}", reply.text())));
+        }
+        let info = Info::parse(reply.bytes());
+        count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry());
+        for (db, keys) in info.databases() {
+            count.total = count.total.saturating_add(keys);
+            count.databases.insert(db);
+        }
+    }
+    Ok(count)
+}
+
+/// A key in `slot` that is the same in every run, so that a repeated run removes what an interrupted one has left.
+fn temporary_key(slot: Slot) -> Vec<u8> {
+    let mut names = (0_u32..).map(|number| format!("slotcore-partial-value:{number}").into_bytes());
+    names.find(|name| key_slot(name) == slot).expect("the numbers reach every slot")
+}
+
+fn conflict(noun: &str, name: &[u8]) -> Failure {
+    let name = printable(name);
+    Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))
+}
+
+fn type_name(payload: &[u8]) -> String {
+    let kind = payload.first().copied().unwrap_or_default();
+    format!("{}, RDB type {kind}", form_name(kind))
+}
+
+fn describe(refusal: &Refusal) -> Failure {
+    let Refusal { node, error, .. } = refusal;
+    let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
+    let request = match (refusal.purpose, refusal.words.as_slice()) {
+        (Purpose::Repeatable, [_, key, _, payload, ..]) => {
+            format!("the key '{}' ({})", printable(key), type_name(payload))
+        }
+        (_, words) => format!("'{}'", show_command(words)),
+    };
+    Failure::line(format!("{node} refuses {request}: {error}{advice}"))
+}
+
+/// The name and the first argument of a command, which is usually its key.
+pub fn show_command(words: &[Vec<u8>]) -> String {
+    words.iter().take(2).map(|word| printable(word)).collect::<Vec<_>>().join(" ")
+}

@@ -1,0 +1,123 @@
+//! The files of a backup folder. The manifest is a stored format: `tests/fixtures/backup-1` must always restore.
+//!
+//! A folder is a complete backup if and only if it has the manifest, which is written last. Until then it has the
+//! marker, so that `restore` does not take the snapshots that are finished for the whole data set.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use miniserde::{Deserialize, Serialize, json};
+use sha2::{Digest, Sha256};
+
+use super::file_failure;
+use crate::admin::Failure;
+use crate::base::hex;
+use crate::base::slot::{Slot, SlotSet};
+
+pub const MANIFEST_FILE: &str = "manifest.json";
+pub const MARKER_FILE: &str = "INCOMPLETE";
+/// Grows when an older release would restore a backup wrongly. New fields alone do not change it.
+pub const FORMAT: u64 = 1;
+
+#[derive(Serialize, Deserialize)]
+pub struct Manifest {
+    pub format: u64,
+    /// When the backup began, in milliseconds since the unix epoch. It has every write that was acknowledged by then.
+    pub time_ms: i64,
+    pub shards: Vec<ShardFile>,
+}
+
+/// The snapshot of one shard.
+#[derive(Serialize, Deserialize)]
+pub struct ShardFile {
+    /// A name in the same folder.
+    pub file: String,
+    /// The node that has sent it, as `host:port`.
+    pub source: String,
+    /// Ranges, each with its first and its last slot. Keys of other slots in the file are not part of the backup.
+    pub slots: Vec<(u16, u16)>,
+    /// The keys in these slots. Null if the file has a type that the writer could not read.
+    pub keys: Option<u64>,
+    pub bytes: u64,
+    /// Of the whole file, in lower-case hexadecimal.
+    pub sha256: String,
+}
+
+/// The field that every format has.
+#[derive(Deserialize)]
+struct Header {
+    format: u64,
+}
+
+impl Manifest {
+    /// Reads the manifest of `folder`. Returns `None` if it has none.
+    ///
+    /// # Errors
+    /// The manifest is unreadable, damaged, or of a later format.
+    pub fn read(folder: &Path) -> Result<Option<Manifest>, Failure> {
+        let path = folder.join(MANIFEST_FILE);
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                Manifest::parse(&text).map(Some).map_err(|why| Failure::line(format!("{}: {why}", path.display())))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(file_failure(&path, &error)),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Manifest, String> {
+        let damaged = |_| "this is not the manifest of a backup, or it is damaged".to_owned();
+        let Header { format } = json::from_str(text).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(format!("the backup has format {format}, and this release reads format {FORMAT}"));
+        }
+        let manifest: Manifest = json::from_str(text).map_err(damaged)?;
+        if let Some(shard) =
+            manifest.shards.iter().find(|shard| Path::new(&shard.file).file_name() != Some(OsStr::new(&shard.file)))
+        {
+            return Err(format!("{:?} is not the name of a file in this folder", shard.file));
+        }
+        let mut covered = SlotSet::new();
+        let is_disjoint = manifest.shards.iter().all(|shard| shard.slot_set().iter().all(|slot| covered.insert(slot)));
+        match is_disjoint && covered == SlotSet::full() {
+            true => Ok(manifest),
+            false => Err("the shards do not have each slot exactly once".to_owned()),
+        }
+    }
+
+    pub fn to_json(&self) -> String {
+        json::to_string(self) + "\n"
+    }
+}
+
+impl ShardFile {
+    pub fn slot_set(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        let numbers = self.slots.iter().flat_map(|(first, last)| *first..=*last);
+        for slot in numbers.filter_map(|number| Slot::checked(number.into())) {
+            slots.insert(slot);
+        }
+        slots
+    }
+}
+
+/// The digest in the form that the manifest has.
+pub fn digest_text(hash: Sha256) -> String {
+    let mut text = Vec::new();
+    hex::encode(&hash.finalize(), &mut text);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Returns the files in `folder` whose names end in `.rdb`, sorted.
+///
+/// # Errors
+/// The folder cannot be read.
+pub fn rdb_files(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = entries.map_err(|error| file_failure(folder, &error))?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "rdb"));
+    paths.sort();
+    Ok(paths)
+}

@@ -1,0 +1,477 @@
+//! Sends requests to the owners of their slots, in batches.
+//!
+//! Each node has one batch in flight while the next one fills, which bounds the memory. A request that is redirected
+//! or must wait is deferred. All other work then stops, and the deferred requests are sent one by one, in their order.
+
+use std::time::{Duration, Instant};
+
+use super::layout::{Layout, redirect_target};
+use crate::admin::Failure;
+use crate::admin::client::{Client, Credentials, HostPort, Trouble};
+use crate::admin::names::Names;
+use crate::admin::reply::{Reply, read_reply};
+use crate::base::slot::{SLOTS_COUNT, Slot, key_slot};
+use crate::resp::write_request;
+
+/// A batch is sent when it reaches one of these sizes.
+const BATCH_BYTES: usize = 128 << 10;
+const BATCH_REQUESTS: usize = 1024;
+const REDIRECTS_MAX: usize = 4;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// The errors after which a request has not run, and may succeed later or elsewhere.
+const TEMPORARY_ERRORS: [&str; 8] =
+    ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "BUSY ", "NOREPLICAS "];
+
+/// What a request is, which decides how it may be repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// It may run twice, and in any order with others.
+    Repeatable,
+    /// It must run once, and in order with other writes of its key. `None` stands for several keys.
+    Write { key_hash: Option<u64> },
+    /// As `Repeatable`, and its reply is stored under this index.
+    Query(usize),
+}
+
+impl Purpose {
+    /// Whether two requests of one slot must keep their order.
+    fn is_ordered_with(self, other: Purpose) -> bool {
+        match (self, other) {
+            (Purpose::Write { key_hash: Some(one) }, Purpose::Write { key_hash: Some(other) }) => one == other,
+            (Purpose::Write { .. }, Purpose::Write { .. }) => true,
+            _ => false,
+        }
+    }
+}
+
+/// A request that got an error reply for good.
+pub struct Refusal {
+    pub node: HostPort,
+    pub words: Vec<Vec<u8>>,
+    pub purpose: Purpose,
+    pub error: String,
+}
+
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    bytes: &'a [u8],
+    slot: Slot,
+    purpose: Purpose,
+}
+
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    /// For each request: where its bytes end, its slot and its purpose.
+    entries: Vec<(usize, Slot, Purpose)>,
+}
+
+impl Batch {
+    fn push(&mut self, request: Request<'_>) {
+        self.bytes.extend_from_slice(request.bytes);
+        self.entries.push((self.bytes.len(), request.slot, request.purpose));
+    }
+
+    fn requests(&self) -> impl Iterator<Item = Request<'_>> {
+        self.entries.iter().scan(0, |start, &(end, slot, purpose)| {
+            Some(Request { bytes: &self.bytes[std::mem::replace(start, end)..end], slot, purpose })
+        })
+    }
+}
+
+struct Node {
+    address: HostPort,
+    client: Option<Client>,
+    queued: Batch,
+    in_flight: Batch,
+}
+
+pub struct Pipeline {
+    credentials: Credentials,
+    /// How long a reply may take, and how long a request is retried.
+    wait: Duration,
+    names: Names,
+    layout: Layout,
+    nodes: Vec<Node>,
+    /// For each slot, the index of its owner in `nodes`.
+    owners: Vec<usize>,
+    db: u64,
+    deferred: Batch,
+    refusals: Vec<Refusal>,
+    answers: Vec<Reply>,
+}
+
+impl Pipeline {
+    /// Reads the layout behind `entry`. Connections are opened when they are needed.
+    ///
+    /// # Errors
+    /// Those of `Layout::read`.
+    pub fn open(entry: &HostPort, credentials: &Credentials, wait: Duration) -> Result<Pipeline, Failure> {
+        let mut pipeline = Pipeline {
+            credentials: credentials.clone(),
+            wait,
+            names: Names::from_environment(),
+            layout: Layout::read(entry, credentials)?,
+            nodes: Vec::new(),
+            owners: vec![0; SLOTS_COUNT],
+            db: 0,
+            deferred: Batch::default(),
+            refusals: Vec::new(),
+            answers: Vec::new(),
+        };
+        pipeline.assign_owners();
+        Ok(pipeline)
+    }
+
+    pub fn is_cluster(&self) -> bool {
+        self.layout.is_cluster
+    }
+
+    /// The database that requests go to.
+    pub fn db(&self) -> u64 {
+        self.db
+    }
+
+    /// Queues a request for the owner of `slot`. An error reply appears later in `take_refusals`.
+    ///
+    /// # Errors
+    /// The target has not served a request in time, or the fate of a write is unknown.
+    pub fn push(&mut self, slot: Slot, purpose: Purpose, words: &[&[u8]]) -> Result<(), Failure> {
+        let owner = self.owners[slot.index()];
+        let batch = &mut self.nodes[owner].queued;
+        write_request(&mut batch.bytes, self.names.apply(words.iter().copied()));
+        batch.entries.push((batch.bytes.len(), slot, purpose));
+        if batch.bytes.len() >= BATCH_BYTES || batch.entries.len() >= BATCH_REQUESTS {
+            self.advance(owner)?;
+            if !self.deferred.entries.is_empty() {
+                self.drain()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until every request has its final reply.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn drain(&mut self) -> Result<(), Failure> {
+        // The first round sends what is queued, and the second reads its replies.
+        for _ in 0..2 {
+            (0..self.nodes.len()).try_for_each(|node| self.advance(node))?;
+        }
+        std::mem::take(&mut self.deferred).requests().try_for_each(|request| self.deliver(request))
+    }
+
+    /// Forgets all requests and closes all connections, so that the pipeline can be used again after an error.
+    pub fn reset(&mut self) {
+        self.nodes.clear();
+        self.refusals.clear();
+        self.deferred = Batch::default();
+        self.owners.fill(0);
+        self.assign_owners();
+    }
+
+    /// Returns the requests that were refused since the last call.
+    pub fn take_refusals(&mut self) -> Vec<Refusal> {
+        std::mem::take(&mut self.refusals)
+    }
+
+    /// Sends `command key` for each key, and returns the replies in that order.
+    ///
+    /// # Errors
+    /// Those of `push`, or an error reply.
+    pub fn query<'k>(&mut self, command: &str, keys: impl Iterator<Item = &'k [u8]>) -> Result<Vec<Reply>, Failure> {
+        self.answers.clear();
+        for (index, key) in keys.enumerate() {
+            self.answers.push(Reply::Nil);
+            self.push(key_slot(key), Purpose::Query(index), &[command.as_bytes(), key])?;
+        }
+        self.drain()?;
+        match self.answers.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+            Some(error) => Err(Failure::line(format!("the target refuses {command}: {}", error.text()))),
+            None => Ok(std::mem::take(&mut self.answers)),
+        }
+    }
+
+    /// Sends later requests to the database `db`. Each connection confirms that before it gets any.
+    ///
+    /// # Errors
+    /// Those of `push`, or the target has no such database.
+    pub fn select(&mut self, db: u64) -> Result<(), Failure> {
+        if db == self.db {
+            return Ok(());
+        }
+        let replies = self.ask_primaries(&[b"SELECT", db.to_string().as_bytes()])?;
+        if let Some((node, error)) = replies.iter().find(|(_, reply)| matches!(reply, Reply::Error(_))) {
+            return Err(Failure::line(format!(
+                "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only database N, \
+                 into database 0",
+                error.text()
+            )));
+        }
+        self.db = db;
+        for node in self.nodes.iter_mut().filter(|node| replies.iter().all(|(asked, _)| *asked != node.address)) {
+            node.client = None;
+        }
+        Ok(())
+    }
+
+    /// Sends a repeatable request to every primary, after all earlier requests. Returns the replies, also errors.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn ask_primaries(&mut self, words: &[&[u8]]) -> Result<Vec<(HostPort, Reply)>, Failure> {
+        self.drain()?;
+        let begun = Instant::now();
+        loop {
+            let primaries: Vec<HostPort> = self.layout.shards.iter().map(|shard| shard.primary.clone()).collect();
+            let ask = |address: HostPort| self.ask_once(&address, words).map(|reply| (address, reply));
+            match primaries.into_iter().map(ask).collect() {
+                Ok(replies) => return Ok(replies),
+                Err(trouble) => self.pause(trouble, begun)?,
+            }
+        }
+    }
+
+    /// Sends a repeatable request to the owner of slot 0, and returns its reply, which may be an error.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn ask_any(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
+        self.answers = vec![Reply::Nil];
+        self.push(Slot::new(0), Purpose::Query(0), words)?;
+        self.drain()?;
+        Ok(self.answers.pop().unwrap_or(Reply::Nil))
+    }
+
+    /// Sends a request to one node, after all earlier requests.
+    ///
+    /// # Errors
+    /// Those of `push`, no reply, or an error reply.
+    pub fn ask(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<Reply, Failure> {
+        self.drain()?;
+        let node = self.node_at(address);
+        let client = self.connect(node)?;
+        let reply = client.raw(words)?;
+        Ok(client.accepted(&String::from_utf8_lossy(words.first().copied().unwrap_or_default()), reply)?)
+    }
+
+    /// Reads the layout again, after all earlier requests, and returns it.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn current_layout(&mut self) -> Result<Layout, Failure> {
+        self.drain()?;
+        self.refresh();
+        Ok(self.layout.clone())
+    }
+
+    fn ask_once(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<Reply, Trouble> {
+        let node = self.node_at(address);
+        let client = self.connect(node)?;
+        let reply = client.raw(words)?;
+        if is_temporary(&reply) { client.accepted("a request", reply) } else { Ok(reply) }
+    }
+
+    /// Reads the replies to a node's batch in flight, and sends its queued batch. If one of its requests was deferred,
+    /// the queued ones are deferred behind it.
+    fn advance(&mut self, node: usize) -> Result<(), Failure> {
+        let deferred_before = self.deferred.entries.len();
+        self.collect(node)?;
+        let batch = std::mem::take(&mut self.nodes[node].queued);
+        if batch.entries.is_empty() {
+            return Ok(());
+        }
+        if self.deferred.entries.len() == deferred_before
+            && let Ok(client) = self.connect(node)
+        {
+            // If this fails, so does the read of a reply, which then says what to do.
+            let _ = client.send(&batch.bytes);
+            self.nodes[node].in_flight = batch;
+        } else {
+            batch.requests().for_each(|request| self.deferred.push(request));
+        }
+        Ok(())
+    }
+
+    fn collect(&mut self, node: usize) -> Result<(), Failure> {
+        let batch = std::mem::take(&mut self.nodes[node].in_flight);
+        for request in batch.requests() {
+            match self.nodes[node].client.as_mut().map(Client::receive) {
+                Some(Ok(reply)) if !is_temporary(&reply) => {
+                    self.check_order(request)?;
+                    self.finish(node, request, reply);
+                }
+                Some(Ok(_)) => self.deferred.push(request),
+                Some(Err(trouble)) => {
+                    self.nodes[node].client = None;
+                    check_repeatable(request, &trouble.to_string())?;
+                    self.deferred.push(request);
+                }
+                None => {
+                    check_repeatable(request, &format!("the connection to {} broke", self.nodes[node].address))?;
+                    self.deferred.push(request);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if `request` has run although an earlier write of its key was deferred.
+    fn check_order(&self, request: Request<'_>) -> Result<(), Failure> {
+        let is_earlier = |(_, slot, purpose): &(usize, Slot, Purpose)| {
+            *slot == request.slot && purpose.is_ordered_with(request.purpose)
+        };
+        match self.deferred.entries.iter().any(is_earlier) {
+            true => Err(Failure::line(format!(
+                "the target has refused a write in slot {} and accepted a later one, so a key may be wrong",
+                request.slot
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, node: usize, request: Request<'_>, reply: Reply) {
+        match (request.purpose, &reply) {
+            (Purpose::Query(index), _) => self.answers[index] = reply,
+            (purpose, Reply::Error(_)) => {
+                let words = read_reply(&mut &*request.bytes).ok().and_then(Reply::into_words).unwrap_or_default();
+                self.refusals.push(Refusal {
+                    node: self.nodes[node].address.clone(),
+                    words,
+                    purpose,
+                    error: reply.text(),
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends one request until it gets a final reply. Follows redirects, and waits for failovers.
+    fn deliver(&mut self, request: Request<'_>) -> Result<(), Failure> {
+        let (begun, mut importer, mut redirects) = (Instant::now(), None, 0);
+        loop {
+            let is_asking = importer.is_some();
+            let node = importer.take().unwrap_or(self.owners[request.slot.index()]);
+            let outcome = match self.connect(node) {
+                Err(trouble) => Err(trouble),
+                Ok(client) => match exchange(client, request.bytes, is_asking) {
+                    Ok(reply) if !is_temporary(&reply) => Ok(reply),
+                    Ok(reply) => client.accepted(&format!("a request for slot {}", request.slot), reply),
+                    Err(trouble) => {
+                        self.nodes[node].client = None;
+                        check_repeatable(request, &trouble.to_string())?;
+                        Err(trouble)
+                    }
+                },
+            };
+            let trouble = match outcome {
+                Ok(reply) => {
+                    self.finish(node, request, reply);
+                    return Ok(());
+                }
+                Err(trouble) => trouble,
+            };
+            // Nodes that disagree redirect in a circle, so a longer chain waits like any other error.
+            redirects += 1;
+            match trouble
+                .reply()
+                .filter(|_| redirects <= REDIRECTS_MAX)
+                .and_then(|error| self.redirect(node, request.slot, error))
+            {
+                Some((true, target)) => importer = Some(target),
+                Some((false, target)) => self.owners[request.slot.index()] = target,
+                _ => {
+                    redirects = 0;
+                    self.pause(trouble, begun)?;
+                }
+            }
+        }
+    }
+
+    /// Reads `MOVED slot address` or `ASK slot address` from `node`. Returns whether it is ASK, and the node that it means.
+    fn redirect(&mut self, node: usize, slot: Slot, error: &str) -> Option<(bool, usize)> {
+        let [kind @ ("MOVED" | "ASK"), _, address] = error.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let target = match self.layout.nodes().find(|known| known.to_string() == address) {
+            Some(known) => known.clone(),
+            None => redirect_target(&self.nodes[node].address, slot, &self.credentials)?,
+        };
+        Some((kind == "ASK", self.node_at(&target)))
+    }
+
+    /// Waits before the next attempt at a request that was first sent at `begun`, and reads the layout again.
+    fn pause(&mut self, trouble: Trouble, begun: Instant) -> Result<(), Failure> {
+        let is_final = trouble.reply().is_some_and(|error| !is_temporary_text(error.as_bytes()));
+        if is_final || trouble.is_tls_refusal() || begun.elapsed() >= self.wait {
+            return Err(trouble.into());
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+        self.refresh();
+        Ok(())
+    }
+
+    /// Takes the layout from the first node that answers. Keeps the old one if none does. No request may be queued.
+    fn refresh(&mut self) {
+        let read = |node| Layout::read(node, &self.credentials).ok().filter(|layout| layout.is_cluster);
+        let layout = if self.layout.is_cluster { self.layout.nodes().find_map(read) } else { None };
+        if let Some(layout) = layout {
+            self.layout = layout;
+            self.assign_owners();
+        }
+    }
+
+    fn assign_owners(&mut self) {
+        for shard in self.layout.shards.clone() {
+            let node = self.node_at(&shard.primary);
+            shard.slots.iter().for_each(|slot| self.owners[slot.index()] = node);
+        }
+    }
+
+    fn node_at(&mut self, address: &HostPort) -> usize {
+        self.nodes.iter().position(|node| node.address == *address).unwrap_or_else(|| {
+            let (queued, in_flight) = Default::default();
+            self.nodes.push(Node { address: address.clone(), client: None, queued, in_flight });
+            self.nodes.len() - 1
+        })
+    }
+
+    /// Returns an open connection to a node, with the current database selected. No reply may be outstanding.
+    fn connect(&mut self, node: usize) -> Result<&mut Client, Trouble> {
+        let node = &mut self.nodes[node];
+        let (mut client, is_new) = match node.client.take() {
+            Some(mut client) => client.renew().map(|is_new| (client, is_new))?,
+            None => (Client::connect(&node.address, &self.credentials)?, true),
+        };
+        if is_new {
+            client.wait_for_replies(self.wait);
+            if self.db != 0 {
+                client.ask(&["SELECT", &self.db.to_string()])?;
+            }
+        }
+        Ok(node.client.insert(client))
+    }
+}
+
+fn exchange(client: &mut Client, request: &[u8], is_asking: bool) -> Result<Reply, Trouble> {
+    if is_asking {
+        client.raw(&[b"ASKING"])?;
+    }
+    client.send(request)?;
+    client.receive()
+}
+
+/// Fails for a write whose reply is lost, since nobody knows whether it has run.
+fn check_repeatable(request: Request<'_>, cause: &str) -> Result<(), Failure> {
+    match request.purpose {
+        Purpose::Write { .. } => Err(Failure::line(format!("{cause}; it is unknown whether the last writes have run"))),
+        Purpose::Repeatable | Purpose::Query(_) => Ok(()),
+    }
+}
+
+fn is_temporary(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if is_temporary_text(text))
+}
+
+fn is_temporary_text(error: &[u8]) -> bool {
+    TEMPORARY_ERRORS.iter().any(|start| error.starts_with(start.as_bytes()))
+}

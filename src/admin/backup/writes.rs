@@ -1,0 +1,210 @@
+//! Applies the commands of a source's replication stream to the target.
+//!
+//! A command that cannot have the same effect in the target is an error. Skipping it would let the copy drift.
+
+use std::collections::HashMap;
+
+use super::expiries;
+use super::loader::{Loader, count_keys, show_command};
+use super::pipeline::{Pipeline, Purpose};
+use crate::admin::Failure;
+use crate::admin::reply::Reply;
+use crate::base::number::parse_u64;
+use crate::base::slot::{Slot, SlotSet, key_slot};
+
+/// The stream of one shard of the source.
+pub struct Origin {
+    pub slots: SlotSet,
+    /// The database that the stream has selected.
+    pub db: u64,
+}
+
+/// Where a command has its keys, as COMMAND INFO says.
+#[derive(Clone, Copy)]
+enum KeyPositions {
+    /// `last` counts from the end if it is negative.
+    Fixed { first: usize, last: i64, step: usize },
+    /// They depend on the subcommand.
+    BySubcommand,
+    /// Only COMMAND GETKEYS can tell.
+    Movable,
+}
+
+#[derive(Default)]
+pub struct Applier {
+    /// How many commands have changed the target.
+    pub writes: u64,
+    /// How many keys of the target did not come from the source.
+    pub foreign_keys: u64,
+    positions: HashMap<Vec<u8>, KeyPositions>,
+    hasher: ahash::RandomState,
+}
+
+impl Applier {
+    /// Queues the requests that give one command of `origin` its effect.
+    ///
+    /// # Errors
+    /// The command cannot be applied, or those of the loader.
+    pub fn apply(&mut self, mut words: Vec<Vec<u8>>, origin: &mut Origin, loader: &mut Loader) -> Result<(), Failure> {
+        let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
+        match name.as_slice() {
+            // These change no data. The link hands a transaction over only when it is complete.
+            b"PING" | b"REPLCONF" | b"CLUSTER" | b"PUBLISH" | b"SPUBLISH" | b"MULTI" | b"EXEC" => return Ok(()),
+            b"SELECT" => {
+                origin.db =
+                    words.get(1).and_then(|db| parse_u64(db)).ok_or_else(|| cannot(&words, "it names no database"))?;
+                return Ok(());
+            }
+            b"FUNCTION" | b"SCRIPT" => broadcast(words, &mut loader.pipeline)?,
+            b"FLUSHALL" => {
+                for db in count_keys(&mut loader.pipeline)?.databases {
+                    self.flush(db, &words, origin, loader)?;
+                }
+            }
+            _ if loader.options.only_db.is_some() && crosses_databases(&name, &words) => {
+                return Err(cannot(&words, "it concerns two databases, and --cluster-db copies one"));
+            }
+            _ => {
+                let Some(db) = loader.options.target_db(origin.db) else { return Ok(()) };
+                loader.select(db)?;
+                match name.as_slice() {
+                    b"FLUSHDB" => self.flush(db, &words, origin, loader)?,
+                    b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,
+                    // MSETNX is in the stream only if it has set its keys.
+                    b"MSET" | b"MSETNX" => self.split(b"SET", 2, &words, origin, &mut loader.pipeline)?,
+                    _ => {
+                        expiries::suspend_in(&name, &mut words, loader.now_ms());
+                        self.forward(&words, origin, &mut loader.pipeline)?;
+                    }
+                }
+            }
+        }
+        self.writes += 1;
+        Ok(())
+    }
+
+    /// Sends `command` once for each key of a command whose keys come in groups of `step` words.
+    fn split(
+        &self,
+        command: &[u8],
+        step: usize,
+        words: &[Vec<u8>],
+        origin: &Origin,
+        pipeline: &mut Pipeline,
+    ) -> Result<(), Failure> {
+        for group in words.get(1..).unwrap_or_default().chunks_exact(step) {
+            let slot = key_slot(&group[0]);
+            if origin.slots.contains(slot) {
+                let request: Vec<&[u8]> = [command].into_iter().chain(group.iter().map(Vec::as_slice)).collect();
+                pipeline.push(
+                    slot,
+                    Purpose::Write { key_hash: Some(self.hasher.hash_one(group[0].as_slice())) },
+                    &request,
+                )?;
+            } else if step > 1 {
+                // A shard may delete its stray keys, which were not copied. It may not write any.
+                return Err(cannot(words, SLOT_HAS_MOVED));
+            }
+        }
+        Ok(())
+    }
+
+    fn forward(&mut self, words: &[Vec<u8>], origin: &Origin, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        let request: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        let keys = self.keys_of(&request, pipeline)?;
+        let Some(first) = keys.first() else {
+            return match pipeline.is_cluster() || origin.slots != SlotSet::full() {
+                true => Err(cannot(words, "it has no key")),
+                false => pipeline.push(Slot::new(0), Purpose::Write { key_hash: None }, &request),
+            };
+        };
+        let slot = key_slot(first);
+        if pipeline.is_cluster() && keys.iter().skip(1).any(|key| key_slot(key) != slot) {
+            return Err(cannot(words, "its keys are in different slots"));
+        }
+        if !origin.slots.contains(slot) {
+            return Err(cannot(words, SLOT_HAS_MOVED));
+        }
+        let key_hash = (keys.len() == 1).then(|| self.hasher.hash_one(*first));
+        pipeline.push(slot, Purpose::Write { key_hash }, &request)
+    }
+
+    /// Returns the keys of a request. The target says where they are, so this file needs no table of commands.
+    fn keys_of<'w>(&mut self, request: &[&'w [u8]], pipeline: &mut Pipeline) -> Result<Vec<&'w [u8]>, Failure> {
+        let mut positions = self.positions(request.first().copied().unwrap_or_default(), pipeline)?;
+        if let (KeyPositions::BySubcommand, [name, subcommand, ..]) = (positions, request) {
+            positions = self.positions(&[*name, *subcommand].join(&b'|'), pipeline)?;
+        }
+        if let KeyPositions::Fixed { first, last, step } = positions {
+            let end = if last < 0 { request.len() as i64 + last } else { last }.saturating_add(1);
+            let end = if first == 0 { 0 } else { usize::try_from(end).unwrap_or(0) };
+            return Ok(request.iter().copied().take(end).skip(first).step_by(step.max(1)).collect());
+        }
+        let named = pipeline.ask_any(&[&[&b"COMMAND"[..], b"GETKEYS"], request].concat())?;
+        Ok(named.items().iter().filter_map(|key| request.iter().copied().find(|word| *word == key.bytes())).collect())
+    }
+
+    fn positions(&mut self, name: &[u8], pipeline: &mut Pipeline) -> Result<KeyPositions, Failure> {
+        if let Some(known) = self.positions.get(name) {
+            return Ok(*known);
+        }
+        let reply = pipeline.ask_any(&[b"COMMAND", b"INFO", name])?;
+        let Some([_, _, flags, Reply::Integer(first), Reply::Integer(last), Reply::Integer(step), rest @ ..]) =
+            reply.items().first().map(Reply::items)
+        else {
+            let why =
+                if let Reply::Error(_) = reply { reply.text() } else { "the target has no such command".to_owned() };
+            return Err(cannot(&[name.to_vec()], &why));
+        };
+        let size = |number: &i64| usize::try_from(*number).unwrap_or(0);
+        let positions = if flags.items().iter().any(|flag| flag.bytes() == b"movablekeys") {
+            KeyPositions::Movable
+        } else if rest.get(3).is_some_and(|subcommands| !subcommands.items().is_empty()) {
+            KeyPositions::BySubcommand
+        } else {
+            KeyPositions::Fixed { first: size(first), last: *last, step: size(step) }
+        };
+        self.positions.insert(name.to_vec(), positions);
+        Ok(positions)
+    }
+
+    /// Deletes the keys of the origin's slots from one database of the target. Those of other shards stay.
+    fn flush(&self, db: u64, words: &[Vec<u8>], origin: &Origin, loader: &mut Loader) -> Result<(), Failure> {
+        if self.foreign_keys > 0 {
+            return Err(cannot(words, "it would also delete keys that did not come from the source"));
+        }
+        loader.select(db)?;
+        expiries::scan(&mut loader.pipeline, |pipeline, keys| {
+            let mut own = keys.iter().map(Reply::bytes).filter(|key| origin.slots.contains(key_slot(key)));
+            own.try_for_each(|key| pipeline.push(key_slot(key), Purpose::Repeatable, &[b"UNLINK", key]))
+        })
+    }
+}
+
+const SLOT_HAS_MOVED: &str = "its slot has moved between shards of the source";
+
+/// Sends FUNCTION or SCRIPT to all primaries. Each shard of a cluster sends the same change, so it must be repeatable.
+fn broadcast(mut words: Vec<Vec<u8>>, pipeline: &mut Pipeline) -> Result<(), Failure> {
+    let is = |at: usize, word: &str| words.get(at).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()));
+    if is(0, "FUNCTION") && is(1, "LOAD") && words.len() == 3 {
+        words.insert(2, b"REPLACE".to_vec());
+    } else if is(0, "FUNCTION") && is(1, "RESTORE") && !is(3, "FLUSH") {
+        words.truncate(3);
+        words.push(b"REPLACE".to_vec());
+    }
+    for (node, reply) in pipeline.ask_primaries(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())? {
+        if matches!(&reply, Reply::Error(error) if error != b"ERR Library not found") {
+            return Err(cannot(&words, &format!("{node} answers {}", reply.text())));
+        }
+    }
+    Ok(())
+}
+
+fn crosses_databases(name: &[u8], words: &[Vec<u8>]) -> bool {
+    matches!(name, b"MOVE" | b"SWAPDB")
+        || name == b"COPY" && words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"DB"))
+}
+
+fn cannot(words: &[Vec<u8>], why: &str) -> Failure {
+    Failure::line(format!("the source has run '{}', which cannot be applied: {why}", show_command(words)))
+}

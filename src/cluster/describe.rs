@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 
+use super::announced::ClientKind;
 use super::figures::SlotCounts;
 use super::machine::BusStats;
 use super::message::Kind;
@@ -14,8 +15,11 @@ use crate::base::slot::{Slot, SlotSet};
 /// Who reads the lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// CLUSTER NODES, with the ports for a client that uses TLS or does not.
-    Client { is_tls: bool },
+    /// CLUSTER NODES, with the addresses for a client of this kind.
+    Client(ClientKind),
+    /// CLUSTER NODES INTERNAL: with the addresses that the nodes use among themselves. Where a client of this kind is
+    /// given another address, that follows the host name as `client=ip:port`.
+    Internal(ClientKind),
     /// nodes.conf: with the fields that clients are not shown, without nodes that are not known to be real.
     File,
 }
@@ -35,9 +39,9 @@ pub fn nodes_text(state: &ClusterState, form: Form) -> String {
 }
 
 /// A node's line as clients are shown it, without its end.
-pub fn node_line(state: &ClusterState, node: &ClusterNode, is_tls: bool) -> String {
+pub fn node_line(state: &ClusterState, node: &ClusterNode, client: ClientKind) -> String {
     let mut text = String::new();
-    describe_node(state, node, Form::Client { is_tls }, &mut text);
+    describe_node(state, node, Form::Client(client), &mut text);
     text
 }
 
@@ -50,13 +54,22 @@ fn describe_node(state: &ClusterState, node: &ClusterNode, form: Form, text: &mu
 /// The beginning of a node's line: who it is, where, in which state, and whose replica.
 pub(super) fn identity(state: &ClusterState, node: &ClusterNode, form: Form, text: &mut String) {
     let address = &node.address;
-    let port = if let Form::Client { is_tls } = form { address.port_for_client(is_tls) } else { address.port };
+    let for_client = |client: ClientKind| (node.client_ip(client), node.client_port(client.is_tls));
+    let (ip, port) = match form {
+        Form::Client(client) => for_client(client),
+        Form::Internal(client) => (address.ip.as_str(), address.port_for_client(client.is_tls)),
+        Form::File => (address.ip.as_str(), address.port),
+    };
     // Writing to a string does not fail.
-    let _ = write!(text, "{} {}:{}@{}", node.id, address.ip, port, address.bus_port);
+    let _ = write!(text, "{} {ip}:{port}@{}", node.id, address.bus_port);
     match form {
-        Form::Client { .. } if node.hostname.is_empty() => {}
-        Form::Client { .. } => _ = write!(text, ",{}", node.hostname),
         Form::File => describe_fields(node, text),
+        Form::Internal(client) if for_client(client) != (ip, port) => {
+            let (ip, port) = for_client(client);
+            let _ = write!(text, ",{},client={ip}:{port}", node.hostname);
+        }
+        _ if node.hostname.is_empty() => {}
+        _ => _ = write!(text, ",{}", node.hostname),
     }
     let primary = node.primary.map_or("-", |primary| state.node(primary).id.as_str());
     let _ = write!(text, " {} {primary}", node.flags);
@@ -89,7 +102,9 @@ pub(super) fn slots(state: &ClusterState, node: &ClusterNode, text: &mut String)
 
 /// What nodes.conf has behind the address: the host name, then fields with names.
 fn describe_fields(node: &ClusterNode, text: &mut String) {
-    let _ = write!(text, ",{},tls-port={}", node.hostname, node.address.tls_port);
+    let _ = write!(text, ",{}", node.hostname);
+    node.announced.write_fields(text);
+    let _ = write!(text, ",tls-port={}", node.address.tls_port);
     if !node.human_name.is_empty() {
         let _ = write!(text, ",nodename={}", node.human_name);
     }
@@ -156,12 +171,12 @@ mod tests {
     fn a_line_has_the_address_the_flags_and_the_slots() {
         let mut state = state();
         assert_eq!(
-            nodes_text(&state, Form::Client { is_tls: false }),
+            nodes_text(&state, Form::Client(ClientKind::default())),
             "0123456789abcdef0123456789abcdef01234567 :7000@17000 myself,master - 0 0 0 connected 0-2 9\n"
         );
         let config = Config { port: 7000, cluster_announce_hostname: "host".into(), ..Config::default() };
         state.follow(&ClusterSettings::of(&config));
-        assert!(nodes_text(&state, Form::Client { is_tls: false }).contains(" :7000@17000,host myself,master "));
+        assert!(nodes_text(&state, Form::Client(ClientKind::default())).contains(" :7000@17000,host myself,master "));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::file::NodesFile;
 use super::machine::LinkId;
@@ -147,9 +148,9 @@ impl Membership {
     }
 
     /// The answers that describe the topology, and what they are to show. `own_offset`: how far this node's data are.
-    pub fn replies(&mut self, own_offset: u64, is_tls: bool) -> (&mut Replies, Shown<'_>) {
+    pub fn replies(&mut self, own_offset: u64, client: ClientKind) -> (&mut Replies, Shown<'_>) {
         let generation = (!self.machine.is_unpublished()).then_some(self.generation);
-        (&mut self.replies, Shown { state: self.machine.state(), own_offset, generation, is_tls })
+        (&mut self.replies, Shown { state: self.machine.state(), own_offset, generation, client })
     }
 
     /// The view for every core; the caller must publish it.

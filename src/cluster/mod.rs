@@ -7,6 +7,7 @@
 //! happens, and is pure. `message` defines the packets. Nothing here opens a socket or reads a clock, and only `file`
 //! uses the disk.
 
+pub mod announced;
 pub mod core_ports;
 pub mod describe;
 pub mod figures;

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+use super::announced::{Announced, ClientKind};
 use super::core_ports::CorePorts;
 use super::machine::{LinkId, Now};
 use super::standing::{Lifecycle, Standing};
@@ -57,6 +58,8 @@ impl NodeFlags {
     /// A primary that has had replicas, or took over from one that had: others may migrate to it.
     pub const MIGRATE_TO: NodeFlags = NodeFlags(256);
     pub const NO_FAILOVER: NodeFlags = NodeFlags(512);
+    /// Valkey 8 and later set this in their packets, to say that they read PUBLISH with a short header. Redis does not.
+    pub const VALKEY: NodeFlags = NodeFlags(2048);
 
     /// Names in the order in which they are written.
     const NAMES: [(NodeFlags, &'static str); 8] = [
@@ -131,7 +134,7 @@ impl NodeAddress {
         (!self.ip.is_empty() && self.port_for_client(is_tls) != 0).then(|| self.port_with(is_tls))
     }
 
-    /// The port that a client is told: that of its own kind, or the other one if the node has only that.
+    /// The port that a client uses within the cluster's network: that of its kind, or else the other one.
     pub fn port_for_client(&self, is_tls: bool) -> u16 {
         Some(self.port_with(is_tls)).filter(|port| *port != 0).unwrap_or(self.port_with(!is_tls))
     }
@@ -158,6 +161,8 @@ pub struct ClusterNode {
     pub hostname: String,
     /// cluster-announce-human-nodename of that node; empty when it has none.
     pub human_name: String,
+    /// Its zone, and its addresses for clients.
+    pub announced: Announced,
     /// Fields of nodes.conf (`name=value`) that this version does not know; kept for whoever does.
     pub unknown_fields: Vec<String>,
     pub flags: NodeFlags,
@@ -222,6 +227,8 @@ pub struct Contact {
     pub sees_me_failed: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
+    /// It is Valkey 8 or later.
+    pub is_valkey: bool,
     /// It understands extensions of pings.
     pub takes_extensions: bool,
 }
@@ -230,6 +237,11 @@ impl Contact {
     /// From now on it is given the time to answer that others are.
     pub fn begin(&mut self, now_ms: u64) {
         (self.created_ms, self.pong_ms, self.data_ms) = (now_ms, now_ms, now_ms);
+    }
+
+    /// Whether its pings use Valkey's numbers for extensions. Redis 8 gives the same numbers another meaning.
+    pub(super) fn has_valkey_extensions(&self) -> bool {
+        self.is_kin || self.is_valkey
     }
 
     /// This process stood still and has not looked: what the node owes it, it owes from now on.
@@ -249,6 +261,7 @@ impl ClusterNode {
             core_ports: None,
             hostname: String::new(),
             human_name: String::new(),
+            announced: Announced::default(),
             unknown_fields: Vec::new(),
             flags,
             primary: None,
@@ -260,6 +273,17 @@ impl ClusterNode {
             slots_count: 0,
             contact: Contact::default(),
         }
+    }
+
+    /// The IP address that a client is given. Empty if it is unknown.
+    pub fn client_ip(&self, client: ClientKind) -> &str {
+        self.announced.ip_for(client).unwrap_or(&self.address.ip)
+    }
+
+    /// The port that a client is given: that of its own kind, or the other one if the node has only that.
+    pub fn client_port(&self, is_tls: bool) -> u16 {
+        let port = |is_tls| self.announced.port_with(is_tls).unwrap_or(self.address.port_with(is_tls));
+        Some(port(is_tls)).filter(|port| *port != 0).unwrap_or_else(|| port(!is_tls))
     }
 
     pub fn slots_count(&self) -> usize {

@@ -340,6 +340,7 @@ impl Draft {
                 self.node.address.tls_port = self.node.address.port;
                 self.node.address.port = number(value.as_bytes(), "a port")?;
             }
+            _ if self.node.announced.read_field(name, value) => {}
             _ => self.node.unknown_fields.push(field.to_owned()),
         }
         Ok(())

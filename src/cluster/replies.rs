@@ -6,13 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use super::describe;
+use super::announced::ClientKind;
+use super::describe::{self, Form};
 use super::node::{ClusterNode, NodeIndex};
 use super::state::ClusterState;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::config::EndpointType;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
+
+const KINDS_COUNT: usize = ClientKind::ALL.len();
 
 /// Which topology an answer is of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,8 +34,7 @@ pub struct Shown<'s> {
     pub own_offset: u64,
     /// `None` while changes are not published yet: nothing is kept then.
     pub generation: Option<u64>,
-    /// The client uses TLS.
-    pub is_tls: bool,
+    pub client: ClientKind,
 }
 
 impl Shown<'_> {
@@ -77,12 +79,13 @@ struct Kept<T> {
     answer: T,
 }
 
-/// What is kept; one for each version of the protocol that differs, without and with TLS.
+/// What is kept; one for each version of the protocol that differs, and for each kind of client.
 #[derive(Default)]
 pub struct Replies {
-    slots: [Option<Kept<Vec<u8>>>; 4],
-    shards: [Option<Kept<Template>>; 4],
-    nodes: [Option<Kept<Template>>; 2],
+    slots: [Option<Kept<Vec<u8>>>; 2 * KINDS_COUNT],
+    shards: [Option<Kept<Template>>; 2 * KINDS_COUNT],
+    /// The usual form, then the internal one.
+    nodes: [Option<Kept<Template>>; 2 * KINDS_COUNT],
 }
 
 /// Calls `answer` with what is kept if it is of this topology, else with what `make` makes.
@@ -100,7 +103,7 @@ fn with<T, R>(
 }
 
 fn place(shown: &Shown<'_>, version: RespVersion) -> usize {
-    usize::from(version == RespVersion::V3) * 2 + usize::from(shown.is_tls)
+    usize::from(version == RespVersion::V3) * KINDS_COUNT + shown.client.index()
 }
 
 impl Replies {
@@ -126,12 +129,13 @@ impl Replies {
         );
     }
 
-    /// CLUSTER NODES: a line for each node.
-    pub fn nodes(&mut self, shown: &Shown<'_>) -> String {
+    /// CLUSTER NODES [INTERNAL]: a line for each node.
+    pub fn nodes(&mut self, shown: &Shown<'_>, is_internal: bool) -> String {
+        let form = if is_internal { Form::Internal(shown.client) } else { Form::Client(shown.client) };
         with(
-            &mut self.nodes[usize::from(shown.is_tls)],
+            &mut self.nodes[usize::from(is_internal) * KINDS_COUNT + shown.client.index()],
             shown,
-            || nodes(shown.state, shown.is_tls),
+            || nodes(shown.state, form),
             |template| {
                 let mut text = String::with_capacity(template.bytes.len() + 64 * template.holes.len());
                 template.render(shown.state, |bytes, node| {
@@ -169,7 +173,7 @@ fn slots(shown: &Shown<'_>, version: RespVersion) -> Vec<u8> {
         reply.array(2 + nodes.len());
         reply.integer(i64::from(part.first.get()));
         reply.integer(i64::from(part.last.get()));
-        nodes.iter().zip(part.ports).for_each(|(node, port)| address(&mut reply, state, node, port));
+        nodes.iter().zip(part.ports).for_each(|(node, port)| address(&mut reply, shown, node, port));
     }
     buffer.to_vec()
 }
@@ -184,7 +188,7 @@ struct PortRange {
 
 /// Cuts a range of slots where a core of one of the nodes ends. Without core ports it stays whole.
 fn parts(shown: &Shown<'_>, nodes: &[&ClusterNode], first: Slot, last: Slot) -> Vec<PortRange> {
-    let ports = |slot: Slot| nodes.iter().map(|node| shown.state.port_for(node, slot, shown.is_tls)).collect();
+    let ports = |slot: Slot| nodes.iter().map(|node| shown.state.port_for(node, slot, shown.client.is_tls)).collect();
     if nodes.iter().all(|node| node.core_ports.is_none()) {
         return vec![PortRange { first, last, ports: ports(first) }];
     }
@@ -205,24 +209,30 @@ fn is_readable(shown: &Shown<'_>, replica: &ClusterNode) -> bool {
 }
 
 /// `[endpoint, port, id, {what else is known of the address}]`.
-fn address(reply: &mut Reply<'_>, state: &ClusterState, node: &ClusterNode, port: u16) {
+fn address(reply: &mut Reply<'_>, shown: &Shown<'_>, node: &ClusterNode, port: u16) {
+    let state = shown.state;
     let endpoint_type = state.endpoint_type();
     reply.array(4);
     match endpoint_type {
         EndpointType::UnknownEndpoint => reply.null(),
-        _ => reply.bulk(state.preferred_endpoint(node).as_bytes()),
+        _ => reply.bulk(state.preferred_endpoint(node, shown.client).as_bytes()),
     }
     reply.integer(i64::from(port));
     reply.bulk(node.id.as_bytes());
-    let ip = (endpoint_type != EndpointType::Ip).then_some(("ip", node.address.ip.as_str()));
+    let ip = (endpoint_type != EndpointType::Ip).then_some(("ip", node.client_ip(shown.client)));
     let host = endpoint_type != EndpointType::Hostname && !node.hostname.is_empty();
     let host = host.then_some(("hostname", node.hostname.as_str()));
-    let more: Vec<(&str, &str)> = ip.into_iter().chain(host).collect();
+    let more: Vec<(&str, &str)> = ip.into_iter().chain(host).chain(zone(node)).collect();
     reply.map(more.len());
     for (name, value) in more {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
     }
+}
+
+/// The field for a node's zone, if it has one.
+fn zone(node: &ClusterNode) -> Option<(&'static str, &str)> {
+    (!node.announced.zone.is_empty()).then_some(("availability-zone", node.announced.zone.as_str()))
 }
 
 // ---- SHARDS ----------------------------------------------------------------------------------------------------------
@@ -270,7 +280,7 @@ fn by_ports<'m>(shown: &Shown<'_>, members: &'m [NodeIndex]) -> Vec<ShardPart<'m
         }
     }
     if pieces.is_empty() {
-        pieces.insert(nodes.iter().map(|node| node.address.port_for_client(shown.is_tls)).collect(), Vec::new());
+        pieces.insert(nodes.iter().map(|node| node.client_port(shown.client.is_tls)).collect(), Vec::new());
     }
     pieces.into_iter().map(|(ports, ranges)| (members, ports, ranges)).collect()
 }
@@ -278,13 +288,17 @@ fn by_ports<'m>(shown: &Shown<'_>, members: &'m [NodeIndex]) -> Vec<ShardPart<'m
 /// One node of a shard, as a map, but for what `standing` adds.
 fn details(reply: &mut Reply<'_>, shown: &Shown<'_>, node: &ClusterNode, port: u16) {
     let state = shown.state;
-    let mut ports = [("port", node.address.port), ("tls-port", node.address.tls_port)];
-    if port != node.address.port_for_client(shown.is_tls) {
-        ports[usize::from(shown.is_tls)].1 = port; // that of a core
+    let listed = |is_tls| match node.address.port_with(is_tls) {
+        0 => 0,
+        own => node.announced.port_with(is_tls).unwrap_or(own),
+    };
+    let mut ports = [("port", listed(false)), ("tls-port", listed(true))];
+    if port != node.client_port(shown.client.is_tls) {
+        ports[usize::from(shown.client.is_tls)].1 = port; // that of a core
     }
     let hostname = (!node.hostname.is_empty()).then_some(("hostname", node.hostname.as_str()));
     let ports = ports.into_iter().filter(|(_, port)| *port != 0);
-    reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()));
+    reply.map(6 + ports.clone().count() + usize::from(hostname.is_some()) + usize::from(zone(node).is_some()));
     let text = |reply: &mut Reply<'_>, name: &str, value: &str| {
         reply.bulk(name.as_bytes());
         reply.bulk(value.as_bytes());
@@ -294,14 +308,14 @@ fn details(reply: &mut Reply<'_>, shown: &Shown<'_>, node: &ClusterNode, port: u
         reply.bulk(name.as_bytes());
         reply.integer(i64::from(port));
     }
-    text(reply, "ip", &node.address.ip);
-    text(reply, "endpoint", state.preferred_endpoint(node));
+    text(reply, "ip", node.client_ip(shown.client));
+    text(reply, "endpoint", state.preferred_endpoint(node, shown.client));
     hostname.into_iter().for_each(|(name, value)| text(reply, name, value));
     text(reply, "role", if node.is_replica() { "replica" } else { "master" });
     reply.bulk(b"replication-offset");
 }
 
-/// How far a node's data are, and whether they are of use.
+/// How far a node's data are, whether they are of use, and the zone, which Valkey shows last.
 fn standing(shown: &Shown<'_>, node: &ClusterNode, reply: &mut Reply<'_>) {
     let offset = shown.offset(node);
     reply.integer(offset.cast_signed());
@@ -310,15 +324,19 @@ fn standing(shown: &Shown<'_>, node: &ClusterNode, reply: &mut Reply<'_>) {
         () if node.is_replica() && offset == 0 => b"$6\r\nhealth\r\n$7\r\nloading\r\n",
         () => b"$6\r\nhealth\r\n$6\r\nonline\r\n",
     });
+    if let Some((name, zone)) = zone(node) {
+        reply.bulk(name.as_bytes());
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 // ---- NODES -----------------------------------------------------------------------------------------------------------
 
-fn nodes(state: &ClusterState, is_tls: bool) -> Template {
+fn nodes(state: &ClusterState, form: Form) -> Template {
     let (mut text, mut holes) = (String::new(), Vec::new());
     for index in state.indexes() {
         let node = state.node(index);
-        describe::identity(state, node, describe::Form::Client { is_tls }, &mut text);
+        describe::identity(state, node, form, &mut text);
         holes.push((text.len(), index));
         describe::slots(state, node, &mut text);
         text.push('\n');
@@ -354,7 +372,7 @@ mod tests {
     }
 
     fn shown(state: &ClusterState) -> Shown<'_> {
-        Shown { state, own_offset: 5, generation: Some(1), is_tls: false }
+        Shown { state, own_offset: 5, generation: Some(1), client: ClientKind::default() }
     }
 
     fn text(version: RespVersion, write: impl FnOnce(&mut Reply<'_>)) -> String {
@@ -369,7 +387,7 @@ mod tests {
             text(RespVersion::V3, |reply| replies.slots(shown, reply)),
             text(RespVersion::V2, |reply| replies.shards(shown, reply)),
             text(RespVersion::V3, |reply| replies.shards(shown, reply)),
-            replies.nodes(shown),
+            replies.nodes(shown, false),
         ]
     }
 
@@ -378,7 +396,7 @@ mod tests {
         let anew = answers(&mut Replies::default(), &Shown { generation: None, ..*shown });
         assert_eq!(answers(replies, shown), anew);
         assert_eq!(answers(replies, shown), anew);
-        assert_eq!(anew[4], describe::nodes_text(shown.state, describe::Form::Client { is_tls: false }));
+        assert_eq!(anew[4], describe::nodes_text(shown.state, Form::Client(shown.client)));
     }
 
     #[test]

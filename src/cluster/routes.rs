@@ -2,6 +2,7 @@
 
 use hashbrown::HashMap;
 
+use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::node::{ClusterNode, NodeIndex};
 use super::state::{ClusterState, Health};
@@ -11,9 +12,9 @@ use crate::config::EndpointType;
 
 impl ClusterState {
     /// What clients are told as a node's address: its IP, its host name, or nothing (the one they came by).
-    pub fn preferred_endpoint<'n>(&self, node: &'n ClusterNode) -> &'n str {
+    pub fn preferred_endpoint<'n>(&self, node: &'n ClusterNode, client: ClientKind) -> &'n str {
         match self.settings.endpoint_type {
-            EndpointType::Ip => &node.address.ip,
+            EndpointType::Ip => node.client_ip(client),
             EndpointType::Hostname if node.hostname.is_empty() => "?",
             EndpointType::Hostname => &node.hostname,
             EndpointType::UnknownEndpoint => "",
@@ -21,21 +22,22 @@ impl ClusterState {
     }
 
     /// The port of a node that a client is told for a slot of that node or of its primary: that of the slot's core, if
-    /// the client can use it.
+    /// the client can use it. A port that the node announces for clients stands for all its cores.
     pub fn port_for(&self, node: &ClusterNode, slot: Slot, is_tls: bool) -> u16 {
         let address = &node.address;
-        let is_usable = is_tls == CorePorts::use_tls(self.settings.tls_cluster, address.port, address.tls_port);
+        let is_usable = is_tls == CorePorts::use_tls(self.settings.tls_cluster, address.port, address.tls_port)
+            && node.announced.port_with(is_tls).is_none();
         let core_ports = node.core_ports.as_ref().filter(|_| is_usable);
-        core_ports.map_or(address.port_for_client(is_tls), |ports| ports.port(slot))
+        core_ports.map_or(node.client_port(is_tls), |ports| ports.port(slot))
     }
 
     /// The snapshot by which every core routes.
     pub fn view(&self) -> ClusterView {
         let address = |node: &ClusterNode, ports: [u16; 2]| {
-            let [plain, tls] = ports.map(|port| format!("{}:{port}", self.preferred_endpoint(node)));
-            Address { plain, tls }
+            let port = |client: ClientKind| ports[usize::from(client.is_tls)];
+            Address(ClientKind::ALL.map(|client| format!("{}:{}", self.preferred_endpoint(node, client), port(client))))
         };
-        let own_ports = [false, true].map(|is_tls| self.myself().address.port_for_client(is_tls));
+        let own_ports = [false, true].map(|is_tls| self.myself().client_port(is_tls));
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::new();
@@ -135,7 +137,7 @@ mod tests {
         let myself = state.myself_mut();
         myself.core_ports = CorePorts::checked(7200, 2);
         // A client with TLS cannot use these core ports.
-        let at = |port| Address { plain: format!("10.0.0.9:{port}"), tls: "10.0.0.9:7001".to_owned() };
+        let at = |port| Address([port, 7001, port, 7001].map(|port| format!("10.0.0.9:{port}")));
         fn elsewhere(address: &Address, is_primary: bool) -> Serving<'_> {
             Serving::Elsewhere { address, is_primary }
         }
@@ -151,6 +153,25 @@ mod tests {
         let view = state.view();
         assert_eq!(view.serving(Slot::new(3)), elsewhere(&at(7101), true));
         assert_eq!(view.serving(Slot::new(64)), elsewhere(&at(7102), true));
+    }
+
+    #[test]
+    fn each_kind_of_client_is_sent_to_its_announced_address() {
+        let mut state = state();
+        let mut peer = ClusterNode::new(HexId::ZEROS, HexId::ZEROS, NodeFlags::PRIMARY);
+        (peer.address.ip, peer.address.port, peer.address.tls_port) = ("10.0.0.9".into(), 7001, 7002);
+        peer.core_ports = CorePorts::checked(7101, 2);
+        peer.announced.ipv4 = "192.0.2.9".into();
+        state.add(peer);
+        state.set_owner(Slot::new(3), Some(NodeIndex(1)));
+        let check = |state: &ClusterState, expected: [&str; 4]| {
+            let address = &Address(expected.map(str::to_owned));
+            assert_eq!(state.view().serving(Slot::new(3)), Serving::Elsewhere { address, is_primary: false });
+        };
+        check(&state, ["192.0.2.9:7101", "192.0.2.9:7002", "10.0.0.9:7101", "10.0.0.9:7002"]);
+        let announced = &mut state.nodes[1].announced;
+        (announced.ipv6, announced.port, announced.tls_port) = ("::9".into(), 1, 2);
+        check(&state, ["192.0.2.9:1", "192.0.2.9:2", "::9:1", "::9:2"]);
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! The part of the configuration that the cluster state follows.
 
+use super::announced::Announced;
 use crate::config::{Config, EndpointType};
 
 /// The bus listens this much above the port unless cluster-port says otherwise.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
 /// About 50 days. A longer `cluster-node-timeout` acts as this one, so that its multiples and sums do not overflow.
 const NODE_TIMEOUT_MAX_MS: u64 = u32::MAX as u64;
+/// More than a century. The same for `cluster-blacklist-ttl`.
+const BAN_MAX_S: u64 = u32::MAX as u64;
 
 /// What this node announces of itself and how it judges the cluster; compared whole to see whether anything moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,11 +20,16 @@ pub struct ClusterSettings {
     pub bus_port: u16,
     pub hostname: String,
     pub human_name: String,
+    pub announced: Announced,
     pub no_failover: bool,
     pub require_full_coverage: bool,
     pub node_timeout_ms: u64,
     /// cluster-ping-interval; 0 for half the node timeout.
     pub ping_interval_ms: u64,
+    /// A manual failover is over after so long, done or not.
+    pub manual_failover_ms: u64,
+    /// Gossip does not bring back a forgotten node for so long.
+    pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
     pub migration_barrier: usize,
     pub allow_replica_migration: bool,
@@ -51,10 +59,13 @@ impl ClusterSettings {
             bus_port: announced(config.cluster_announce_bus_port, bus_port),
             hostname: config.cluster_announce_hostname.clone(),
             human_name: config.cluster_announce_human_nodename.clone(),
+            announced: Announced::of(config),
             no_failover: config.cluster_replica_no_failover,
             require_full_coverage: config.cluster_require_full_coverage,
             node_timeout_ms: config.cluster_node_timeout.min(NODE_TIMEOUT_MAX_MS),
             ping_interval_ms: config.cluster_ping_interval,
+            manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
+            ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
             migration_barrier: config.cluster_migration_barrier as usize,
             allow_replica_migration: config.cluster_allow_replica_migration,
             validity_factor: u64::from(config.cluster_replica_validity_factor),

@@ -418,6 +418,7 @@ impl ClusterState {
         myself.address.bus_port = settings.bus_port;
         myself.hostname.clone_from(&settings.hostname);
         myself.human_name.clone_from(&settings.human_name);
+        myself.announced.clone_from(&settings.announced);
         myself.flags = match settings.no_failover {
             true => myself.flags.and(NodeFlags::NO_FAILOVER),
             false => myself.flags.without(NodeFlags::NO_FAILOVER),

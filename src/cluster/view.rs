@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::announced::ClientKind;
 use crate::base::core_id::CoreId;
 use crate::base::slot::{SLOTS_COUNT, Slot};
 
@@ -66,23 +67,20 @@ impl SlotOwners {
     }
 }
 
-/// Where clients are sent, as `host:port`.
+/// Where clients are sent, as `host:port`, in the order of [`ClientKind::ALL`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Address {
-    pub plain: String,
-    pub tls: String,
-}
+pub struct Address(pub [String; ClientKind::ALL.len()]);
 
 impl Address {
-    pub fn for_client(&self, is_tls: bool) -> String {
-        if is_tls { self.tls.clone() } else { self.plain.clone() }
+    pub fn for_client(&self, client: ClientKind) -> String {
+        self.0[client.index()].clone()
     }
 }
 
 impl From<&str> for Address {
     /// The same for all clients.
     fn from(address: &str) -> Address {
-        Address { plain: address.to_owned(), tls: address.to_owned() }
+        Address(ClientKind::ALL.map(|_| address.to_owned()))
     }
 }
 

@@ -230,8 +230,9 @@ fn describe_server(cx: &mut Context<'_>) {
     let id = cx.caller.client.id as i64;
     let mode = if cx.core.config.cluster_enabled { "cluster" } else { "standalone" };
     let proto = if cx.reply.version() == RespVersion::V3 { 3 } else { 2 };
+    let zone = &cx.core.config.availability_zone;
     let reply = &mut cx.reply;
-    reply.map(7);
+    reply.map(7 + usize::from(!zone.is_empty()));
     for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field.as_bytes());
         reply.bulk(value.as_bytes());
@@ -246,6 +247,10 @@ fn describe_server(cx: &mut Context<'_>) {
     }
     reply.bulk(b"modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk(b"availability_zone");
+        reply.bulk(zone.as_bytes());
+    }
 }
 
 /// QUIT.

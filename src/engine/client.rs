@@ -14,6 +14,7 @@ use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::cluster::announced::ClientKind;
 use crate::replication::replicas::PeerFacts;
 use crate::resp::RespVersion;
 
@@ -64,8 +65,8 @@ pub struct Caller {
     pub is_import: bool,
     /// The client has come to the port of the core that serves it.
     pub is_on_core_port: bool,
-    /// The client uses TLS, so it is told the TLS ports of nodes.
-    pub is_tls: bool,
+    /// Which addresses and ports of nodes the client is given.
+    pub kind: ClientKind,
     /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
     pub is_muted: bool,
     /// In a transaction with keys, the home of their slot. Otherwise core 0. A script without keys may use its slots.
@@ -93,7 +94,7 @@ impl Caller {
             wants_reply: false,
             is_import: false,
             is_on_core_port: false,
-            is_tls: false,
+            kind: ClientKind::default(),
             is_muted: false,
             home: CoreId::FIRST,
             descriptor: NO_DESCRIPTOR,
@@ -203,6 +204,7 @@ pub struct Client {
     /// It has come to the port of the core that serves it.
     pub is_on_core_port: bool,
     pub is_tls: bool,
+    pub is_ipv6: bool,
     pub readonly: bool,
     pub asking: bool,
     pub no_evict: bool,
@@ -275,6 +277,7 @@ impl Client {
         Client {
             id,
             index,
+            is_ipv6: matches!(peer, Endpoint::Tcp(address) if address.ip().to_canonical().is_ipv6()),
             peer,
             local,
             descriptor,
@@ -365,11 +368,17 @@ impl Client {
             wants_reply: true,
             is_import: false,
             is_on_core_port: self.is_on_core_port,
-            is_tls: self.is_tls,
+            kind: self.kind(),
             is_muted: false,
             home: CoreId::FIRST,
             descriptor: self.descriptor,
         }
+    }
+
+    /// Which addresses and ports of nodes it is given.
+    #[inline]
+    pub fn kind(&self) -> ClientKind {
+        ClientKind { is_tls: self.is_tls, is_ipv6: self.is_ipv6 }
     }
 
     /// Whether what it reads now is to be remembered.

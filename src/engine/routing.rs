@@ -18,6 +18,7 @@ use super::pubsub;
 use super::spec::{CommandSpec, Flags, Group, Keys};
 use super::transactions::Queued;
 use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::cluster::announced::ClientKind;
 use crate::cluster::view::{ClusterView, Open, Serving};
 use crate::keyspace::Key;
 use crate::resp::Args;
@@ -30,7 +31,7 @@ const DB: usize = 0;
 pub struct Standing<'s> {
     asking: bool,
     readonly: bool,
-    is_tls: bool,
+    kind: ClientKind,
     what: What<'s>,
 }
 
@@ -48,12 +49,12 @@ impl<'s> Standing<'s> {
     /// For a request that has just arrived.
     #[inline]
     pub fn of_request(client: &Client, spec: &'s CommandSpec) -> Standing<'s> {
-        Standing { asking: client.asking, readonly: client.readonly, is_tls: client.is_tls, what: What::Request(spec) }
+        Standing { asking: client.asking, readonly: client.readonly, kind: client.kind(), what: What::Request(spec) }
     }
 
     /// For a request on the core that runs it.
     pub(super) fn of_call(caller: &Caller, spec: &'s CommandSpec) -> Standing<'s> {
-        Standing { asking: caller.asking, readonly: caller.readonly, is_tls: caller.is_tls, what: What::Request(spec) }
+        Standing { asking: caller.asking, readonly: caller.readonly, kind: caller.kind, what: What::Request(spec) }
     }
 
     /// For all queued commands of an EXEC.
@@ -63,7 +64,7 @@ impl<'s> Standing<'s> {
             writes: specs().any(|spec| spec.flags.has(Flags::WRITE)),
             is_about_channels: specs().all(|spec| spec.group == Group::PubSub),
         };
-        Standing { asking: caller.asking, readonly: caller.readonly, is_tls: caller.is_tls, what }
+        Standing { asking: caller.asking, readonly: caller.readonly, kind: caller.kind, what }
     }
 
     /// Whether ASK has redirected the request to this node. Some commands imply this, but not for the transaction that
@@ -149,7 +150,7 @@ fn judge_owner(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), Co
         Serving::Here => Ok(()),
         Serving::Elsewhere { is_primary: true, .. } if standing.reads_replica() => Ok(()),
         Serving::Elsewhere { address, .. } => {
-            Err(CommandError::Moved { slot: slot.get(), address: address.for_client(standing.is_tls) })
+            Err(CommandError::Moved { slot: slot.get(), address: address.for_client(standing.kind) })
         }
         Serving::Nobody => Err(CommandError::ClusterDownUnbound),
     }
@@ -216,7 +217,7 @@ fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> R
     match core.cluster.open(slot) {
         Some(Open::MigratingTo(_)) if seen.missing > 0 && seen.existing > 0 => Err(UNSTABLE),
         Some(Open::MigratingTo(address)) if seen.missing > 0 => {
-            Err(CommandError::Ask { slot: slot.get(), address: address.for_client(standing.is_tls) })
+            Err(CommandError::Ask { slot: slot.get(), address: address.for_client(standing.kind) })
         }
         Some(Open::Importing) if standing.asks() && seen.has_several && seen.missing > 0 => Err(UNSTABLE),
         Some(Open::Importing) if standing.asks() => Ok(()),

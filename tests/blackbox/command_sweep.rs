@@ -24,6 +24,9 @@ const OF_VALKEY: &[&str] = &[
     "cluster|syncslots",
 ];
 
+/// Commands that take more arguments than in Redis, so that their arity is a minimum.
+const MORE_ARGUMENTS: &[&str] = &["cluster|nodes", "cluster|replicate"];
+
 /// One fact that 7.2 states otherwise than 7.0: of which command, which fact, what 7.0 says, why.
 const OTHERWISE_IN_70: &[(&str, &str, &str, &str)] = &[
     ("blmove", "flags", "blocking denyoom noscript write", SCRIPTS),
@@ -102,7 +105,8 @@ fn different(ours: &BTreeMap<String, Facts>, theirs: &BTreeMap<String, Facts>, i
         let Some(theirs) = theirs.get(name) else { continue };
         for (fact, our) in ours {
             let their = &theirs[fact];
-            if our == their {
+            let is_minimum = *fact == "arity" && MORE_ARGUMENTS.contains(&name.as_str());
+            if our == their || is_minimum && *our == their.replace(':', ":-") {
                 continue;
             }
             let entry = OTHERWISE_IN_70.iter().position(|(command, of, old, _)| {

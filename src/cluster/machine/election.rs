@@ -19,7 +19,7 @@ use std::cmp::Ordering;
 
 use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeIndex};
-use super::{Machine, Now, manual_failover};
+use super::{Machine, Now};
 use crate::base::hex::HexId;
 
 /// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
@@ -352,7 +352,7 @@ impl Machine {
     /// This node has voted for a replica: its siblings get no vote until it has taken over, or can do so no more. If two were elected one
     /// after the other, what the first had written would be lost.
     fn back(&mut self, now: Now, candidate: NodeIndex, is_ordered: bool) {
-        let lasts_ms = if is_ordered { manual_failover::LIMIT_MS } else { self.election_ms() };
+        let lasts_ms = if is_ordered { self.state.settings.manual_failover_ms } else { self.election_ms() };
         let backed_until_ms = &mut self.state.node_mut(candidate).contact.backed_until_ms;
         // Who was not ordered may ask again and again without success: its siblings have their turn all the same.
         if is_ordered || *backed_until_ms <= now.ms {

@@ -1,5 +1,6 @@
 //! What pings tell of other nodes, and what this node makes of what it is told.
 
+use super::super::announced::Announced;
 use super::super::message::{Extensions, Gossip, GossipNode, Header};
 use super::super::node::{ClusterNode, NodeAddress, NodeFlags, NodeIndex};
 use super::{Ban, Machine, Now};
@@ -15,6 +16,8 @@ const DRAWS_PER_NAME: usize = 3;
 const BANS_TOLD_MAX: usize = 1024;
 /// Nodes tell each other in whole seconds, rounded up, how long a ban lasts: it may seem so much younger than it is.
 const BAN_ROUNDING_MS: u64 = 1_200;
+/// Another node's ban is kept for at most this long, or for this node's `cluster-blacklist-ttl` if that is longer.
+const BAN_DEFAULT_MS: u64 = 60_000;
 /// A pong's time that somebody gossips may be this far ahead of this node's clock.
 const CLOCKS_DIFFER_MAX_MS: i64 = 500;
 
@@ -104,6 +107,7 @@ impl Machine {
             human_name: myself.human_name.clone(),
             forgotten: told.map(|(id, ban)| (*id, left_s(ban))).collect(),
             shard: Some(myself.shard),
+            announced: if contact.has_valkey_extensions() { myself.announced.clone() } else { Announced::default() },
             core_ports: myself.core_ports.clone().filter(|_| contact.is_kin),
             ordered: if contact.is_kin { self.ordered_slots() } else { Vec::new() },
         }
@@ -193,7 +197,8 @@ impl Machine {
         let leader = self.state.leader_of(sender).filter(|leader| *leader != sender);
         let shard = leader.map(|leader| self.state.node(leader).shard).or(extensions.shard);
         let node = self.state.node_mut(sender);
-        node.contact.takes_extensions = node.contact.is_kin || extensions.shard.is_some();
+        let took_extensions = node.contact.takes_extensions;
+        node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
         let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
         if is_new {
             node.hostname.clone_from(&extensions.hostname);
@@ -208,21 +213,42 @@ impl Machine {
             node.core_ports.clone_from(&extensions.core_ports);
             self.is_unpublished = true;
         }
+        self.note_announced(sender, extensions);
+        // Otherwise its clients would get this node's own address until the next ping is due.
+        let is_untold = !took_extensions && self.state.node(sender).contact.has_valkey_extensions();
+        if is_untold && self.state.myself().announced != Announced::default() {
+            self.ping(now, sender);
+        }
         if let Some(shard) = shard {
             self.set_shard(sender, shard);
         }
+        let ban_ms = self.state.settings.ban_ms;
         for (id, seconds) in &extensions.forgotten {
             let Some(index) = self.state.find(id) else { continue };
-            let until_ms = now.ms + seconds.saturating_mul(1000).min(super::orders::BAN_MS);
+            let until_ms = now.ms + seconds.saturating_mul(1000).min(ban_ms.max(BAN_DEFAULT_MS));
             let is_needed = index == NodeIndex::MYSELF || self.state.myself().primary == Some(index);
             // This node has let it in since, and the sender has not heard of that.
             let let_in_ms = self.state.node(index).contact.let_in_ms;
-            let is_lifted =
-                let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + super::orders::BAN_MS + BAN_ROUNDING_MS);
+            let is_lifted = let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + ban_ms + BAN_ROUNDING_MS);
             if !is_needed && !is_lifted {
                 self.banned.insert(*id, Ban { until_ms, told_up_to: None });
                 self.remove_node(index);
             }
+        }
+    }
+
+    /// Takes over the sender's zone and addresses for clients.
+    fn note_announced(&mut self, sender: NodeIndex, extensions: &Extensions) {
+        let node = self.state.node_mut(sender);
+        let announced = match (node.contact.has_valkey_extensions(), extensions.shard) {
+            (true, Some(_)) => &extensions.announced,
+            // A sender that has just started leaves them out, along with its shard.
+            (true, None) => return,
+            (false, _) => &Announced::default(),
+        };
+        if node.announced != *announced {
+            node.announced.clone_from(announced);
+            self.changed();
         }
     }
 

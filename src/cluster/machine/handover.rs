@@ -10,7 +10,6 @@
 //! Only slotcore nodes understand MFSTART from their primary. The shutdown driver asks other servers in the replication
 //! stream.
 
-use super::manual_failover::LIMIT_MS;
 use super::{FailoverKind, Machine, Now};
 use crate::base::hex::HexId;
 use crate::cluster::health::RETURN_DELAY_MS;
@@ -183,10 +182,12 @@ impl Machine {
         });
         self.handover.recovery = Some(Recovery { loaded, begun_ms, asked: Some((replica, asked_ms)) });
         // The election that the last request has begun must be over before this node takes writes.
-        if now.ms >= asked_ms + 2 * LIMIT_MS {
+        if now.ms >= asked_ms + 2 * self.state.settings.manual_failover_ms {
             tracing::warn!("No replica has taken over. This master serves its slots without their data.");
             self.end_recovery();
-        } else if let Some(index) = self.state.find(&replica).filter(|_| now.ms < asked_ms + LIMIT_MS) {
+        } else if let Some(index) =
+            self.state.find(&replica).filter(|_| now.ms < asked_ms + self.state.settings.manual_failover_ms)
+        {
             self.send_to(index, Body::ManualFailoverStart);
         }
     }

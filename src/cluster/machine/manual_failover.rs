@@ -13,9 +13,7 @@ use super::super::standing::Standing;
 use super::{Action, Machine, Now};
 use crate::base::hex::HexId;
 
-/// A manual failover is over after so long, done or not.
-pub(super) const LIMIT_MS: u64 = 5000;
-/// Writes are held back for so many times that, unless the end is heard before.
+/// Writes are held back for so many times `cluster-manual-failover-timeout`, unless the end is heard before.
 const HOLD_TIMES: u64 = 2;
 
 /// CLUSTER FAILOVER's kinds.
@@ -63,7 +61,7 @@ impl Machine {
         self.end_manual_failover();
         let stage = if kind == FailoverKind::Force { Stage::Ready } else { Stage::Synchronising };
         let part = Part::Replica { stage };
-        self.manual = Some(ManualFailover { ends_ms: now.ms + LIMIT_MS, part });
+        self.manual = Some(ManualFailover { ends_ms: now.ms + self.state.settings.manual_failover_ms, part });
         // It has no delay and no rank, whatever election there was before.
         self.forget_election();
         match kind {
@@ -93,7 +91,7 @@ impl Machine {
         if self.may_have_lost_slots() {
             return refuse("slots change hands");
         }
-        let ends_ms = now.ms + LIMIT_MS;
+        let ends_ms = now.ms + self.state.settings.manual_failover_ms;
         match &mut self.manual {
             Some(ManualFailover { part: Part::Primary { replica: first, .. }, .. }) if *first != replica => {
                 return refuse("another one takes over");
@@ -107,7 +105,7 @@ impl Machine {
             }
         }
         self.holds_writes = true;
-        self.actions.push(Action::HoldWrites { for_ms: LIMIT_MS * HOLD_TIMES });
+        self.actions.push(Action::HoldWrites { for_ms: self.state.settings.manual_failover_ms * HOLD_TIMES });
     }
 
     /// All cores hold writes back, and `note_data` has told the offset that this left.
@@ -116,7 +114,7 @@ impl Machine {
             return;
         };
         // Longer than the replica tries.
-        (*has_paused, *ends_ms) = (true, now.ms + LIMIT_MS);
+        (*has_paused, *ends_ms) = (true, now.ms + self.state.settings.manual_failover_ms);
         let replica = *replica;
         if let Some(index) = self.state.find(&replica) {
             self.ping(now, index);

@@ -14,9 +14,6 @@ use super::{Action, Ban, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 
-/// A node that was forgotten does not come back for so long.
-pub(super) const BAN_MS: u64 = 60_000;
-
 /// Why CLUSTER MEET is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MeetRefusal {
@@ -83,6 +80,7 @@ impl Machine {
 
     /// Takes over changed settings.
     pub fn follow_settings(&mut self, settings: &ClusterSettings) {
+        self.has_news |= self.state.settings.announced != settings.announced;
         if self.state.follow(settings) {
             self.changed();
         }
@@ -124,7 +122,7 @@ impl Machine {
         self.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == *address)
     }
 
-    /// CLUSTER FORGET: for a minute nobody brings it back.
+    /// CLUSTER FORGET: for `cluster-blacklist-ttl` nobody brings it back.
     ///
     /// # Errors
     /// When it is not a node that can be forgotten. One that was forgotten already is no error.
@@ -138,7 +136,8 @@ impl Machine {
         if self.state.myself().primary == Some(index) {
             return Err(ForgetRefusal::MyPrimary);
         }
-        self.banned.insert(*id, Ban { until_ms: now.ms + BAN_MS, told_up_to: Some(LinkId(self.last_link)) });
+        let until_ms = now.ms + self.state.settings.ban_ms;
+        self.banned.insert(*id, Ban { until_ms, told_up_to: Some(LinkId(self.last_link)) });
         self.remove_node(index);
         Ok(())
     }
@@ -161,6 +160,22 @@ impl Machine {
         }
         self.become_replica_of(now, index);
         Ok(())
+    }
+
+    /// CLUSTER REPLICATE NO ONE: a replica deletes its keys, and becomes a primary without slots in a new shard. A
+    /// primary stays as it is.
+    pub fn stop_replicating(&mut self) {
+        if !self.state.myself().is_replica() {
+            return;
+        }
+        tracing::info!("Stop replication and turning myself into empty primary.");
+        self.end_manual_failover();
+        self.forget_election();
+        self.close_all_slots();
+        self.set_as_primary(NodeIndex::MYSELF);
+        self.state.myself_mut().shard = HexId::random(&mut self.random);
+        self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
+        self.has_news = true;
     }
 
     /// CLUSTER FAILOVER.

@@ -91,6 +91,7 @@ impl Machine {
         node.contact.data_ms = now.ms;
         node.contact.current_epoch = node.contact.current_epoch.max(header.current_epoch);
         node.contact.is_kin = header.kin.is_some();
+        node.contact.is_valkey = header.flags.has(NodeFlags::VALKEY);
         node.contact.lifecycle = header.kin.unwrap_or_default().lifecycle;
         let had_data = node.contact.offset != 0;
         (node.contact.standing, node.contact.offset) = (standing, standing.shown_offset());

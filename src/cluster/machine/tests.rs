@@ -293,3 +293,26 @@ fn an_epoch_has_one_vote_whoever_asks() {
     });
     assert_eq!(votes, [true, false]);
 }
+
+/// Redis 8 uses the number of the client's IPv4 address for a secret.
+#[test]
+fn client_addresses_are_exchanged_only_with_slotcore_and_valkey() {
+    let mut random = Random::new(1);
+    let [own, shard, peer] = [(); 3].map(|()| HexId::random(&mut random));
+    let config = Config { cluster_announce_client_ipv4: "192.0.2.1".into(), ..Config::default() };
+    let mut state = ClusterState::new(own, shard, ClusterSettings::of(&config));
+    let peer = state.add(ClusterNode::new(peer, shard, NodeFlags::PRIMARY)).unwrap();
+    let now = Now { ms: 1_000, unix: UnixMillis(1_700_000_000_000) };
+    let mut machine = Machine::new(state, random, now);
+    let mut told = Extensions { are_known: true, shard: Some(shard), ..Extensions::default() };
+    told.announced.port = 30_001;
+    for (is_kin, is_valkey) in [(true, false), (false, false), (false, true)] {
+        let contact = &mut machine.state.node_mut(peer).contact;
+        (contact.is_kin, contact.is_valkey) = (is_kin, is_valkey);
+        machine.hear_extensions(now, peer, &told);
+        assert_eq!(machine.gossip_for(peer).extensions.announced.ipv4.is_empty(), !is_kin && !is_valkey);
+        // The peer has started again, and sends no extensions yet.
+        machine.hear_extensions(now, peer, &Extensions::default());
+        assert_eq!(machine.state.node(peer).announced.port == 30_001, is_kin || is_valkey);
+    }
+}

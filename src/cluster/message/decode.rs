@@ -4,12 +4,15 @@
 //! believed before as many bytes were seen, so a message costs memory in proportion to its packet.
 
 use std::fmt;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::str::FromStr;
 
 use bytes::Bytes;
 
 use super::layout::{
-    EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES,
-    EXTENSION_HOSTNAME, EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
+    EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CLIENT_IPV4, EXTENSION_CLIENT_IPV6, EXTENSION_CLIENT_PORT,
+    EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
+    EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
     LAST_WORD, LEAVING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES, RESERVED_BYTES,
     SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, TOTAL_AT, VERSION,
 };
@@ -244,6 +247,12 @@ fn extensions(frame: &Frame, fields: &mut Fields<'_>) -> Result<Extensions, Dama
             EXTENSION_HUMAN_NAME => found.human_name = name(body.0)?,
             EXTENSION_FORGOTTEN => found.forgotten.push((body.id()?, body.u64()?)),
             EXTENSION_SHARD => found.shard = Some(body.id()?),
+            // Redis may send anything under these numbers, so what does not fit is ignored and is no damage.
+            EXTENSION_CLIENT_IPV4 => found.announced.ipv4 = client_ip::<Ipv4Addr>(body.0),
+            EXTENSION_CLIENT_IPV6 => found.announced.ipv6 = client_ip::<Ipv6Addr>(body.0),
+            EXTENSION_CLIENT_PORT => found.announced.port = body.u16().unwrap_or(0),
+            EXTENSION_CLIENT_TLS_PORT => found.announced.tls_port = body.u16().unwrap_or(0),
+            EXTENSION_ZONE => found.announced.zone = name(body.0).unwrap_or_default(),
             EXTENSION_CORE_PORTS => found.core_ports = Some(core_ports(&mut body)?),
             EXTENSION_ORDERED => {
                 for _ in 0..body_bytes / ORDERED_BYTES {
@@ -285,6 +294,11 @@ fn name(bytes: &[u8]) -> Result<String, Damage> {
     let name = std::str::from_utf8(text(bytes).ok_or(Damage::Name)?).unwrap_or_default();
     let fits = is_part_of_a_word(name.as_bytes()) && !name.contains(|c: char| c.is_control() || c.is_whitespace());
     Ok(if fits { name.to_owned() } else { String::new() })
+}
+
+/// The text if it is an address of this family, and else an empty one.
+fn client_ip<Family: FromStr>(bytes: &[u8]) -> String {
+    name(bytes).ok().filter(|ip| ip.parse::<Family>().is_ok()).unwrap_or_default()
 }
 
 /// What stands in front of the end mark; `None` without one.

@@ -3,8 +3,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::layout::{
-    EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES,
-    EXTENSION_HOSTNAME, EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, HAS_EXTENSIONS, HAS_PLACE, KIN_BYTES,
+    EXTENSION_ALIGNMENT, EXTENSION_BYTES_MAX, EXTENSION_CLIENT_IPV4, EXTENSION_CLIENT_IPV6, EXTENSION_CLIENT_PORT,
+    EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
+    EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_BYTES,
     KIN_MARK, LAST_WORD, LEAVING, LOST_DATA, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES,
     RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_FAIL, STATE_OK, TOTAL_AT, VERSION,
 };
@@ -85,15 +86,21 @@ fn body_bytes(body: &Body) -> usize {
     }
 }
 
-/// In the order in which Redis sends them.
+/// In the order in which Redis and Valkey send them.
 fn extension_bodies(of: &Extensions) -> Vec<(u16, Vec<u8>)> {
     let text_bytes = EXTENSION_BYTES_MAX - EXTENSION_HEADER_BYTES;
     let text = |text: &str| [cut(text, text_bytes).as_bytes(), b"\0"].concat();
     let hostname = (EXTENSION_HOSTNAME, &of.hostname);
     let human_name = (EXTENSION_HUMAN_NAME, &of.human_name);
-    let names = [hostname, human_name].into_iter().filter(|(_, name)| !name.is_empty());
+    let announced = &of.announced;
+    let (ipv4, ipv6) = ((EXTENSION_CLIENT_IPV4, &announced.ipv4), (EXTENSION_CLIENT_IPV6, &announced.ipv6));
+    let names = [hostname, human_name, ipv4, ipv6].into_iter().filter(|(_, name)| !name.is_empty());
     let forgotten = of.forgotten.iter().map(|(id, left_s)| [&id.as_bytes()[..], &left_s.to_be_bytes()].concat());
     let mut bodies: Vec<(u16, Vec<u8>)> = names.map(|(kind, name)| (kind, text(name))).collect();
+    for (kind, is_tls) in [(EXTENSION_CLIENT_PORT, false), (EXTENSION_CLIENT_TLS_PORT, true)] {
+        bodies.extend(announced.port_with(is_tls).map(|port| (kind, port.to_be_bytes().to_vec())));
+    }
+    bodies.extend((!announced.zone.is_empty()).then(|| (EXTENSION_ZONE, text(&announced.zone))));
     bodies.extend(forgotten.map(|body| (EXTENSION_FORGOTTEN, body)));
     bodies.extend(of.shard.map(|id| (EXTENSION_SHARD, id.as_bytes().to_vec())));
     bodies.extend(of.core_ports.as_ref().map(|ports| (EXTENSION_CORE_PORTS, core_ports(ports))));

@@ -42,6 +42,8 @@
 //!    4     2  kind
 //!    6     2  zero bytes
 //!    8     *  0 host name: a text   1 human name: a text   2 forgotten node: 40 id, 8 seconds   3 shard: 40 id
+//!             of Valkey, for clients: 4 IPv4 address: a text   5 IPv6 address: a text   6 port: 2   7 TLS port: 2
+//!             8 zone: a text. Redis 8 sends a secret of 40 bytes as 4, so it must not be sent these
 //!             0x5343 core ports, between slotcore nodes alone: 2 port of the first core, 2 how many cores, 2 how many slots
 //!             are not where the default table of cores has them, for each of them 2 slot, 2 core
 //!             and zero bytes up to the end; a text has at least one
@@ -90,6 +92,11 @@ pub(super) const EXTENSION_HOSTNAME: u16 = 0;
 pub(super) const EXTENSION_HUMAN_NAME: u16 = 1;
 pub(super) const EXTENSION_FORGOTTEN: u16 = 2;
 pub(super) const EXTENSION_SHARD: u16 = 3;
+pub(super) const EXTENSION_CLIENT_IPV4: u16 = 4;
+pub(super) const EXTENSION_CLIENT_IPV6: u16 = 5;
+pub(super) const EXTENSION_CLIENT_PORT: u16 = 6;
+pub(super) const EXTENSION_CLIENT_TLS_PORT: u16 = 7;
+pub(super) const EXTENSION_ZONE: u16 = 8;
 
 /// Only between slotcore nodes; far from the numbers that Redis and Valkey give out one after the other.
 pub(super) const EXTENSION_CORE_PORTS: u16 = 0x5343;

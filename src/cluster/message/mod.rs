@@ -14,6 +14,7 @@ pub use layout::PACKET_BYTES_MAX;
 
 use bytes::Bytes;
 
+use super::announced::Announced;
 use super::core_ports::CorePorts;
 use super::node::{Epoch, NodeFlags};
 use super::standing::Kin;
@@ -203,6 +204,8 @@ pub struct Extensions {
     pub forgotten: Vec<(HexId, u64)>,
     /// The sender's shard: Redis 7.2 on.
     pub shard: Option<HexId>,
+    /// The sender's zone and addresses for clients: between slotcore and Valkey nodes.
+    pub announced: Announced,
     /// Where the sender's cores are reached: from one slotcore node to another.
     pub core_ports: Option<CorePorts>,
     /// Slots that have come to the sender by order a short while ago: from one slotcore node to another.

@@ -59,6 +59,7 @@ fn gossip() -> Gossip {
         human_name: "größe".to_owned(),
         forgotten: vec![(id(b'c'), 60), (id(b'd'), 1)],
         shard: Some(id(b'e')),
+        announced: Announced::default(),
         core_ports: None,
         ordered: Vec::new(),
     };
@@ -526,8 +527,11 @@ fn any_extensions() -> impl Strategy<Value = Extensions> {
         last: Slot::new(last),
     });
     let of_slots = (proptest::option::of(core_ports), proptest::collection::vec(ordered, 0..4));
-    let known = (any_name(), any_name(), forgotten, proptest::option::of(any_id()), of_slots).prop_map(
-        |(hostname, human_name, forgotten, shard, (core_ports, ordered))| Extensions {
+    let announced = (any_name(), "(10\\.0\\.0\\.[0-9])?", "(fd00::[1-9])?", any::<u16>(), any::<u16>())
+        .prop_map(|(zone, ipv4, ipv6, port, tls_port)| Announced { zone, ipv4, ipv6, port, tls_port });
+    let known = (any_name(), any_name(), forgotten, proptest::option::of(any_id()), of_slots, announced).prop_map(
+        |(hostname, human_name, forgotten, shard, (core_ports, ordered), announced)| Extensions {
+            announced,
             are_known: true,
             hostname,
             human_name,

@@ -68,10 +68,10 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|replicate",
-        arity: Arity::Exactly(3),
+        arity: Arity::AtLeast(3),
         flags: ADMIN,
-        summary: "Makes this node the replica of a primary.",
-        syntax: "node-id",
+        summary: "Makes this node the replica of a primary, or an empty primary again.",
+        syntax: "<node-id | NO ONE>",
         run: Run::OnFirstCoreAfterAll {
             // A node that has slots is refused, and one without serves none.
             prepare: |_, _| (),
@@ -151,9 +151,17 @@ fn forget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER REPLICATE node-id.
+/// CLUSTER REPLICATE (node-id | NO ONE).
 fn replicate(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     membership(cx)?;
+    if args.len() == 4 && is_word(&args[2], "NO") && is_word(&args[3], "ONE") {
+        order(cx, |machine, _| machine.stop_replicating())?;
+        cx.reply.ok();
+        return Ok(());
+    }
+    if args.len() > 3 {
+        return Err(unknown_or_wrong(args));
+    }
     let (id, has_keys) = (id_of(&args[2]), slots::total(parts) != 0);
     order(cx, |machine, now| machine.replicate(now, &id, has_keys))?.map_err(|refusal| match refusal {
         ReplicateRefusal::Unknown => unknown_node(&args[2]),
@@ -179,7 +187,7 @@ fn replicas(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     let lines: Vec<String> = state
         .replicas_of(index)
-        .map(|replica| describe::node_line(state, state.node(replica), cx.caller.is_tls))
+        .map(|replica| describe::node_line(state, state.node(replica), cx.caller.kind))
         .collect();
     cx.reply.array(lines.len());
     lines.iter().for_each(|line| cx.reply.bulk(line.as_bytes()));

@@ -7,6 +7,7 @@ use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::machine::{SetSlot, SetSlotRefusal};
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::engine::arguments::is_word;
+use crate::engine::blocking::Timeout;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
@@ -174,7 +175,7 @@ pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part,
     Ok(Part::new(own.map_or(0, |slot| cx.core.keyspace.slot_len(0, slot))))
 }
 
-/// CLUSTER SETSLOT slot (IMPORTING | MIGRATING | NODE) node-id, or STABLE.
+/// CLUSTER SETSLOT slot (IMPORTING | MIGRATING | NODE) node-id, or STABLE, with an optional TIMEOUT.
 pub fn set_slot(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let outcome = set_slot_closed(cx, args, parts);
     if outcome.is_err() {
@@ -188,9 +189,7 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
         return Err(set_slot_refusal(SetSlotRefusal::Replica, args));
     }
     let slot = slot(&args[2])?;
-    let form = form_of(args).ok_or(CommandError::text_static(
-        "ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP",
-    ))?;
+    let form = form_of(args)?;
     let has_keys = total(parts) != 0;
     let outcome = super::order_soon(cx, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
     outcome.map_err(|refusal| set_slot_refusal(refusal, args))?;
@@ -201,19 +200,30 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     Ok(())
 }
 
-fn form_of(args: &Args<'_>) -> Option<SetSlot> {
-    match (args.len(), args.get(3)?) {
-        (5, word) if is_word(word, "MIGRATING") => Some(SetSlot::Migrating(id_of(&args[4]))),
-        (5, word) if is_word(word, "IMPORTING") => Some(SetSlot::Importing(id_of(&args[4]))),
-        (4, word) if is_word(word, "STABLE") => Some(SetSlot::Stable),
-        (5, word) if is_word(word, "NODE") => Some(SetSlot::Node(id_of(&args[4]))),
-        _ => None,
+/// The action of CLUSTER SETSLOT. TIMEOUT limits Valkey's wait for its replicas. This node does not wait for them, so it
+/// only checks the value.
+fn form_of(args: &Args<'_>) -> Result<SetSlot, CommandError> {
+    let invalid =
+        || CommandError::text_static("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP");
+    let (form, options_at) = match (args.get(3).ok_or_else(invalid)?, args.get(4)) {
+        (word, Some(id)) if is_word(word, "MIGRATING") => (SetSlot::Migrating(id_of(id)), 5),
+        (word, Some(id)) if is_word(word, "IMPORTING") => (SetSlot::Importing(id_of(id)), 5),
+        (word, Some(id)) if is_word(word, "NODE") => (SetSlot::Node(id_of(id)), 5),
+        (word, _) if is_word(word, "STABLE") => (SetSlot::Stable, 4),
+        _ => return Err(invalid()),
+    };
+    for at in (options_at..args.len()).step_by(2) {
+        if !is_word(&args[at], "TIMEOUT") {
+            return Err(invalid());
+        }
+        Timeout::milliseconds(args.get(at + 1).ok_or(CommandError::text_static("ERR Missing timeout value"))?)?;
     }
+    Ok(form)
 }
 
 /// What CLUSTER SETSLOT in a primary's stream says.
 pub fn set_slot_of(args: &Args<'_>) -> Option<(Slot, SetSlot)> {
-    Some((slot(args.get(2)?).ok()?, form_of(args)?))
+    Some((slot(args.get(2)?).ok()?, form_of(args).ok()?))
 }
 
 /// The same in words, for slots that are open.

@@ -8,6 +8,7 @@ use super::membership;
 use crate::cluster::describe;
 use crate::cluster::machine::{Link, LinkId};
 use crate::cluster::replies::{Replies, Shown};
+use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::node::LinkBuffers;
@@ -21,13 +22,18 @@ fn describe_topology<T>(
 ) -> Result<T, CommandError> {
     let node = cx.core.node();
     let own_offset = node.replication.log.end();
-    let (replies, shown) = node.cluster()?.replies(own_offset, cx.caller.is_tls);
+    let (replies, shown) = node.cluster()?.replies(own_offset, cx.caller.kind);
     Ok(write(replies, &shown, &mut cx.reply))
 }
 
-/// CLUSTER NODES.
-pub fn nodes(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    describe_topology(cx, |replies, shown, reply| reply.verbatim("txt", replies.nodes(shown).as_bytes()))
+/// CLUSTER NODES [INTERNAL]. With INTERNAL, which only slotcore has, tools get the nodes' own addresses.
+pub fn nodes(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    let is_internal = match args.get(2) {
+        None => false,
+        Some(word) if args.len() == 3 && is_word(word, "INTERNAL") => true,
+        Some(_) => return Err(CommandError::WrongArity("cluster|nodes".into())),
+    };
+    describe_topology(cx, |replies, shown, reply| reply.verbatim("txt", replies.nodes(shown, is_internal).as_bytes()))
 }
 
 /// CLUSTER SLOTS.

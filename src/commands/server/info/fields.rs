@@ -197,6 +197,7 @@ pub const FIELDS: &[Field] = &[
     is(Server, "executable", |f| f.facts.executable.clone()),
     is(Server, "config_file", |f| f.facts.config_file.clone()),
     always(Server, "io_threads_active", "0", NO_IO_THREADS),
+    is(Server, "availability_zone", |f| f.config.availability_zone.clone()),
     is(Server, "cores", |f| f.facts.cores_count.to_string()),
     is(Server, "io_backend", |f| f.facts.io_backend.to_owned()),
     is(Server, "readiness", |f| f.readiness.map_or_else(|failure| failure.to_string(), |()| "ready".to_owned())),

@@ -1,4 +1,5 @@
-# For a tag such as v0.1.0: builds the Debian package and the tarball, tests them, and attaches them to a draft release.
+# For a tag such as v0.1.0: builds the Debian package and the tarball, tests them, and attaches them and the Helm
+# chart to a draft release.
 name: release
 
 on:
@@ -48,6 +49,10 @@ jobs:
     permissions:
       contents: write
     steps:
+      - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+      - name: Package the chart
+        run: helm package conf/kubernetes --destination packages
       - uses: actions/download-artifact@v4
         with:
           name: packages

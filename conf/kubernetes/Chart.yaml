@@ -1,0 +1,8 @@
+apiVersion: v2
+name: slotcore
+description: A slotcore cluster, or a primary with replicas behind Redis Sentinel and HAProxy
+type: application
+# Both are the version of Cargo.toml. tools/kubernetes-manifests checks that.
+version: 0.1.0
+appVersion: "0.1.0"
+kubeVersion: ">=1.27.0-0"

@@ -1,0 +1,62 @@
+#!/bin/sh
+# Starts a node in Sentinel mode, in the role that the Sentinels give it. Until that is safe, nothing listens.
+set -eu
+. "${0%/*}/common.sh"
+
+# How long a node with data waits for a better primary: for a failover, or for the old primary to return.
+patience_s=$((60 + FAILURE_TIMEOUT_MS / 1000))
+deadline=$(($(date +%s) + patience_s))
+is_late() { [ "$(date +%s)" -ge "$deadline" ]; }
+
+has_files() { [ -n "$(find /data -maxdepth 2 \( -name '*.rdb' -o -name '*.aof' \) 2>/dev/null)" ]; }
+
+others_are_empty() {
+    for node in $(other_nodes); do
+        info=$(call "$node" 6379 info persistence keyspace)
+        if [ "$(echo "$info" | field loading)" != 0 ] || echo "$info" | grep -q '^db[0-9]'; then return 1; fi
+    done
+}
+
+# Prints why this node must not start as the primary, although the Sentinels name it. Prints nothing if it may.
+objection() {
+    if [ -n "$(candidates)" ] && ! is_late; then
+        # The Sentinels may be promoting it at this moment, and it may have writes that this node's files lack.
+        echo "a replica can take over"
+    elif ! has_files && ! others_are_empty; then
+        echo "this node has no data, and another node has some or does not answer"
+    fi
+}
+
+# A replica starts with priority 0, so that no Sentinel promotes it while it is empty or out of date. This function lifts
+# that when the replica has synchronised, or when it has keys and its primary stays away.
+allow_promotion() {
+    while sleep 1; do
+        info=$(call 127.0.0.1 6379 info replication keyspace)
+        if echo "$info" | grep -qE '^(master_link_status:up|role:master)' ||
+            { is_late && echo "$info" | grep -q '^db[0-9]'; }; then
+            if [ "$(call 127.0.0.1 6379 config set replica-priority 100)" = OK ]; then return; fi
+        fi
+    done
+}
+
+set -- /etc/slotcore/slotcore.conf --replica-announce-ip "$own_address"
+trap 'exit 0' TERM
+logged=""
+while :; do
+    primary=$(agreed_primary)
+    case $primary in
+        "") reason="no two Sentinels name the same primary" ;;
+        "$own_address")
+            reason=$(objection)
+            if [ -z "$reason" ] && [ "$(agreed_primary)" = "$own_address" ]; then exec slotcore "$@"; fi
+            ;;
+        *)
+            deadline=$(($(date +%s) + patience_s))
+            allow_promotion &
+            exec slotcore "$@" --replicaof "$primary" 6379 --replica-priority 0
+            ;;
+    esac
+    if [ -n "$reason" ] && [ "$reason" != "$logged" ]; then echo "Waiting to start: $reason"; fi
+    logged=$reason
+    sleep 1
+done

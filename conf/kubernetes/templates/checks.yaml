@@ -1,0 +1,25 @@
+{{- /* Rules that span several values, which the schema could not explain. Renders nothing. */ -}}
+{{- $isCluster := eq .Values.mode "cluster" }}
+{{- if and (not $isCluster) (lt (int .Values.replicasPerShard) 1) }}
+{{- fail "mode sentinel needs replicasPerShard of at least 1" }}
+{{- end }}
+{{- if and .Values.auth.password .Values.auth.existingSecret }}
+{{- fail "set auth.password or auth.existingSecret, not both" }}
+{{- end }}
+{{- if and (not .Values.auth.enabled) (or .Values.auth.password .Values.auth.existingSecret) }}
+{{- fail "a password is given, but auth.enabled is false" }}
+{{- end }}
+{{- if and .Values.backup.enabled (not .Values.backup.existingClaim) }}
+{{- fail "backup.enabled needs backup.existingClaim, the name of a PersistentVolumeClaim" }}
+{{- end }}
+{{- if and .Values.external.enabled (not $isCluster) }}
+{{- fail "external is for mode cluster. In mode sentinel, set service.type" }}
+{{- end }}
+{{- if and .Values.external.enabled (lt (int .Values.external.ports) (include "slotcore.nodesCount" . | int)) }}
+{{- fail "external.ports is less than the number of pods" }}
+{{- end }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "slotcore.name" .) }}
+{{- if ne (dig "metadata" "annotations" "slotcore/mode" $.Values.mode .) $.Values.mode }}
+{{- fail "a release cannot change its mode: install another one, and copy the data with `slotcore cluster import`" }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,157 @@
+# docs/kubernetes.md describes the chart. values.schema.json checks these values.
+
+# cluster: Redis Cluster, for cluster clients.
+# sentinel: one primary with replicas, three Sentinels, and HAProxy as the one address for any client.
+# A release cannot change its mode.
+mode: cluster
+
+# The number of primaries, at least 3. Cluster mode only.
+shards: 3
+# Replicas of each primary. Sentinel mode has one primary, and needs at least one replica.
+replicasPerShard: 1
+
+# Build it with tools/docker/Dockerfile, and push it to your registry.
+image:
+  repository: slotcore
+  # Empty: the chart's appVersion.
+  tag: ""
+  # For all images of the chart.
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Threads of a node that serve clients. Raise the CPU request with it.
+cores: 1
+resources:
+  requests: { cpu: 250m, memory: 512Mi }
+  limits: { memory: 512Mi }
+# maxmemory, as a percentage of resources.limits.memory. The rest is for buffers and snapshots. 0: no maxmemory.
+maxmemoryPercent: 70
+
+# A primary that does not answer for so long is replaced: cluster-node-timeout, or Sentinel's down-after-milliseconds.
+failureTimeoutMilliseconds: 5000
+# The time for a node to give its slots away when the cluster shrinks. Cluster mode only.
+leaveTimeoutSeconds: 600
+# The time for a node to hand over and to write its files when it stops.
+shutdownSeconds: 60
+
+# Lines of redis.conf. They follow those of the chart, and so win over them.
+extraConfig: ""
+
+auth:
+  enabled: true
+  # Empty: the chart generates a password, and keeps it across upgrades.
+  password: ""
+  # The name of a Secret that has the password. Use this with `helm template`, which cannot keep a generated one.
+  existingSecret: ""
+  existingSecretKey: password
+
+tls:
+  # The name of a Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. With it, all ports but that of the
+  # metrics speak only TLS. The certificate must be valid for servers and for clients.
+  existingSecret: ""
+  # Whether clients need a certificate.
+  authClients: true
+
+persistence:
+  # false: a pod's data are deleted with the pod.
+  enabled: true
+  size: 8Gi
+  # Empty: the default class.
+  storageClass: ""
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+# Cluster clients outside of Kubernetes. Pod N gets the node port firstPort + N, and announces it to clients.
+external:
+  enabled: false
+  firstPort: 30100
+  # The number of ports, and so the most pods that the cluster can have.
+  ports: 12
+  # The IP address to announce, such as that of a load balancer for these ports. Empty: that of the pod's host.
+  address: ""
+
+zones:
+  # The label of the pod that names its zone. Kubernetes 1.35 and newer copy it from the host.
+  podLabel: topology.kubernetes.io/zone
+  # For pods without that label: the zone of each host, such as { worker-1: east, worker-2: west }.
+  ofHosts: {}
+
+# A profile that allows io_uring, as a path below the kubelet's seccomp folder. Empty: the runtime's default profile.
+seccompProfile: ""
+# For all pods.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+
+# Whether the pods must be on different hosts and zones (DoNotSchedule), or only should be (ScheduleAnyway).
+spread:
+  hosts: ScheduleAnyway
+  zones: ScheduleAnyway
+# Lets Kubernetes evict only one pod of a kind at a time.
+disruptionBudget: true
+
+# For all pods.
+podLabels: {}
+podAnnotations: {}
+# More fields of all pods' spec, such as nodeSelector, tolerations, affinity or priorityClassName.
+extraPodSpec: {}
+
+# Nodes always serve metrics and probes on port 9121. This needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 10s
+  labels: {}
+
+# slotcore dashboard. Its password is that of the nodes.
+dashboard:
+  enabled: false
+  allowChanges: false
+  # Host names under which it is opened, besides localhost.
+  hosts: []
+  resources:
+    requests: { cpu: 20m, memory: 64Mi }
+    limits: { memory: 256Mi }
+
+backup:
+  enabled: false
+  # The name of a PersistentVolumeClaim for the backups. Create it yourself, so that it outlives the release.
+  existingClaim: ""
+  schedule: "0 3 * * *"
+  # The number of backups that are kept.
+  keep: 7
+  # The folder that the restore job loads. Empty: the newest.
+  restoreFrom: ""
+  # Whether the restore job overwrites keys that exist.
+  restoreReplaces: false
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+    limits: { memory: 1Gi }
+
+# Sentinel mode only.
+sentinel:
+  # It needs redis-server, redis-cli and a shell with coreutils and sed.
+  image: redis:7.2
+  # The name under which the Sentinels know the primary.
+  primaryName: mymaster
+  # The volume on which a Sentinel remembers the primary.
+  storageSize: 1Gi
+  resources:
+    requests: { cpu: 20m, memory: 32Mi }
+    limits: { memory: 128Mi }
+
+# Sentinel mode only.
+proxy:
+  # HAProxy 2.6 or newer, with a shell.
+  image: haproxy:2.8
+  replicas: 2
+  maxConnections: 4000
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+    limits: { memory: 256Mi }

@@ -1,0 +1,222 @@
+"""What is done to a release while the client writes, and what the client may notice."""
+
+import dataclasses
+import time
+from collections.abc import Callable
+from typing import Any
+
+from .release import NAME, Failure, Release, wait_until
+
+
+@dataclasses.dataclass(frozen=True)
+class Trial:
+    """No trial may lose an acknowledged write, unless `may_lose_last_writes` is set."""
+
+    name: str
+    action: Callable[[Release], None]
+    # The client may get no error, and no pause above the limit.
+    is_seamless: bool = False
+    # Replication is asynchronous, so a primary that is killed may take each writer's last write with it.
+    may_lose_last_writes: bool = False
+    has_writers: bool = True
+
+
+@dataclasses.dataclass(frozen=True)
+class Suite:
+    """Trials that follow each other on one release."""
+
+    mode: str
+    has_tls: bool
+    values: dict[str, Any]
+    trials: list[Trial]
+
+
+def expect(is_true: object, fact: str) -> None:
+    if not is_true:
+        raise Failure(f"expected that {fact}")
+
+
+def pod_ids(release: Release) -> set[str]:
+    return {pod["metadata"]["uid"] for pod in release.pods().values()}
+
+
+def restart(release: Release) -> None:
+    release.kubectl("rollout", "restart", f"statefulset/{NAME}")
+
+
+def change_configuration(release: Release) -> None:
+    before = pod_ids(release)
+    release.upgrade(extraConfig="maxmemory-policy volatile-ttl")
+    release.settle()
+    expect(not before & pod_ids(release), "a change of the configuration replaces all pods")
+    expect("volatile-ttl" in release.call(f"{NAME}-0", "config", "get", "maxmemory-policy"), "the directive applies")
+
+
+def delete_primary(release: Release) -> None:
+    release.kubectl("delete", "pod", release.primaries()[0])
+
+
+def resize(**values: int) -> Callable[[Release], None]:
+    def action(release: Release) -> None:
+        before = pod_ids(release)
+        release.upgrade(**values)
+        release.settle()
+        after = pod_ids(release)
+        expect(before <= after or after <= before, "a change of size restarts no node")
+
+    return action
+
+
+def crash_primary(release: Release) -> None:
+    """Kubernetes restarts the container at once, before anyone has noticed the failure."""
+    pod = release.primaries()[0]
+
+    def restarts_count() -> Any:
+        return release.pods()[pod]["status"]["containerStatuses"][0]["restartCount"]
+
+    before = restarts_count()
+    release.signal(pod, "KILL")
+    wait_until("the container is restarted", lambda: restarts_count() > before)
+    wait_until("the node is ready", lambda: release.kubectl("exec", pod, "--", "slotcore", "health"))
+
+
+def freeze_primary(release: Release) -> tuple[str, int]:
+    """Stops a primary's process until a replica has taken over, as if its host were lost. Returns its pod and id."""
+    primaries = release.primaries()
+    replicas = [pod for pod in release.pods() if pod not in primaries]
+    pid = release.signal(primaries[0], "STOP")
+    wait_until("a replica takes over", lambda: any(release.call(pod, "role").startswith("master") for pod in replicas))
+    return primaries[0], pid
+
+
+def lose_primary(release: Release) -> None:
+    pod, pid = freeze_primary(release)
+    release.shell(pod, f"kill -KILL {pid}")
+    release.kubectl("delete", "pod", pod)
+
+
+def return_stale_primary(release: Release) -> None:
+    """The old primary goes on in its old role until the Sentinels correct it. Writes to it would be lost."""
+    pod, pid = freeze_primary(release)
+    time.sleep(3)
+    release.shell(pod, f"kill -CONT {pid}")
+    wait_until("the old primary is a replica", lambda: release.call(pod, "role").startswith("slave"))
+
+
+def empty_primary(release: Release) -> None:
+    """The primary comes back at once without its files. No replica may copy it."""
+    release.shell(release.primaries()[0], "rm -r /data/*")
+    crash_primary(release)
+
+
+def stop_all(release: Release) -> None:
+    before = {pod["status"]["podIP"] for pod in release.pods().values()}
+    release.kubectl("delete", "pods", "-l", f"app.kubernetes.io/instance={NAME}")
+    release.settle()
+    expect({pod["status"]["podIP"] for pod in release.pods().values()} != before, "the pods have new addresses")
+
+
+def shrink_in_vain(release: Release) -> None:
+    """The nodes may not move slots, so the pods that leave take theirs with them. Scaling up brings them back."""
+    resize(shards=4)(release)
+    for pod in release.pods():
+        release.call(pod, "acl", "setuser", "default", "-cluster|migrateslots", "-migrate")
+    release.upgrade(shards=3)
+    wait_until("two pods are gone", lambda: len(release.pods()) == 6)
+    events = release.kubectl("get", "events", "--field-selector", "reason=FailedPreStopHook", "-o", "name")
+    expect(events, "an event reports the failed hook")
+    release.upgrade(shards=4)
+    for ordinal in range(6):
+        release.call(f"{NAME}-{ordinal}", "acl", "setuser", "default", "+@all")
+
+
+def remove_primary(release: Release) -> None:
+    """Makes the last of three nodes the primary, then scales to two."""
+    for ordinal in (0, 1):
+        release.call(f"{NAME}-{ordinal}", "config", "set", "replica-priority", "200")
+    # The Sentinels read the priorities every ten seconds.
+    time.sleep(11)
+    delete_primary(release)
+    release.settle()
+    expect(release.primaries() == [f"{NAME}-2"], "the last pod is the primary")
+    resize(replicasPerShard=1)(release)
+
+
+def back_up_and_restore(release: Release) -> None:
+    claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    release.create("PersistentVolumeClaim", "backups", spec=claim)
+    release.upgrade(backup={"enabled": True, "existingClaim": "backups", "keep": 2})
+    logs = [release.run_job("backup") for _ in range(3)]
+    expect(len(logs[-1].rpartition("Backups:")[2].split()) == 2, "two backups are kept")
+    for pod in release.primaries():
+        expect(release.call(pod, "flushall") == "OK", "the keys are deleted")
+    release.run_job("restore")
+
+
+def open_dashboard(release: Release) -> None:
+    release.upgrade(dashboard={"enabled": True})
+    release.settle()
+    connect = f"import socket; socket.create_connection(('{NAME}-dashboard', 8379), 2)"
+    wait_until("the dashboard listens", lambda: release.kubectl("exec", "client", "--", "python3", "-c", connect) == "")
+
+
+KILLED = Trial("a primary is killed, and restarts at once", crash_primary, may_lose_last_writes=True)
+LOST = Trial("a primary is killed, and stays away", lose_primary, may_lose_last_writes=True)
+ALL_STOPPED = Trial("all pods start at new addresses", stop_all)
+BACKUP = Trial("backup, FLUSHALL, restore", back_up_and_restore, has_writers=False)
+# Quotes, blanks and the signs of shells, HAProxy and YAML.
+AWKWARD_PASSWORD = {"password": "a \"b\" 'c' \\n $HOME %[d] #e: ü"}
+
+SUITES = {
+    "cluster": Suite(
+        "cluster",
+        has_tls=False,
+        values={},
+        trials=[
+            Trial("rolling restart", restart, is_seamless=True),
+            Trial("a primary's pod is deleted", delete_primary, is_seamless=True),
+            Trial("scale from 6 to 8", resize(shards=4), is_seamless=True),
+            Trial("scale from 8 to 6", resize(shards=3), is_seamless=True),
+            KILLED,
+            LOST,
+            ALL_STOPPED,
+        ],
+    ),
+    "cluster-tls": Suite(
+        "cluster",
+        has_tls=True,
+        values={"auth": AWKWARD_PASSWORD, "leaveTimeoutSeconds": 15},
+        trials=[
+            Trial("change of configuration", change_configuration, is_seamless=True),
+            Trial("dashboard", open_dashboard, is_seamless=True),
+            BACKUP,
+            Trial("a scale-down fails, and is undone", shrink_in_vain),
+        ],
+    ),
+    "sentinel": Suite(
+        "sentinel",
+        has_tls=False,
+        values={"replicasPerShard": 2},
+        trials=[
+            KILLED,
+            LOST,
+            Trial("a replaced primary returns", return_stale_primary, may_lose_last_writes=True),
+            Trial("a primary restarts without its files", empty_primary, may_lose_last_writes=True),
+            Trial("rolling restart", restart),
+            Trial("a primary's pod is deleted", delete_primary),
+            ALL_STOPPED,
+        ],
+    ),
+    "sentinel-tls": Suite(
+        "sentinel",
+        has_tls=True,
+        values={"auth": AWKWARD_PASSWORD},
+        trials=[
+            Trial("change of configuration", change_configuration),
+            Trial("scale from 2 to 3", resize(replicasPerShard=2)),
+            Trial("the primary's pod is scaled away", remove_primary),
+            KILLED,
+            BACKUP,
+        ],
+    ),
+}

@@ -3,6 +3,8 @@
 //! *Ready* is a node that has loaded its data and, once it is part of a cluster, says cluster_state:ok. A node that has not
 //! joined one yet is ready to: whoever forms the cluster waits for that. *Alive* is a node that answers at all: one that loads,
 //! wants a password, refuses our certificate or has too many clients must not be restarted for that. Changes nothing.
+//!
+//! With `--ready` the node's own verdict counts instead, which is that of `/readyz` (`engine::readiness`).
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
@@ -100,7 +102,8 @@ fn examine(words: &[Vec<u8>]) -> Result<String, String> {
     if is_live {
         return liveness(&mut client);
     }
-    let state = readiness(&mut client, &accounts(given.get_one("user"), &own)?)?;
+    log_in(&mut client, &accounts(given.get_one("user"), &own)?)?;
+    let state = if given.get_flag("ready") { own_readiness(&mut client)? } else { readiness(&mut client)? };
     Ok(format!("{} is {state}", client.name()))
 }
 
@@ -172,17 +175,33 @@ fn alive_despite(trouble: Trouble) -> Result<String, String> {
     }
 }
 
-fn readiness(client: &mut Client, accounts: &Credentials) -> Result<String, String> {
-    let text = |trouble: Trouble| trouble.to_string();
-    let not_ready = |name: &str, why: &str| format!("{name} is not ready: {why}");
-    if let Err(trouble) = client.log_in(accounts) {
-        match trouble.reply() {
-            // A node without a password needs none.
-            Some(reply) if reply.starts_with("ERR AUTH <password> called without any password") => {}
-            Some(reply) => return Err(not_ready(client.name(), reply)),
-            None => return Err(text(trouble)),
-        }
+fn not_ready(name: &str, why: &str) -> String {
+    format!("{name} is not ready: {why}")
+}
+
+fn log_in(client: &mut Client, accounts: &Credentials) -> Result<(), String> {
+    let Err(trouble) = client.log_in(accounts) else { return Ok(()) };
+    match trouble.reply() {
+        // A node without a password needs none.
+        Some(reply) if reply.starts_with("ERR AUTH <password> called without any password") => Ok(()),
+        Some(reply) => Err(not_ready(client.name(), reply)),
+        None => Err(trouble.to_string()),
     }
+}
+
+/// Reads the node's verdict. INFO needs every core, so a core that is blocked or runs a slow script fails this too.
+fn own_readiness(client: &mut Client) -> Result<String, String> {
+    let reply = client.raw(&[b"INFO", b"server"]).map_err(|trouble| trouble.to_string())?;
+    match (&reply, field(reply.bytes(), "readiness")) {
+        (Reply::Error(line), _) => Err(not_ready(client.name(), &String::from_utf8_lossy(line))),
+        (_, Some("ready")) => Ok("ready".to_owned()),
+        (_, Some(why)) => Err(not_ready(client.name(), why)),
+        (_, None) => Err(format!("{} does not say whether it is ready: --ready needs a later slotcore", client.name())),
+    }
+}
+
+fn readiness(client: &mut Client) -> Result<String, String> {
+    let text = |trouble: Trouble| trouble.to_string();
     match client.raw(&[b"CLUSTER", b"INFO"]).map_err(text)? {
         Reply::Error(line) if line.starts_with(b"ERR This instance has cluster support disabled") => {
             let reply = client.raw(&[b"INFO", b"persistence"]).map_err(text)?;

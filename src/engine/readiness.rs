@@ -11,8 +11,8 @@ use crate::cluster::machine::Machine;
 use crate::cluster::node::ClusterNode;
 use crate::replication::upstream::Upstream;
 
-/// A replica that has had no link to a primary that is down waits so long before it is ready without one. An orchestrator
-/// may start the primary only then.
+/// In a running cluster, a replica whose primary is down is ready after so long if it has not been elected. An
+/// orchestrator may start the primary only then.
 const PRIMARY_WAIT_MS: u64 = 30_000;
 
 /// Why a probe fails. `Display` gives one line for the operator.
@@ -61,6 +61,7 @@ pub struct Readiness {
 #[derive(Clone, Copy)]
 struct Outage {
     lasted_ms: u64,
+    node_timeout_ms: u64,
     is_cold_start: bool,
     /// The replica has keys of its shard, or a replication offset.
     has_data: bool,
@@ -72,7 +73,8 @@ impl Outage {
         match (self.has_data, self.is_cold_start) {
             (true, true) => true,
             (false, false) => false,
-            _ => self.lasted_ms >= PRIMARY_WAIT_MS,
+            (true, false) => self.lasted_ms >= PRIMARY_WAIT_MS,
+            (false, true) => self.lasted_ms >= self.node_timeout_ms,
         }
     }
 }
@@ -105,6 +107,7 @@ pub fn check(core: &Core, node: &Node) -> Result<(), ProbeFailure> {
     if let Some(upstream) = &node.replication.upstream {
         let outage = machine.zip(node.readiness.primary_down_ms).map(|(machine, since_ms)| Outage {
             lasted_ms: now_ms.saturating_sub(since_ms),
+            node_timeout_ms: core.config.cluster_node_timeout,
             is_cold_start: machine.is_cold_start(),
             has_data: upstream.resumes && (!machine.has_started_empty() || node.replication.log.end() > 0),
         });
@@ -181,7 +184,8 @@ mod tests {
             (false, true, [false, true]),
             (false, false, [false, false]),
         ] {
-            let is_ready = |lasted_ms| Outage { lasted_ms, is_cold_start, has_data }.allows_readiness();
+            let is_ready =
+                |lasted_ms| Outage { lasted_ms, node_timeout_ms: 5000, is_cold_start, has_data }.allows_readiness();
             assert_eq!([0, PRIMARY_WAIT_MS].map(is_ready), expected, "data {has_data}, cold {is_cold_start}");
         }
     }

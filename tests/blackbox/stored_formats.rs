@@ -1,30 +1,68 @@
 //! Files that a release has written must open in every later one. They are in `tests/fixtures`, and never change.
 
-use std::fs;
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::cluster::nodes::wait_until_loaded;
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, check};
+
+/// Returns a new folder for a node, with the append-only files of a fixture.
+fn dir_with(fixture: &str) -> PathBuf {
+    let dir = fresh_dir();
+    let folder = dir.join("appendonlydir");
+    fs::create_dir_all(&folder).expect("a folder");
+    for file in fs::read_dir(format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"))).expect("the fixture") {
+        let file = file.expect("a file");
+        fs::copy(file.path(), folder.join(file.file_name())).expect("a copy");
+    }
+    dir
+}
 
 /// Format 3 adds the open slots to snapshots. Its commands add the count of a group's reads, and `UnLinK` for a key
 /// whose slot has moved. A cluster node with two cores wrote this folder.
 #[test]
 fn the_append_only_files_of_format_3_open_whole() {
     for kind in [Kind::Slotcore, Kind::Redis] {
-        let dir = fresh_dir();
-        let folder = dir.join("appendonlydir");
-        fs::create_dir_all(&folder).expect("a folder");
-        for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-3")).expect("the fixture")
-        {
-            let file = file.expect("a file");
-            fs::copy(file.path(), folder.join(file.file_name())).expect("a copy");
-        }
+        let dir = dir_with("format-3");
         let server = Server::start(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
         wait_until_loaded(&server);
         let group = "[['name', 'g', 'consumers', :1, 'pending', :1, 'last-delivered-id', '1-1', 'entries-read', :1, 'lag', :1]]";
         let table = [("MGET foo bar {06S}moved", "['1', '2', nil]"), ("XLEN s", ":2"), ("XINFO GROUPS s", group)];
         check(&mut server.connect(), &table);
         assert!(!server.log().contains("damaged"), "{}", server.log());
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+/// Format 4 adds the offset file, which a replica writes when it shuts down. It counts only for the files that it lists.
+#[test]
+fn the_append_only_files_of_format_4_open_whole_with_their_offset() {
+    let unchanged: fn(String) -> String = |text| text;
+    let damaged: fn(String) -> String = |text| text.replace("repl-offset 118", "repl-offset 119");
+    for (kind, keeps_times, edit, offset) in [
+        (Kind::Slotcore, true, unchanged, 118),
+        (Kind::Slotcore, false, unchanged, 0),
+        (Kind::Slotcore, true, damaged, 0),
+        (Kind::Redis, true, unchanged, 0),
+    ] {
+        let dir = dir_with("format-4");
+        let (folder, offset_file) = (dir.join("appendonlydir"), dir.join("appendonlydir/appendonly.aof.offset"));
+        let text = fs::read_to_string(&offset_file).expect("the offset file");
+        // git does not keep the times of files.
+        for line in text.lines().filter(|line| keeps_times && line.starts_with("file ")) {
+            let words: Vec<&str> = line.split(' ').collect();
+            let modified = UNIX_EPOCH + Duration::from_nanos(words[3].parse().expect("a time"));
+            File::open(folder.join(words[1])).and_then(|file| file.set_modified(modified)).expect("a listed file");
+        }
+        fs::write(offset_file, edit(text)).expect("the offset file");
+        let server = Server::start(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        let mut client = server.connect();
+        assert_eq!(client.info_number("master_repl_offset"), offset);
+        check(&mut client, &[("GET foo", "'1'"), ("SELECT 3", "+OK"), ("GET bar", "'2'")]);
         drop(server);
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }

@@ -12,6 +12,7 @@ mod failover;
 mod faults;
 mod flushes;
 mod given_away;
+mod handover;
 mod imports;
 mod known;
 mod leaving;

@@ -1,14 +1,26 @@
 //! `/livez` and `/readyz`.
 
+use std::process::Command;
+
 use nix::sys::signal::Signal;
 
-use super::Watched;
-use crate::cluster::nodes::{CLUSTER, join, replicate};
+use super::{Watched, eventually};
+use crate::admin::{ended, program};
+use crate::cluster::nodes::{CLUSTER, join, lines, replicate};
 use crate::support::check;
 
 fn kill(node: &mut Watched) {
     node.server.signal(Signal::SIGKILL);
     node.server.wait_for_exit();
+}
+
+/// Waits for this answer of `/readyz`. `slotcore health --ready` must then say the same.
+#[track_caller]
+fn expect_readiness(node: &Watched, answer: &str) {
+    node.expect_probe("/readyz", answer);
+    let mut command = Command::new(program());
+    command.args(["health", "--ready", &node.server.address()]).env_remove("REDISCLI_AUTH");
+    ended(&mut command, "").must(i32::from(answer != "ready"), &[&format!(" is {answer}")]);
 }
 
 #[test]
@@ -19,7 +31,7 @@ fn a_node_that_loads_is_alive_and_not_ready() {
     node.expect_probe("/readyz", "ready");
     kill(&mut node);
     node.server.restart();
-    node.expect_probe("/readyz", "not ready: the node is loading");
+    expect_readiness(&node, "not ready: the node is loading");
     node.assert_alive();
     assert!(node.expect(&[("loading", 1.0), ("ready", 0.0)]).sum("loading_size_bytes") > 0.0);
 }
@@ -43,14 +55,14 @@ fn a_replica_is_ready_only_with_its_link() {
     replica.expect_probe("/readyz", "not ready: the replica is not synchronised");
     replica.assert_alive();
     replica.server.connect().must("CONFIG SET masterauth secret");
-    replica.expect_probe("/readyz", "ready");
+    expect_readiness(&replica, "ready");
 }
 
 #[test]
 fn a_member_is_ready_without_other_shards_and_a_cluster_can_start_node_by_node() {
     let args = [CLUSTER, &["--cluster-node-timeout", "1000", "--cluster-replica-no-failover", "yes"]].concat();
     let [mut first, mut second, mut replica] = [(); 3].map(|()| Watched::start(&args));
-    first.expect_probe("/readyz", "not ready: the node is not part of a cluster");
+    expect_readiness(&first, "not ready: the node is not part of a cluster");
     first.assert_alive();
     join(&[&first.server, &second.server]);
     first.server.connect().must(&format!("CLUSTER MEET 127.0.0.1 {}", replica.server.port));
@@ -61,9 +73,30 @@ fn a_member_is_ready_without_other_shards_and_a_cluster_can_start_node_by_node()
     replica.expect_probe("/readyz", "not ready: the replica is not synchronised");
     first.expect(&[("cluster_ok", 0.0), (r#"cluster_slots{state="pfail"}"#, 8192.0), ("ready", 1.0)]);
 
+    // The cluster is running, so the empty replica has no reason to be ready when it finds its primary failing.
+    kill(&mut replica);
+    replica.server.restart();
+    replica.expect(&[(r#"cluster_slots{state="pfail"}"#, 8192.0)]);
+    // By then it would be ready in a cold start.
+    assert!(eventually(|| replica.server.connect().info_number("uptime_in_seconds") >= 4));
+    expect_readiness(&replica, "not ready: the replica is not synchronised");
+
     [&mut first, &mut replica].into_iter().for_each(kill);
     for node in [&mut replica, &mut first] {
         node.server.restart();
         node.expect_probe("/readyz", "ready");
     }
+}
+
+#[test]
+fn a_primary_that_returns_is_ready_when_the_others_have_cleared_its_failure() {
+    let args = [CLUSTER, &["--cluster-node-timeout", "1500"]].concat();
+    let [mut back, second, third] = [(); 3].map(|()| Watched::start(&args));
+    join(&[&back.server, &second.server, &third.server]);
+    let has_failure = |node: &Watched| lines(&mut node.server.connect()).iter().any(|line| line.flags == "master,fail");
+    kill(&mut back);
+    assert!(eventually(|| has_failure(&second) && has_failure(&third)));
+    back.server.restart();
+    back.expect_probe("/readyz", "ready");
+    assert!(!has_failure(&second) && !has_failure(&third));
 }

@@ -1,5 +1,7 @@
 //! A primary that starts again, and its replicas go on from where they were: what it does from its first moment on must reach them.
 
+use nix::sys::signal::Signal;
+
 use super::compare::{Sameness, assert_same};
 use super::nodes::{PAIRS, SYNC_LIMIT, fill, follow, granted, node, node_with_file, pair, settle, wait_for_replicas};
 use crate::support::client::encode;
@@ -130,4 +132,28 @@ fn replicas_are_sent_what_a_reload_has_found() {
     assert!(holds_within(SYNC_LIMIT, || other.line("GET k").to_string() == "'old'"));
     settle(&primary, &replica);
     wait_for_replicas(&primary, 1);
+}
+
+/// The stream has selected another database than 0 when the replica stops. After a crash the offset is not known.
+#[test]
+fn a_replica_with_append_only_files_continues_after_a_shutdown_but_not_after_a_crash() {
+    let primary = node(Kind::Slotcore, &[]);
+    let of_primary = ["--replicaof", "127.0.0.1", &primary.port.to_string()];
+    let mut replica =
+        node(Kind::Slotcore, &[&["--appendonly", "yes", "--appendfsync", "no"], &of_primary[..]].concat());
+    let mut client = primary.connect();
+    client.must("SELECT 3");
+    settle(&primary, &replica);
+    for (signal, expected) in [(Signal::SIGTERM, (1, 1)), (Signal::SIGTERM, (1, 2)), (Signal::SIGKILL, (2, 2))] {
+        client.must("INCR n");
+        settle(&primary, &replica);
+        replica.signal(signal);
+        client.pipeline(&["INCR n"; 500]);
+        replica.wait_for_exit();
+        client.must("INCR n");
+        replica.restart();
+        settle(&primary, &replica);
+        assert_eq!(granted(&primary), expected);
+        assert_same(&primary, &[&replica], Sameness::All);
+    }
 }

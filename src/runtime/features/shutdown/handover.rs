@@ -20,8 +20,6 @@ use crate::runtime::features::{Driver, Host, bus, replication};
 
 /// The handover may take this long with NOW, or with `shutdown-timeout 0`.
 const TIMEOUT_MIN_MS: u64 = 1000;
-/// A replica gives a manual failover up after so long.
-const FAILOVER_MS: u64 = 5000;
 /// The node ends when it has redirected no client for so long, and after `REDIRECTING_MAX_MS` at the latest.
 const QUIET_MS: u64 = 1000;
 const REDIRECTING_MAX_MS: u64 = 5000;
@@ -79,6 +77,7 @@ impl Handover {
     /// Takes the next step if it is due.
     pub fn advance(&mut self, host: &mut impl Host) -> Progress {
         let now_ms = host.now_ms();
+        let failover_ms = u64::from(host.core().config.cluster_manual_failover_timeout);
         let node = &*host.core_mut().node();
         let Some(machine) = node.cluster.as_deref().map(|cluster| cluster.machine()) else { return Progress::Failed };
         let obstacle = match self.stage {
@@ -99,7 +98,7 @@ impl Handover {
                     Some((replica, heir)) => {
                         tracing::info!("Asking replica {} to take over before shutting down.", replica.name());
                         let replica = replica.facts.node_id;
-                        self.stage = Stage::Asked { replica, until_ms: self.deadline_ms.min(now_ms + FAILOVER_MS) };
+                        self.stage = Stage::Asked { replica, until_ms: self.deadline_ms.min(now_ms + failover_ms) };
                         ask(host, replica, heir);
                         return Progress::Pending;
                     }

@@ -289,6 +289,7 @@ mod tests {
             known,
             hands_over: false,
             primary: None,
+            node_id: None,
         };
         let mut handshake = Handshake::new(introduction);
         assert_eq!(lines(&handshake.begin()), "PING");

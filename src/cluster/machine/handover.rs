@@ -159,6 +159,8 @@ impl Machine {
     }
 
     fn continue_recovery(&mut self, now: Now) {
+        // The state may have been restored to an earlier one, because nodes.conf could not be written.
+        self.state.outlook.has_lost_data = self.has_lost_data();
         let Some(Recovery { loaded, begun_ms, asked }) = self.handover.recovery else { return };
         let replicas: Vec<&ClusterNode> =
             self.state.replicas_of(NodeIndex::MYSELF).map(|i| self.state.node(i)).collect();

@@ -98,8 +98,7 @@ impl Node {
         let (mut books, now) = (Replication::new(&mut world.random, CORES), world.clock().unix());
         match primary {
             Some(primary) => books.upstream = Some(Upstream::new(&address(primary), now)),
-            None if !files.history.is_base => books.log.keep(),
-            None => {}
+            None => books.log.keep(),
         }
         books.take_history_up(files.history, now);
         let (machines, unfed, unapplied, link, attempt, snapshot, served, heard) = Default::default();

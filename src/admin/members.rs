@@ -323,7 +323,8 @@ impl Cluster {
         let has_zones = places.iter().chain([place]).any(|place| !place.zone.is_empty());
         let closeness = |is_meant: &dyn Fn(&Member) -> bool| -> u32 {
             let meant = self.members.iter().zip(&places).filter(|(member, _)| has_zones && is_meant(member));
-            meant.map(|(_, other)| other.closeness(place)).sum()
+            // The zone counts first, also where one address stands for several zones.
+            meant.map(|(_, other)| 2 * u32::from(other.shares_zone(place)) + u32::from(other.host == place.host)).sum()
         };
         let candidates = self.primaries().filter(|member| Some(member.id()) != without);
         let rank = |primary: &&Member| {

@@ -2,6 +2,7 @@
 
 mod behind;
 mod bus;
+mod client_addresses;
 mod clocks;
 mod commands;
 mod core_ports;
@@ -39,4 +40,5 @@ mod slot_stats;
 mod slots;
 mod together;
 mod valkey;
+mod valkey_commands;
 mod walkthrough;

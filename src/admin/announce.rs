@@ -285,7 +285,7 @@ mod tests {
         let ports = entries.map(|(ip, public, protocol)| {
             let text =
                 format!(r#"{{"IP": "{ip}", "PrivatePort": 6379, "PublicPort": {public}, "Type": "{protocol}"}}"#);
-            json::from_str::<Value>(&text).unwrap()
+            miniserde::json::from_str::<Value>(&text).unwrap()
         });
         let found = |ports, address: &str| public_port(ports, 6379, address.parse().unwrap());
         for (address, port) in [("192.0.2.7", 2), ("192.0.2.1", 3), ("::ffff:192.0.2.1", 3), ("2001:db8::1", 4)] {

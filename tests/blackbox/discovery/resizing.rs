@@ -9,32 +9,57 @@ use std::{fs, thread};
 
 use super::{FORM_LIMIT, Node, REPLACE_LIMIT, hosts, must_be_in_order};
 use crate::support::ports::free_port;
-use crate::support::{Client, Kind, Reply, Server, StopAtEnd, WRONG_DATA, holds_within};
+use crate::support::{Client, Kind, Server, StopAtEnd, Value, WRONG_DATA, holds_within};
 use crate::tls::authority::Authority;
 
 const KEYS_COUNT: usize = 200;
+/// The default of common clients.
+const REDIRECTIONS_MAX: usize = 16;
 
-/// A client that follows redirections, and never repeats a request that has failed.
+/// A client that reads the map of the slots again after a redirection, and never repeats a request that has failed.
+#[derive(Default)]
 struct Router {
-    first_port: u16,
     connections: HashMap<u16, Client>,
-    owners: HashMap<usize, u16>,
+    /// The first and the last slot, and the port of their primary.
+    ranges: Vec<(i64, i64, u16)>,
+    /// The slot of each key.
+    slots: Vec<i64>,
 }
 
 impl Router {
-    fn send(&mut self, command: &str, key: usize) -> Reply {
-        for _ in 0..10 {
-            let port = *self.owners.entry(key).or_insert(self.first_port);
-            let client = self.connections.entry(port).or_insert_with(|| {
-                let mut client = Client::connect(&format!("127.0.0.1:{port}")).expect("a node");
-                client.must("AUTH secret");
-                client
-            });
-            let reply = client.line(&format!("{command} key:{key}"));
+    fn new(port: u16) -> Router {
+        let mut router = Router::default();
+        let slot = |key| router.client(port).must(&format!("CLUSTER KEYSLOT key:{key}")).integer();
+        router.slots = (0..KEYS_COUNT).map(slot).collect();
+        router.read_map(port);
+        router
+    }
+
+    fn client(&mut self, port: u16) -> &mut Client {
+        self.connections.entry(port).or_insert_with(|| {
+            let mut client = Client::connect(&format!("127.0.0.1:{port}")).expect("a node");
+            client.must("AUTH secret");
+            client
+        })
+    }
+
+    fn read_map(&mut self, port: u16) {
+        let range = |range: &[Value]| (range[0].integer(), range[1].integer(), range[2].items()[1].integer() as u16);
+        self.ranges = self.client(port).must("CLUSTER SLOTS").items().iter().map(Value::items).map(range).collect();
+    }
+
+    fn increment(&mut self, key: usize) -> i64 {
+        let owner = self.ranges.iter().find(|(first, last, _)| (*first..=*last).contains(&self.slots[key]));
+        let mut port = owner.expect("every slot has an owner").2;
+        for _ in 0..REDIRECTIONS_MAX {
+            let reply = self.client(port).line(&format!("INCR key:{key}"));
             let text = reply.to_string();
-            let Some(moved) = text.strip_prefix("-MOVED ") else { return reply };
-            self.owners.insert(key, moved.rsplit(':').next().unwrap().parse().unwrap());
-            thread::sleep(Duration::from_millis(20));
+            let Some(moved) = text.strip_prefix("-MOVED ") else {
+                assert!(!reply.is_error(), "key:{key} at port {port}: {reply}");
+                return reply.value.integer();
+            };
+            port = moved.rsplit(':').next().unwrap().parse().unwrap();
+            self.read_map(port);
         }
         panic!("the redirections of key:{key} do not end");
     }
@@ -93,16 +118,14 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
     }
 
     let stop = AtomicBool::new(false);
-    let mut router = Router { first_port: ports[0], connections: HashMap::new(), owners: HashMap::new() };
+    let mut router = Router::new(ports[0]);
     let mut counts = [0; KEYS_COUNT];
     thread::scope(|scope| {
         let _stop = StopAtEnd(&stop);
         scope.spawn(|| {
             for key in (0..KEYS_COUNT).cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
                 counts[key] += 1;
-                let reply = router.send("INCR", key);
-                assert!(!reply.is_error(), "key:{key}: {reply}");
-                assert_eq!(reply.to_string(), format!(":{}", counts[key]), "{WRONG_DATA} key:{key}");
+                assert_eq!(router.increment(key), counts[key], "{WRONG_DATA} key:{key}");
                 thread::sleep(Duration::from_millis(1));
             }
         });
@@ -130,9 +153,9 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
         must_be_in_order(&nodes.iter().collect::<Vec<_>>(), REPLACE_LIMIT, "no cluster of six after two have left");
         assert!(is_even(&nodes));
     });
-    let mut router = Router { first_port: nodes[0].port, connections: HashMap::new(), owners: HashMap::new() };
+    let mut router = Router::new(nodes[0].port);
     for (key, count) in counts.iter().enumerate() {
-        assert_eq!(router.send("INCR", key).to_string(), format!(":{}", count + 1), "{WRONG_DATA} key:{key}");
+        assert_eq!(router.increment(key), count + 1, "{WRONG_DATA} key:{key}");
     }
 }
 

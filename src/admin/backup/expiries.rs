@@ -1,8 +1,8 @@
 //! Suspends expiries while `import --follow` runs.
 //!
-//! The target is behind the source. If it expired keys by its own clock, it would lose a key whose expiry the source has
-//! just extended. So, as on a replica, only the source's DEL removes an expired key. Each expiry is moved far ahead by a
-//! constant, which keeps its value in the key itself, and is moved back at the end. No table of keys is needed.
+//! The target is behind the source. If it expired keys by its own clock, it would lose a key whose expiry the source
+//! has just extended. So, as on a replica, only the source's DEL removes an expired key. Each expiry is moved far ahead
+//! by a constant, which keeps its value in the key itself, and is moved back at the end. No table of keys is needed.
 
 use std::ops::Range;
 

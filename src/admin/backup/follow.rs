@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
-use super::import::{Event, Import, Reader};
+use super::import::{Event, Feed, Import, Reader};
 use super::layout::{Layout, read_info};
 use super::loader::count_keys;
 use super::source::{Link, Position};
@@ -57,7 +57,8 @@ impl Interrupt {
     }
 }
 
-/// Applies writes until a signal arrives, and then those that the source has run by then. Returns the last line to print.
+/// Applies writes until a signal arrives, and then those that the source has run by then. Returns the last line to
+/// print.
 ///
 /// # Errors
 /// A write cannot be applied, a link cannot continue, or the counts differ.
@@ -118,7 +119,8 @@ fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result
             if (least..=expected.saturating_add(import.applier.foreign_keys)).contains(&found) {
                 let (found, writes) = (keys(found), import.applier.writes);
                 return Ok(format!(
-                    "[OK] The count is verified: the target has {found} and the source {expected}, after {writes} writes."
+                    "[OK] The count is verified: the target has {found} and the source {expected}, after \
+                     {writes} writes."
                 ));
             }
             mismatch = Some(format!("the target has {}, but the source has {expected}", keys(found)));
@@ -134,8 +136,8 @@ fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result
     Ok(format!("Stopped after {} writes.", import.applier.writes))
 }
 
-/// Checks that the source's slots have stayed in their shards. Two streams have no common order, so a key that has moved
-/// from one to the other could be lost.
+/// Checks that the source's slots have stayed in their shards. Two streams have no common order, so a key that has
+/// moved from one to the other could be lost.
 fn check_slots(import: &Import) -> Result<(), Failure> {
     let Some(feed) = import.feeds.first().filter(|_| import.source.is_cluster) else { return Ok(()) };
     match Layout::read_at_rest(&feed.node, &import.credentials)?.has_same_slots(&import.source) {
@@ -150,10 +152,11 @@ fn offset(info: &Info) -> u64 {
     info.number("master_repl_offset").unwrap_or(u64::MAX)
 }
 
-/// How many bytes of the sources' streams are not applied, given each source's INFO.
+/// How many bytes of the sources' streams are not applied, given each source's INFO. It is not 0 while a link is
+/// broken, since the offset may then be that of another stream.
 fn lag_bytes(import: &Import, infos: &[Info]) -> u64 {
-    let lags = import.feeds.iter().zip(infos).map(|(feed, info)| offset(info).saturating_sub(feed.offset));
-    lags.fold(0, u64::saturating_add)
+    let lag = |(feed, info): (&Feed, &Info)| offset(info).saturating_sub(feed.offset).max(u64::from(!feed.is_linked));
+    import.feeds.iter().zip(infos).map(lag).fold(0, u64::saturating_add)
 }
 
 /// Connections for INFO to the nodes that send the writes.

@@ -53,6 +53,8 @@ pub struct Feed {
     pub node: HostPort,
     /// The offset up to which commands are queued for the target.
     pub offset: u64,
+    /// False while the link is broken.
+    pub is_linked: bool,
     origin: Origin,
     /// `None` once the snapshot is loaded.
     splitter: Option<Splitter>,
@@ -178,6 +180,7 @@ impl Import {
             feeds.push(Feed {
                 node: shard.primary.clone(),
                 offset: 0,
+                is_linked: true,
                 origin: Origin { slots: shard.slots.clone(), db: 0 },
                 splitter: Some(Splitter::new(format!("the snapshot of {}", shard.primary), None)),
                 // Writes could overwrite keys that the target had before, so they wait until those are counted.
@@ -262,10 +265,13 @@ impl Import {
                 }
                 feed.offset = offset;
             }
-            Event::Interrupted(line) => output.warning(&format!("{line}; trying to continue")),
+            Event::Interrupted(line) => {
+                output.warning(&format!("{line}; trying to continue"));
+                feed.is_linked = false;
+            }
             Event::Resumed(node) => {
                 output.line(&format!("Continuing with {node}, without a new copy."));
-                feed.node = node;
+                (feed.node, feed.is_linked) = (node, true);
             }
             Event::Failed(failure) => return Err(failure),
         }

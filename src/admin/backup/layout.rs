@@ -121,8 +121,8 @@ impl Layout {
     }
 }
 
-/// Returns the node to which `node` sends requests for `slot`: the one that imports the slot from it, or else the owner.
-/// The address in a redirect is for clients, and may be a core's port or lie outside of this network.
+/// Returns the node to which `node` sends requests for `slot`: the one that imports the slot from it, or else the
+/// owner. The address in a redirect is for clients, and may be a core's port or lie outside of this network.
 pub fn redirect_target(node: &HostPort, slot: Slot, credentials: &Credentials) -> Option<HostPort> {
     let view = Member::connect(node, credentials).ok()?.view;
     let importer = view.myself().migrating.iter().find(|(open, _)| *open == slot);
@@ -154,7 +154,8 @@ fn refuse_moving_slots(member: &mut Member) -> Result<(), Failure> {
     let name = member.name().to_owned();
     if let Some((slot, _)) = member.myself().migrating.iter().chain(&member.myself().importing).next() {
         return Err(Failure::line(format!(
-            "slot {slot} is open on {name}, so keys could be missed; wait until it has moved, or run 'slotcore cluster fix'"
+            "slot {slot} is open on {name}, so keys could be missed; wait until it has moved, or run 'slotcore \
+             cluster fix'"
         )));
     }
     // A server without this command replies with an error, which has no items.

@@ -241,7 +241,8 @@ impl Loader {
             }
             if attempts.next().is_none() {
                 return Err(Failure::line(format!(
-                    "the target has {}, but should have at least {least}: it has evicted keys, lost them in a failover, \
+                    "the target has {}, but should have at least {least}: it has evicted keys, lost them in a \
+                     failover, \
                      or a client has deleted them; repeat the command",
                     keys(found.total)
                 )));

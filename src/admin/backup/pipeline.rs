@@ -159,6 +159,10 @@ impl Pipeline {
         for _ in 0..2 {
             (0..self.nodes.len()).try_for_each(|node| self.advance(node))?;
         }
+        // A node that has stopped answering may have been replaced, and another attempt would wait as long again.
+        if self.deferred.entries.iter().any(|(_, slot, _)| self.nodes[self.owners[slot.index()]].client.is_none()) {
+            self.refresh();
+        }
         std::mem::take(&mut self.deferred).requests().try_for_each(|request| self.deliver(request))
     }
 
@@ -204,7 +208,8 @@ impl Pipeline {
         let replies = self.ask_primaries(&[b"SELECT", db.to_string().as_bytes()])?;
         if let Some((node, error)) = replies.iter().find(|(_, reply)| matches!(reply, Reply::Error(_))) {
             return Err(Failure::line(format!(
-                "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only database N, \
+                "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only \
+                 database N, \
                  into database 0",
                 error.text()
             )));
@@ -389,7 +394,8 @@ impl Pipeline {
         }
     }
 
-    /// Reads `MOVED slot address` or `ASK slot address` from `node`. Returns whether it is ASK, and the node that it means.
+    /// Reads `MOVED slot address` or `ASK slot address` from `node`. Returns whether it is ASK, and the node that it
+    /// means.
     fn redirect(&mut self, node: usize, slot: Slot, error: &str) -> Option<(bool, usize)> {
         let [kind @ ("MOVED" | "ASK"), _, address] = error.split(' ').collect::<Vec<_>>()[..] else { return None };
         let target = match self.layout.nodes().find(|known| known.to_string() == address) {

@@ -70,8 +70,8 @@ pub fn backup(entry: &HostPort, folder: &Path, settings: &Settings, output: &mut
     Ok(())
 }
 
-/// Creates the folder and its marker, and removes the snapshots of an interrupted backup. Returns the marker, whose lock
-/// keeps other backups out.
+/// Creates the folder and its marker, and removes the snapshots of an interrupted backup. Returns the marker, whose
+/// lock keeps other backups out.
 fn prepare(folder: &Path) -> Result<File, Failure> {
     let (name, marker_path) = (folder.display(), folder.join(MARKER_FILE));
     let refuse_earlier = |is_interrupted: bool| {

@@ -1,4 +1,5 @@
-//! The two cases in which a serialized value is decoded: to compare it with the target's, and to send it in pieces. No I/O.
+//! The two cases in which a serialized value is decoded: to compare it with the target's, and to send it in pieces. No
+//! I/O.
 
 use sha2::{Digest, Sha256};
 

@@ -12,6 +12,7 @@ mod append_only;
 mod append_only_changes;
 mod append_only_edges;
 mod append_only_ends;
+mod backup;
 mod big_replies;
 mod bitmaps;
 mod blocking;

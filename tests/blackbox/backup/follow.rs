@@ -1,0 +1,156 @@
+//! `import --follow`.
+
+use std::fs::File;
+use std::process::{Child, Command};
+use std::slice::from_ref;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::*;
+use crate::admin::{Ended, program};
+use crate::support::check;
+
+/// A running import, with its output in a file.
+struct Follower {
+    child: Child,
+    folder: Folder,
+}
+
+impl Follower {
+    fn start(target: &Server, source: &Server) -> Follower {
+        let folder = Folder::new();
+        let log = File::create(folder.path("log")).expect("a file");
+        let mut command = Command::new(program());
+        command.args(["cluster", "import", &target.address(), "--cluster-from", &source.address(), "--follow"]);
+        command.env_remove("REDISCLI_AUTH").stdout(log.try_clone().expect("a second handle")).stderr(log);
+        Follower { child: command.spawn().expect("the program starts"), folder }
+    }
+
+    fn in_step(target: &Server, source: &Server) -> Follower {
+        let follower = Follower::start(target, source);
+        follower.wait_for("The lag is zero");
+        follower
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.folder.path("log")).expect("the output")
+    }
+
+    fn wait_for(&self, text: &str) {
+        holds_within(LIMIT, || [text, "error: "].iter().any(|text| self.log().contains(text)));
+        assert!(self.log().contains(text), "no '{text}' in: {}", self.log());
+    }
+
+    fn signal(&self, signal: Signal) {
+        kill(Pid::from_raw(self.child.id().cast_signed()), signal).expect("the import runs");
+    }
+
+    fn ended(mut self) -> Ended {
+        let has_ended = holds_within(LIMIT, || self.child.try_wait().expect("a status").is_some());
+        assert!(has_ended, "the import runs on: {}", self.log());
+        Ended { code: self.child.wait().expect("a status").code().unwrap_or(-1), out: self.log(), err: String::new() }
+    }
+
+    fn finish(self) {
+        self.signal(Signal::SIGINT);
+        self.ended().must(0, &["[OK] The count is verified"]);
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn the_writes_of_a_standalone_server_reach_a_cluster() {
+    let target = three_shards(Kind::Slotcore, 0, &[]);
+    for kind in [Kind::Redis, Kind::Slotcore] {
+        target.iter().for_each(|node| drop(node.connect().must("FLUSHALL")));
+        let source = standalone(kind, &[]);
+        fill(from_ref(&source), 20);
+        let follower = Follower::in_step(&target[0], &source);
+        let mut client = source.connect();
+        let mut run = |lines: &str| {
+            let replies = client.pipeline(&lines.split(", ").collect::<Vec<_>>());
+            assert!(!replies.iter().any(|reply| reply.value.is_error()), "{replies:?}");
+        };
+        run("MSET a 1 b 2 c 3, MSETNX d 4 e 5, DEL a text:1 text:2, UNLINK b list:1, PUBLISH channel message");
+        run("MULTI, INCR c, RPUSH list:2 x, EXEC, SPOP set:3, SETEX f 5000 v, EXPIRE c 5000, GETEX d EX 5000");
+        run("XADD stream:1 * f v, XREADGROUP GROUP group other STREAMS stream:1 >, XGROUP CREATE stream:2 new $");
+        run("ZADD {z}1 1 a, ZUNIONSTORE {z}2 1 {z}1, RENAME {z}1 {z}3, FUNCTION DELETE lib");
+        assert_eq!(client.must("WAIT 1 600").integer(), 0, "the import is not a replica");
+
+        // The import is behind while expiries pass that the source has removed in time.
+        client.must("SET extended v PX 700");
+        client.must("SET expired v PX 700");
+        wait_for("the key arrives", || {
+            contents(&target).contains_key(&b"expired"[..]) || client.must("EXISTS expired").integer() == 0
+        });
+        follower.signal(Signal::SIGSTOP);
+        client.must("PERSIST extended");
+        wait_for("the key expires", || client.must("EXISTS expired").integer() == 0);
+        assert_eq!(client.must("CLIENT KILL TYPE replica").integer(), 1);
+        client.must("INCR c");
+        follower.signal(Signal::SIGCONT);
+        follower.wait_for("without a new copy");
+        follower.finish();
+        assert_eq!(client.info_number("sync_full"), 1);
+        assert_equal(from_ref(&source), &target);
+        check(&mut target[2].connect(), &[("FUNCTION LIST", "[]")]);
+    }
+}
+
+#[test]
+fn a_write_across_slots_stops_the_import_and_expiries_are_restored() {
+    let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
+    write(from_ref(&source), &["SET foo 1 EX 5000"]);
+    let (before, follower) = (contents(from_ref(&source)), Follower::in_step(&target[0], &source));
+    write(from_ref(&source), &["RENAME foo bar", "SET later 1"]);
+    follower.ended().must(1, &["'RENAME foo'", "different slots"]);
+    assert_eq!(contents(&target), before);
+    Follower::start(&target[0], &source).ended().must(1, &["1 key that the source does not have"]);
+}
+
+#[test]
+fn a_killed_import_can_be_repeated_and_databases_stay_apart() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+    fill(from_ref(&source), 5);
+    drop(Follower::in_step(&target, &source));
+    let follower = Follower::in_step(&target, &source);
+    source.connect().pipeline(&[
+        "MOVE 1 2",
+        "RENAME 2 two",
+        "SELECT 4",
+        "SET k 1",
+        "FLUSHDB",
+        "SET kept 1",
+        "SWAPDB 4 5",
+    ]);
+    follower.finish();
+    assert_equal(from_ref(&source), from_ref(&target));
+    let table = [("SELECT 5", "+OK"), ("KEYS *", "['kept']"), ("SELECT 2", "+OK"), ("EXPIRE 1 6000 GT", ":1")];
+    check(&mut target.connect(), &table);
+}
+
+#[test]
+fn a_flush_of_one_shard_keeps_the_others_and_a_failover_is_followed() {
+    let (source, target) = (three_shards(Kind::Slotcore, 1, &[]), standalone(Kind::Redis, &[]));
+    wait_for("the replicas are linked", || {
+        let knows_all = source[0].connect().must("CLUSTER NODES").text().matches("slave").count() == 3;
+        knows_all && source[3..].iter().all(|node| node.connect().info("master_link_status").as_deref() == Some("up"))
+    });
+    fill(&source[..3], 10);
+    let follower = Follower::in_step(&target, &source[0]);
+    source[1].connect().must("FLUSHALL");
+    source[3].connect().must("CLUSTER FAILOVER");
+    follower.wait_for(&format!("Continuing with {}", source[3].address()));
+    let is_primary = |node: &Server| node.connect().info("role").as_deref() == Some("master");
+    let (primaries, _replicas): (Vec<Server>, Vec<Server>) = source.into_iter().partition(is_primary);
+    write(&primaries, &["SET a 1", "SET b 2", "SET c 3"]);
+    follower.finish();
+    assert_equal(&primaries, from_ref(&target));
+}

@@ -1,0 +1,104 @@
+//! What the loader meets in a target: existing keys, limits, databases, slots that move, nodes that go away.
+
+use std::slice::from_ref;
+
+use super::*;
+use crate::admin::Ended;
+use crate::support::check;
+
+fn import(target: &Server, source: &Server, options: &[&str]) -> Ended {
+    cluster(&[&["import", &target.address(), "--cluster-from", &source.address()], options].concat())
+}
+
+#[test]
+fn keys_and_libraries_with_other_contents_are_refused_unless_replaced() {
+    let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
+    fill(from_ref(&source), 60);
+    import(&target[0], &source, &[]).must(0, &["has 420 keys"]);
+    import(&target[1], &source, &[]).must(0, &["same contents: 420 keys"]);
+    for (change, key) in [
+        ("HSET hash:0 599 x", "hash:0"),
+        ("PERSIST 7", "7"),
+        ("LMOVE list:1 list:1 LEFT RIGHT", "list:1"),
+        ("XACK stream:1 group 1-1", "stream:1"),
+    ] {
+        write(&target, &[change]);
+        import(&target[0], &source, &[]).must(1, &[&format!("the key '{key}' with other contents")]);
+        import(&target[0], &source, &["--cluster-replace"]).must(0, &["Replaced: 420 keys"]);
+    }
+    target[2].connect().cmd(&["FUNCTION", "LOAD", "REPLACE", &LIBRARY.replace("1 end", "2 end")]);
+    import(&target[0], &source, &[]).must(1, &["the library '#!lua name=lib' with other contents"]);
+    import(&target[0], &source, &["--replace"]).must(0, &[]);
+    target.iter().for_each(|node| check(&mut node.connect(), &[("FCALL one 0", ":1")]));
+    assert_equal(from_ref(&source), &target);
+    import(&target[0], &target[1], &[]).must(1, &["is the target"]);
+}
+
+#[test]
+fn databases_are_kept_apart_or_refused() {
+    let (source, target) = (standalone(Kind::Slotcore, &[]), standalone(Kind::Slotcore, &[]));
+    source.connect().pipeline(&["SET k zero", "SELECT 3", "SET k three", "SET only three"]);
+    import(&target, &source, &[]).must(0, &["has 3 keys"]);
+    check(&mut target.connect(), &[("GET k", "'zero'"), ("SELECT 3", "+OK"), ("GET k", "'three'")]);
+    let small = standalone(Kind::Redis, &["--databases", "1"]);
+    import(&small, &source, &[]).must(1, &["uses database 3", "--cluster-db"]);
+    check(&mut small.connect(), &[("DBSIZE", ":0")]);
+    import(&small, &source, &["--db", "3"]).must(0, &["has 2 keys", "other databases: 1 key"]);
+    check(&mut small.connect(), &[("GET k", "'three'")]);
+}
+
+#[test]
+fn values_above_the_limits_of_a_request_go_in_pieces() {
+    let source = standalone(Kind::Redis, &["--rdbcompression", "no"]);
+    let target = standalone(Kind::Slotcore, &["--client-query-buffer-limit", "1mb"]);
+    let text = "x".repeat(10_000);
+    let commands = ["APPEND string #", "RPUSH list #", "SADD set #", "HSET {}hash # v", "ZADD sorted 0.5 #"];
+    let lines = (0..120).flat_map(|n| commands.map(|command| command.replace('#', &format!("{n}{text}"))));
+    write(from_ref(&source), &lines.chain(["EXPIRE list 5000".to_owned()]).collect::<Vec<_>>());
+    import(&target, &source, &[]).must(0, &["has 5 keys"]);
+    import(&target, &source, &[]).must(0, &["same contents: 5 keys"]);
+    assert_equal(from_ref(&source), from_ref(&target));
+    target.connect().must("CONFIG SET proto-max-bulk-len 1mb");
+    import(&target, &source, &["--replace"]).must(1, &["refuses the key 'string'", "proto-max-bulk-len"]);
+    assert_equal(from_ref(&source), from_ref(&target));
+}
+
+#[test]
+fn a_target_without_enough_memory_fails_the_run() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Redis, &["--maxmemory", "3mb"]));
+    source.connect().must("DEBUG POPULATE 5000 key 1000");
+    import(&target, &source, &[]).must(1, &["OOM", "raise maxmemory"]);
+    target.connect().must("CONFIG SET maxmemory-policy allkeys-random");
+    import(&target, &source, &[]).must(1, &["but should have at least", "evicted"]);
+    target.connect().must("CONFIG SET maxmemory 0");
+    import(&target, &source, &[]).must(0, &["has 5000 keys"]);
+}
+
+#[test]
+fn redirects_and_broken_connections_lose_no_key() {
+    let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
+    source.connect().pipeline(&["DEBUG POPULATE 5000", "DEBUG POPULATE 50 {bar}", "DEBUG POPULATE 50 {b}"]);
+    let ids: Vec<String> = target.iter().map(node_id).collect();
+    let set_slot = |node: usize, words: String| target[node].connect().must(&format!("CLUSTER SETSLOT {words}"));
+    // The snapshot waits, so the import has read the layout before the slots of `bar` and `b` move.
+    let mut held = source.connect();
+    held.must("CONFIG SET repl-diskless-sync-delay 100");
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| import(&target[0], &source, &[]));
+        wait_for("the snapshot is requested", || held.info_number("connected_slaves") == 1);
+        for slot in [5061, 3300] {
+            set_slot(1, format!("{slot} IMPORTING {}", ids[0]));
+            set_slot(0, format!("{slot} MIGRATING {}", ids[1]));
+        }
+        (0..3).rev().for_each(|node| drop(set_slot(node, format!("3300 NODE {}", ids[1]))));
+        let mut paused = target[2].connect();
+        paused.must("CLIENT PAUSE 60000 WRITE");
+        held.must("CONFIG SET repl-diskless-sync-delay 0");
+        wait_for("a batch waits", || paused.info_number("blocked_clients") > 0);
+        paused.must("CLIENT KILL TYPE normal");
+        paused.must("CLIENT UNPAUSE");
+        running.join().expect("the import ends").must(0, &["has 5100 keys"]);
+    });
+    (0..3).rev().for_each(|node| drop(set_slot(node, format!("5061 NODE {}", ids[1]))));
+    assert_equal(from_ref(&source), &target);
+}

@@ -209,12 +209,17 @@ fn reads_setting(source: &Source, field: &str) -> bool {
     })
 }
 
+/// Discovery reads these with CONFIG GET, from its own node and from the others.
+const ASKED_BY_DISCOVERY: [&str; 3] =
+    ["cluster-discovery-resize", "cluster-discovery-host", "cluster-discovery-leaving"];
+
 #[test]
 fn what_the_table_of_directives_says_of_their_effect_is_true() {
     let sources: Vec<Source> = sources().into_iter().filter(|source| source.path != "config/table.rs").collect();
     let mut wrong = Vec::new();
     for directive in DIRECTIVES {
-        let is_read = sources.iter().any(|source| reads_setting(source, &directive.name.replace('-', "_")));
+        let is_read = ASKED_BY_DISCOVERY.contains(&directive.name)
+            || sources.iter().any(|source| reads_setting(source, &directive.name.replace('-', "_")));
         match directive.applies {
             Applies::Now if !is_read => wrong.push(format!("{}: in effect, but nothing reads it", directive.name)),
             Applies::Later(_) | Applies::Never(_) if is_read => {

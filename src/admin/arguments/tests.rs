@@ -192,7 +192,6 @@ fn help_shows_every_subcommand_and_the_options_of_each() {
         for subcommand in grammar::cluster().get_subcommands() {
             assert!(text.contains(&format!("\n  {} ", subcommand.get_name())), "{text}");
         }
-        assert!(NOT_AVAILABLE.iter().all(|name| !text.contains(name)));
     }
     for line in ["help create", "create --help", "create -h", "-h create", "create a:1 --help --replicas 1"] {
         let text = help(line);

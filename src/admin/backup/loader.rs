@@ -488,6 +488,6 @@ fn describe(refusal: &Refusal) -> Failure {
 }
 
 /// The name and the first argument of a command, which is usually its key.
-pub fn show_command(words: &[Vec<u8>]) -> String {
-    words.iter().take(2).map(|word| printable(word)).collect::<Vec<_>>().join(" ")
+pub fn show_command(words: &[impl AsRef<[u8]>]) -> String {
+    words.iter().take(2).map(|word| printable(word.as_ref())).collect::<Vec<_>>().join(" ")
 }

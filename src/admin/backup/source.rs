@@ -84,6 +84,8 @@ impl Link {
         let mut client = Client::connect(node, credentials)?;
         // Old servers refuse options that they do not know, and PSYNC works without them.
         client.raw(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        // Valkey 9 otherwise uses an older format, and breaks the transfer off at a value that does not fit it.
+        client.raw(&[b"REPLCONF", b"version", b"9.0.0"])?;
         if !follows {
             client.raw(&[b"REPLCONF", b"rdb-only", b"1"])?;
         }

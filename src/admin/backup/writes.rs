@@ -28,6 +28,8 @@ enum KeyPositions {
     BySubcommand,
     /// Only COMMAND GETKEYS can tell.
     Movable,
+    /// The target has no such command.
+    Unknown,
 }
 
 #[derive(Default)]
@@ -72,6 +74,15 @@ impl Applier {
                     b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,
                     // MSETNX is in the stream only if it has set its keys.
                     b"MSET" | b"MSETNX" => self.split(b"SET", 2, &words, origin, &mut loader.pipeline)?,
+                    // Redis 8 sends HINCRBYFLOAT in this form. Where fields cannot expire, it is an HSET.
+                    b"HSETEX"
+                        if keeps_field_expiries(&words)
+                            && matches!(self.positions(&name, &mut loader.pipeline)?, KeyPositions::Unknown) =>
+                    {
+                        words.drain(2..5);
+                        words[0] = b"HSET".to_vec();
+                        self.forward(&words, origin, &mut loader.pipeline)?;
+                    }
                     _ => {
                         expiries::suspend_in(&name, &mut words, loader.now_ms());
                         self.forward(&words, origin, &mut loader.pipeline)?;
@@ -135,6 +146,9 @@ impl Applier {
         if let (KeyPositions::BySubcommand, [name, subcommand, ..]) = (positions, request) {
             positions = self.positions(&[*name, *subcommand].join(&b'|'), pipeline)?;
         }
+        if let KeyPositions::Unknown = positions {
+            return Err(cannot(request, "the target has no such command"));
+        }
         if let KeyPositions::Fixed { first, last, step } = positions {
             let end = if last < 0 { request.len() as i64 + last } else { last }.saturating_add(1);
             let end = if first == 0 { 0 } else { usize::try_from(end).unwrap_or(0) };
@@ -149,20 +163,21 @@ impl Applier {
             return Ok(*known);
         }
         let reply = pipeline.ask_any(&[b"COMMAND", b"INFO", name])?;
-        let Some([_, _, flags, Reply::Integer(first), Reply::Integer(last), Reply::Integer(step), rest @ ..]) =
-            reply.items().first().map(Reply::items)
-        else {
-            let why =
-                if let Reply::Error(_) = reply { reply.text() } else { "the target has no such command".to_owned() };
-            return Err(cannot(&[name.to_vec()], &why));
-        };
+        if let Reply::Error(_) = reply {
+            return Err(Failure::line(format!("the target refuses COMMAND INFO: {}", reply.text())));
+        }
         let size = |number: &i64| usize::try_from(*number).unwrap_or(0);
-        let positions = if flags.items().iter().any(|flag| flag.bytes() == b"movablekeys") {
-            KeyPositions::Movable
-        } else if rest.get(3).is_some_and(|subcommands| !subcommands.items().is_empty()) {
-            KeyPositions::BySubcommand
-        } else {
-            KeyPositions::Fixed { first: size(first), last: *last, step: size(step) }
+        let positions = match reply.items().first().map_or(&[][..], Reply::items) {
+            [_, _, flags, ..] if flags.items().iter().any(|flag| flag.bytes() == b"movablekeys") => {
+                KeyPositions::Movable
+            }
+            [_, _, _, _, _, _, _, _, _, subcommands, ..] if !subcommands.items().is_empty() => {
+                KeyPositions::BySubcommand
+            }
+            [_, _, _, Reply::Integer(first), Reply::Integer(last), Reply::Integer(step), ..] => {
+                KeyPositions::Fixed { first: size(first), last: *last, step: size(step) }
+            }
+            _ => KeyPositions::Unknown,
         };
         self.positions.insert(name.to_vec(), positions);
         Ok(positions)
@@ -205,6 +220,11 @@ fn crosses_databases(name: &[u8], words: &[Vec<u8>]) -> bool {
         || name == b"COPY" && words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"DB"))
 }
 
-fn cannot(words: &[Vec<u8>], why: &str) -> Failure {
+/// Whether the words are `HSETEX key KEEPTTL FIELDS count ...`.
+fn keeps_field_expiries(words: &[Vec<u8>]) -> bool {
+    matches!(words, [_, _, option, fields, _, ..] if option.eq_ignore_ascii_case(b"KEEPTTL") && fields.eq_ignore_ascii_case(b"FIELDS"))
+}
+
+fn cannot(words: &[impl AsRef<[u8]>], why: &str) -> Failure {
     Failure::line(format!("the source has run '{}', which cannot be applied: {why}", show_command(words)))
 }

@@ -115,6 +115,21 @@ fn a_write_across_slots_stops_the_import_and_expiries_are_restored() {
     Follower::start(&target[0], &source).ended().must(1, &["1 key that the source does not have"]);
 }
 
+/// Redis 8 sends HINCRBYFLOAT as this HSETEX. Valkey 9 sends a field's expiry only to a replica that has told its version.
+#[test]
+fn fields_without_an_expiry_are_followed_and_others_are_refused() {
+    if !Kind::Valkey.is_there("fields_without_an_expiry_are_followed_and_others_are_refused") {
+        return;
+    }
+    let (source, target, folder) = (standalone(Kind::Valkey, &[]), standalone(Kind::Slotcore, &[]), Folder::new());
+    let follower = Follower::in_step(&target, &source);
+    write(from_ref(&source), &["HSETEX hash KEEPTTL FIELDS 1 field 1.5", "HEXPIRE hash 5000 FIELDS 1 field"]);
+    follower.ended().must(1, &["'HPEXPIREAT hash'", "no such command"]);
+    check(&mut target.connect(), &[("HGETALL hash", "['field', '1.5']")]);
+    cluster(&["backup", &source.address(), &folder.path("")]).must(0, &["Saved 1 key"]);
+    cluster(&["restore", &target.address(), &folder.path(""), "--replace"]).must(1, &["'hash' (Hash, RDB type 22)"]);
+}
+
 #[test]
 fn a_killed_import_can_be_repeated_and_databases_stay_apart() {
     let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));

@@ -61,6 +61,8 @@ pub struct Lifecycle {
     pub has_lost_data: bool,
     /// Since its start it has been connected with all primaries that have slots, so the cluster is not starting.
     pub has_seen_all_primaries: bool,
+    /// Since its start it has synchronised with a primary, so its data are not just those of an old file.
+    pub has_synchronised: bool,
 }
 
 /// What a node says of its data.

@@ -86,7 +86,10 @@ pub fn observe(core: &mut Core) {
     let primary = machine_of(node).and_then(primary_of);
     // Without a cluster, a replica does not know its primary's offset.
     let announced = primary.map_or(0, |primary| primary.contact.offset);
-    let is_down = primary.is_some_and(|primary| !primary.is_connected || primary.is_unreachable());
+    // A primary that has lost its data lets no replica synchronise, and may itself wait for other nodes to start.
+    let is_down = primary.is_some_and(|primary| {
+        !primary.is_connected || primary.is_unreachable() || primary.contact.lifecycle.has_lost_data
+    });
     node.readiness.note_link(node.replication.upstream.as_ref(), announced);
     node.readiness.primary_down_ms = is_down.then(|| node.readiness.primary_down_ms.unwrap_or(now_ms));
 }

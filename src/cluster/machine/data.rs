@@ -41,6 +41,8 @@ pub(super) struct OwnData {
     /// This node has started without a key of its shard, or has failed to apply a command, and has not synchronised since.
     /// Its history says nothing about its data then.
     is_unfit: bool,
+    /// This node has synchronised with a primary since its start.
+    has_synchronised: bool,
 }
 
 impl Machine {
@@ -59,6 +61,7 @@ impl Machine {
         self.data.facts = facts;
         if let DataFacts { place: Some(place), upstream: Some(upstream) } = facts {
             if upstream.has_synced {
+                self.data.has_synchronised = true;
                 (self.data.is_new_here, self.data.is_unfit) = (false, false);
             }
             if upstream.is_linked {
@@ -177,6 +180,7 @@ impl Machine {
             is_leaving: self.is_leaving(),
             has_lost_data: self.has_lost_data(),
             has_seen_all_primaries: self.has_seen_all_primaries(),
+            has_synchronised: self.data.has_synchronised,
         }
     }
 

@@ -168,10 +168,9 @@ impl Machine {
         if !have_all_answered && now.ms < begun_ms + RETURN_DELAY_MS {
             return;
         }
-        let has_more = |place: HistoryPlace| !loaded.is_some_and(|loaded| loaded.covers(&place));
         let best = replicas
             .into_iter()
-            .filter(|node| may_take_over(node) && node.contact.standing.place.is_some_and(has_more))
+            .filter(|node| may_take_over(node) && has_newer_data(node, loaded))
             .max_by(|one, other| one.contact.standing.compare(&other.contact.standing));
         let Some(best) = best.map(|node| node.id).filter(|_| self.votes()) else { return self.end_recovery() };
         if !self.reaches_majority() {
@@ -203,6 +202,17 @@ impl Machine {
 /// Whether another node is connected, and answers.
 pub(super) fn is_up(node: &ClusterNode) -> bool {
     node.is_connected && !node.is_unreachable() && !node.is_in_handshake()
+}
+
+/// Whether a replica has data that are newer than its primary's empty ones, which are at `loaded`. Offsets of different
+/// histories say nothing. Then only a replica that has followed the primary counts, and not one that has merely
+/// loaded a file: the keys in that file may have been deleted since.
+fn has_newer_data(replica: &ClusterNode, loaded: Option<HistoryPlace>) -> bool {
+    match (replica.contact.standing.place, loaded) {
+        (None, _) => false,
+        (Some(place), Some(loaded)) if place.history == loaded.history => place.offset > loaded.offset,
+        (Some(_), _) => replica.contact.lifecycle.has_synchronised,
+    }
 }
 
 fn may_take_over(replica: &ClusterNode) -> bool {

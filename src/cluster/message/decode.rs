@@ -14,7 +14,7 @@ use super::layout::{
     EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
     EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_MARK,
     LAST_WORD, LEAVING, LOST_DATA, ORDERED, ORDERED_BYTES, PACKET_BYTES_MAX, PAUSED, PREFIX_BYTES, RESERVED_BYTES,
-    SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, TOTAL_AT, VERSION,
+    SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -161,6 +161,7 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
         is_leaving: flags & LEAVING != 0,
         has_lost_data: flags & LOST_DATA != 0,
         has_seen_all_primaries: flags & SEEN_ALL_PRIMARIES != 0,
+        has_synchronised: flags & SYNCHRONISED != 0,
     };
     Ok(Some(Kin { place, is_last_word: flags & LAST_WORD != 0, stands_back: flags & STANDS_BACK != 0, lifecycle }))
 }

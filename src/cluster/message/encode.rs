@@ -7,7 +7,7 @@ use super::layout::{
     EXTENSION_CLIENT_TLS_PORT, EXTENSION_CORE_PORTS, EXTENSION_FORGOTTEN, EXTENSION_HEADER_BYTES, EXTENSION_HOSTNAME,
     EXTENSION_HUMAN_NAME, EXTENSION_ORDERED, EXTENSION_SHARD, EXTENSION_ZONE, HAS_EXTENSIONS, HAS_PLACE, KIN_BYTES,
     KIN_MARK, LAST_WORD, LEAVING, LOST_DATA, MODULE_BYTES, ORDERED, ORDERED_BYTES, PAUSED, PREFIX_BYTES,
-    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_FAIL, STATE_OK, TOTAL_AT, VERSION,
+    RESERVED_BYTES, SEEN_ALL_PRIMARIES, SIGNATURE, STANDS_BACK, STATE_FAIL, STATE_OK, SYNCHRONISED, TOTAL_AT, VERSION,
 };
 use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
@@ -171,6 +171,7 @@ fn write_kin(kin: &Kin, out: &mut BytesMut) {
         (kin.lifecycle.is_leaving, LEAVING),
         (kin.lifecycle.has_lost_data, LOST_DATA),
         (kin.lifecycle.has_seen_all_primaries, SEEN_ALL_PRIMARIES),
+        (kin.lifecycle.has_synchronised, SYNCHRONISED),
     ];
     out.put_slice(KIN_MARK);
     out.put_u8(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());

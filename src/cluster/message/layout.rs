@@ -78,6 +78,7 @@ pub(super) const STANDS_BACK: u8 = 4;
 pub(super) const LEAVING: u8 = 8;
 pub(super) const LOST_DATA: u8 = 16;
 pub(super) const SEEN_ALL_PRIMARIES: u8 = 32;
+pub(super) const SYNCHRONISED: u8 = 64;
 /// Bytes of all that it has there.
 pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8;
 

@@ -175,3 +175,34 @@ fn a_primary_that_restarts_empty_lets_its_replica_take_over() {
     check(&mut new.connect(), &[("GET b", "'1'")]);
     check(&mut old.connect(), &[("DBSIZE", ":1")]);
 }
+
+#[test]
+fn a_replica_with_an_old_file_does_not_bring_deleted_keys_back() {
+    let [mut primary, mut replica] = shard([(); 2].map(|()| node(Kind::Slotcore, PATIENT)));
+    check(&mut primary.connect(), &[("SET b 1", "+OK"), ("WAIT 1 0", ":1")]);
+    replica.connect().must("SAVE");
+    check(&mut primary.connect(), &[("DEL b", ":1"), ("WAIT 1 0", ":1")]);
+    for node in [&mut replica, &mut primary] {
+        node.signal(Signal::SIGKILL);
+        node.wait_for_exit();
+    }
+    replica.restart();
+    primary.restart();
+    wait_until_ready(&primary);
+    assert!(is_primary(&primary), "{}", primary.log());
+    wait_until_linked(&replica);
+    check(&mut replica.connect(), &[("DBSIZE", ":0")]);
+}
+
+#[test]
+fn a_second_signal_does_not_get_around_a_safe_shutdown() {
+    let words = [PATIENT, &["--shutdown-on-sigterm", "failover safe now"]].concat();
+    let [primary, replica] = shard([(); 2].map(|()| node(Kind::Slotcore, &words)));
+    replica.signal(Signal::SIGSTOP);
+    primary.signal(Signal::SIGTERM);
+    wait_for_log(&primary, "SIGTERM");
+    primary.signal(Signal::SIGTERM);
+    wait_for_log(&primary, "No failover before the shutdown");
+    assert!(holds_within(LIMIT, || primary.connect().line("SET b 1").to_string() == "+OK"));
+    replica.signal(Signal::SIGCONT);
+}

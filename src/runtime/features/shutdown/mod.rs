@@ -227,6 +227,8 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
     let hands_over = options.failover && handover::has_slots(host);
     set_leaving(host, true);
     match &mut state_mut(host).leaving {
+        // A repeated request for a handover does not cut the first one short.
+        Some(leaving) if options.failover && leaving.handover.is_some() => leaving.waiting.extend(waiting),
         Some(leaving) if !options.now && !leaving.is_over => leaving.waiting.extend(waiting),
         None if is_primary && (may_wait || hands_over) => begin_leaving(host, options, waiting, hands_over),
         _ => begin_ending(host, options, waiting),

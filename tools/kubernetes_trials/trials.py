@@ -1,6 +1,7 @@
 """What is done to a release while the client writes, and what the client may notice."""
 
 import dataclasses
+import random
 import time
 from collections.abc import Callable
 from typing import Any
@@ -153,6 +154,18 @@ def back_up_and_restore(release: Release) -> None:
     release.run_job("restore")
 
 
+def announce_node_ports(release: Release) -> None:
+    """From now on, the client reaches the nodes through the ports of their hosts."""
+    hosts = release.kubectl("get", "nodes", "-o", "jsonpath={.items[*].metadata.name}").split()
+    port = random.randrange(30100, 32700)
+    release.upgrade(external={"enabled": True, "firstPort": port}, zones={"ofHosts": dict.fromkeys(hosts, "east")})
+    release.settle()
+    pod = f"{NAME}-0"
+    address = f"{release.pods()[pod]['status']['hostIP']}:{port}@"
+    expect(address in release.call(pod, "cluster", "nodes"), f"clients are told {address}")
+    expect(release.call(pod, "config", "get", "availability-zone").split()[1:], "the node knows its zone")
+
+
 def open_dashboard(release: Release) -> None:
     release.upgrade(dashboard={"enabled": True})
     release.settle()
@@ -189,6 +202,7 @@ SUITES = {
         trials=[
             Trial("change of configuration", change_configuration, is_seamless=True),
             Trial("dashboard", open_dashboard, is_seamless=True),
+            Trial("node ports and zones", announce_node_ports, is_seamless=True),
             BACKUP,
             Trial("a scale-down fails, and is undone", shrink_in_vain),
         ],

@@ -197,9 +197,9 @@ data:
         case $(call "$sentinel" 26379 sentinel failover "$PRIMARY_NAME") in OK | INPROG* | "") ;; *) return 1 ;; esac
     }
     is_late() { [ "$(date +%s)" -ge "$deadline" ]; }
-    # Kubernetes shows the output of a hook that fails as an event of the pod.
+    # Kubernetes does not show the output of a hook, so the reason goes to the node's log.
     give_up() {
-        echo "No hand-over: $1"
+        echo "No hand-over: $1" >>"/proc/$(own info server | field process_id)/fd/1"
         exit 1
     }
     # A Sentinel needs up to ten seconds to notice that a replica which has just started may be promoted.
@@ -222,7 +222,8 @@ data:
         if is_late; then give_up "the Sentinels have not finished the failover"; fi
         sleep 0.1
     done
-    # As a replica, the node refuses the writes that have waited.
+    # HAProxy closes the clients' connections within this time. As a replica, the node then refuses writes that still wait.
+    sleep 1
     own replicaof "$primary" 6379 >/dev/null
 ---
 apiVersion: v1
@@ -243,6 +244,8 @@ data:
         option tcpka
         timeout connect 2s
         timeout check 2s
+        # More attempts would go to the same node, and keep the client from reaching the new primary.
+        retries 0
         # Subscribers and blocked clients may be silent for long.
         timeout client 24d
         timeout server 24d
@@ -620,7 +623,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: 6cb792f12fc99265552348f385a313dbcbaf9857aac366c60945a53dcccd5d08
+        checksum/config: 6b3d6dae96a913681d2a2cebbd437a5c319bdd2b90411c9cc9e3f88b50ad5c03
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -724,7 +727,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: 5577ebee4bd113b27248de8da56f2a6728c7407748bb3229049334d91f8531fd
+        checksum/config: 458b91e6e19fbaa4e05dfedd8fe954e67926356ab35d1cb9151d751d81d4386a
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -30,9 +30,9 @@ start_failover() {
 
 is_late() { [ "$(date +%s)" -ge "$deadline" ]; }
 
-# Kubernetes shows the output of a hook that fails as an event of the pod.
+# Kubernetes does not show the output of a hook, so the reason goes to the node's log.
 give_up() {
-    echo "No hand-over: $1"
+    echo "No hand-over: $1" >>"/proc/$(own info server | field process_id)/fd/1"
     exit 1
 }
 
@@ -57,5 +57,6 @@ until primary=$(agreed_primary) && [ -n "$primary" ] && [ "$primary" != "$own_ad
     if is_late; then give_up "the Sentinels have not finished the failover"; fi
     sleep 0.1
 done
-# As a replica, the node refuses the writes that have waited.
+# HAProxy closes the clients' connections within this time. As a replica, the node then refuses writes that still wait.
+sleep 1
 own replicaof "$primary" 6379 >/dev/null

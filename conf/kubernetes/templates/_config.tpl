@@ -64,6 +64,8 @@ defaults
     option tcpka
     timeout connect 2s
     timeout check 2s
+    # More attempts would go to the same node, and keep the client from reaching the new primary.
+    retries 0
     # Subscribers and blocked clients may be silent for long.
     timeout client 24d
     timeout server 24d

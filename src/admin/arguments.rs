@@ -3,6 +3,7 @@
 //! `grammar` has the words that there are, with their help; `order` lets options stand anywhere. This file makes values of what was
 //! given. Pure: what the environment adds is handed in.
 
+pub mod copy;
 pub mod grammar;
 mod order;
 
@@ -13,13 +14,13 @@ use std::time::Duration;
 use clap::ArgMatches;
 
 use super::Failure;
-use super::backup::options::Job;
 use super::client::{Credentials, HostPort};
 use super::plan::PRIMARIES_MIN;
 use super::repair::Extent;
 use super::reshard::{Balance, Wish};
 use crate::base::text::trim_line_ends;
 use crate::tls::ConnectorOptions;
+use copy::Job;
 
 /// How long waiting for agreement may take, unless `--cluster-wait` says otherwise.
 const WAIT_SECONDS_DEFAULT: u64 = 60;

@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::options::LoadOptions;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
 use super::values::{Decoder, append_command, for_each_element};
 use super::{CHUNK_BYTES, expiries, keys};
 use crate::admin::Failure;
+use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::monitor::Info;
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};

@@ -6,7 +6,6 @@
 //!
 //! | file | has |
 //! |---|---|
-//! | `options` | the command lines |
 //! | `layout` | the shards of a cluster or of a standalone server |
 //! | `source` | the replication link: a snapshot, and the writes that follow it |
 //! | `splitter` | RDB bytes into keys and libraries |
@@ -23,7 +22,6 @@ mod import;
 mod layout;
 mod loader;
 mod manifest;
-pub mod options;
 mod pipeline;
 mod restore;
 mod save;
@@ -37,9 +35,9 @@ use std::path::Path;
 
 use super::Failure;
 use super::arguments::Settings;
+use super::arguments::copy::Job;
 use super::output::Output;
 use crate::base::folder::reason;
-use options::Job;
 
 /// The most bytes that are read from a file or a link at a time.
 const CHUNK_BYTES: usize = 256 << 10;

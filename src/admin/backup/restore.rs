@@ -9,12 +9,12 @@ use sha2::{Digest, Sha256};
 
 use super::loader::Loader;
 use super::manifest::{MARKER_FILE, Manifest, ShardFile, digest_text, rdb_files};
-use super::options::LoadOptions;
 use super::pipeline::Pipeline;
 use super::splitter::{Item, Splitter};
 use super::{CHUNK_BYTES, file_failure, keys, megabytes};
 use crate::admin::Failure;
 use crate::admin::arguments::Settings;
+use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::client::HostPort;
 use crate::admin::output::{Output, count};
 use crate::base::slot::{SlotSet, key_slot};

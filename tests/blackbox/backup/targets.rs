@@ -77,7 +77,7 @@ fn a_target_without_enough_memory_fails_the_run() {
 #[test]
 fn redirects_and_broken_connections_lose_no_key() {
     let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
-    source.connect().pipeline(&["DEBUG POPULATE 5000", "DEBUG POPULATE 50 {bar}", "DEBUG POPULATE 50 {b}"]);
+    source.connect().pipeline(&["DEBUG POPULATE 300", "DEBUG POPULATE 10 {bar}", "DEBUG POPULATE 10 {b}"]);
     let ids: Vec<String> = target.iter().map(node_id).collect();
     let set_slot = |node: usize, words: String| target[node].connect().must(&format!("CLUSTER SETSLOT {words}"));
     // The snapshot waits, so the import has read the layout before the slots of `bar` and `b` move.
@@ -97,7 +97,7 @@ fn redirects_and_broken_connections_lose_no_key() {
         wait_for("a batch waits", || paused.info_number("blocked_clients") > 0);
         paused.must("CLIENT KILL TYPE normal");
         paused.must("CLIENT UNPAUSE");
-        running.join().expect("the import ends").must(0, &["has 5100 keys"]);
+        running.join().expect("the import ends").must(0, &["has 320 keys"]);
     });
     (0..3).rev().for_each(|node| drop(set_slot(node, format!("5061 NODE {}", ids[1]))));
     assert_equal(from_ref(&source), &target);

@@ -1,4 +1,4 @@
-//! What the command lines of `backup`, `restore` and `import` ask for. Their words are in `arguments::grammar`.
+//! What the command lines of `backup`, `restore` and `import` ask for. Their words are in `grammar`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -6,8 +6,8 @@ use std::path::PathBuf;
 
 use clap::ArgMatches;
 
+use super::one;
 use crate::admin::Failure;
-use crate::admin::arguments::one;
 use crate::admin::client::HostPort;
 
 #[derive(Debug, PartialEq)]

@@ -66,7 +66,12 @@ impl ClusterSettings {
             ping_interval_ms: config.cluster_ping_interval,
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
-            migration_barrier: config.cluster_migration_barrier as usize,
+            // Discovery places the replicas then. A replica that moved by itself would undo its plan.
+            migration_barrier: if config.cluster_discovery_resize {
+                usize::MAX
+            } else {
+                config.cluster_migration_barrier as usize
+            },
             allow_replica_migration: config.cluster_allow_replica_migration,
             validity_factor: u64::from(config.cluster_replica_validity_factor),
             replica_ping_ms: u64::from(config.repl_ping_replica_period) * 1000,

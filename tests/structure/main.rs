@@ -210,8 +210,7 @@ fn reads_setting(source: &Source, field: &str) -> bool {
 }
 
 /// Discovery reads these with CONFIG GET, from its own node and from the others.
-const ASKED_BY_DISCOVERY: [&str; 3] =
-    ["cluster-discovery-resize", "cluster-discovery-host", "cluster-discovery-leaving"];
+const ASKED_BY_DISCOVERY: [&str; 2] = ["cluster-discovery-host", "cluster-discovery-leaving"];
 
 #[test]
 fn what_the_table_of_directives_says_of_their_effect_is_true() {

@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 
 use super::decide::{is_lost, is_well};
 use super::layout::{self, Change, Rules};
-use super::survey::{Access, Peers, Profile, Survey, address_of};
+use super::survey::{Access, LEAVING_DIRECTIVE, Peers, Profile, Survey, address_of};
 use crate::admin::Failure;
 use crate::admin::arguments::{Moving, Settings};
+use crate::admin::client::Trouble;
 use crate::admin::members::Member;
 use crate::admin::membership;
 use crate::admin::output::{Output, count};
+use crate::admin::reply::Reply;
 use crate::admin::reshard::Rebalancing;
 use crate::admin::topology::{KnownNode, View};
 use crate::base::hex::HexId;
@@ -108,6 +110,23 @@ impl Arranger {
         !serving().any(is_needed_by) && serving().any(|primary| replicas_of(primary.id) < self.replicas)
     }
 
+    /// Gives the cluster's functions to those of `primaries` that have no slots yet.
+    fn copy_functions(&mut self, primaries: &[HexId], view: &View, access: Access<'_>) -> Result<(), String> {
+        let new: Vec<&KnownNode> =
+            view.settled().filter(|node| primaries.contains(&node.id) && node.slots.is_empty()).collect();
+        let Some(source) = view.settled().find(|node| !node.slots.is_empty()).filter(|_| !new.is_empty()) else {
+            return Ok(());
+        };
+        let dump = self.peers.with(source, access, |member| member.client.ask(&["FUNCTION", "DUMP"]))?;
+        for node in new {
+            self.peers.with(node, access, |member| {
+                let reply = member.client.raw(&[b"FUNCTION", b"RESTORE", dump.bytes(), b"REPLACE"])?;
+                member.client.accepted("FUNCTION RESTORE", reply)
+            })?;
+        }
+        Ok(())
+    }
+
     /// Makes one change, and returns a line that describes it.
     fn apply(&mut self, change: &Change, view: &View, access: Access<'_>) -> Result<String, Failure> {
         let mut order = |id: HexId, words: &[&str]| {
@@ -136,12 +155,31 @@ impl Arranger {
                 Ok(format!("{node} has left the cluster"))
             }
             Change::Share(primaries) => {
+                self.copy_functions(primaries, view, access).map_err(Failure::line)?;
                 let (moves, left) = Rebalancing::plan_among(&entry, primaries, SLOTS_PER_LOOK, &settings, &mut output)?;
                 moves.run(&MOVING, &settings, &mut output)?;
                 Ok(format!("sharing the slots among {} shards: {} left to move", primaries.len(), count(left, "slot")))
             }
         }
     }
+}
+
+/// Ends the departure of this node, once the coordinator has reset it. `slotcore leave` waits for that.
+///
+/// # Errors
+/// The node is gone, or refuses.
+pub fn finish_leaving(me: &mut Member) -> Result<(), Trouble> {
+    if me.view.settled().count() > 1 || !Profile::ask(&mut me.client)?.is_leaving {
+        return Ok(());
+    }
+    // Even without save points, a full synchronisation has left a snapshot. Its keys would keep the node from joining again.
+    if let Reply::Error(error) = me.client.raw(&[b"SAVE"])? {
+        tracing::warn!(
+            "Discovery: delete this node's snapshot before it joins again: {}",
+            String::from_utf8_lossy(&error)
+        );
+    }
+    me.client.ask(&["CONFIG", "SET", LEAVING_DIRECTIVE, "no"]).map(drop)
 }
 
 /// The node whose role a change sets.

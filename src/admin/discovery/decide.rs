@@ -90,7 +90,9 @@ pub fn decide(situation: &Situation<'_>) -> Vec<Step> {
         .map(|told| Step::Meet(told.address))
         .collect();
     if steps.is_empty() && situation.me.settled().count() == 1 {
-        steps.extend(introduce(situation));
+        let is_rival = situation.told.iter().any(|told| told.view.settled().count() > 1);
+        let why = "this node knows nobody, and has slots that a cluster serves; if its data can go, delete its files";
+        steps.extend(introduce(situation).or_else(|| is_rival.then(|| Step::Wait(why.to_owned()))));
     }
     steps
 }
@@ -376,7 +378,7 @@ mod tests {
         );
         // One that others have replaced meanwhile is no founder.
         let there = [told(1, &cluster(1, &[])), told(4, &[line(4, "myself,master", None, "0-5460")])];
-        assert_eq!(steps(&there, 4, |_| ()), []);
+        waits(&steps(&there, 4, |_| ()), "has slots that a cluster serves");
     }
 
     #[test]

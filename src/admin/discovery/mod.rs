@@ -36,8 +36,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use arranger::Arranger;
 pub use arranger::obstacle;
+use arranger::{Arranger, finish_leaving};
 use decide::{
     Claim, Situation, Step, Told, decide, departed, is_irreplaceable, is_settled, is_well, serves_nothing,
     stranded_primary,
@@ -119,6 +119,8 @@ impl Discoverer {
             Discovery::parse(&config.cluster_discovery).ok().flatten().filter(|_| config.cluster_enabled)?;
         let timeouts = Duration::from_millis(config.cluster_node_timeout.saturating_mul(FORGET_AFTER_TIMEOUTS));
         let replicas = usize::try_from(config.cluster_discovery_replicas).unwrap_or(0);
+        // CONFIG REWRITE may have stored it, but a node that is started again is meant to stay.
+        config.cluster_discovery_leaving = false;
         config.own_secret = secret().unwrap_or_default();
         Some(Discoverer {
             own_secret: config.own_secret.clone(),
@@ -171,6 +173,7 @@ impl Discoverer {
             None => self.connect_to_own()?,
         };
         self.learn_password(&mut member)?;
+        finish_leaving(&mut member)?;
         let mut others = self.ask(&member);
         let told: Vec<Told> = others.iter().map(|other| other.told.clone()).collect();
         let has_keys = member.keys_count()? > 0;

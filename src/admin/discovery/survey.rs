@@ -21,6 +21,8 @@ pub struct Profile {
     pub uses_discovery: bool,
     pub resizes: bool,
     pub is_leaving: bool,
+    /// `cluster-discovery-replicas`, if the node uses discovery and tells.
+    pub replicas: Option<usize>,
 }
 
 impl Profile {
@@ -29,17 +31,18 @@ impl Profile {
     /// # Errors
     /// The node does not answer, or refuses.
     pub fn ask(client: &mut Client) -> Result<Profile, Trouble> {
-        let names = ["cluster-discovery", "cluster-discovery-resize", LEAVING_DIRECTIVE];
+        let names = ["cluster-discovery", "cluster-discovery-resize", LEAVING_DIRECTIVE, "cluster-discovery-replicas"];
         let replies = match client.ask_all(&names.map(|name| ["CONFIG", "GET", name].map(str::to_owned).to_vec())) {
             Err(trouble) if trouble.is_unknown_command() => {
-                return Ok(Profile { uses_discovery: true, resizes: false, is_leaving: false });
+                return Ok(Profile { uses_discovery: true, resizes: false, is_leaving: false, replicas: None });
             }
             replies => replies?,
         };
         let value = |index: usize| replies.get(index).and_then(|pair| pair.items().get(1)).map(Reply::text);
         let is_on = |index: usize| value(index).is_some_and(|value| value == "yes");
         let uses_discovery = value(0).is_some_and(|value| !value.is_empty());
-        Ok(Profile { uses_discovery, resizes: uses_discovery && is_on(1), is_leaving: is_on(2) })
+        let replicas = value(3).and_then(|value| value.parse().ok()).filter(|_| uses_discovery);
+        Ok(Profile { uses_discovery, resizes: uses_discovery && is_on(1), is_leaving: is_on(2), replicas })
     }
 }
 
@@ -47,7 +50,7 @@ impl Profile {
 pub struct Survey {
     /// All that have not failed. Of a node that does not answer, this has what the asking node knows.
     pub nodes: Vec<Node>,
-    /// One line about the first node that has failed or does not answer.
+    /// One line about the first node that keeps the cluster from being resized, such as one that is down.
     pub outage: Option<String>,
 }
 
@@ -70,6 +73,7 @@ impl Peers {
     pub fn survey(&mut self, view: &View, access: Access<'_>) -> Survey {
         self.members.retain(|id, _| view.get(*id).is_some_and(is_well));
         let mut survey = Survey { nodes: Vec::new(), outage: None };
+        let mut first_replicas = None;
         for known in view.settled() {
             let answer = if is_well(known) {
                 self.with(known, access, describe)
@@ -77,7 +81,15 @@ impl Peers {
                 Err(format!("the node {} at {}:{} is down", known.id, known.ip, known.port))
             };
             match answer {
-                Ok(node) => survey.nodes.push(node),
+                Ok((node, profile)) => {
+                    let is_odd = profile.replicas.is_some_and(|own| *first_replicas.get_or_insert(own) != own);
+                    if is_odd {
+                        survey.outage.get_or_insert("the nodes differ in cluster-discovery-replicas".to_owned());
+                    } else if profile.uses_discovery && !node.is_movable && node.slots_count == 0 {
+                        survey.outage.get_or_insert(format!("the primary {} has keys but no slots", node.id));
+                    }
+                    survey.nodes.push(node);
+                }
                 Err(line) => {
                     survey.outage.get_or_insert(line);
                     let place = Place { zone: String::new(), host: known.ip.clone() };
@@ -134,7 +146,7 @@ pub fn address_of(known: &KnownNode, access: Access<'_>) -> HostPort {
 }
 
 /// Returns a node as its own answers describe it: the view of another node may be seconds behind.
-fn describe(member: &mut Member) -> Result<Node, Trouble> {
+fn describe(member: &mut Member) -> Result<(Node, Profile), Trouble> {
     member.refresh()?;
     let profile = Profile::ask(&mut member.client)?;
     let place = member.place()?;
@@ -145,7 +157,7 @@ fn describe(member: &mut Member) -> Result<Node, Trouble> {
     } else if node.slots_count == 0 {
         node.is_movable = profile.uses_discovery && member.keys_count()? == 0;
     }
-    Ok(node)
+    Ok((node, profile))
 }
 
 /// Whether a replica's link is up. Only resizing depends on the answer, so only then the user needs the right to ask.

@@ -18,8 +18,6 @@ use super::output::{Output, count};
 use super::{Failure, health, own_node};
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// If this node is the coordinator, it still tells the others to forget it after its own reset.
-const FAREWELL_TIME: Duration = Duration::from_secs(1);
 /// What to do if the node cannot leave.
 const ADVICE: &str = "the node keeps its slots and data. If it is stopped now, keep its files and start it again: on \
                       Kubernetes, scale the StatefulSet back up";
@@ -75,8 +73,8 @@ fn wait(node: &mut Member, credentials: &Credentials, limit: Duration, output: &
     let access = Access { found: &BTreeMap::new(), credentials };
     loop {
         node.refresh()?;
-        if has_left(node) {
-            std::thread::sleep(FAREWELL_TIME);
+        // The node's discovery clears the directive when it has finished what follows the reset.
+        if has_left(node) && !Profile::ask(&mut node.client)?.is_leaving {
             return Ok(());
         }
         let survey = peers.survey(&node.view, access);
@@ -84,7 +82,8 @@ fn wait(node: &mut Member, credentials: &Credentials, limit: Duration, output: &
             0 => "waiting until the other nodes no longer need this one".to_owned(),
             slots => format!("this node still serves {}", count(slots, "slot")),
         });
-        let is_hopeless = survey.outage.is_none() && layout::check_remaining(survey.nodes.iter()).is_err();
+        let is_hopeless =
+            !has_left(node) && survey.outage.is_none() && layout::check_remaining(survey.nodes.iter()).is_err();
         if is_hopeless || begun.elapsed() >= limit {
             return Err(Failure::Failed(vec![
                 format!("{} has not left: {state}", node.name()),

@@ -117,6 +117,12 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
         assert!(primary.is_none_or(|primary| primary % 2 != number % 2), "a shard is in one zone: {lines:?}");
     }
 
+    let library = "#!lua name=own\nredis.register_function('one', function() return 1 end)";
+    let mut admin = Router::default();
+    for node in nodes.iter().filter(|node| slots_count(node) > 0) {
+        assert!(!admin.client(node.port).cmd(&["FUNCTION", "LOAD", library]).is_error());
+    }
+
     let stop = AtomicBool::new(false);
     let mut router = Router::new(ports[0]);
     let mut counts = [0; KEYS_COUNT];
@@ -136,6 +142,9 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
             is_even(&nodes)
         };
         assert!(holds_within(REPLACE_LIMIT, evens_out));
+        for node in nodes.iter().filter(|node| slots_count(node) > 0) {
+            assert_eq!(admin.client(node.port).must("FCALL one 0").integer(), 1);
+        }
 
         // Two primaries: one shard must go, and its replica must take over in the other.
         let leaving: Vec<u16> =
@@ -148,6 +157,10 @@ fn a_cluster_grows_and_shrinks_under_writes_without_an_error() {
         for tool in tools {
             let (code, printed) = tool.join().unwrap();
             assert_eq!(code, Some(0), "{printed}");
+        }
+        for node in nodes.iter().filter(|node| leaving.contains(&node.port)) {
+            let snapshot = fs::read(node.dir.join("dump.rdb")).unwrap();
+            assert!(!snapshot.windows(4).any(|bytes| bytes == b"key:"), "a restart would load old keys");
         }
         nodes.retain(|node| !leaving.contains(&node.port));
         must_be_in_order(&nodes.iter().collect::<Vec<_>>(), REPLACE_LIMIT, "no cluster of six after two have left");

@@ -3,6 +3,8 @@
 //! The target is behind the source. If it expired keys by its own clock, it would lose a key whose expiry the source
 //! has just extended. So, as on a replica, only the source's DEL removes an expired key. Each expiry is moved far ahead
 //! by a constant, which keeps its value in the key itself, and is moved back at the end. No table of keys is needed.
+//!
+//! The expiries of hash fields cannot lie that far ahead, and are part of serialized values. They are refused.
 
 use std::ops::Range;
 
@@ -18,6 +20,28 @@ const FAR_MS: i64 = 1 << 50;
 const SHIFT_MS: i64 = 4_000_000_000_000_000_000;
 const SUSPENDED: Range<i64> = SHIFT_MS..SHIFT_MS + FAR_MS;
 const SCAN_COUNT: &[u8] = b"2000";
+/// Why a hash whose fields expire is refused.
+pub const FIELDS_EXPIRE: &str = "--follow cannot suspend the expiries of hash fields; import without it";
+
+/// Whether values of this RDB type are hashes whose fields expire. Valkey has type 22, and Redis has all four.
+pub fn has_field_expiries(kind: u8) -> bool {
+    (22..=25).contains(&kind)
+}
+
+/// Whether a command of the source gives a hash field an expiry. `name` is in upper case.
+pub fn sets_field_expiry(name: &[u8], words: &[Vec<u8>]) -> bool {
+    match (name, words) {
+        (b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT", _) => true,
+        (b"HSETEX" | b"HGETEX", [_, _, rest @ ..]) => {
+            let mut options = rest.iter().map(|word| word.to_ascii_uppercase()).take_while(|word| word != b"FIELDS");
+            options.any(|option| matches!(option.as_slice(), b"EX" | b"PX" | b"EXAT" | b"PXAT"))
+        }
+        (b"RESTORE" | b"RESTORE-ASKING", [_, _, _, payload, ..]) => {
+            payload.first().is_some_and(|kind| has_field_expiries(*kind))
+        }
+        _ => false,
+    }
+}
 
 /// The time that stands for the expiry `at_ms` while it is suspended. Both are milliseconds since the unix epoch.
 pub fn suspended(at_ms: i64) -> i64 {
@@ -39,6 +63,21 @@ pub fn suspend_in(name: &[u8], words: &mut Vec<Vec<u8>>, now_ms: i64) {
             *time = suspended(number.saturating_mul(unit_ms).saturating_add(base_ms)).to_string().into_bytes();
         }
     };
+    let convert_options = |options: &mut [Vec<u8>]| {
+        let forms = [("PXAT", 1, 0), ("EXAT", 1000, 0), ("PX", 1, now_ms), ("EX", 1000, now_ms)];
+        let mut options = options.iter_mut();
+        while let Some(option) = options.next() {
+            if ["IFEQ", "IFNE", "IFDEQ", "IFDNE"].iter().any(|condition| is(option, condition)) {
+                // The value to compare with could look like an option.
+                options.next();
+            } else if let Some((_, unit_ms, base_ms)) = forms.iter().find(|(form, ..)| is(option, form))
+                && let Some(time) = options.next()
+            {
+                convert(time, *unit_ms, *base_ms);
+                *option = b"PXAT".to_vec();
+            }
+        }
+    };
     let unit_ms = if name.starts_with(b"P") { 1 } else { 1000 };
     match (name, words.as_mut_slice()) {
         (b"PEXPIREAT" | b"EXPIREAT" | b"PEXPIRE" | b"EXPIRE", [command, _, time, ..]) => {
@@ -51,16 +90,10 @@ pub fn suspend_in(name: &[u8], words: &mut Vec<Vec<u8>>, now_ms: i64) {
             *command = b"SET".to_vec();
             words.insert(3, b"PXAT".to_vec());
         }
-        (b"SET", [_, _, _, options @ ..]) => {
-            let forms = [("PXAT", 1, 0), ("EXAT", 1000, 0), ("PX", 1, now_ms), ("EX", 1000, now_ms)];
-            for at in 0..options.len() {
-                if let [option, time, ..] = &mut options[at..]
-                    && let Some((_, unit_ms, base_ms)) = forms.iter().find(|(form, ..)| is(option, form))
-                {
-                    convert(time, *unit_ms, *base_ms);
-                    *option = b"PXAT".to_vec();
-                }
-            }
+        (b"SET", [_, _, _, options @ ..]) | (b"GETEX" | b"INCREX", [_, _, options @ ..]) => convert_options(options),
+        (b"MSETEX", [_, count, rest @ ..]) => {
+            let pair_words = parse_i64(count).and_then(|count| usize::try_from(count).ok()?.checked_mul(2));
+            convert_options(pair_words.and_then(|at| rest.get_mut(at..)).unwrap_or_default());
         }
         (b"RESTORE" | b"RESTORE-ASKING", [_, _, time, _, options @ ..]) if time.as_slice() != b"0" => {
             let is_absolute = options.iter().any(|option| is(option, "ABSTTL"));
@@ -76,6 +109,8 @@ pub fn suspend_in(name: &[u8], words: &mut Vec<Vec<u8>>, now_ms: i64) {
 /// # Errors
 /// A primary is gone or refuses.
 pub fn resume_all(loader: &mut Loader) -> Result<(), Failure> {
+    // This waits for a node that loads its data, whose INFO would lack keys.
+    loader.pipeline.ask_primaries(&[b"DBSIZE"])?;
     let count = count_keys(&mut loader.pipeline)?;
     for db in count.databases.into_iter().filter(|_| count.with_expiry > 0) {
         loader.select(db)?;
@@ -142,6 +177,10 @@ mod tests {
             ("SET k EX nx ex 2", "SET k EX nx PXAT @"),
             ("SET k v PXAT 7000", "SET k v PXAT @"),
             ("SET k v KEEPTTL", "SET k v KEEPTTL"),
+            ("SET k v IFEQ ex PX 2000", "SET k v IFEQ ex PXAT @"),
+            ("GETEX k EXAT 7", "GETEX k PXAT @"),
+            ("MSETEX 2 k v EX 1 NX EX 2", "MSETEX 2 k v EX 1 NX PXAT @"),
+            ("MSETEX 9 k v EX 2", "MSETEX 9 k v EX 2"),
             ("RESTORE k 0 p", "RESTORE k 0 p"),
             ("RESTORE k 2000 p", "RESTORE k @ p ABSTTL"),
             ("RESTORE k 7000 p absttl", "RESTORE k @ p absttl"),

@@ -26,9 +26,13 @@ const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 const VERIFY_ATTEMPTS: usize = 10;
 const VERIFY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// SIGINT and SIGTERM, as something to poll.
+/// The signals with which the user finishes an import.
+const FINISHING: [Signal; 2] = [Signal::SIGINT, Signal::SIGTERM];
+/// These end an import with an error. They are caught so that it still restores the expiries.
+const ABORTING: [Signal; 2] = [Signal::SIGHUP, Signal::SIGQUIT];
+
+/// The signals that end an import, as something to poll.
 pub struct Interrupt {
-    signals: SigSet,
     pending: SignalFd,
 }
 
@@ -38,30 +42,36 @@ impl Interrupt {
     /// # Errors
     /// No more file descriptors.
     pub fn catch() -> Result<Interrupt, Failure> {
-        let signals = SigSet::from_iter([Signal::SIGINT, Signal::SIGTERM]);
+        // A blocked signal arrives even if it is ignored, which would defeat `nohup`.
+        let aborting = ABORTING.into_iter().filter(|signal| !is_ignored(*signal));
+        let signals: SigSet = FINISHING.into_iter().chain(aborting).collect();
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let pending = signals.thread_block().and_then(|()| SignalFd::with_flags(&signals, flags));
-        Ok(Interrupt {
-            signals,
-            pending: pending.map_err(|error| Failure::line(format!("cannot catch signals: {error}")))?,
-        })
+        Ok(Interrupt { pending: pending.map_err(|error| Failure::line(format!("cannot catch signals: {error}")))? })
     }
 
-    /// Whether a signal has arrived. A second one then ends the process at once.
-    pub fn has_arrived(&self) -> bool {
-        let has_arrived = matches!(self.pending.read_signal(), Ok(Some(_)));
-        if has_arrived {
-            let _ = self.signals.thread_unblock();
-        }
-        has_arrived
+    /// Returns a signal that has arrived. A further SIGINT or SIGTERM then ends the process at once. A further SIGHUP
+    /// does not, since a terminal that closes may send two.
+    pub fn take(&self) -> Option<Signal> {
+        let arrived = self.pending.read_signal().ok().flatten()?;
+        let _ = SigSet::from_iter(FINISHING).thread_unblock();
+        Signal::try_from(arrived.ssi_signo.cast_signed()).ok()
     }
+}
+
+/// Whether the process was started with this signal ignored.
+fn is_ignored(signal: Signal) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1_u64 << (signal as i32 - 1)) != 0)
 }
 
 /// Applies writes until a signal arrives, and then those that the source has run by then. Returns the last line to
 /// print.
 ///
 /// # Errors
-/// A write cannot be applied, a link cannot continue, or the counts differ.
+/// A write cannot be applied, a link cannot continue, the target may have lost writes, the signal is SIGHUP or
+/// SIGQUIT, or the counts differ or cannot be compared.
 pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -> Result<String, Failure> {
     check_slots(import)?;
     output
@@ -70,13 +80,16 @@ pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -
     let (mut probe, mut probed_at) = (Probe::default(), Instant::now());
     // The number of writes at the last line that said that the lag is zero, and its time.
     let mut announced: Option<(u64, Instant)> = None;
-    while !interrupt.has_arrived() {
+    let signal = loop {
+        if let Some(signal) = interrupt.take() {
+            break signal;
+        }
         import.step(output)?;
         if probed_at.elapsed() < PROBE_INTERVAL {
             continue;
         }
-        import.loader.settle()?;
         let writes = import.applier.writes;
+        import.loader.check_history(writes)?;
         match probe.read(import).map(|infos| lag_bytes(import, &infos)) {
             Ok(0) if announced.is_some_and(|(then, at)| then == writes || at.elapsed() < ANNOUNCE_INTERVAL) => {}
             Ok(0) => {
@@ -87,6 +100,10 @@ pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -
             Err(trouble) => output.progress(&format!("{writes} writes applied, the lag is unknown: {trouble}")),
         }
         probed_at = Instant::now();
+    };
+    if ABORTING.contains(&signal) {
+        import.loader.settle()?;
+        return Err(Failure::line(format!("stopped by {signal}; the target lacks the source's later writes")));
     }
     output.begin("Applying the last writes");
     let verdict = verify(import, &mut probe, output)?;
@@ -97,43 +114,49 @@ pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -
 fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result<String, Failure> {
     let mut mismatch = None;
     for _ in 0..VERIFY_ATTEMPTS {
-        let read = |probe: &mut Probe, import: &Import| {
-            probe
-                .read(import)
-                .map_err(|trouble| Failure::line(format!("the target may lack the last writes: {trouble}")))
-        };
-        let before = read(probe, import)?;
-        while lag_bytes(import, &before) > 0 {
-            import.step(output)?;
-        }
-        import.loader.settle()?;
-        let found = count_keys(&mut import.loader.pipeline)?.total;
-        let after = read(probe, import)?;
-        mismatch = None;
-        if before.iter().map(offset).eq(after.iter().map(offset)) {
-            let databases = after.iter().flat_map(Info::databases);
+        catch_up(import, probe, output)?;
+        let (writes, found) = (import.applier.writes, count_keys(&mut import.loader.pipeline)?);
+        import.loader.check_history(writes)?;
+        import.loader.check_evictions(&found)?;
+        let infos = catch_up(import, probe, output)?;
+        // Offsets would not tell this, since PUBLISH, PING and writes to other databases also move them.
+        if import.applier.writes == writes {
+            let databases = infos.iter().flat_map(Info::databases);
             let copied = databases.filter(|(db, _)| import.loader.options.target_db(*db).is_some());
             let expected = copied.fold(0_u64, |sum, (_, keys)| sum.saturating_add(keys));
-            // Both the source's stray keys and the target's own keys may have been deleted since they were counted.
+            // The source's stray keys may have been deleted since they were counted.
             let least = expected.saturating_sub(import.loader.tally.stray);
-            if (least..=expected.saturating_add(import.applier.foreign_keys)).contains(&found) {
-                let (found, writes) = (keys(found), import.applier.writes);
+            let (is_equal, found) = ((least..=expected).contains(&found.total), keys(found.total));
+            if is_equal {
                 return Ok(format!(
-                    "[OK] The count is verified: the target has {found} and the source {expected}, after \
-                     {writes} writes."
+                    "[OK] The count is verified: the target has {found} and the source {expected}, after {writes} \
+                     writes."
                 ));
             }
-            mismatch = Some(format!("the target has {}, but the source has {expected}", keys(found)));
+            mismatch = Some(format!(
+                "the target has {found}, but the source has {expected}: the target has lost keys, or other clients \
+                 write to it"
+            ));
         }
         std::thread::sleep(VERIFY_INTERVAL);
     }
-    if let Some(line) = mismatch {
-        return Err(Failure::line(format!(
-            "{line}: the target has evicted or lost keys, or other clients write to it"
-        )));
+    Err(Failure::line(mismatch.unwrap_or_else(|| {
+        format!(
+            "the source still gets writes, so the count cannot be verified; the target has the first {} and lacks the \
+             later ones",
+            import.applier.writes
+        )
+    })))
+}
+
+/// Reads the sources' INFO, applies all writes that they had run by then, and returns that INFO.
+fn catch_up(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result<Vec<Info>, Failure> {
+    let infos =
+        probe.read(import).map_err(|trouble| Failure::line(format!("the target may lack the last writes: {trouble}")));
+    while infos.as_ref().is_ok_and(|infos| lag_bytes(import, infos) > 0) {
+        import.step(output)?;
     }
-    output.warning("the source still gets writes, so the count cannot be verified; the target lacks the later ones");
-    Ok(format!("Stopped after {} writes.", import.applier.writes))
+    import.loader.settle().and(infos)
 }
 
 /// Checks that the source's slots have stayed in their shards. Two streams have no common order, so a key that has

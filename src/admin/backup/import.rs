@@ -72,7 +72,7 @@ pub struct Import {
 }
 
 /// Copies the cluster or server behind `from` into the one behind `entry`. With `follows` it then applies the source's
-/// writes until SIGINT or SIGTERM.
+/// writes until a signal arrives.
 ///
 /// # Errors
 /// A side is unreachable or refuses, slots of the source move, or a write cannot be applied.
@@ -96,6 +96,10 @@ pub fn import(
     })?;
     let mut loader = Loader::new(Pipeline::open(entry, &target_credentials, settings.wait)?, options, follows)?;
     check_source(&source, &credentials, &mut loader)?;
+    if !follows {
+        // A killed `--follow` leaves suspended expiries, also on keys that the source no longer has.
+        expiries::resume_all(&mut loader)?;
+    }
 
     // Threads inherit the blocked signals, so this comes first.
     let interrupt = follows.then(Interrupt::catch).transpose()?;
@@ -200,7 +204,7 @@ impl Import {
     /// Loads all snapshots.
     fn copy(&mut self, interrupt: Option<&Interrupt>, output: &mut Output) -> Result<(), Failure> {
         while self.feeds.iter().any(|feed| feed.splitter.is_some()) {
-            if interrupt.is_some_and(Interrupt::has_arrived) {
+            if interrupt.and_then(Interrupt::take).is_some() {
                 return Err(Failure::line("stopped before the copy was complete"));
             }
             self.step(output)?;
@@ -209,17 +213,18 @@ impl Import {
         self.loader.report(output)
     }
 
-    /// Counts the target's keys that did not come from the source, and lets the writes in.
+    /// Checks that all keys of the target came from the source, and lets the writes in. A write that creates a key in
+    /// the source would otherwise be merged into the target's own key of that name.
     fn open_gates(&mut self) -> Result<(), Failure> {
-        if self.loader.keys_before() > 0 {
-            let found = count_keys(&mut self.loader.pipeline)?.total;
-            self.applier.foreign_keys = found.saturating_sub(self.loader.tally.sent);
-        }
-        if self.applier.foreign_keys > 0 && !self.loader.options.replace {
+        let found = count_keys(&mut self.loader.pipeline)?;
+        self.loader.check_evictions(&found)?;
+        let foreign_keys = found.total.saturating_sub(self.loader.tally.sent);
+        // Into an empty target, writes have flowed already.
+        if self.loader.keys_before() > 0 && foreign_keys > 0 {
             return Err(Failure::line(format!(
-                "the target has {} that the source does not have, and that its writes could overwrite; empty the \
-                 target, or allow that with --cluster-replace",
-                keys(self.applier.foreign_keys)
+                "the target has {} that the source does not have, and that its writes could change; empty the \
+                 target, or import without --follow",
+                keys(foreign_keys)
             )));
         }
         self.feeds.iter_mut().for_each(|feed| feed.gate = None);

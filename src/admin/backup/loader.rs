@@ -6,19 +6,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use super::history::History;
+use super::libraries::Libraries;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
 use super::values::{Decoder, append_command, for_each_element};
 use super::{CHUNK_BYTES, expiries, keys};
 use crate::admin::Failure;
 use crate::admin::arguments::copy::LoadOptions;
+use crate::admin::client::HostPort;
 use crate::admin::monitor::Info;
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
 use crate::base::clock::Clock;
 use crate::base::number::parse_i64;
-use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet, key_slot};
 use crate::persistence::rdb::{Format, KeyRecord, form_name, payload};
 
 /// The default of `proto-max-bulk-len`, and the longest string that `read_reply` takes.
@@ -57,12 +60,25 @@ pub struct KeyCount {
     pub with_expiry: u64,
     /// The databases that have keys.
     pub databases: BTreeSet<u64>,
+    /// How many keys each primary has evicted since its start.
+    evicted: BTreeMap<HostPort, u64>,
+}
+
+/// The sent keys of one slot. Two files may have the same keys, so only the larger number is certain to be there.
+#[derive(Clone, Copy, Default)]
+struct SlotKeys {
+    in_this_file: u64,
+    most_in_a_file: u64,
 }
 
 pub struct Loader {
     pub pipeline: Pipeline,
     pub options: LoadOptions,
     pub tally: Tally,
+    pub libraries: Libraries,
+    history: History,
+    /// For each slot.
+    slot_keys: Vec<SlotKeys>,
     /// Whether expiries are suspended, as `import --follow` needs it.
     suspends_expiries: bool,
     before: KeyCount,
@@ -76,7 +92,6 @@ pub struct Loader {
     /// A larger payload is sent in pieces.
     payload_bytes_max: usize,
     payload: Vec<u8>,
-    libraries: BTreeSet<Vec<u8>>,
     decoder: Decoder,
 }
 
@@ -100,8 +115,11 @@ impl Loader {
         let now_ms = time_us.map_or(own_ms, |time_us| (time_us / 1000).cast_signed());
         Ok(Loader {
             before: count_keys(&mut pipeline)?,
+            history: History::begin(&mut pipeline)?,
             pipeline,
             options,
+            libraries: Libraries::new(options.replace),
+            slot_keys: vec![SlotKeys::default(); SLOTS_COUNT],
             tally: Tally::default(),
             suspends_expiries,
             begun: Instant::now(),
@@ -110,7 +128,6 @@ impl Loader {
             expiring: BTreeMap::new(),
             payload_bytes_max: payload_bytes_max.max(LIMIT_BYTES_MIN) - REQUEST_MARGIN_BYTES,
             payload: Vec::new(),
-            libraries: BTreeSet::new(),
             decoder: Decoder::new(),
         })
     }
@@ -153,8 +170,17 @@ impl Loader {
     pub fn load(&mut self, item: &Item<'_>, slots: &SlotSet) -> Result<(), Failure> {
         match item {
             Item::Key(record, format) => self.load_key(record, *format, slots),
-            Item::Library(code) => self.load_library(code),
+            Item::Library(code) => self.libraries.load(code, &mut self.pipeline),
         }
+    }
+
+    /// Settles at the end of a file. If the next one has the same key, it then finds that in the target.
+    ///
+    /// # Errors
+    /// Those of `settle`.
+    pub fn end_file(&mut self) -> Result<(), Failure> {
+        self.slot_keys.iter_mut().for_each(|slot| slot.in_this_file = 0);
+        self.settle()
     }
 
     /// Handles the error replies that have arrived.
@@ -199,8 +225,8 @@ impl Loader {
         self.settle()?;
         let seconds = self.begun.elapsed().as_secs_f64();
         let Tally { sent, equal, replaced, expired, other_db, stray } = self.tally;
-        let libraries =
-            format!("{} {}", self.libraries.len(), if self.libraries.len() == 1 { "library" } else { "libraries" });
+        let count = self.libraries.count();
+        let libraries = format!("{count} {}", if count == 1 { "library" } else { "libraries" });
         let rate = sent as f64 / seconds;
         output.line(&format!(
             "Copied {} and {libraries} in {}, {rate:.0} keys a second.",
@@ -225,7 +251,7 @@ impl Loader {
     /// be gone. All others must be there.
     ///
     /// # Errors
-    /// Those of `settle`, or keys are missing.
+    /// Those of `settle`, or keys are or may be missing.
     pub fn verify_count(&mut self) -> Result<u64, Failure> {
         let mut attempts = 1..COUNT_ATTEMPTS;
         loop {
@@ -235,8 +261,14 @@ impl Loader {
                 self.expiring.range(..=self.now_ms / 1000 + CLOCK_MARGIN_S).map(|(_, keys)| keys).sum();
             let created = self.tally.sent - self.tally.equal - self.tally.replaced;
             let kept = self.before.total.saturating_sub(self.before.with_expiry);
-            let least = kept.saturating_add(created).saturating_sub(may_be_gone);
+            let distinct: u64 = self.slot_keys.iter().map(|slot| slot.most_in_a_file).sum();
+            let least = kept.saturating_add(created).max(distinct).saturating_sub(may_be_gone);
             if found.total >= least {
+                self.check_evictions(&found)?;
+                // The count does not show a key that has got its old value back.
+                if self.tally.replaced > 0 {
+                    self.check_history(0)?;
+                }
                 return Ok(found.total);
             }
             if attempts.next().is_none() {
@@ -251,6 +283,31 @@ impl Loader {
         }
     }
 
+    /// Checks that the target has evicted no key since the start. Other keys could hide that in the count.
+    ///
+    /// # Errors
+    /// It has.
+    pub fn check_evictions(&self, found: &KeyCount) -> Result<(), Failure> {
+        for (node, now) in &found.evicted {
+            let evicted = self.before.evicted.get(node).map_or(0, |before| now.saturating_sub(*before));
+            if evicted > 0 {
+                let evicted = keys(evicted);
+                return Err(Failure::line(format!("{node} has evicted {evicted} during the copy{OOM_ADVICE}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Settles, and checks that the target has lost nothing in a restart or a failover. `writes` is the number of the
+    /// source's writes that were applied so far.
+    ///
+    /// # Errors
+    /// Those of `settle`, or writes may be lost.
+    pub fn check_history(&mut self, writes: u64) -> Result<(), Failure> {
+        self.settle()?;
+        self.history.check(&mut self.pipeline, self.tally.sent + writes)
+    }
+
     fn load_key(&mut self, record: &KeyRecord<'_>, format: Format, slots: &SlotSet) -> Result<(), Failure> {
         let slot = key_slot(&record.key);
         let Some(db) = self.options.target_db(record.db) else {
@@ -260,6 +317,10 @@ impl Loader {
         if !slots.contains(slot) {
             self.tally.stray += 1;
             return Ok(());
+        }
+        if self.suspends_expiries && expiries::has_field_expiries(record.kind) {
+            let (key, why) = (printable(&record.key), expiries::FIELDS_EXPIRE);
+            return Err(Failure::line(format!("the key '{key}' cannot be copied: {why}")));
         }
         let expiry_ms = match record.expiry.map(|expiry| expiry.get()) {
             None => 0,
@@ -277,6 +338,9 @@ impl Loader {
         };
         self.select(db)?;
         self.tally.sent += 1;
+        let counts = &mut self.slot_keys[slot.index()];
+        counts.in_this_file += 1;
+        counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
         self.payload.clear();
         payload::seal(record.kind, record.value, format, &mut self.payload);
         if self.payload.len() + record.key.len() > self.payload_bytes_max {
@@ -411,31 +475,6 @@ impl Loader {
         self.pipeline.query("UNLINK", [temporary].into_iter())?;
         Err(Failure::line(format!("{node} refuses the key '{}' ({}): {error}", printable(key), type_name(payload))))
     }
-
-    fn load_library(&mut self, code: &[u8]) -> Result<(), Failure> {
-        if !self.libraries.insert(code.to_vec()) {
-            return Ok(());
-        }
-        let words: &[&[u8]] = if self.options.replace {
-            &[b"FUNCTION", b"LOAD", b"REPLACE", code]
-        } else {
-            &[b"FUNCTION", b"LOAD", code]
-        };
-        let first_line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        for (node, reply) in self.pipeline.ask_primaries(words)? {
-            let Reply::Error(_) = reply else { continue };
-            let error = reply.text();
-            if !(error.starts_with("ERR Library") && error.ends_with("already exists")) {
-                return Err(Failure::line(format!("{node} refuses the library '{}': {error}", printable(first_line))));
-            }
-            let listed = self.pipeline.ask(&node, &[b"FUNCTION", b"LIST", b"WITHCODE"])?;
-            if !listed.items().iter().filter_map(|library| library.field("library_code")).any(|own| own.bytes() == code)
-            {
-                return Err(conflict("library", first_line));
-            }
-        }
-        Ok(())
-    }
 }
 
 /// Counts the keys of all primaries, after all earlier requests.
@@ -445,12 +484,13 @@ impl Loader {
 pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
     pipeline.current_layout()?;
     let mut count = KeyCount::default();
-    for (node, reply) in pipeline.ask_primaries(&[b"INFO", b"keyspace"])? {
+    for (node, reply) in pipeline.ask_primaries(&[b"INFO"])? {
         if let Reply::Error(_) = reply {
             return Err(Failure::line(format!("{node} refuses INFO: {}", reply.text())));
         }
         let info = Info::parse(reply.bytes());
         count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry());
+        count.evicted.insert(node, info.number("evicted_keys").unwrap_or(0));
         for (db, keys) in info.databases() {
             count.total = count.total.saturating_add(keys);
             count.databases.insert(db);
@@ -465,7 +505,8 @@ fn temporary_key(slot: Slot) -> Vec<u8> {
     names.find(|name| key_slot(name) == slot).expect("the numbers reach every slot")
 }
 
-fn conflict(noun: &str, name: &[u8]) -> Failure {
+/// The error for a key or a library that the target has with other contents.
+pub fn conflict(noun: &str, name: &[u8]) -> Failure {
     let name = printable(name);
     Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))
 }

@@ -13,11 +13,13 @@ use sha2::{Digest, Sha256};
 
 use super::file_failure;
 use crate::admin::Failure;
+use crate::admin::monitor::text::printable;
 use crate::base::hex;
 use crate::base::slot::{Slot, SlotSet};
 
 pub const MANIFEST_FILE: &str = "manifest.json";
 pub const MARKER_FILE: &str = "INCOMPLETE";
+pub const SHARD_PREFIX: &str = "shard-";
 /// Grows when an older release would restore a backup wrongly. New fields alone do not change it.
 pub const FORMAT: u64 = 1;
 
@@ -43,6 +45,15 @@ pub struct ShardFile {
     pub bytes: u64,
     /// Of the whole file, in lower-case hexadecimal.
     pub sha256: String,
+}
+
+/// A node in the `nodes.json` that `redis-cli --cluster backup` writes.
+#[derive(Deserialize)]
+struct ListedNode {
+    /// The node's id, which is also part of the name of its file.
+    name: String,
+    /// The id of its primary, if it is a replica.
+    replicate: Option<String>,
 }
 
 /// The field that every format has.
@@ -108,6 +119,32 @@ pub fn digest_text(hash: Sha256) -> String {
     let mut text = Vec::new();
     hex::encode(&hash.finalize(), &mut text);
     String::from_utf8_lossy(&text).into_owned()
+}
+
+/// Whether the file has a name that `backup` gives, such as `shard-1-of-3.rdb`.
+pub fn is_shard_file(path: &Path) -> bool {
+    let numbers = path.file_stem().and_then(|stem| stem.to_str()?.strip_prefix(SHARD_PREFIX)?.split_once("-of-"));
+    numbers.is_some_and(|(index, count)| index.parse::<u32>().is_ok() && count.parse::<u32>().is_ok())
+}
+
+/// If redis-cli has written `folder`, returns the id of a primary that has none of these `files`.
+///
+/// # Errors
+/// The list of nodes is unreadable or damaged.
+pub fn missing_primary(folder: &Path, files: &[PathBuf]) -> Result<Option<String>, Failure> {
+    let path = folder.join("nodes.json");
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(file_failure(&path, &error)),
+    };
+    let nodes: Vec<ListedNode> = json::from_str(&text).map_err(|_| {
+        Failure::line(format!("{} is damaged; to load the RDB files anyway, name these files", path.display()))
+    })?;
+    let names: Vec<_> = files.iter().filter_map(|file| file.file_name()).map(OsStr::to_string_lossy).collect();
+    let mut primaries =
+        nodes.into_iter().filter(|node| node.replicate.is_none()).map(|node| printable(node.name.as_bytes()));
+    Ok(primaries.find(|id| !names.iter().any(|name| name.contains(id.as_str()))))
 }
 
 /// Returns the files in `folder` whose names end in `.rdb`, sorted.

@@ -10,7 +10,9 @@
 //! | `source` | the replication link: a snapshot, and the writes that follow it |
 //! | `splitter` | RDB bytes into keys and libraries |
 //! | `pipeline` | requests to the owners of slots, with redirects and retries |
-//! | `loader` | keys and libraries into the target: conflicts, large values, the count |
+//! | `loader` | keys into the target: conflicts, large values, the count |
+//! | `libraries` | libraries of functions into the target |
+//! | `history` | whether the target has lost writes in a restart or a failover |
 //! | `values` | the two cases in which a value is decoded |
 //! | `manifest` | the files of a backup folder |
 //! | `save`, `restore`, `import` | the three subcommands |
@@ -18,8 +20,10 @@
 
 mod expiries;
 mod follow;
+mod history;
 mod import;
 mod layout;
+mod libraries;
 mod loader;
 mod manifest;
 mod pipeline;

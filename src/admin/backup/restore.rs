@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use super::loader::Loader;
-use super::manifest::{MARKER_FILE, Manifest, ShardFile, digest_text, rdb_files};
+use super::manifest::{MARKER_FILE, Manifest, ShardFile, digest_text, is_shard_file, missing_primary, rdb_files};
 use super::pipeline::Pipeline;
 use super::splitter::{Item, Splitter};
 use super::{CHUNK_BYTES, file_failure, keys, megabytes};
@@ -69,8 +69,7 @@ pub fn restore(
             loader.poll()
         })?;
         splitter.finish()?;
-        // If two files have the same key, the later one must find it in the target.
-        loader.settle()?;
+        loader.end_file()?;
     }
     loader.report(output)?;
     let found = loader.verify_count()?;
@@ -87,10 +86,13 @@ fn inputs_at(path: &Path) -> Result<Vec<Input>, Failure> {
         return manifest.shards.into_iter().map(|shard| Input::new(path.join(&shard.file), Some(shard))).collect();
     }
     let refuse = |why: &str| Err(Failure::line(format!("{} {why}", path.display())));
-    if path.join(MARKER_FILE).exists() {
-        return refuse("has an incomplete backup; to load some of its files anyway, name these files");
-    }
     let files = rdb_files(path)?;
+    if path.join(MARKER_FILE).exists() || files.iter().any(|file| is_shard_file(file)) {
+        return refuse("has an incomplete backup, without a manifest; to load its files anyway, name these files");
+    }
+    if let Some(id) = missing_primary(path, &files)? {
+        return refuse(&format!("has no file of the primary {id} in nodes.json; to load the others, name these files"));
+    }
     if files.is_empty() {
         return refuse("has neither a backup nor files that end in .rdb");
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 use sha2::{Digest, Sha256};
 
 use super::layout::{Layout, Shard};
-use super::manifest::{FORMAT, MANIFEST_FILE, MARKER_FILE, Manifest, ShardFile, digest_text, rdb_files};
+use super::manifest::{FORMAT, MANIFEST_FILE, MARKER_FILE, Manifest, SHARD_PREFIX, ShardFile, digest_text, rdb_files};
 use super::source::{Link, request_snapshot};
 use super::splitter::{Item, Splitter};
 use super::{file_failure, keys, megabytes};
@@ -26,7 +26,6 @@ use crate::persistence::rdb::Checksum;
 
 /// The files have all data, so other users may not read them.
 const FILE_MODE: u32 = 0o640;
-const SHARD_PREFIX: &str = "shard-";
 const EVENTS_MAX: usize = 64;
 
 /// What the thread of a shard reports.

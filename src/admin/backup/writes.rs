@@ -36,8 +36,6 @@ enum KeyPositions {
 pub struct Applier {
     /// How many commands have changed the target.
     pub writes: u64,
-    /// How many keys of the target did not come from the source.
-    pub foreign_keys: u64,
     positions: HashMap<Vec<u8>, KeyPositions>,
     hasher: ahash::RandomState,
 }
@@ -57,10 +55,11 @@ impl Applier {
                     words.get(1).and_then(|db| parse_u64(db)).ok_or_else(|| cannot(&words, "it names no database"))?;
                 return Ok(());
             }
-            b"FUNCTION" | b"SCRIPT" => broadcast(words, &mut loader.pipeline)?,
+            b"FUNCTION" => loader.libraries.apply(&words, &mut loader.pipeline)?,
+            b"SCRIPT" => broadcast_script(&words, &mut loader.pipeline)?,
             b"FLUSHALL" => {
                 for db in count_keys(&mut loader.pipeline)?.databases {
-                    self.flush(db, &words, origin, loader)?;
+                    flush(db, origin, loader)?;
                 }
             }
             _ if loader.options.only_db.is_some() && crosses_databases(&name, &words) => {
@@ -70,7 +69,7 @@ impl Applier {
                 let Some(db) = loader.options.target_db(origin.db) else { return Ok(()) };
                 loader.select(db)?;
                 match name.as_slice() {
-                    b"FLUSHDB" => self.flush(db, &words, origin, loader)?,
+                    b"FLUSHDB" => flush(db, origin, loader)?,
                     b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,
                     // MSETNX is in the stream only if it has set its keys.
                     b"MSET" | b"MSETNX" => self.split(b"SET", 2, &words, origin, &mut loader.pipeline)?,
@@ -82,6 +81,9 @@ impl Applier {
                         words.drain(2..5);
                         words[0] = b"HSET".to_vec();
                         self.forward(&words, origin, &mut loader.pipeline)?;
+                    }
+                    _ if expiries::sets_field_expiry(&name, &words) => {
+                        return Err(cannot(&words, expiries::FIELDS_EXPIRE));
                     }
                     _ => {
                         expiries::suspend_in(&name, &mut words, loader.now_ms());
@@ -182,34 +184,27 @@ impl Applier {
         self.positions.insert(name.to_vec(), positions);
         Ok(positions)
     }
+}
 
-    /// Deletes the keys of the origin's slots from one database of the target. Those of other shards stay.
-    fn flush(&self, db: u64, words: &[Vec<u8>], origin: &Origin, loader: &mut Loader) -> Result<(), Failure> {
-        if self.foreign_keys > 0 {
-            return Err(cannot(words, "it would also delete keys that did not come from the source"));
-        }
-        loader.select(db)?;
-        expiries::scan(&mut loader.pipeline, |pipeline, keys| {
-            let mut own = keys.iter().map(Reply::bytes).filter(|key| origin.slots.contains(key_slot(key)));
-            own.try_for_each(|key| pipeline.push(key_slot(key), Purpose::Repeatable, &[b"UNLINK", key]))
-        })
-    }
+/// Deletes the keys of the origin's slots from one database of the target. Those of other shards stay.
+fn flush(db: u64, origin: &Origin, loader: &mut Loader) -> Result<(), Failure> {
+    loader.select(db)?;
+    expiries::scan(&mut loader.pipeline, |pipeline, keys| {
+        let mut own = keys.iter().map(Reply::bytes).filter(|key| origin.slots.contains(key_slot(key)));
+        own.try_for_each(|key| pipeline.push(key_slot(key), Purpose::Repeatable, &[b"UNLINK", key]))
+    })
 }
 
 const SLOT_HAS_MOVED: &str = "its slot has moved between shards of the source";
 
-/// Sends FUNCTION or SCRIPT to all primaries. Each shard of a cluster sends the same change, so it must be repeatable.
-fn broadcast(mut words: Vec<Vec<u8>>, pipeline: &mut Pipeline) -> Result<(), Failure> {
-    let is = |at: usize, word: &str| words.get(at).is_some_and(|own| own.eq_ignore_ascii_case(word.as_bytes()));
-    if is(0, "FUNCTION") && is(1, "LOAD") && words.len() == 3 {
-        words.insert(2, b"REPLACE".to_vec());
-    } else if is(0, "FUNCTION") && is(1, "RESTORE") && !is(3, "FLUSH") {
-        words.truncate(3);
-        words.push(b"REPLACE".to_vec());
+/// Sends SCRIPT to all primaries. A flush is left out, since it would also remove the target's own scripts.
+fn broadcast_script(words: &[Vec<u8>], pipeline: &mut Pipeline) -> Result<(), Failure> {
+    if words.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"FLUSH")) {
+        return Ok(());
     }
     for (node, reply) in pipeline.ask_primaries(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())? {
-        if matches!(&reply, Reply::Error(error) if error != b"ERR Library not found") {
-            return Err(cannot(&words, &format!("{node} answers {}", reply.text())));
+        if let Reply::Error(_) = reply {
+            return Err(cannot(words, &format!("{node} answers {}", reply.text())));
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::process::{Child, Command};
 use std::slice::from_ref;
+use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -19,11 +20,17 @@ struct Follower {
 
 impl Follower {
     fn start(target: &Server, source: &Server) -> Follower {
+        Follower::start_with("--default-signal=HUP,QUIT", target, source, &[])
+    }
+
+    /// `signals` is an option of `env`.
+    fn start_with(signals: &str, target: &Server, source: &Server, options: &[&str]) -> Follower {
         let folder = Folder::new();
         let log = File::create(folder.path("log")).expect("a file");
-        let mut command = Command::new(program());
+        let mut command = Command::new("env");
+        command.args([signals, &program()]);
         command.args(["cluster", "import", &target.address(), "--cluster-from", &source.address(), "--follow"]);
-        command.env_remove("REDISCLI_AUTH").stdout(log.try_clone().expect("a second handle")).stderr(log);
+        command.args(options).env_remove("REDISCLI_AUTH").stdout(log.try_clone().expect("a second handle")).stderr(log);
         Follower { child: command.spawn().expect("the program starts"), folder }
     }
 
@@ -124,8 +131,9 @@ fn fields_without_an_expiry_are_followed_and_others_are_refused() {
     let (source, target, folder) = (standalone(Kind::Valkey, &[]), standalone(Kind::Slotcore, &[]), Folder::new());
     let follower = Follower::in_step(&target, &source);
     write(from_ref(&source), &["HSETEX hash KEEPTTL FIELDS 1 field 1.5", "HEXPIRE hash 5000 FIELDS 1 field"]);
-    follower.ended().must(1, &["'HPEXPIREAT hash'", "no such command"]);
+    follower.ended().must(1, &["'HPEXPIREAT hash'", "expiries of hash fields"]);
     check(&mut target.connect(), &[("HGETALL hash", "['field', '1.5']")]);
+    Follower::start(&target, &source).ended().must(1, &["the key 'hash'", "expiries of hash fields"]);
     cluster(&["backup", &source.address(), &folder.path("")]).must(0, &["Saved 1 key"]);
     cluster(&["restore", &target.address(), &folder.path(""), "--replace"]).must(1, &["'hash' (Hash, RDB type 22)"]);
 }
@@ -168,4 +176,140 @@ fn a_flush_of_one_shard_keeps_the_others_and_a_failover_is_followed() {
     write(&primaries, &["SET a 1", "SET b 2", "SET c 3"]);
     follower.finish();
     assert_equal(&primaries, from_ref(&target));
+}
+
+#[test]
+fn a_target_that_restarts_with_older_values_stops_the_import() {
+    for kind in [Kind::Redis, Kind::Slotcore] {
+        let (source, mut target) = (standalone(Kind::Redis, &[]), standalone(kind, &[]));
+        source.connect().must("SET n 0");
+        let follower = Follower::in_step(&target, &source);
+        target.connect().must("SAVE");
+        // A new connection to the same process loses nothing.
+        follower.signal(Signal::SIGSTOP);
+        target.connect().must("CLIENT KILL TYPE normal");
+        follower.signal(Signal::SIGCONT);
+        source.connect().must("INCR n");
+        follower.wait_for("after 1 writes");
+        target.restart();
+        follower.ended().must(1, &["may have lost writes"]);
+    }
+}
+
+#[test]
+fn a_failover_of_the_target_is_followed_only_if_it_loses_nothing() {
+    let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 1, &[]));
+    let is_linked = |node: &Server| node.connect().info("master_link_status").as_deref() == Some("up");
+    wait_for("the replicas are linked", || {
+        let knows_all = |node: &Server| node.connect().must("CLUSTER NODES").text().matches("slave").count() == 3;
+        target.iter().all(knows_all) && target[3..].iter().all(is_linked)
+    });
+    let port = target[3].connect().info_number("master_port");
+    let first = target.iter().find(|node| node.address().ends_with(&format!(":{port}"))).expect("its primary");
+    let follower = Follower::in_step(&target[0], &source);
+    // These keys are in all three shards.
+    let increment = || write(from_ref(&source), &["INCR a", "INCR b", "INCR c"]);
+    follower.signal(Signal::SIGSTOP);
+    target[3].connect().must("CLUSTER FAILOVER");
+    wait_for("the roles are swapped", || is_linked(first));
+    increment();
+    follower.signal(Signal::SIGCONT);
+    follower.wait_for("after 3 writes");
+
+    // The replica cannot log in again, so it misses the next writes.
+    first.connect().must("CONFIG SET masterauth wrong");
+    wait_for("the link is down", || {
+        target[3].connect().must("CLIENT KILL TYPE replica");
+        !is_linked(first)
+    });
+    increment();
+    follower.wait_for("after 6 writes");
+    first.connect().must("CLUSTER FAILOVER TAKEOVER");
+    follower.ended().must(1, &["may have lost writes"]);
+}
+
+#[test]
+fn keys_that_only_the_target_has_are_refused_also_with_replace() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+    target.connect().must("RPUSH queue old");
+    let follower = Follower::start_with("--", &target, &source, &["--cluster-replace"]);
+    follower.ended().must(1, &["1 key that the source does not have"]);
+}
+
+#[test]
+fn messages_do_not_keep_the_count_from_being_verified_but_writes_do() {
+    for (traffic, damage, code, text) in [
+        ("PUBLISH channel message", "PING", 0, "[OK]"),
+        ("PUBLISH channel message", "DEL a", 1, "the target has 1 key, but the source has 2"),
+        // If the writer pauses, the import may find the missing key instead. It fails either way.
+        ("INCR b", "DEL a", 1, "error: "),
+    ] {
+        let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+        source.connect().must("MSET a 1 b 2");
+        let (mut follower, mut client) = (Follower::in_step(&target, &source), source.connect());
+        target.connect().must(damage);
+        follower.signal(Signal::SIGINT);
+        let begun = Instant::now();
+        while follower.child.try_wait().expect("a status").is_none() && begun.elapsed() < LIMIT {
+            client.must(traffic);
+        }
+        follower.ended().must(code, &[text]);
+    }
+}
+
+#[test]
+fn expiries_are_restored_after_any_signal() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+    source.connect().must("SET session 1 EX 5000");
+    let expected = contents(from_ref(&source));
+    for signal in [Signal::SIGHUP, Signal::SIGQUIT] {
+        let follower = Follower::in_step(&target, &source);
+        follower.signal(signal);
+        follower.ended().must(1, &[&format!("stopped by {signal}")]);
+        assert_eq!(contents(from_ref(&target)), expected);
+    }
+    let follower = Follower::start_with("--ignore-signal=HUP", &target, &source, &[]);
+    follower.wait_for("The lag is zero");
+    follower.signal(Signal::SIGHUP);
+    follower.finish();
+
+    drop(Follower::in_step(&target, &source));
+    source.connect().must("DEL session");
+    cluster(&["import", &target.address(), "--cluster-from", &source.address()]).must(0, &[]);
+    assert_eq!(contents(from_ref(&target)), expected);
+}
+
+#[test]
+fn the_libraries_of_the_target_stay() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+    let load = |server: &Server, name: &str, result: u8| {
+        let code = format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
+        assert!(!server.connect().cmd(&["FUNCTION", "LOAD", "REPLACE", &code]).value.is_error());
+    };
+    load(&target, "own", 1);
+    load(&source, "kept", 1);
+    let mut client = source.connect();
+    let (dump, follower) = (client.must("FUNCTION DUMP"), Follower::in_step(&target, &source));
+    load(&source, "kept", 2);
+    client.must("FUNCTION FLUSH");
+    load(&source, "flushed", 1);
+    assert!(!client.cmd(&[&b"FUNCTION"[..], b"RESTORE", dump.bytes(), b"FLUSH"]).value.is_error());
+    load(&source, "own", 2);
+    follower.ended().must(1, &["the library '#!lua name=own' with other contents"]);
+    let table = [("FCALL own 0", ":1"), ("FCALL kept 0", ":1"), ("FUNCTION LIST LIBRARYNAME flushed", "[]")];
+    check(&mut target.connect(), &table);
+}
+
+#[test]
+fn the_expiry_of_msetex_is_suspended() {
+    if !Kind::Valkey.is_there("the_expiry_of_msetex_is_suspended") {
+        return;
+    }
+    let (source, target) = (standalone(Kind::Valkey, &[]), standalone(Kind::Valkey, &[]));
+    let follower = Follower::in_step(&target, &source);
+    source.connect().must("MSETEX 2 a 1 EX 2 EX 5000");
+    follower.wait_for("after 1 writes");
+    assert!(target.connect().must("TTL a").integer() > 5000);
+    follower.finish();
+    assert_equal(from_ref(&source), from_ref(&target));
 }

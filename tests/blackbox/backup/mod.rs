@@ -1,6 +1,7 @@
 //! `slotcore cluster backup`, `restore` and `import`, with slotcore and redis-server on either side.
 
 mod files;
+mod folders;
 mod follow;
 mod targets;
 

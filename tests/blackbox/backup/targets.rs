@@ -75,6 +75,24 @@ fn a_target_without_enough_memory_fails_the_run() {
 }
 
 #[test]
+fn evictions_fail_the_run_although_the_target_had_keys_with_an_expiry() {
+    let source = standalone(Kind::Redis, &[]);
+    let target = standalone(Kind::Redis, &["--maxmemory", "3mb", "--maxmemory-policy", "volatile-lru"]);
+    let set = |prefix: &str, count: usize| {
+        let script = "for i = 1, ARGV[2] do redis.call('SET', ARGV[1] .. i, string.rep('x', 1000), 'EX', 900000) end";
+        source.connect().must("FLUSHALL");
+        assert!(!source.connect().cmd(&["EVAL", script, "0", prefix, &count.to_string()]).value.is_error());
+    };
+    set("first", 3000);
+    for _ in 0..2 {
+        import(&target, &source, &[]).must(1, &["should have at least 3000"]);
+    }
+    // The earlier keys keep the count above the number of new ones.
+    set("second", 600);
+    import(&target, &source, &[]).must(1, &["has evicted"]);
+}
+
+#[test]
 fn redirects_and_broken_connections_lose_no_key() {
     let (source, target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
     source.connect().pipeline(&["DEBUG POPULATE 300", "DEBUG POPULATE 10 {bar}", "DEBUG POPULATE 10 {b}"]);

@@ -15,6 +15,7 @@ import random
 import shlex
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -25,6 +26,8 @@ from benchmark.server import Failure, Server, request, wait_until
 
 KEYS, QUICK_KEYS = 2_000_000, 20_000
 KEYS_PER_S_MIN = 200_000
+# redis-cli moves one key at a time, and would take many minutes for all.
+REDIS_CLI_KEYS = 50_000
 SLOTS = 16384
 COMMAND_LIMIT_S = 1800
 BATCH = 10_000
@@ -53,6 +56,11 @@ def creation(number: int) -> bytes:
         5: ("SET", key, value, "EX", 100_000),
     }.get(number % 10, ("SET", key, value))
     return bytes(request(*words))
+
+
+def fill(server: Server, keys: int) -> None:
+    for first in range(0, keys, BATCH):
+        server.send_all([creation(number) for number in range(first, min(first + BATCH, keys))])
 
 
 def change(generator: random.Random, keys: int) -> bytes:
@@ -157,10 +165,11 @@ def table(options: argparse.Namespace, slotcore: str, redis: str) -> Report:
     lines: list[tuple[str, ...]] = [(f"{keys:,} keys", "seconds", "keys a second", "limit")]
     rows: list[dict[str, object]] = []
 
-    def report(what: str, seconds: float, has_limit: bool = False) -> None:
-        verdict = f"> {KEYS_PER_S_MIN:,} {'ok' if keys / seconds >= KEYS_PER_S_MIN else 'UNDER'}"
-        lines.append((what, f"{seconds:.1f}", f"{keys / seconds:,.0f}", verdict if has_limit else ""))
-        rows.append({"test": "backup", "parameter": what, "keys": keys, "seconds": seconds})
+    def report(what: str, seconds: float, has_limit: bool = False, count: int = keys) -> None:
+        verdict = f"> {KEYS_PER_S_MIN:,} {'ok' if count / seconds >= KEYS_PER_S_MIN else 'UNDER'}"
+        lines.append((what, f"{seconds:.1f}", f"{count / seconds:,.0f}", verdict if has_limit else ""))
+        rows.append({"test": "backup", "parameter": what, "keys": count, "seconds": seconds})
+        print(f"{what}: {seconds:.1f} s", file=sys.stderr)
 
     def compare(what: str, primaries: Sequence[Server], expected: int) -> None:
         if digest(primaries) != expected:
@@ -170,12 +179,11 @@ def table(options: argparse.Namespace, slotcore: str, redis: str) -> Report:
         tempfile.TemporaryDirectory(prefix="slotcore-bench-") as folder,
         Server("redis", f"{redis} {SETTINGS}") as source,
     ):
-        for first in range(0, keys, BATCH):
-            source.send_all([creation(number) for number in range(first, min(first + BATCH, keys))])
+        fill(source, keys)
         expected, backup = digest([source]), f"{folder}/backup"
 
-        def importing(target: Sequence[Server]) -> tuple[str, ...]:
-            return ("import", address(target[0]), "--cluster-from", address(source), "--cluster-copy")
+        def importing(target: Sequence[Server], origin: Server = source) -> tuple[str, ...]:
+            return ("import", address(target[0]), "--cluster-from", address(origin), "--cluster-copy")
 
         with cluster(slotcore, 3, has_replicas=True) as primaries:
             timed(*tool, *importing(primaries))
@@ -185,11 +193,15 @@ def table(options: argparse.Namespace, slotcore: str, redis: str) -> Report:
             with cluster(slotcore, count) as primaries:
                 report(f"restore into {count} primaries", timed(*tool, "restore", address(primaries[0]), backup), True)
                 compare(f"restore into {count} primaries", primaries, expected)
-        for program in (("redis-cli", "--cluster"), tool):
-            what = "slotcore cluster import" if program == tool else "redis-cli --cluster import"
-            with cluster(slotcore, 3) as primaries:
-                report(what, timed(*program, *importing(primaries)))
-                compare(what, primaries, expected)
+        with cluster(slotcore, 3) as primaries:
+            report("slotcore cluster import", timed(*tool, *importing(primaries)))
+            compare("slotcore cluster import", primaries, expected)
+        with Server("redis", f"{redis} {SETTINGS}") as small, cluster(slotcore, 3) as primaries:
+            few = min(keys, REDIS_CLI_KEYS)
+            fill(small, few)
+            seconds = timed("redis-cli", "--cluster", *importing(primaries, small))
+            report(f"redis-cli --cluster import of {few:,} keys", seconds, count=few)
+            compare("redis-cli --cluster import", primaries, digest([small]))
         with cluster(slotcore, 3) as primaries:
             seconds, writes = follow((*tool, *importing(primaries)), source, keys, Path(folder, "follow.log"))
             report(f"the copy of import --follow, with {writes:,} writes in all", seconds)

@@ -123,7 +123,10 @@ backup:
   enabled: false
   # The name of a PersistentVolumeClaim for the backups. Create it yourself, so that it outlives the release.
   existingClaim: ""
+  # Empty: no backups are scheduled, as for a release that only restores from this claim.
   schedule: "0 3 * * *"
+  # A backup that takes longer fails.
+  timeoutSeconds: 14400
   # The number of backups that are kept.
   keep: 7
   # The folder that the restore job loads. Empty: the newest.

@@ -142,7 +142,9 @@ metadata:
     app.kubernetes.io/name: slotcore
     app.kubernetes.io/instance: "slotcore"
     app.kubernetes.io/component: node
-  annotations: { slotcore/mode: cluster }
+  annotations:
+    slotcore/mode: cluster
+    slotcore/replicas-per-shard: "1"
 spec:
   serviceName: slotcore-nodes
   replicas: 6

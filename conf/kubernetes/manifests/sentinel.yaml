@@ -142,6 +142,9 @@ data:
     allow_promotion() {
         while sleep 1; do
             info=$(call 127.0.0.1 6379 info replication keyspace)
+            # While the primary answers, it has newer data, however long the synchronisation takes.
+            followed=$(echo "$info" | field master_host)
+            if [ -z "$followed" ] || [ -n "$(call "$followed" 6379 ping)" ]; then deadline=$(($(date +%s) + patience_s)); fi
             if echo "$info" | grep -qE '^(master_link_status:up|role:master)' ||
                 { is_late && echo "$info" | grep -q '^db[0-9]'; }; then
                 if [ "$(call 127.0.0.1 6379 config set replica-priority 100)" = OK ]; then return; fi
@@ -708,7 +711,9 @@ metadata:
     app.kubernetes.io/name: slotcore
     app.kubernetes.io/instance: "slotcore"
     app.kubernetes.io/component: node
-  annotations: { slotcore/mode: sentinel }
+  annotations:
+    slotcore/mode: sentinel
+    slotcore/replicas-per-shard: "2"
 spec:
   serviceName: slotcore-nodes
   replicas: 3
@@ -727,7 +732,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: 458b91e6e19fbaa4e05dfedd8fe954e67926356ab35d1cb9151d751d81d4386a
+        checksum/config: ca4d752f76c98448fd996bba7db2752e305ad8b0f54160e6352528b4df671cd3
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

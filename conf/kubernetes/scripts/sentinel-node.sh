@@ -32,6 +32,9 @@ objection() {
 allow_promotion() {
     while sleep 1; do
         info=$(call 127.0.0.1 6379 info replication keyspace)
+        # While the primary answers, it has newer data, however long the synchronisation takes.
+        followed=$(echo "$info" | field master_host)
+        if [ -z "$followed" ] || [ -n "$(call "$followed" 6379 ping)" ]; then deadline=$(($(date +%s) + patience_s)); fi
         if echo "$info" | grep -qE '^(master_link_status:up|role:master)' ||
             { is_late && echo "$info" | grep -q '^db[0-9]'; }; then
             if [ "$(call 127.0.0.1 6379 config set replica-priority 100)" = OK ]; then return; fi

@@ -15,7 +15,7 @@ kind: CronJob
 metadata:
   {{- include "slotcore.metadata" (append $backup (printf "-%s" $job)) | nindent 2 }}
 spec:
-  {{- if eq $job "backup" }}
+  {{- if and (eq $job "backup") .Values.backup.schedule }}
   schedule: {{ quote .Values.backup.schedule }}
   {{- else }}
   # Never runs by itself: it is suspended, and there is no such day. It is for `kubectl create job --from`.
@@ -26,6 +26,10 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: {{ ternary 3 0 (eq $job "backup") }}
+      {{- if eq $job "backup" }}
+      # A job that hangs would keep all later ones from starting.
+      activeDeadlineSeconds: {{ int .Values.backup.timeoutSeconds }}
+      {{- end }}
       template:
         metadata:
           {{- include "slotcore.podMetadata" (append $backup "") | nindent 10 }}

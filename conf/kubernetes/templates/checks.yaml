@@ -22,4 +22,8 @@
 {{- if ne (dig "metadata" "annotations" "slotcore/mode" $.Values.mode .) $.Values.mode }}
 {{- fail "a release cannot change its mode: install another one, and copy the data with `slotcore cluster import`" }}
 {{- end }}
+{{- /* The pods would go while all nodes still have the old number, and these would merge shards to keep their replicas. */}}
+{{- if and $isCluster (gt (dig "metadata" "annotations" "slotcore/replicas-per-shard" "0" . | int) (int $.Values.replicasPerShard)) }}
+{{- fail "replicasPerShard cannot be lowered: install another release, and copy the data with `slotcore cluster import`" }}
+{{- end }}
 {{- end }}

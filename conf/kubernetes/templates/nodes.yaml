@@ -21,7 +21,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "slotcore.metadata" (list . "node" "") | nindent 2 }}
-  annotations: { slotcore/mode: {{ .Values.mode }} }
+  annotations:
+    slotcore/mode: {{ .Values.mode }}
+    slotcore/replicas-per-shard: {{ int .Values.replicasPerShard | quote }}
 spec:
   serviceName: {{ $name }}-nodes
   replicas: {{ include "slotcore.nodesCount" . }}

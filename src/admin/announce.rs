@@ -276,7 +276,7 @@ mod tests {
         for ports in [port("0.0.0.0", 6379, 1), r#"{"PrivatePort": 6379, "Type": "tcp"}"#.to_owned(), String::new()] {
             assert_eq!(read_container(&container(&ports), &shared, ""), None);
         }
-        assert_eq!(read_container(&json::from_str(r#"{"Labels": {}}"#).unwrap(), &shared, ""), None);
+        assert_eq!(read_container(&miniserde::json::from_str(r#"{"Labels": {}}"#).unwrap(), &shared, ""), None);
     }
 
     #[test]

@@ -24,6 +24,20 @@ unpack_prometheus() {
     done
 }
 
+# Installs Redis 8.8 and Valkey 9.1 from conda-forge in target/peers, where the tests look for them. Without micromamba,
+# or if the installation fails, the tests that need them say SKIPPED.
+install_peers() {
+    local peer folder
+    command -v micromamba >/dev/null || return 0
+    for peer in redis8:redis-server=8.8 valkey9:valkey-server=9.1; do
+        folder=$PWD/target/peers/${peer%%:*}
+        [ ! -x "$folder/bin/redis-server" ] || continue
+        echo "$0: installing ${peer#*:} in $folder"
+        micromamba create --quiet --yes --prefix "$folder" --channel conda-forge "${peer#*:}" >/dev/null ||
+            echo "$0: micromamba cannot install ${peer#*:}: the tests beside it are left out" >&2
+    done
+}
+
 # Installs the packages that are named, and a C compiler, openssl and Python's venv if they are missing.
 install_packages() {
     local missing=("$@")

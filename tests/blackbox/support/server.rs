@@ -1,7 +1,8 @@
 //! Starts a server in a folder and on a port of its own, and ends it by its process id.
 //!
 //! `SLOTCORE_BIN` (a command line) replaces the slotcore that cargo built: with `redis-server` there the tests test
-//! themselves. `SLOTCORE_PEER` replaces the redis-server they compare with, `SLOTCORE_VALKEY` the valkey-server. `SLOTCORE_TEST_CORES` is the number of
+//! themselves. `SLOTCORE_PEER` replaces the redis-server they compare with, `SLOTCORE_REDIS8` the one of version 8, and
+//! `SLOTCORE_VALKEY` the valkey-server. `SLOTCORE_TEST_CORES` is the number of
 //! cores (default 2), and `SLOTCORE_TEST_IO_BACKEND` is the `io-backend` of every node that does not name one.
 //! `SLOTCORE_TEST_ACTIVE_CORES` is the same for `active-cores`. Its default is `all`, so that requests hop.
 
@@ -27,7 +28,10 @@ const PANIC_MARK: &str = "=== BUG: ";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Slotcore,
+    /// The redis-server on the PATH: Debian's 7.0.
     Redis,
+    /// Redis 8.8, where there is one: see [`Kind::is_there`].
+    Redis8,
     /// Of version 9 or later, where there is one: see [`Kind::is_there`].
     Valkey,
 }
@@ -41,6 +45,7 @@ impl Kind {
         let (name, default) = match self {
             Kind::Slotcore => ("SLOTCORE_BIN", env!("CARGO_BIN_EXE_slotcore").to_owned()),
             Kind::Redis => ("SLOTCORE_PEER", "redis-server".to_owned()),
+            Kind::Redis8 => ("SLOTCORE_REDIS8", installed_peer("redis8/bin/redis-server").display().to_string()),
             Kind::Valkey => ("SLOTCORE_VALKEY", valkey().display().to_string()),
         };
         match std::env::var(name) {
@@ -62,6 +67,11 @@ impl Kind {
         is_there
     }
 
+    /// Redis 8 and Valkey 9, as far as this machine has them. For each other one, the test says SKIPPED.
+    pub fn newer_peers(test: &str) -> Vec<Kind> {
+        [Kind::Redis8, Kind::Valkey].into_iter().filter(|kind| kind.is_there(test)).collect()
+    }
+
     /// False where a redis-server stands in slotcore's place: it has no cores to set and no slotcore fields.
     pub fn is_slotcore(self) -> bool {
         let line = self.command_line();
@@ -79,8 +89,17 @@ impl Kind {
     }
 }
 
-/// The path that a virtual environment gives it, whichever Python made that.
+/// A program of the servers that tools/test installs from conda-forge.
+fn installed_peer(program: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("target/peers").join(program)
+}
+
+/// conda-forge's valkey-server, or else the one in the virtual environment, whichever Python made that.
 fn valkey() -> PathBuf {
+    let installed = installed_peer("valkey9/bin/valkey-server");
+    if installed.exists() {
+        return installed;
+    }
     let lib = Path::new(env!("CARGO_MANIFEST_DIR")).join(".venv/lib");
     let folders = fs::read_dir(&lib).into_iter().flatten().flatten();
     let mut programs = folders.map(|python| python.path().join(VALKEY)).filter(|program| program.exists());

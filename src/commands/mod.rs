@@ -50,6 +50,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::hyperloglog::COMMANDS,
     data::hashes::COMMANDS,
     data::hashes::numbers::COMMANDS,
+    data::hashes::expiry::COMMANDS,
     data::sets::COMMANDS,
     data::sets::operations::COMMANDS,
     data::sorted_sets::add::COMMANDS,

@@ -119,6 +119,14 @@ choices! {
         AllChannels = "allchannels",
         ResetChannels = "resetchannels",
     }
+    /// `rdb-dialect`: whose form files and DUMP have for data that do not fit RDB version 10.
+    RdbDialect {
+        /// That of Redis. A replica must show that it can load such data.
+        Auto = "auto",
+        /// That of Redis, also for replicas that show nothing.
+        Redis = "redis",
+        Valkey = "valkey",
+    }
     /// `sanitize-dump-payload`: whose payloads are checked deeply.
     SanitizeDumpPayload {
         No = "no",

@@ -32,8 +32,8 @@ use crate::base::glob;
 pub use args::Arguments;
 pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
-    LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, SanitizeDumpPayload,
-    ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
+    LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, RdbDialect,
+    SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};
@@ -140,6 +140,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cluster-discovery-resize", "ours: whether a cluster that forms itself follows the number of its nodes"),
     ("cluster-discovery-host", "ours: the machine that the node runs on"),
     ("cluster-discovery-leaving", "ours: whether the node is about to leave for good"),
+    ("rdb-dialect", "ours: whose form files have for data that do not fit RDB version 10"),
     ("metrics-port", "ours: the port of Prometheus's metrics and of the probes"),
     ("metrics-bind", "ours: the addresses of that port"),
     ("slot-migration-max-failover-repl-bytes", "of Valkey 9, as CLUSTER MIGRATESLOTS is"),

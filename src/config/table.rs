@@ -241,6 +241,7 @@ directives! {
         SavePoint { seconds: 60, changes: 10000 },
     ]; "save", SaveKind, [MULTI], Now;
     dbfilename: String = "dump.rdb".to_owned(); "dbfilename", text_or_empty().checked(rdb_file_name), [PROTECTED], Now;
+    rdb_dialect: RdbDialect = RdbDialect::Auto; "rdb-dialect", choice(), [], Now;
     rdbcompression: bool = true; "rdbcompression", YesNo, [], Now;
     rdbchecksum: bool = true; "rdbchecksum", YesNo, [IMMUTABLE], Now;
     rdb_del_sync_files: bool = false; "rdb-del-sync-files", YesNo, [], Now;

@@ -35,6 +35,16 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
                 }
                 publish(core, NotifyFlags::EXPIRED, "expired", db, &key);
             }
+            Happening::FieldsExpired { fields, is_key_gone } => {
+                if core.journal.is_on() && !fields.is_empty() {
+                    record_fields(&mut core.journal, db, &key, &fields);
+                    recorded(core);
+                }
+                publish(core, NotifyFlags::HASH, "hexpired", db, &key);
+                if is_key_gone {
+                    publish(core, NotifyFlags::GENERIC, "del", db, &key);
+                }
+            }
             Happening::Missed => publish(core, NotifyFlags::KEY_MISS, "keymiss", db, &key),
             Happening::Created => publish(core, NotifyFlags::NEW, "new", db, &key),
             Happening::Event { class, event } => publish(core, class, event, db, &key),
@@ -44,13 +54,27 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     }
 }
 
-/// Records the removal of the keys that the running command has found expired, before the command itself is recorded.
+/// Records the removal of the keys and fields that the running command has found expired, before the command itself.
 #[cold]
 pub fn record_expired(keyspace: &mut Keyspace, journal: &mut Journal, config: &Config) {
-    for note in keyspace.notes_mut().iter_mut().filter(|note| note.what == Happening::Expired) {
-        journal.record_removal(note.db as u16, &note.key, config.lazyfree_lazy_expire);
-        note.what = Happening::Event { class: NotifyFlags::EXPIRED, event: "expired" };
+    for Note { db, key, what } in keyspace.notes_mut() {
+        match what {
+            Happening::Expired => {
+                journal.record_removal(*db as u16, key, config.lazyfree_lazy_expire);
+                *what = Happening::Event { class: NotifyFlags::EXPIRED, event: "expired" };
+            }
+            Happening::FieldsExpired { fields, .. } if !fields.is_empty() => {
+                record_fields(journal, *db, key, &std::mem::take(fields));
+            }
+            _ => {}
+        }
     }
+}
+
+fn record_fields(journal: &mut Journal, db: usize, key: &[u8], fields: &[Box<[u8]>]) {
+    let words: Vec<&[u8]> = [&b"HDEL"[..], key].into_iter().chain(fields.iter().map(|field| &field[..])).collect();
+    // Databases are numbered with 16 bits.
+    journal.record(db as u16, words.into_iter());
 }
 
 fn publish(core: &mut Core, class: u16, event: &str, db: usize, key: &[u8]) {

@@ -334,6 +334,7 @@ impl Core {
         self.clock = clock;
         self.set_time_of_keys(clock.unix());
         self.keyspace.expires_nothing = self.disk.loading;
+        self.keyspace.is_dumping = self.key_moves.is_active();
     }
 
     /// Sets the time by which keys expire.

@@ -201,6 +201,11 @@ fn changed_elements<'a>(name: &str, words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>>
     match name {
         "hset" | "hmset" => from(2, 2),
         "hsetnx" | "hincrby" | "hincrbyfloat" => from(2, usize::MAX),
+        // The journal has these with their options before FIELDS.
+        "hpexpireat" | "hpersist" | "hsetex" => {
+            let keyword = words.iter().skip(2).position(|word| *word == b"FIELDS")?;
+            from(keyword + 4, if name == "hsetex" { 2 } else { 1 })
+        }
         "hdel" | "sadd" | "srem" | "zrem" => from(2, 1),
         "zincrby" => from(3, usize::MAX),
         "zadd" => {

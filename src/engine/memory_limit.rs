@@ -89,6 +89,12 @@ pub trait Ledger {
     /// The changes of all cores, as of the last time that each entered its own.
     fn changes(&self) -> u64;
 
+    /// Enters whether this core has hashes with expiring fields.
+    fn offer_expiring_fields(&self, has_any: bool);
+
+    /// Whether any core has such hashes, as of its last tick.
+    fn has_expiring_fields(&self) -> bool;
+
     /// Enters what this core's clients take, and returns what those of all cores take.
     fn settle_clients(&mut self, own_bytes: i64) -> i64;
 
@@ -511,6 +517,12 @@ mod tests {
             0
         }
         fn offer_changes(&self, _: u64) {}
+
+        fn offer_expiring_fields(&self, _: bool) {}
+
+        fn has_expiring_fields(&self) -> bool {
+            false
+        }
 
         fn changes(&self) -> u64 {
             0

@@ -20,12 +20,15 @@ pub struct Note {
     pub what: Happening,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Happening {
     /// Value or expiry changed, or the key came or went; noted for keys that are marked or have readers.
     Changed,
     /// The key went because its time had come.
     Expired,
+    /// Expired fields of a hash were removed, and with the last one the key. `fields` is emptied when their removal has
+    /// been recorded.
+    FieldsExpired { fields: Box<[Box<[u8]>]>, is_key_gone: bool },
     /// The key was looked up for reading and is not there.
     Missed,
     /// The key is new.

@@ -7,8 +7,8 @@
 //! The array grows in the steps of the allocator's size classes, so that little of it is slack. Only the table's
 //! deepest buckets may grow past [`BUCKET_MAX_ENTRIES`].
 //!
-//! `min_expiry` is a lower bound of the expiries inside (see `expiry::coarse`): it may be too early once keys
-//! went away, never too late.
+//! `min_expiry` is a lower bound of the expiries of the keys inside and of their fields (see `expiry::coarse`): it may be
+//! too early once keys went away, never too late.
 //!
 //! Used by `table`; knows nothing about hashes but the tag that it is told. With `entry.rs` the only file of the
 //! keyspace with `unsafe`.
@@ -161,7 +161,8 @@ impl Bucket {
 
     /// Computes the bound anew: one visit of each entry.
     pub fn refresh_min_expiry(&mut self) {
-        self.min_expiry = self.entries().filter_map(EntryRef::expiry).map(coarse).min().unwrap_or(NEVER);
+        let expiries = self.entries().flat_map(|entry| [entry.expiry(), entry.field_expiry()]);
+        self.min_expiry = expiries.flatten().min().map_or(NEVER, coarse);
     }
 
     /// Bytes of the array.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::table::SlotTable;
+use super::table::{EntryPlace, SlotTable};
 use crate::base::slot::{SLOTS_COUNT, SlotSet};
 
 /// Slots of one word of a bitmap, which are also one group of [`Database::len_by_group`].
@@ -34,6 +34,10 @@ pub(super) struct Database {
     hidden: Vec<u64>,
     hidden_occupied: Vec<u64>,
     hidden_len: u64,
+    /// Hashes that have fields with an expiry, also in hidden slots. The slots with such hashes that are not hidden, one
+    /// bit each.
+    expiring_hashes: u64,
+    with_expiring_hashes: Vec<u64>,
     /// The number that it had when the last snapshot began: SWAPDB exchanges whole databases.
     pub cut_number: usize,
 }
@@ -50,6 +54,11 @@ impl Database {
 
     pub fn volatile_len(&self) -> u64 {
         self.volatile_len
+    }
+
+    #[inline]
+    pub fn expiring_hashes(&self) -> u64 {
+        self.expiring_hashes
     }
 
     #[inline]
@@ -77,9 +86,12 @@ impl Database {
             Some(table) => table,
             None => self.few.entry(slot).or_default(),
         };
-        let (len, volatile) = (table.len(), table.volatile_len());
+        let (len, volatile, hashes) = (table.len(), table.volatile_len(), table.expiring_hashes());
         let result = change(table);
-        let (new_len, new_volatile) = (table.len(), table.volatile_len());
+        let (new_len, new_volatile, new_hashes) = (table.len(), table.volatile_len(), table.expiring_hashes());
+        if new_hashes != hashes {
+            self.count_expiring_hashes(slot, hashes, new_hashes);
+        }
         let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
         if self.hidden.get(group).is_some_and(|word| word & bit != 0) {
             self.hidden_len = self.hidden_len - len + new_len;
@@ -100,6 +112,29 @@ impl Database {
             set_bit(&mut self.volatile[group], bit, new_volatile > 0);
         }
         result
+    }
+
+    /// [`SlotTable::count_fields`], out of the way of strings.
+    #[inline(never)]
+    pub fn count_fields(&mut self, slot: usize, place: EntryPlace) {
+        self.edit(slot, |table| table.count_fields(place));
+    }
+
+    /// [`SlotTable::uncount_fields`], out of the way of strings.
+    #[inline(never)]
+    pub fn uncount_fields(&mut self, slot: usize, place: EntryPlace) {
+        if self.table(slot).is_some_and(|table| table.expiring_hashes() > 0) {
+            self.edit(slot, |table| table.uncount_fields(place));
+        }
+    }
+
+    #[cold]
+    fn count_expiring_hashes(&mut self, slot: usize, before: u64, now: u64) {
+        let (group, bit) = (slot / GROUP_SLOTS, 1 << (slot % GROUP_SLOTS));
+        let is_hidden = self.hidden.get(group).is_some_and(|word| word & bit != 0);
+        self.expiring_hashes = self.expiring_hashes - before + now;
+        self.with_expiring_hashes.resize(GROUPS_COUNT, 0);
+        set_bit(&mut self.with_expiring_hashes[group], bit, now > 0 && !is_hidden);
     }
 
     /// Makes room for one more table.
@@ -126,6 +161,14 @@ impl Database {
     /// The first slot from `from` on that has keys with an expiry.
     pub fn next_volatile(&self, from: usize) -> Option<usize> {
         next_bit(&self.volatile, from)
+    }
+
+    /// The first slot from `from` on that has keys or fields with an expiry.
+    pub fn next_expiring(&self, from: usize) -> Option<usize> {
+        let volatile = self.next_volatile(from);
+        let groups = volatile.map_or(GROUPS_COUNT, |slot| slot / GROUP_SLOTS + 1);
+        let with_hashes = self.with_expiring_hashes.get(..groups).and_then(|words| next_bit(words, from));
+        volatile.into_iter().chain(with_hashes).min()
     }
 
     /// As `next_occupied`, with those that are hidden.

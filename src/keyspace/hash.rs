@@ -2,9 +2,21 @@
 //!
 //! Called by the hash commands, by SORT and by whatever writes values out. The limits of the small form come with every call
 //! that adds: the keyspace knows no configuration.
+//!
+//! A field with an expiry makes the hash large, and is kept in `expiring`. A `Hash` knows no clock and shows all fields.
+//! Clients see it through [`LiveHash`].
+
+mod expiring;
+mod live;
+
+use expiring::ExpiringFields;
+pub use expiring::FIELD_EXPIRY_MAX;
+pub(super) use live::BEFORE_ALL;
+pub use live::LiveHash;
 
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
+use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 
 /// A listpack does not grow beyond this, whatever the settings say.
@@ -29,7 +41,8 @@ pub struct Hash {
 enum Form {
     /// Field, value, field, value ... in the order in which the fields came.
     Small(Listpack),
-    Large(Box<PackedMap>),
+    /// The fields without an expiry, and those with one if there are any. No field is in both.
+    Large(Box<PackedMap>, Option<Box<ExpiringFields>>),
 }
 
 const _: () = assert!(size_of::<Hash>() == 24);
@@ -69,7 +82,7 @@ impl Hash {
 
     /// An empty hash in the large form, for many fields.
     pub fn large() -> Hash {
-        Hash { form: Form::Large(Box::new(PackedMap::new())) }
+        Hash { form: Form::Large(Box::new(PackedMap::new()), None) }
     }
 
     /// The pairs as a listpack, while the hash is small.
@@ -81,7 +94,7 @@ impl Hash {
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
             Form::Small(_) => "listpack",
-            Form::Large(_) => "hashtable",
+            Form::Large(..) => "hashtable",
         }
     }
 
@@ -90,7 +103,7 @@ impl Hash {
     pub fn len(&self) -> usize {
         match &self.form {
             Form::Small(listpack) => listpack.len() / 2,
-            Form::Large(map) => map.len(),
+            Form::Large(map, expiring) => map.len() + expiring.as_ref().map_or(0, |expiring| expiring.len()),
         }
     }
 
@@ -98,7 +111,7 @@ impl Hash {
     pub fn is_empty(&self) -> bool {
         match &self.form {
             Form::Small(listpack) => listpack.is_empty(),
-            Form::Large(map) => map.is_empty(),
+            Form::Large(map, expiring) => map.is_empty() && expiring.is_none(),
         }
     }
 
@@ -106,7 +119,10 @@ impl Hash {
     pub fn memory_bytes(&self, samples: usize) -> usize {
         match &self.form {
             Form::Small(listpack) => listpack.memory_bytes(),
-            Form::Large(map) => size_of::<PackedMap>() + map.memory_bytes(samples),
+            Form::Large(map, expiring) => {
+                let expiring = expiring.as_ref().map_or(0, |expiring| expiring.memory_bytes(samples));
+                size_of::<PackedMap>() + map.memory_bytes(samples) + expiring
+            }
         }
     }
 
@@ -114,31 +130,43 @@ impl Hash {
     pub fn free_effort(&self) -> usize {
         match &self.form {
             Form::Small(_) => 1,
-            Form::Large(map) => map.free_effort(),
+            Form::Large(map, expiring) => {
+                map.free_effort() + expiring.as_ref().map_or(0, |expiring| expiring.free_effort())
+            }
         }
     }
 
     /// Frees parts, for `Object::dismantle`.
     pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
-        if let Form::Large(map) = &mut self.form { map.dismantle(budget) } else { true }
+        let Form::Large(map, expiring) = &mut self.form else { return true };
+        map.dismantle(budget) && expiring.as_mut().is_none_or(|expiring| expiring.dismantle(budget))
     }
 
     /// The value of a field.
     #[inline]
     pub fn get(&self, field: &[u8]) -> Option<Element<'_>> {
+        self.get_at(field, BEFORE_ALL)
+    }
+
+    /// The value of a field, unless its expiry is before `now`.
+    #[inline]
+    fn get_at(&self, field: &[u8], now: UnixMillis) -> Option<Element<'_>> {
         match &self.form {
             Form::Small(listpack) => {
                 let at = find_field(listpack, field)?;
                 Some(listpack.get(listpack.next(at)?))
             }
-            Form::Large(map) => map.get(field).map(Element::Bytes),
+            Form::Large(map, expiring) => {
+                let of_expiring = || expiring.as_ref()?.get(field).filter(|(_, expiry)| *expiry >= now);
+                map.get(field).or_else(|| Some(of_expiring()?.0)).map(Element::Bytes)
+            }
         }
     }
 
     pub fn contains(&self, field: &[u8]) -> bool {
         match &self.form {
             Form::Small(listpack) => find_field(listpack, field).is_some(),
-            Form::Large(map) => map.contains(field),
+            Form::Large(..) => self.get(field).is_some(),
         }
     }
 
@@ -159,14 +187,14 @@ impl Hash {
         }
     }
 
-    /// Sets the value of a field; true when the field is new.
+    /// Sets the value of a field and removes its expiry; true when the field is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {
         let longest = field.len().max(value.len()) as u64;
         if longest > limits.value_bytes && matches!(self.form, Form::Small(_)) {
             self.make_large();
         }
         match &mut self.form {
-            Form::Large(map) => map.insert(field, value),
+            Form::Large(map, expiring) => map.insert(field, value) && !remove_expiring(expiring, field),
             Form::Small(listpack) => {
                 let found = find_field(listpack, field).and_then(|at| listpack.next(at));
                 match found {
@@ -189,7 +217,7 @@ impl Hash {
     /// Removes a field; whether it was there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match &mut self.form {
-            Form::Large(map) => map.remove(field),
+            Form::Large(map, expiring) => map.remove(field) || remove_expiring(expiring, field),
             Form::Small(listpack) => {
                 let found = find_field(listpack, field);
                 if let Some(at) = found {
@@ -202,16 +230,27 @@ impl Hash {
 
     /// Every field with its value: in the order in which they came while the hash is small, in none after.
     pub fn iter(&self) -> HashIter<'_> {
+        self.iter_at(BEFORE_ALL)
+    }
+
+    #[inline]
+    fn iter_at(&self, now: UnixMillis) -> HashIter<'_> {
         match &self.form {
             Form::Small(listpack) => HashIter::Small(listpack.iter()),
-            Form::Large(map) => HashIter::Large(map.iter()),
+            Form::Large(map, None) => HashIter::Large(map.iter()),
+            Form::Large(map, Some(expiring)) => HashIter::Expiring(Box::new((map.iter(), expiring.iter())), now),
         }
     }
 
     /// Any field with its value, each as likely as the others.
     pub fn random(&self, random: &mut Random) -> Option<(Element<'_>, Element<'_>)> {
         match &self.form {
-            Form::Large(map) => map.random(random).map(|(field, value)| (Element::Bytes(field), Element::Bytes(value))),
+            Form::Large(_, Some(expiring)) if random.below(self.len() as u64) < expiring.len() as u64 => {
+                expiring.random(random).map(|(field, value, _)| (Element::Bytes(field), Element::Bytes(value)))
+            }
+            Form::Large(map, _) => {
+                map.random(random).map(|(field, value)| (Element::Bytes(field), Element::Bytes(value)))
+            }
             Form::Small(listpack) => {
                 let nth = random.below(listpack.len() as u64 / 2);
                 let at = listpack.seek(nth as i64 * 2)?;
@@ -223,15 +262,98 @@ impl Hash {
     /// Visits about `count` fields from `cursor` on, all of them while the hash is small; returns where to go on, 0 at
     /// the end. A field that is there throughout the walk is visited at least once.
     pub fn scan(&self, cursor: u64, count: usize, visit: &mut dyn FnMut(Element<'_>, Element<'_>)) -> u64 {
+        self.scan_with_expiries(cursor, count, &mut |field, value, _| visit(field, value))
+    }
+
+    /// As [`Hash::scan`], with the expiry of each field.
+    pub fn scan_with_expiries(
+        &self,
+        cursor: u64,
+        count: usize,
+        visit: &mut impl FnMut(Element<'_>, Element<'_>, Option<UnixMillis>),
+    ) -> u64 {
         match &self.form {
-            Form::Large(map) => map.scan(cursor, count, &mut |field, value| {
-                visit(Element::Bytes(field), Element::Bytes(value));
+            Form::Large(map, None) => map.scan(cursor, count, &mut |field, value| {
+                visit(Element::Bytes(field), Element::Bytes(value), None);
+            }),
+            Form::Large(map, Some(expiring)) => expiring.scan_with(map, cursor, count, &mut |field, value, expiry| {
+                visit(Element::Bytes(field), Element::Bytes(value), expiry);
             }),
             Form::Small(_) => {
-                self.iter().for_each(|(field, value)| visit(field, value));
+                self.iter().for_each(|(field, value)| visit(field, value, None));
                 0
             }
         }
+    }
+
+    #[inline]
+    fn expiring(&self) -> Option<&ExpiringFields> {
+        if let Form::Large(_, expiring) = &self.form { expiring.as_deref() } else { None }
+    }
+
+    /// Whether any field has an expiry. In the keyspace, only `Entry::edit_hash` may change such a hash or make one.
+    #[inline]
+    pub fn has_expiries(&self) -> bool {
+        self.expiring().is_some()
+    }
+
+    /// The expiry of a field. `None` if the field has none, or does not exist.
+    pub fn expiry(&self, field: &[u8]) -> Option<UnixMillis> {
+        self.expiring()?.get(field).map(|(_, expiry)| expiry)
+    }
+
+    #[inline]
+    pub fn earliest_expiry(&self) -> Option<UnixMillis> {
+        self.expiring()?.earliest()
+    }
+
+    /// The fields that have an expiry, in no particular order.
+    pub fn expiries(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
+        self.expiring().into_iter().flat_map(ExpiringFields::iter).map(|(field, _, expiry)| (field, expiry))
+    }
+
+    /// Sets the value and the expiry of a field; true when the field is new. The expiry is brought into the range 1 to
+    /// [`FIELD_EXPIRY_MAX`].
+    pub fn set_expiring(&mut self, field: &[u8], value: &[u8], expiry: UnixMillis) -> bool {
+        if matches!(self.form, Form::Small(_)) {
+            self.make_large();
+        }
+        let Form::Large(map, expiring) = &mut self.form else { unreachable!("it is large now") };
+        let was_plain = map.remove(field);
+        if was_plain && map.is_empty() {
+            **map = PackedMap::new();
+        }
+        expiring.get_or_insert_default().insert(field, value, expiry) && !was_plain
+    }
+
+    /// As [`Hash::set`], but the field keeps its expiry.
+    #[inline]
+    pub fn update(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {
+        match self.expiry(field) {
+            Some(expiry) => self.set_expiring(field, value, expiry),
+            None => self.set(field, value, limits),
+        }
+    }
+
+    /// Sets or removes the expiry of a field, if the field exists.
+    pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
+        let Some(value) = self.get(field).map(|value| value.to_vec()) else { return };
+        match (expiry, &mut self.form) {
+            (Some(expiry), _) => _ = self.set_expiring(field, &value, expiry),
+            (None, Form::Large(map, expiring)) => {
+                remove_expiring(expiring, field);
+                map.insert(field, &value);
+            }
+            (None, Form::Small(_)) => {}
+        }
+    }
+
+    /// Removes and returns the field with the earliest expiry, if that is before `now`.
+    pub fn pop_expired(&mut self, now: UnixMillis) -> Option<Box<[u8]>> {
+        let Form::Large(_, expiring) = &mut self.form else { return None };
+        let field: Box<[u8]> = expiring.as_ref()?.first_before(now)?.into();
+        remove_expiring(expiring, &field);
+        Some(field)
     }
 
     fn make_large(&mut self) {
@@ -239,8 +361,19 @@ impl Hash {
         for (field, value) in self.iter() {
             map.insert(field.as_bytes(&mut Default::default()), value.as_bytes(&mut Default::default()));
         }
-        self.form = Form::Large(Box::new(map));
+        self.form = Form::Large(Box::new(map), None);
     }
+}
+
+/// Removes a field that has an expiry, and returns whether there was one. The last one takes the allocation with it.
+#[inline]
+fn remove_expiring(expiring: &mut Option<Box<ExpiringFields>>, field: &[u8]) -> bool {
+    let Some(fields) = expiring else { return false };
+    let was_there = fields.remove(field);
+    if fields.is_empty() {
+        *expiring = None;
+    }
+    was_there
 }
 
 fn find_field(listpack: &Listpack, field: &[u8]) -> Option<At> {
@@ -252,6 +385,8 @@ fn find_field(listpack: &Listpack, field: &[u8]) -> Option<At> {
 pub enum HashIter<'a> {
     Small(listpack::Iter<'a>),
     Large(packed_map::Iter<'a>),
+    /// Leaves out the fields whose expiry is before this time.
+    Expiring(Box<(packed_map::Iter<'a>, expiring::Iter<'a>)>, UnixMillis),
 }
 
 impl<'a> Iterator for HashIter<'a> {
@@ -262,6 +397,11 @@ impl<'a> Iterator for HashIter<'a> {
         match self {
             HashIter::Small(elements) => Some((elements.next()?, elements.next()?)),
             HashIter::Large(pairs) => pairs.next().map(|(field, value)| (Element::Bytes(field), Element::Bytes(value))),
+            HashIter::Expiring(both, now) => {
+                let (plain, expiring) = &mut **both;
+                let live = || expiring.find(|(.., expiry)| *expiry >= *now).map(|(field, value, _)| (field, value));
+                plain.next().or_else(live).map(|(field, value)| (Element::Bytes(field), Element::Bytes(value)))
+            }
         }
     }
 }

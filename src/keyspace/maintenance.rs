@@ -31,7 +31,7 @@ pub struct ExpireRound {
     ahead: usize,
     /// Buckets looked at, and the entries of those in which something was due.
     pub looked: u64,
-    /// Keys removed.
+    /// Keys and fields removed.
     pub expired: u64,
 }
 
@@ -273,7 +273,7 @@ impl Keyspace {
         ExpireRound { ahead: self.databases.len() * SLOTS_COUNT, looked: 0, expired: 0 }
     }
 
-    /// Removes keys whose time has come and tells `expired` about each (database, slot, key); whether the round has more to look
+    /// Removes expired keys and fields, and tells `expired` about each key (database, slot, key); whether the round has more to look
     /// at. `budget` limits the buckets looked at plus the entries of those in which something is due, and is passed by a
     /// bucket (128 entries) at most.
     pub fn expire_some(
@@ -285,11 +285,11 @@ impl Keyspace {
         if self.expires_nothing {
             return false;
         }
-        let before = self.stats.expired_keys;
+        let before = self.stats.expired_keys + self.stats.expired_fields;
         let mut left = budget;
         let more = loop {
             let (db, from) = (self.expire_cursor.db, self.expire_cursor.slot);
-            match self.databases[db].next_volatile(from) {
+            match self.databases[db].next_expiring(from) {
                 Some(slot) => {
                     let Some(rest) = round.ahead.checked_sub(slot - from + 1) else {
                         break false;
@@ -318,7 +318,7 @@ impl Keyspace {
             }
         };
         round.looked += (budget - left) as u64;
-        round.expired += self.stats.expired_keys - before;
+        round.expired += self.stats.expired_keys + self.stats.expired_fields - before;
         more
     }
 
@@ -343,6 +343,7 @@ impl Keyspace {
             if bucket.min_expiry() != NEVER && bucket.min_expiry() <= coarse(now) {
                 let mut removed = Vec::new();
                 let bucket = self.expire_cursor.bucket;
+                let hashes = self.keys_with_expired_fields(db, slot, bucket);
                 let visited = self.databases[db].edit(slot, |table| {
                     table.remove_due(bucket, |expiry| now > expiry, &mut |entry| removed.push(entry))
                 });
@@ -354,6 +355,9 @@ impl Keyspace {
                     self.changed(db, key, 0);
                     self.note_expired(db, key);
                     self.dispose(db, slot_of(slot), entry, self.lazy_free.expired);
+                }
+                if !self.expire_fields_of(db, slot, &hashes, left) {
+                    continue;
                 }
             }
             self.expire_cursor.bucket += 1;

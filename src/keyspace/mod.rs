@@ -6,6 +6,7 @@
 //! Handlers use these methods:
 //!
 //! - [`Keyspace::read`] handles expiry, counts hits and misses, and updates the access time.
+//! - [`Keyspace::read_hash`] also hides the fields of a hash that have expired.
 //! - [`Keyspace::inspect`] and [`Keyspace::peek`] do only some of that.
 //! - [`Keyspace::write`] is the only way to change a value.
 //!
@@ -32,6 +33,7 @@ mod entry;
 mod eviction;
 mod expiry;
 mod export;
+mod field_expiry;
 mod flushed;
 mod garbage;
 pub mod hash;
@@ -54,6 +56,8 @@ mod value;
 mod view;
 mod write;
 
+#[cfg(test)]
+mod field_expiry_tests;
 #[cfg(test)]
 mod model_tests;
 #[cfg(test)]
@@ -127,6 +131,9 @@ pub struct KeyspaceStats {
     pub misses: u64,
     /// Keys that were removed because they had expired.
     pub expired_keys: u64,
+    /// The same for fields of hashes, and how many of them the expiry cycle has found.
+    pub expired_fields: u64,
+    pub expired_fields_active: u64,
     /// Changes since the start: one for each use of [`Keyspace::write`] that changed something, and one for each key
     /// that was removed, put or flushed.
     pub dirty: u64,
@@ -168,6 +175,8 @@ pub struct Keyspace {
     /// If set, expired keys stay and everybody can see them. Loaded and replicated data need this, because their source
     /// says which keys have gone.
     pub expires_nothing: bool,
+    /// If set, values are being dumped for MIGRATE, and large hashes keep their expired fields meanwhile.
+    pub is_dumping: bool,
     /// How expired and replaced values are freed.
     pub lazy_free: LazyFree,
     databases: Vec<Database>,
@@ -198,6 +207,7 @@ impl Keyspace {
             stats: KeyspaceStats::default(),
             no_touch: false,
             expires_nothing: false,
+            is_dumping: false,
             lazy_free: LazyFree::default(),
             databases: (0..databases).map(Database::new).collect(),
             hasher: Seeded(ahash::RandomState::with_seeds(a, b, c, d)),

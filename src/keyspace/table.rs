@@ -12,7 +12,9 @@
 use super::bucket::{BUCKET_MAX_ENTRIES, Bucket};
 use super::entry::{EntryBox, EntryRef};
 use super::expiry::NEVER;
-use super::object::Object;
+use super::hash::Hash;
+use super::object::{Collection, Object};
+use super::value::Value;
 use crate::base::random::Random;
 
 /// Most bits of the hash that choose a bucket: what fits in a scan cursor. 2^28 buckets hold 2 * 10^10 keys; past that
@@ -54,7 +56,9 @@ pub(super) enum Visited {
 pub struct SlotTable {
     root: Root,
     len: u64,
-    volatile: u64,
+    /// 32 bits each keep the table at 32 bytes. They are enough for a quarter of a terabyte in one slot.
+    volatile: u32,
+    expiring_hashes: u32,
 }
 
 enum Root {
@@ -86,7 +90,7 @@ impl Default for SlotTable {
 impl SlotTable {
     /// An empty table, without an allocation.
     pub const fn new() -> Self {
-        SlotTable { root: Root::One(Bucket::new(0)), len: 0, volatile: 0 }
+        SlotTable { root: Root::One(Bucket::new(0)), len: 0, volatile: 0, expiring_hashes: 0 }
     }
 
     /// Keys, expired ones that nobody met yet included.
@@ -101,7 +105,13 @@ impl SlotTable {
 
     /// Keys that have an expiry.
     pub fn volatile_len(&self) -> u64 {
-        self.volatile
+        u64::from(self.volatile)
+    }
+
+    /// Hashes that have fields with an expiry.
+    #[inline]
+    pub fn expiring_hashes(&self) -> u64 {
+        u64::from(self.expiring_hashes)
     }
 
     /// Bytes of arrays and directory, without the table itself and its entries.
@@ -237,7 +247,29 @@ impl SlotTable {
         if let Some(expiry) = expiry {
             bucket.note_expiry(expiry);
         }
-        self.volatile = self.volatile + u64::from(expiry.is_some()) - u64::from(before);
+        self.volatile = self.volatile + u32::from(expiry.is_some()) - u32::from(before);
+    }
+
+    /// Changes the hash at a place in any way, also the expiries of its fields. `None` if the value is no hash.
+    pub(super) fn edit_hash<R>(&mut self, place: EntryPlace, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
+        self.uncount_fields(place);
+        let result = self.object_mut(place).and_then(Hash::of_mut).map(change);
+        self.count_fields(place);
+        result
+    }
+
+    /// The value at a place is new or has changed: counts it if it is a hash with expiring fields.
+    #[inline]
+    pub(super) fn count_fields(&mut self, place: EntryPlace) {
+        if let Some(expiry) = self.entry(place).field_expiry() {
+            self.expiring_hashes += 1;
+            self.bucket_mut(place.bucket).note_expiry(expiry);
+        }
+    }
+
+    /// Undoes [`SlotTable::count_fields`] for a value that is about to be changed or replaced.
+    pub(super) fn uncount_fields(&mut self, place: EntryPlace) {
+        self.expiring_hashes -= u32::from(self.entry(place).field_expiry().is_some());
     }
 
     /// Inserts an entry whose key has `hash` and is not in the table.
@@ -248,10 +280,14 @@ impl SlotTable {
             bucket = self.bucket_index(hash);
         }
         self.len += 1;
-        self.volatile += u64::from(entry.borrow().expiry().is_some());
+        self.volatile += u32::from(entry.borrow().expiry().is_some());
+        let is_collection = matches!(entry.borrow().value(), Value::Object(_));
         let tag = tag_of(hash);
         let place = EntryPlace { bucket, index: self.bucket(bucket).lower_bound(tag) };
         self.bucket_mut(bucket).insert(place.index, tag, entry);
+        if is_collection {
+            self.count_fields(place);
+        }
         place
     }
 
@@ -264,7 +300,10 @@ impl SlotTable {
 
     fn count_removed(&mut self, entry: &EntryBox) {
         self.len -= 1;
-        self.volatile -= u64::from(entry.borrow().expiry().is_some());
+        self.volatile -= u32::from(entry.borrow().expiry().is_some());
+        if self.expiring_hashes > 0 && entry.borrow().field_expiry().is_some() {
+            self.expiring_hashes -= 1;
+        }
     }
 
     /// Removes what is due in one bucket and hands it to `removed`. Returns how many entries it looked at.
@@ -502,6 +541,8 @@ impl SlotTable {
             }
         }
         assert_eq!((len, volatile), (self.len, self.volatile));
+        let entries = self.buckets().iter().flat_map(Bucket::entries);
+        assert_eq!(entries.filter_map(EntryRef::field_expiry).count() as u64, self.expiring_hashes());
         if let Root::Many(directory) = &self.root {
             assert_eq!(deepest, directory.deepest);
             assert!(deepest > 0);

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 
 use super::entry::{EntryBox, NewValue, fits_embedded};
+use super::field_expiry::LAZY_FIELDS_MAX;
+use super::hash::Hash;
 use super::table::EntryPlace;
 use super::value::{Digits, Value};
 use super::{Collection, Disposal, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
@@ -201,6 +203,26 @@ impl<'a> Entry<'a> {
         Ok(self.collection_mut()?.expect("it is there now"))
     }
 
+    /// Removes those of the `named` fields of a hash that have expired, and some other expired fields. The key goes with
+    /// its last field. A command calls this before it looks at fields that it may change, so that its replicas, for
+    /// which no field expires, find the same.
+    #[inline]
+    pub fn expire_fields<'f>(&mut self, named: impl Iterator<Item = &'f [u8]>) {
+        if self.keyspace.expiring_hashes(self.db) > 0
+            && let Some(place) = self.place
+            && self.keyspace.has_expired_fields(self.db, self.key, place)
+            && !self.keyspace.expire_fields(self.db, self.key, place, named, LAZY_FIELDS_MAX)
+        {
+            self.place = None;
+        }
+    }
+
+    /// Changes a hash whose fields have or get expiries. `None` if there is no hash. [`Entry::commit`] must follow.
+    pub fn edit_hash<R>(&mut self, change: impl FnOnce(&mut Hash) -> R) -> Option<R> {
+        let place = self.place?;
+        self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.edit_hash(place, change))
+    }
+
     /// Stores a collection in place of what is there; the expiry stays. One without elements removes the key instead.
     pub fn set_collection<T: Collection>(&mut self, collection: T) {
         let object = collection.into_object();
@@ -310,7 +332,10 @@ impl<'a> Entry<'a> {
         let slot = self.key.slot.index();
         match self.place {
             Some(place) => {
-                let access = keyspace.access;
+                let (access, is_collection) = (keyspace.access, matches!(value, NewValue::Object(_)));
+                if keyspace.databases[self.db].expiring_hashes() > 0 {
+                    keyspace.databases[self.db].uncount_fields(slot, place);
+                }
                 if let Some(table) = keyspace.databases[self.db].table_mut(slot) {
                     if keyspace.lazy_free.replaced == Disposal::Background
                         && let Some(object) = table.object_mut(place)
@@ -323,6 +348,9 @@ impl<'a> Entry<'a> {
                             entry.set_access(access.rewritten(entry.borrow().access()));
                         }
                     });
+                }
+                if is_collection {
+                    keyspace.databases[self.db].count_fields(slot, place);
                 }
             }
             None => {

@@ -5,8 +5,8 @@
 //! AUTH [user] password                        +OK, when there is a password
 //! REPLCONF listening-port <port>              +OK
 //! REPLCONF ip-address <address>               +OK, when one is announced
-//! REPLCONF capa eof capa psync2 capa slot-states   +OK
-//! REPLCONF version 9.0.0                      +OK, in a cluster
+//! REPLCONF capa eof capa psync2 capa slot-states capa field-expiry   +OK
+//! REPLCONF version 9.0.0                      +OK
 //! REPLCONF set-cluster-node-id <id>           +OK, in a cluster
 //! CLUSTER MYID                                $40 <id>, in a cluster
 //! PSYNC <id> <offset>                         +FULLRESYNC <id> <offset> | +CONTINUE [<id>] | an error
@@ -30,8 +30,12 @@ use crate::resp::write_request;
 /// Longest line that an answer may have.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// A primary of Valkey hands over at its shutdown only if all its replicas have at least this version.
+/// A primary of Valkey sends the expiries of fields only to replicas with at least this version. It hands over at its
+/// shutdown only if all its replicas have it.
 const VALKEY_VERSION: &[u8] = b"9.0.0";
+
+const ABILITIES: &[&[u8]] =
+    &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"slot-states", b"capa", b"field-expiry"];
 
 /// What a replica introduces itself with.
 #[derive(Clone, Debug, Default)]
@@ -166,10 +170,10 @@ impl Handshake {
         if !address.is_empty() {
             lines.push((Asked::Address, &address_line));
         }
-        lines.push((Asked::Abilities, &[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"slot-states"]));
+        lines.push((Asked::Abilities, ABILITIES));
+        lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
         let id_line = node_id.as_ref().map(|id| [&b"REPLCONF"[..], b"set-cluster-node-id", id.as_bytes()]);
         if let Some(id_line) = &id_line {
-            lines.push((Asked::Version, &[b"REPLCONF", b"version", VALKEY_VERSION]));
             lines.push((Asked::NodeId, id_line));
         }
         if self.introduction.primary.is_some() {
@@ -294,10 +298,11 @@ mod tests {
         let mut handshake = Handshake::new(introduction);
         assert_eq!(lines(&handshake.begin()), "PING");
         let introduced = "AUTH u p w; REPLCONF listening-port 7001; REPLCONF ip-address 10.0.0.1; \
-                          REPLCONF capa eof capa psync2 capa slot-states";
+                          REPLCONF capa eof capa psync2 capa slot-states capa field-expiry; REPLCONF version 9.0.0";
         assert_eq!(sent(handshake.answer(b"-NOAUTH Authentication required.")), introduced);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"-ERR what?"), Next::Wait);
+        assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(sent(handshake.answer(b"+OK")), format!("PSYNC {} 100", id()));
         assert_eq!(handshake.answer(b""), Next::Wait);
@@ -310,8 +315,10 @@ mod tests {
         handshake.begin();
         assert_eq!(
             sent(handshake.answer(b"+PONG")),
-            "REPLCONF listening-port 1; REPLCONF capa eof capa psync2 capa slot-states"
+            "REPLCONF listening-port 1; REPLCONF capa eof capa psync2 capa slot-states capa field-expiry; \
+             REPLCONF version 9.0.0"
         );
+        assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(sent(handshake.answer(b"+OK")), "PSYNC ? -1");
         handshake.answer(line)
@@ -340,6 +347,7 @@ mod tests {
         let mut handshake = Handshake::new(Introduction { primary: Some(id()), ..Introduction::default() });
         handshake.begin();
         assert!(sent(handshake.answer(b"+PONG")).ends_with("; CLUSTER MYID"));
+        assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         assert_eq!(handshake.answer(b"+OK"), Next::Wait);
         let (last, others) = lines.split_last().unwrap();

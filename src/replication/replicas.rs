@@ -8,6 +8,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::config::Config;
+use crate::persistence::rdb::Dialect;
 use crate::resp::Reply;
 
 /// What a client has said of itself with REPLCONF.
@@ -29,6 +30,15 @@ pub struct PeerFacts {
     pub slot_states: bool,
     /// Its id in the cluster. slotcore and Valkey 9 say it, Redis does not.
     pub node_id: Option<HexId>,
+    /// The dialect in which it loads hashes with expiring fields. `None` if it has shown no sign of knowing them.
+    pub dialect: Option<Dialect>,
+}
+
+impl PeerFacts {
+    /// The dialect of its snapshot. A replica without one can load any, as long as no field expires.
+    pub fn snapshot_dialect(&self) -> Dialect {
+        self.dialect.unwrap_or_default()
+    }
 }
 
 /// What a snapshot without keys has: REPLCONF rdb-filter-only.
@@ -179,6 +189,8 @@ pub struct ReplicaWait {
 /// Core 0's list of them, and who waits for them.
 #[derive(Default)]
 pub struct Replicas {
+    /// The dialect of the last snapshot for replicas.
+    pub snapshot_dialect: Dialect,
     pub list: Vec<Replica>,
     waits: Vec<ReplicaWait>,
     /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
@@ -194,6 +206,13 @@ pub struct Replicas {
 }
 
 impl Replicas {
+    /// A snapshot for replicas begins. Returns its dialect, which is that of the replica that has waited longest.
+    pub fn choose_dialect(&mut self) -> Dialect {
+        let first = self.in_state(ReplicaState::WaitsForSnapshot).next();
+        self.snapshot_dialect = first.map_or(Dialect::default(), |first| first.facts.snapshot_dialect());
+        self.snapshot_dialect
+    }
+
     pub fn get_mut(&mut self, client_id: u64) -> Option<&mut Replica> {
         self.list.iter_mut().find(|replica| replica.client.id == client_id)
     }

@@ -1,5 +1,7 @@
 //! The hash commands, as tables.
 
+mod field_expiry;
+
 use crate::support::events::{ALL_EVENTS, check_published};
 use crate::support::{Server, check, on_both, on_both_with};
 

@@ -82,6 +82,9 @@ impl Digest {
                     let mut pair = Digest::default();
                     pair.mix(field.as_bytes(&mut Digits::new()));
                     pair.mix(value.as_bytes(&mut Digits::new()));
+                    if hash.expiry(field.as_bytes(&mut Digits::new())).is_some() {
+                        pair.add(b"!!hexpire!!");
+                    }
                     self.add_digest(pair);
                 }
             }

@@ -13,15 +13,17 @@ use crate::engine::context::{Context, DataContext};
 use crate::engine::error::CommandError;
 use crate::engine::key_moves;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::keyspace::hash::Hash;
 use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
+use crate::persistence::aof::format::values::field_expiry_commands;
 use crate::persistence::rdb::payload::{self, PayloadError};
-use crate::persistence::rdb::{Encoder, LoadLimits};
+use crate::persistence::rdb::{Dialect, Encoder, LoadLimits};
 use crate::resp::Args;
 
 /// DUMP key: the payload, null when there is no such key.
 fn dump(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let mut encoder = Encoder::new(cx.config.rdbcompression);
+    let mut encoder = Encoder::new(cx.config.rdbcompression).with_dialect(Dialect::of(cx.config));
     match cx.keyspace.read(cx.db(), key) {
         None => cx.reply.null(),
         Some(value) => {
@@ -114,8 +116,8 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         entry.set_expiry(expiry);
         entry.set_access(options.access);
         cx.data().notify(NotifyFlags::GENERIC, "restore", key.bytes);
-        if let Some(expiry) = expiry.filter(|_| !options.absolute && cx.data().journals()) {
-            journal_restored(cx, args, expiry);
+        if cx.data().journals() {
+            journal_restored(cx, args, expiry.filter(|_| !options.absolute));
         }
     }
     cx.reply.ok();
@@ -138,14 +140,31 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
     payload::open(args.get(3).unwrap_or_default(), trusted)?.value(&limits).map(Some)
 }
 
-/// A time to live is recorded as the time that it ends.
+/// Records a RESTORE so that both Redis and Valkey can run it. A time to live is recorded as the time that it ends,
+/// `expiry`. A hash in the form of one of them is recorded without the expiries of its fields, which follow as commands.
 #[cold]
-fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: UnixMillis) {
+fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
+    let (mut portable, mut expiries) = (payload::with_older_version(&args[3]), Vec::<(Box<[u8]>, UnixMillis)>::new());
+    if payload::is_hash_with_expiries(&args[3])
+        && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
+        && let Ok(hash) = entry.value.collection::<Hash>()
+    {
+        let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);
+        payload::write(entry.value, &mut encoder, portable.insert(Vec::new()));
+        expiries.extend(hash.expiries().map(|(field, expiry)| (field.into(), expiry)));
+    }
     let mut digits = Digits::new();
     let mut words: Vec<&[u8]> = args.iter().collect();
-    words[2] = digits.format(expiry.get()).as_bytes();
-    words.push(b"ABSTTL");
+    if let Some(portable) = &portable {
+        words[3] = portable;
+    }
+    if let Some(expiry) = expiry {
+        words[2] = digits.format(expiry.get()).as_bytes();
+        words.push(b"ABSTTL");
+    }
     cx.data().journal_as(&words);
+    let expiries = expiries.iter().map(|(field, expiry)| (&field[..], *expiry));
+    field_expiry_commands(&args[1], expiries, &mut |words| cx.data().journal_as(words));
 }
 
 pub const COMMANDS: &[CommandSpec] = &[

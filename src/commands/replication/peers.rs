@@ -12,7 +12,7 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::persistence::rdb::file::{self, FileFacts};
-use crate::persistence::rdb::{Checksum, Encoder};
+use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::replication::replicas::{Having, ReplicaQuestion, SnapshotFilter, SyncRequest};
 use crate::resp::Args;
 
@@ -158,13 +158,18 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             b"capa" if is_word(value, "EOF") => facts.eof = true,
             b"capa" if is_word(value, "PSYNC2") => facts.psync2 = true,
             b"capa" if is_word(value, "SLOT-STATES") => facts.slot_states = true,
+            // Only Redis 8 has the first of these, and only slotcore the second.
+            b"capa" if is_word(value, "RDB-CHANNEL-REPL") || is_word(value, "FIELD-EXPIRY") => {
+                facts.dialect = Some(Dialect::Redis8);
+            }
             // Capabilities that we do not know are no concern of ours.
             b"capa" => {}
             b"set-cluster-node-id" => match HexId::parse(value) {
                 Some(id) => facts.node_id = Some(id),
                 None => break Err(CommandError::quoting("ERR Unknown node ", value, "")),
             },
-            // Valkey's replicas say it. Nothing here depends on it.
+            // Valkey's replicas say it. So do those of slotcore, after their capabilities.
+            b"version" if !facts.slot_states && is_valkey_9(value) => facts.dialect = Some(Dialect::Valkey9),
             b"version" => {}
             b"rdb-only" => match parse_i64(value) {
                 Some(number @ 0..=1) => facts.rdb_only = number == 1,
@@ -192,6 +197,11 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.ok();
     }
     Ok(())
+}
+
+/// Whether a version such as `9.1.0` is 9 or later.
+fn is_valkey_9(version: &[u8]) -> bool {
+    version.split(|byte| *byte == b'.').next().and_then(parse_i64).is_some_and(|major| major >= 9)
 }
 
 /// REPLCONF ACK place [FACK place]: what a replica has applied, and what of it is on its disk.

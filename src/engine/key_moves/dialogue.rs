@@ -6,6 +6,9 @@ use super::job::Order;
 use crate::engine::error::CommandError;
 use crate::resp::write_request;
 
+/// How Redis, Valkey and slotcore refuse the version of a payload.
+const WRONG_VERSION: &[u8] = b"ERR DUMP payload version or checksum are wrong";
+
 /// A reply that is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
@@ -59,6 +62,8 @@ pub struct Dialogue {
     /// AUTH or SELECT were refused: whatever becomes of the keys does not count.
     access_refusal: Option<Vec<u8>>,
     refusal: Option<Vec<u8>>,
+    /// The places of the keys whose payloads have a version that the target does not accept.
+    wrong_version: Vec<usize>,
     /// Keys that are there now, by their places.
     moved: Vec<usize>,
     has_heard_of_keys: bool,
@@ -101,6 +106,7 @@ impl Dialogue {
             Awaited::Restore(place) => {
                 self.has_heard_of_keys = true;
                 match self.access_refusal.as_deref().or(refusal) {
+                    Some(WRONG_VERSION) => self.wrong_version.push(place),
                     Some(refusal) => _ = self.refusal.get_or_insert_with(|| refusal.to_vec()),
                     None => self.moved.push(place),
                 }
@@ -114,6 +120,11 @@ impl Dialogue {
         self.awaited.is_empty()
     }
 
+    /// Returns the places of the keys that were refused for their version. They count as refused no more.
+    pub fn take_wrong_version(&mut self) -> Vec<usize> {
+        std::mem::take(&mut self.wrong_version)
+    }
+
     /// Whether a key was spoken of: then the conversation is not begun anew.
     pub fn has_heard_of_keys(&self) -> bool {
         self.has_heard_of_keys
@@ -121,12 +132,13 @@ impl Dialogue {
 
     /// Whether the database that was asked for is selected on the connection now.
     pub fn has_selected(&self) -> bool {
-        self.access_refusal.is_none() && self.refusal.is_none()
+        self.access_refusal.is_none() && self.refusal.is_none() && self.wrong_version.is_empty()
     }
 
     /// The keys that have moved, and what it came to if the connection is in order (`None`) or has failed in this way.
     pub fn into_outcome(self, failure: Option<Outcome>) -> (Vec<usize>, Outcome) {
-        let outcome = self.refusal.map(Outcome::Refused).or(failure).unwrap_or(Outcome::Moved);
+        let refusal = self.refusal.or_else(|| (!self.wrong_version.is_empty()).then(|| WRONG_VERSION.to_vec()));
+        let outcome = refusal.map(Outcome::Refused).or(failure).unwrap_or(Outcome::Moved);
         (self.moved, outcome)
     }
 }

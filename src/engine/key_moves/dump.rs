@@ -13,8 +13,8 @@ use super::job::Job;
 use crate::base::clock::UnixMillis;
 use crate::engine::core::Core;
 use crate::keyspace::Key;
-use crate::persistence::rdb::Encoder;
 use crate::persistence::rdb::payload::{self, Partial};
+use crate::persistence::rdb::{Dialect, Encoder};
 
 /// Pieces of small requests are gathered to this size.
 const PIECE_BYTES: usize = 64 << 10;
@@ -32,12 +32,16 @@ pub struct Dumper {
     tail: Vec<u8>,
     /// Keys whose requests were completed since somebody asked, by their places.
     complete: Vec<usize>,
+    /// A value was written in a form of the encoder's dialect that other servers do not know.
+    has_used_dialect: bool,
+    /// In the second pass: the places of the keys that are sent again, in ascending order.
+    repeated: Option<Vec<usize>>,
 }
 
 impl Dumper {
     pub fn new(core: &Core) -> Dumper {
         Dumper {
-            encoder: Encoder::new(core.config.rdbcompression),
+            encoder: Encoder::new(core.config.rdbcompression).with_dialect(Dialect::of(&core.config)),
             command: if core.config.cluster_enabled { b"RESTORE-ASKING" } else { b"RESTORE" },
             next: 0,
             open: None,
@@ -45,6 +49,8 @@ impl Dumper {
             pieces: Vec::new(),
             tail: Vec::new(),
             complete: Vec::new(),
+            has_used_dialect: false,
+            repeated: None,
         }
     }
 
@@ -55,6 +61,19 @@ impl Dumper {
         self.pieces.clear();
         self.tail.clear();
         self.complete.clear();
+    }
+
+    /// Whether a target that has refused the version of some payloads may accept them in the other dialect.
+    pub fn has_other_dialect(&self) -> bool {
+        self.has_used_dialect && self.repeated.is_none()
+    }
+
+    /// Begins a second pass in the other dialect, for the keys at these places, which are in ascending order.
+    pub fn repeat_in_other_dialect(&mut self, places: Vec<usize>) {
+        let dialect = self.encoder.dialect().other();
+        self.encoder = std::mem::take(&mut self.encoder).with_dialect(dialect);
+        self.repeated = Some(places);
+        self.restart();
     }
 
     /// Whether all keys are dumped.
@@ -75,6 +94,10 @@ impl Dumper {
             let job = core.key_moves.job(number);
             let (db, replaces) = (job.db, job.order.replaces);
             let Some(bytes) = job.keys.get(self.next).cloned() else { break };
+            if self.repeated.as_ref().is_some_and(|places| places.binary_search(&self.next).is_err()) {
+                self.next += 1;
+                continue;
+            }
             made += bytes.len() + self.key(core, db, &bytes, replaces, budget - made);
         }
         made
@@ -90,6 +113,7 @@ impl Dumper {
             return 0;
         };
         let ttl_ms = info.expiry.map_or(0, |expiry| ttl_ms(expiry, now));
+        self.has_used_dialect |= self.encoder.needs_later_version(info.value);
         let mut open = match self.open.take().filter(|open| open.fits(info.value)) {
             Some(open) => open,
             None => match Partial::begin(info.value, &mut self.encoder) {

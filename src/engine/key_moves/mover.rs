@@ -4,7 +4,8 @@
 //! a job is new       it takes a connection that is kept, or makes one, or waits in line for one
 //! it is connected    AUTH and SELECT where they are needed. Then the keys, in slices, while not too much waits to leave
 //! replies come       a line each
-//! all is answered    or something has gone wrong: the job has ended
+//! all is answered    keys whose version the target has refused are sent once more, in the other dialect
+//!                    then, or when something has gone wrong, the job has ended
 //! ```
 
 use std::io;
@@ -340,6 +341,12 @@ impl<N: Network> Move<N> {
             Err(_) => return self.lost(core, network, false),
         }
         if self.is_dumped(core) && network.queued_bytes(link) == 0 && self.dialogue.is_answered() {
+            if self.dumper.has_other_dialect()
+                && let places = self.dialogue.take_wrong_version()
+                && !places.is_empty()
+            {
+                return self.dumper.repeat_in_other_dialect(places);
+            }
             let selected_db = self.dialogue.has_selected().then_some(core.key_moves.job(self.number).order.db);
             network.keep(link, selected_db, now_ms(core));
             self.end(None);

@@ -212,6 +212,29 @@ impl PackedMap {
         }
     }
 
+    /// Visits the entries that a scan meets from the cursor `from` up to the cursor `until`, and no others. The cursors
+    /// may be those of another map.
+    pub fn scan_between(&self, from: u64, until: u64, visit: &mut dyn FnMut(&[u8], &[u8])) {
+        let wanted = from.reverse_bits()..=until.reverse_bits().wrapping_sub(1);
+        let mut cursor = from;
+        loop {
+            cursor = self.scan(cursor, 1, &mut |key, value| {
+                if wanted.contains(&self.hash(key).reverse_bits()) {
+                    visit(key, value);
+                }
+            });
+            if cursor == 0 || !wanted.contains(&cursor.reverse_bits()) {
+                return;
+            }
+        }
+    }
+
+    /// The entries of all buckets that may have a key whose hash ends in these `bits` bits.
+    pub fn near_hash(&self, low_bits: u64, bits: u32) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let first = if self.buckets_count == 0 { 0 } else { self.bucket_of(low_bits) };
+        (first..self.buckets_count).step_by(1 << bits).flat_map(|index| self.bucket(index).iter())
+    }
+
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         let segments = self.segments.iter().map(|segment| segment.capacity() * size_of::<Bucket>()).sum::<usize>();
@@ -240,8 +263,9 @@ impl PackedMap {
         true
     }
 
+    /// The hash of a key, which is the same in all maps.
     #[inline]
-    fn hash(&self, key: &[u8]) -> u64 {
+    pub fn hash(&self, key: &[u8]) -> u64 {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(key);
         hasher.finish()

@@ -6,13 +6,14 @@
 use std::ops::Bound;
 
 use super::active_times;
+use super::dialect::{Dialect, written_version};
 use super::lzf::Compressor;
 use super::types::*;
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{List, Part};
-use crate::keyspace::listpack::{Digits, Listpack};
+use crate::keyspace::listpack::{Digits, Element, Listpack};
 use crate::keyspace::set::{Set, SetForm};
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::stream::{Consumer, Group, Stream, StreamId};
@@ -30,6 +31,7 @@ const SAVED_MIN: usize = 4;
 pub struct Encoder {
     /// `rdbcompression`.
     compress: bool,
+    dialect: Dialect,
     compressor: Compressor,
     /// A listpack for one large element.
     scratch: Vec<u8>,
@@ -38,6 +40,29 @@ pub struct Encoder {
 impl Encoder {
     pub fn new(compress: bool) -> Encoder {
         Encoder { compress, ..Encoder::default() }
+    }
+
+    /// The same encoder for another reader.
+    pub fn with_dialect(self, dialect: Dialect) -> Encoder {
+        Encoder { dialect, ..self }
+    }
+
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    /// Whether a value is written in a form that only some readers of version 10 know.
+    pub fn needs_later_version(&self, value: Value<'_>) -> bool {
+        written_version(self.type_of(value)) != WRITTEN_VERSION
+    }
+
+    /// The type under which a value is written.
+    pub(super) fn type_of(&self, value: Value<'_>) -> u8 {
+        match (value, self.dialect) {
+            (Value::Object(Object::Hash(hash)), Dialect::Redis8) if hash.has_expiries() => HASH_METADATA,
+            (Value::Object(Object::Hash(hash)), Dialect::Valkey9) if hash.has_expiries() => HASH_WITH_EXPIRIES,
+            _ => type_in_version_10(value),
+        }
     }
 
     /// A key with all that a file has of it. An `access` that is not known is left out.
@@ -77,13 +102,13 @@ impl Encoder {
             }
             StoredAccess::Frequency(counter) => out.extend_from_slice(&[OP_FREQ, counter]),
         }
-        out.push(type_of(value));
+        out.push(self.type_of(value));
         self.string(key, out);
     }
 
     /// The value alone, behind its type.
     pub fn value(&mut self, value: Value<'_>, out: &mut Vec<u8>) {
-        out.push(type_of(value));
+        out.push(self.type_of(value));
         self.content(value, out);
     }
 
@@ -185,11 +210,38 @@ impl Encoder {
         if let Some(listpack) = hash.listpack() {
             return self.listpack(listpack, out);
         }
+        self.hash_head(hash, out);
+        let earliest = hash.earliest_expiry();
+        hash.scan_with_expiries(0, usize::MAX, &mut |field, value, expiry| {
+            self.hash_field((field, value), expiry, earliest, out);
+        });
+    }
+
+    /// What stands before the fields of a large hash. `decode::hashes` shows the layouts.
+    pub(super) fn hash_head(&self, hash: &Hash, out: &mut Vec<u8>) {
+        if let (Some(earliest), Dialect::Redis8) = (hash.earliest_expiry(), self.dialect) {
+            put_i64(earliest.get(), out);
+        }
         put_length(hash.len() as u64, out);
+    }
+
+    /// A field of a large hash. `earliest` is the earliest expiry in that hash.
+    #[inline]
+    pub(super) fn hash_field(
+        &mut self,
+        (field, value): (Element<'_>, Element<'_>),
+        expiry: Option<UnixMillis>,
+        earliest: Option<UnixMillis>,
+        out: &mut Vec<u8>,
+    ) {
+        if let (Some(earliest), Dialect::Redis8) = (earliest, self.dialect) {
+            put_length(expiry.map_or(0, |expiry| expiry.get().abs_diff(earliest.get()) + 1), out);
+        }
         let mut digits = Digits::new();
-        for (field, value) in hash.iter() {
-            self.string(field.as_bytes(&mut digits), out);
-            self.string(value.as_bytes(&mut digits), out);
+        self.string(field.as_bytes(&mut digits), out);
+        self.string(value.as_bytes(&mut digits), out);
+        if earliest.is_some() && self.dialect == Dialect::Valkey9 {
+            put_i64(expiry.map_or(NO_FIELD_EXPIRY, UnixMillis::get), out);
         }
     }
 
@@ -289,8 +341,7 @@ pub(super) fn put_stream_counters(stream: &Stream, out: &mut Vec<u8>) {
 /// What a scratch buffer keeps from one value to the next.
 const SCRATCH_KEPT_MAX: usize = 64 << 10;
 
-/// The type under which a value is written.
-pub(super) fn type_of(value: Value<'_>) -> u8 {
+fn type_in_version_10(value: Value<'_>) -> u8 {
     match value {
         Value::String(_) => STRING,
         Value::Object(Object::List(_)) => LIST_QUICKLIST_2,

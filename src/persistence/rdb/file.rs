@@ -42,9 +42,18 @@ pub const SLOT_IMPORT_FACT: &str = "slotcore-slot-import";
 /// The auxiliary field with the slots that were moving key by key (`cluster::slot_changes`). Absent if there were none.
 pub const OPEN_SLOTS_FACT: &str = "slotcore-open-slots";
 
-/// Magic and facts.
+/// Magic and facts of a file whose data fit version 10.
 pub fn header(facts: &FileFacts<'_>, out: &mut Vec<u8>) {
-    out.extend_from_slice(format!("REDIS{WRITTEN_VERSION:04}").as_bytes());
+    header_in(Format::Redis(WRITTEN_VERSION), facts, out);
+}
+
+/// Magic and facts.
+pub fn header_in(format: Format, facts: &FileFacts<'_>, out: &mut Vec<u8>) {
+    let magic = match format {
+        Format::Redis(version) => format!("REDIS{version:04}"),
+        Format::Valkey(version) => format!("VALKEY{version:03}"),
+    };
+    out.extend_from_slice(magic.as_bytes());
     let mut fact = |name: &str, value: &str| auxiliary(name.as_bytes(), value.as_bytes(), out);
     fact("redis-ver", facts.server_version);
     fact("redis-bits", &usize::BITS.to_string());

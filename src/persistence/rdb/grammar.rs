@@ -47,6 +47,8 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
         SORTED_SET_2 => &[Repeat(&[String, DOUBLE])],
         LIST_QUICKLIST_2 => &[Repeat(&[Length, String])],
         HASH_WITH_EXPIRIES => &[Repeat(&[String, String, TIME])],
+        HASH_METADATA => &[TIME, Repeat(&[Length, String, String])],
+        HASH_LISTPACK_EX => &[TIME, String],
         // Nodes, length, last id; groups: name, last id, what waits, consumers.
         STREAM => &[NODES, Length, Length, Length, Repeat(&[String, Length, Length, PENDING, CONSUMERS])],
         STREAM_2 => &[

@@ -6,8 +6,9 @@
 //! payload  type of the value, value, version (2 bytes, little-endian), CRC64 of all before it    (DUMP)
 //! ```
 //!
-//! Written is version 10, which Redis from 7.0 on and every Valkey load: [`file`] has the frame of a file, [`Encoder`] values
-//! and entries. Read are versions 1 to 12 of Redis and version 80 of Valkey, as far as no modules are needed: a
+//! Written is version 10, which Redis from 7.0 on and every Valkey load, or what the reader's [`Dialect`] has for data that
+//! do not fit it. [`file`] has the frame of a file, [`Encoder`] values
+//! and entries. Read are versions 1 to 14 of Redis and version 80 of Valkey, as far as no modules are needed: a
 //! [`RecordReader`] cuts a file into records and finds the ends of values without a look inside, so that one core can deal them
 //! out to those that own the keys; [`decode_value`] makes the value there. [`payload`] is the frame of a single value.
 //!
@@ -18,6 +19,7 @@ pub mod active_times;
 mod checksum;
 mod cursor;
 mod decode;
+mod dialect;
 mod encode;
 mod error;
 pub mod file;
@@ -34,6 +36,7 @@ mod tests;
 
 pub use checksum::Checksum;
 pub use decode::{LoadLimits, Sliced, decode_value};
+pub use dialect::Dialect;
 pub use encode::Encoder;
 pub use error::RdbError;
 pub use parts::Parts;

@@ -3,7 +3,7 @@
 //! [`Encoder::begin`] writes what stands before the elements, [`Encoder::go_on`] some elements more. The value must not change in
 //! between, which is the caller's to see to. The bytes are those of a value of the same elements, in some order of a file.
 
-use super::encode::{Encoder, GroupsPlace, put_length, put_stream_counters, type_of};
+use super::encode::{Encoder, GroupsPlace, put_length, put_stream_counters};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::set::SetForm;
@@ -86,16 +86,22 @@ impl Encoder {
     ) -> Option<Parts> {
         let left = parts_count(value)?;
         self.entry_head(key, value, expiry, access, out);
-        put_length(left, out);
-        Some(Parts::of(left))
+        Some(self.elements_head(value, left, out))
     }
 
     /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins.
     pub fn begin_value(&mut self, value: Value<'_>, out: &mut Vec<u8>) -> Option<Parts> {
         let left = parts_count(value)?;
-        out.push(type_of(value));
-        put_length(left, out);
-        Some(Parts::of(left))
+        out.push(self.type_of(value));
+        Some(self.elements_head(value, left, out))
+    }
+
+    fn elements_head(&self, value: Value<'_>, count: u64, out: &mut Vec<u8>) -> Parts {
+        match value {
+            Value::Object(Object::Hash(hash)) => self.hash_head(hash, out),
+            _ => put_length(count, out),
+        }
+        Parts::of(count)
     }
 
     /// Writes elements of about `budget` bytes more; whether there are others to come.
@@ -127,9 +133,9 @@ impl Encoder {
         let left = parts.left as usize;
         match value {
             Value::Object(Object::Hash(hash)) => {
-                parts.place = hash.scan(parts.place, STEP_ELEMENTS, &mut |field, value| {
-                    self.string(field.as_bytes(&mut digits), out);
-                    self.string(value.as_bytes(&mut digits), out);
+                let earliest = hash.earliest_expiry();
+                parts.place = hash.scan_with_expiries(parts.place, STEP_ELEMENTS, &mut |field, value, expiry| {
+                    self.hash_field((field, value), expiry, earliest, out);
                     count += 1;
                 });
             }

@@ -5,9 +5,12 @@ use bytes::Bytes;
 use super::checksum::Checksum;
 use super::cursor::Cursor;
 use super::decode::{LoadLimits, Sliced, decode_value};
+use super::dialect::written_version;
 use super::encode::{Encoder, string_head};
 use super::parts::Parts;
-use super::types::{Format, OP_FUNCTION, OP_FUNCTION_PRE_GA, WRITTEN_VERSION, form_name};
+use super::types::{
+    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, WRITTEN_VERSION, form_name,
+};
 use crate::keyspace::{LoadedValue, StringValue, Value};
 
 /// Version and checksum.
@@ -26,7 +29,7 @@ pub enum PayloadError {
 pub fn write(value: Value<'_>, encoder: &mut Encoder, out: &mut Vec<u8>) {
     let start = out.len();
     encoder.value(value, out);
-    out.extend_from_slice(&WRITTEN_VERSION.to_le_bytes());
+    out.extend_from_slice(&written_version(encoder.type_of(value)).to_le_bytes());
     let checksum = Checksum::of(&out[start..]);
     out.extend_from_slice(&checksum.to_le_bytes());
 }
@@ -39,6 +42,25 @@ pub fn seal(kind: u8, value: &[u8], format: Format, out: &mut Vec<u8>) {
     out.extend_from_slice(&format.payload_version(kind).to_le_bytes());
     let checksum = Checksum::of(&out[start..]);
     out.extend_from_slice(&checksum.to_le_bytes());
+}
+
+/// The last version that Redis and Valkey have in common.
+const COMMON_VERSION_MAX: u16 = 11;
+
+/// Returns a sound payload with an older version, if only Redis or only Valkey accepts its own, but both know its type.
+pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {
+    let Sealed { body, format } = open(payload, true).ok()?;
+    let (&kind, value) = body.split_first()?;
+    (format.version() > COMMON_VERSION_MAX && format.payload_version(kind) <= COMMON_VERSION_MAX).then(|| {
+        let mut older = Vec::with_capacity(payload.len());
+        seal(kind, value, format, &mut older);
+        older
+    })
+}
+
+/// Whether a payload has one of the types for hashes whose fields expire.
+pub fn is_hash_with_expiries(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(HASH_WITH_EXPIRIES..=HASH_LISTPACK_EX))
 }
 
 /// The type and the value of a payload, without version and checksum.
@@ -56,6 +78,7 @@ pub struct Partial {
     content: Content,
     pieces: Vec<Bytes>,
     length: usize,
+    version: u16,
     checksum: Checksum,
 }
 
@@ -76,7 +99,8 @@ impl Partial {
             }
             value => Content::Elements(encoder.begin_value(value, &mut head)?),
         };
-        let mut partial = Partial { content, pieces: Vec::new(), length: 0, checksum: Checksum::new() };
+        let version = written_version(encoder.type_of(value));
+        let mut partial = Partial { content, pieces: Vec::new(), length: 0, version, checksum: Checksum::new() };
         partial.push(Bytes::from(head));
         Some(partial)
     }
@@ -122,7 +146,7 @@ impl Partial {
 
     /// The length of the payload and its pieces, once there is no more to do.
     pub fn finish(mut self) -> (usize, Vec<Bytes>) {
-        let version = WRITTEN_VERSION.to_le_bytes();
+        let version = self.version.to_le_bytes();
         self.checksum.update(&version);
         let footer = [&version[..], &self.checksum.value().to_le_bytes()].concat();
         self.length += footer.len();

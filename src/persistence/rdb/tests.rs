@@ -378,8 +378,8 @@ fn what_is_wrong_is_named() {
         (LIST_QUICKLIST_2, b"\x01\x01\x00", "offset 1: a node of a list has no bytes"),
         (
             HASH_WITH_EXPIRIES,
-            b"\x01\x01f\x01v\xff\xff\xff\xff\xff\xff\xff\x7f",
-            "offset 5: a field of a hash has an expiry of its own, which is not supported",
+            b"\x01\x01f\x01v\xfe\xff\xff\xff\xff\xff\xff\xff",
+            "offset 13: a field of a hash has an invalid expiry",
         ),
         (99, b"", "offset 0: the type of the value is not known"),
     ] {

@@ -1,13 +1,15 @@
 //! The numbers of the format: versions, opcodes, types of values.
 
-/// The version that is written: of Redis 7.0.
+/// The version that is written as long as the data fit it: of Redis 7.0.
 pub const WRITTEN_VERSION: u16 = 10;
-/// The newest version of Redis that is read.
-pub(super) const REDIS_VERSION_MAX: u16 = 12;
+/// The newest version of Redis that is read: of Redis 8.8.
+pub(super) const REDIS_VERSION_MAX: u16 = 14;
 /// The newest version of Redis (8.8) whose records are known to have the same frame, so that its values can be copied.
 pub(super) const REDIS_COPIED_VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, with a magic of its own.
 pub(super) const VALKEY_VERSION: u16 = 80;
+/// Redis has hashes whose fields expire from this version on: of Redis 7.4.
+pub(super) const FIELD_EXPIRY_SINCE: u16 = 12;
 /// Files have a checksum from this version on.
 pub(super) const CHECKSUM_SINCE: u16 = 5;
 
@@ -59,9 +61,9 @@ impl Format {
         }
     }
 
-    /// Whether values of this type may stand here: one number has two meanings.
+    /// Whether values of this type may stand here: from 22 on, Redis and Valkey each have their own numbers.
     pub(super) fn has_type(self, kind: u8) -> bool {
-        kind != HASH_WITH_EXPIRIES || matches!(self, Format::Valkey(_))
+        kind < HASH_WITH_EXPIRIES || (kind == HASH_WITH_EXPIRIES) == matches!(self, Format::Valkey(_))
     }
 
     /// The oldest version that has this type of value, so that as many servers as possible accept its payload.
@@ -70,6 +72,7 @@ impl Format {
             ..=STREAM => 9,
             HASH_LISTPACK..=STREAM_2 => 10,
             SET_LISTPACK | STREAM_3 => 11,
+            HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
             _ => self.version(),
         }
     }
@@ -140,6 +143,10 @@ pub(super) const SET_LISTPACK: u8 = 20;
 pub(super) const STREAM_3: u8 = 21;
 /// Valkey's, with an expiry for each field. In files of Redis the number means something else, which is not read.
 pub(super) const HASH_WITH_EXPIRIES: u8 = 22;
+/// Redis's, with an expiry for each field.
+pub(super) const HASH_METADATA: u8 = 24;
+/// The same as a listpack of triples.
+pub(super) const HASH_LISTPACK_EX: u8 = 25;
 
 /// How a type is called in the log, in Redis's words where Redis names it.
 pub fn form_name(kind: u8) -> &'static str {
@@ -148,14 +155,14 @@ pub fn form_name(kind: u8) -> &'static str {
         LIST => "List",
         SET => "Set",
         SORTED_SET | SORTED_SET_2 => "Zset",
-        HASH | HASH_WITH_EXPIRIES => "Hash",
+        HASH | HASH_WITH_EXPIRIES | HASH_METADATA => "Hash",
         HASH_ZIPMAP => "Zipmap",
         LIST_ZIPLIST => "List ziplist",
         SET_INTSET => "Intset",
         SORTED_SET_ZIPLIST => "Zset ziplist",
         HASH_ZIPLIST => "Hash ziplist",
         LIST_QUICKLIST => "Quicklist ziplist",
-        HASH_LISTPACK => "Hash listpack",
+        HASH_LISTPACK | HASH_LISTPACK_EX => "Hash listpack",
         SORTED_SET_LISTPACK => "Zset listpack",
         LIST_QUICKLIST_2 => "Quicklist listpack",
         STREAM | STREAM_2 | STREAM_3 => "Stream listpack",

@@ -2,6 +2,7 @@
 
 use crate::config::{Config, MaxmemoryPolicy};
 use crate::keyspace::Keyspace;
+use crate::persistence::rdb::Dialect;
 
 /// A message between core 0 and another core. The numbers are those of cuts, and `B` is a buffer.
 pub enum SnapshotMessage<B> {
@@ -33,6 +34,8 @@ pub struct Cut {
 pub struct CutPlan {
     /// `rdbcompression`.
     pub compress: bool,
+    /// The form for what does not fit version 10. Cores write before the header knows whether there is any such value.
+    pub dialect: Dialect,
     /// What of the access word is kept.
     pub access: KeptAccess,
     /// What follows goes to other append-only files.
@@ -49,6 +52,7 @@ impl CutPlan {
     pub fn of(config: &Config) -> CutPlan {
         CutPlan {
             compress: config.rdbcompression,
+            dialect: Dialect::of(config),
             access: KeptAccess::of(config.maxmemory_policy),
             switches_files: false,
             begins_files: false,
@@ -84,12 +88,14 @@ pub struct AtCut {
     pub sizes: Vec<(u64, u64)>,
     /// Changes since the start of the core.
     pub changes: u64,
+    /// Hashes that have fields with an expiry.
+    pub expiring_hashes: u64,
 }
 
 impl AtCut {
     pub fn of(keyspace: &Keyspace) -> AtCut {
         let sizes = (0..keyspace.databases()).map(|db| (keyspace.len(db), keyspace.volatile_len(db))).collect();
-        AtCut { sizes, changes: keyspace.stats.dirty }
+        AtCut { sizes, changes: keyspace.stats.dirty, expiring_hashes: keyspace.all_expiring_hashes() }
     }
 
     /// Adds another core's.
@@ -99,6 +105,7 @@ impl AtCut {
             *sum = (sum.0 + more.0, sum.1 + more.1);
         }
         self.changes += other.changes;
+        self.expiring_hashes += other.expiring_hashes;
     }
 }
 

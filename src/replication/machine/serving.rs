@@ -17,6 +17,10 @@ use crate::resp::write_request;
 /// How much of the log a replica's connection holds at most. This is enough to keep its socket busy.
 const WINDOW_BYTES: usize = 256 << 10;
 
+/// Why a replica is refused that has shown no sign of knowing the expiry of fields.
+pub const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
+                                      current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
+
 /// How a snapshot gets to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
@@ -112,6 +116,14 @@ impl Serving {
         replicas_changed(cx);
     }
 
+    /// Fields of hashes have expiries. Closes the links of the replicas that would lose them.
+    pub fn close_replicas_without_field_expiry(&mut self, cx: &mut Context<'_>) {
+        for replica in cx.books.replicas.list.iter().filter(|replica| replica.facts.dialect.is_none()) {
+            tracing::warn!("Disconnecting replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
+            cx.actions.push(Action::Close(replica.client, Closing::Failed));
+        }
+    }
+
     /// This primary is about to have other data than its replicas, so they need all of them.
     pub fn begin_history_anew(&mut self, cx: &mut Context<'_>) {
         if cx.books.upstream.is_none() {
@@ -162,9 +174,10 @@ impl Serving {
     /// The cut of the snapshot is at `place`. Returns what a stream must begin with.
     pub fn cut(&mut self, cx: &mut Context<'_>, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
         let line = format!("+FULLRESYNC {} {place}\r\n", cx.books.history.id);
-        let mut is_old = false;
+        let (mut is_old, dialect) = (false, cx.books.replicas.snapshot_dialect);
         for replica in &mut cx.books.replicas.list {
-            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot {
+            let can_load = replica.facts.snapshot_dialect() == dialect;
+            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot && can_load {
                 replica.state = ReplicaState::WaitsForFile;
                 cx.actions.extend((!replica.is_old).then(|| Action::Send(replica.client, line.clone().into())));
             }
@@ -356,11 +369,13 @@ fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncReque
     None
 }
 
-/// The replicas that can share the next snapshot. All that get one stream also get the same line before it.
+/// The replicas that can share the next snapshot. All that get one stream also get the same line before it,
+/// and the same dialect.
 fn next_group(books: &Replication) -> impl Iterator<Item = &Replica> {
     let waiting = || books.replicas.in_state(ReplicaState::WaitsForSnapshot);
-    let is_old = waiting().next().map(|first| first.is_old);
-    waiting().filter(move |replica| Some(replica.is_old) == is_old)
+    let needs = |replica: &Replica| (replica.is_old, replica.facts.snapshot_dialect());
+    let first = waiting().next().map(needs);
+    waiting().filter(move |replica| Some(needs(replica)) == first)
 }
 
 /// The state of replicas while their snapshot is being made.

@@ -4,7 +4,7 @@
 //! enters its own changes in steps, so that the sum's cache line is not fought over.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::base::core_id::CoreId;
 use crate::engine::memory_limit::Ledger;
@@ -37,6 +37,7 @@ struct CoreLine {
     largest_client_bytes: AtomicU64,
     /// Changes since its start.
     changes: AtomicU64,
+    has_expiring_fields: AtomicBool,
 }
 
 impl NodeLedger {
@@ -162,6 +163,14 @@ impl Ledger for CoreLedger {
 
     fn changes(&self) -> u64 {
         self.node.cores.iter().map(|line| line.changes.load(Ordering::Relaxed)).sum()
+    }
+
+    fn offer_expiring_fields(&self, has_any: bool) {
+        self.line(self.id).has_expiring_fields.store(has_any, Ordering::Relaxed);
+    }
+
+    fn has_expiring_fields(&self) -> bool {
+        self.node.cores.iter().any(|line| line.has_expiring_fields.load(Ordering::Relaxed))
     }
 
     fn settle_clients(&mut self, own_bytes: i64) -> i64 {

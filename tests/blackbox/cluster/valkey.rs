@@ -116,6 +116,7 @@ fn write_every_type(client: &mut Client) -> Vec<String> {
     client.must("XGROUP CREATE {06S}stream group 0");
     client.must("XREADGROUP GROUP group reader COUNT 5 STREAMS {06S}stream >");
     client.must("PEXPIREAT {06S}hash 4102444800000");
+    client.must("HPEXPIREAT {06S}hash 4102444700000 FIELDS 2 7 2999");
     read_every_type(client)
 }
 
@@ -128,6 +129,7 @@ fn read_every_type(client: &mut Client) -> Vec<String> {
         "XRANGE {06S}stream - +",
         "XPENDING {06S}stream group",
         "PEXPIRETIME {06S}hash",
+        "HPEXPIRETIME {06S}hash FIELDS 3 7 8 2999",
         "PEXPIRETIME {06S}set",
     ]
     .map(|line| client.must(line).to_string())

@@ -168,7 +168,7 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
     let mut long_key = whole.clone();
     long_key[12] = 0x7f;
     let importing = b"VALKEY080\xf3\x01x\x01\x01\x02\xff\0\0\0\0\0\0\0\0";
-    let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\0\xff\0\0\0\0\0\0\0\0";
+    let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\x80\xff\0\0\0\0\0\0\0\0";
     let file = |records: &[u8]| [b"REDIS0010", records, b"\xff\0\0\0\0\0\0\0\0"].concat();
     let (listpack, twice) = (file(b"\x10\x01k\x03abc"), file(b"\x00\x01k\x01a\x00\x01k\x01b"));
     let library = file(b"\xf5\x16#!lua name=l\nnosuch(1)");
@@ -184,7 +184,7 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
         ("a file that ends early", with_length(whole.len() / 2, &whole[..whole.len() / 2])),
         ("a newer version", with_length(newer.len(), &newer)),
         ("slots that Valkey imports", with_length(importing.len(), importing)),
-        ("a field that expires", with_length(expiring.len(), expiring)),
+        ("a field with a negative expiry", with_length(expiring.len(), expiring)),
         ("a damaged value", with_length(listpack.len(), &listpack)),
         ("a key that is there twice", with_length(twice.len(), &twice)),
         ("a library that fails", with_length(library.len(), &library)),

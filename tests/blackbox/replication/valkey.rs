@@ -4,7 +4,7 @@ use std::fs;
 
 use super::compare::{Sameness, assert_same};
 use super::load::Load;
-use super::nodes::{Info, SYNC_LIMIT, fill, follow, is_up, node, settle};
+use super::nodes::{Info, SYNC_LIMIT, fill, follow, is_up, node};
 use super::seed;
 use crate::support::random::Random;
 use crate::support::{Kind, Server, holds_within};
@@ -34,24 +34,6 @@ fn each_kind_follows_the_other_under_load_and_takes_over() {
         Load::start(&second, random.next()).finish();
         assert_same(&second, &[&first], Sameness::All);
     }
-}
-
-#[test]
-fn a_replica_keeps_its_data_while_fields_of_the_primary_expire() {
-    if !Kind::Valkey.is_there("a_replica_keeps_its_data_while_fields_of_the_primary_expire") {
-        return;
-    }
-    let (primary, replica) = (node(Kind::Valkey, &[]), node(Kind::Slotcore, &[]));
-    let (mut client, mut theirs) = (primary.connect(), replica.connect());
-    client.must("HSETEX hash EX 100000 FIELDS 1 field value");
-    theirs.must("SET own data");
-    follow(&replica, primary.port);
-    // Valkey ends the link when it comes to the hash.
-    assert!(holds_within(SYNC_LIMIT, || replica.log().contains("asks again in 2 s")), "{}", replica.log());
-    assert_eq!(theirs.line("GET own").to_string(), "'data'");
-    client.must("HPERSIST hash FIELDS 1 field");
-    settle(&primary, &replica);
-    assert_eq!(theirs.line("HGET hash field").to_string(), "'value'");
 }
 
 #[test]

@@ -1,6 +1,8 @@
-//! Hashes: fields set, read, removed, listed and drawn. Their numbers are in `hash_numbers`.
+//! Hashes: fields set, read, removed, listed and drawn. Their numbers are in `numbers`, their expiries in `expiry`.
 
+pub mod expiry;
 pub mod numbers;
+mod options;
 
 use hashbrown::HashSet;
 
@@ -13,7 +15,8 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::hash::{Hash, HashLimits};
+use crate::keyspace::Entry;
+use crate::keyspace::hash::{Hash, HashLimits, LiveHash};
 use crate::keyspace::listpack::{Digits, Element};
 use crate::resp::{Args, Reply, RespVersion};
 
@@ -44,14 +47,31 @@ fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> 
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     let hash = entry.collection_or_new::<Hash>()?;
+    let added = match hash.has_expiries() {
+        false => set_pairs(hash, args, limits),
+        true => set_pairs_among_expiring(&mut entry, args, limits)?,
+    };
+    entry.commit((args.len() - 2) as u64 / 2);
+    cx.notify(NotifyFlags::HASH, "hset", &args[1]);
+    Ok(added)
+}
+
+/// Returns how many fields are new.
+#[inline(always)]
+fn set_pairs(hash: &mut Hash, args: &Args<'_>, limits: HashLimits) -> u64 {
     hash.make_room(args.iter().skip(2), limits);
     let mut added = 0;
     for index in (2..args.len()).step_by(2) {
         added += u64::from(hash.set(&args[index], &args[index + 1], limits));
     }
-    entry.commit((args.len() - 2) as u64 / 2);
-    cx.notify(NotifyFlags::HASH, "hset", &args[1]);
-    Ok(added)
+    added
+}
+
+#[inline(never)]
+fn set_pairs_among_expiring(entry: &mut Entry<'_>, args: &Args<'_>, limits: HashLimits) -> Result<u64, CommandError> {
+    entry.expire_fields(args.iter().skip(2).step_by(2));
+    entry.collection_or_new::<Hash>()?;
+    entry.edit_hash(|hash| set_pairs(hash, args, limits)).ok_or(CommandError::WrongType)
 }
 
 /// HSETNX key field value: 1 when it was set, 0 when the field was there.
@@ -59,6 +79,7 @@ fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
+    entry.expire_fields(args.get(2).into_iter());
     let hash = entry.collection_or_new::<Hash>()?;
     let absent = !hash.contains(&args[2]);
     if absent {
@@ -76,7 +97,7 @@ fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// HGET key field.
 fn hget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
     reply_element_or_null(&mut cx.reply, hash.and_then(|hash| hash.get(&args[2])));
     Ok(())
 }
@@ -84,7 +105,7 @@ fn hget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// HMGET key field [field ...]: null for a field that is not there.
 fn hmget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
     cx.reply.array(args.len() - 2);
     for field in args.iter().skip(2) {
         reply_element_or_null(&mut cx.reply, hash.and_then(|hash| hash.get(field)));
@@ -95,9 +116,9 @@ fn hmget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// HGETALL key: every field with its value.
 fn hgetall(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
-    cx.reply.map(hash.map_or(0, Hash::len));
-    for (field, value) in hash.into_iter().flat_map(Hash::iter) {
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
+    cx.reply.map(hash.map_or(0, LiveHash::count));
+    for (field, value) in hash.into_iter().flat_map(LiveHash::iter) {
         reply_element(&mut cx.reply, field);
         reply_element(&mut cx.reply, value);
     }
@@ -120,24 +141,24 @@ fn reply_one_side(
     side: for<'e> fn((Element<'e>, Element<'e>)) -> Element<'e>,
 ) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
-    cx.reply.array(hash.map_or(0, Hash::len));
-    hash.into_iter().flat_map(Hash::iter).for_each(|pair| reply_element(&mut cx.reply, side(pair)));
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
+    cx.reply.array(hash.map_or(0, LiveHash::count));
+    hash.into_iter().flat_map(LiveHash::iter).for_each(|pair| reply_element(&mut cx.reply, side(pair)));
     Ok(())
 }
 
 /// HLEN key: how many fields there are.
 fn hlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
-    cx.reply.integer(hash.map_or(0, Hash::len) as i64);
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
+    cx.reply.integer(hash.map_or(0, LiveHash::count) as i64);
     Ok(())
 }
 
 /// HSTRLEN key field: 0 for a field that is not there.
 fn hstrlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
     let value = hash.and_then(|hash| hash.get(&args[2]));
     cx.reply.integer(value.map_or(0, |value| value.as_bytes(&mut Digits::new()).len()) as i64);
     Ok(())
@@ -146,8 +167,8 @@ fn hstrlen(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// HEXISTS key field.
 fn hexists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
-    let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
-    cx.reply.integer(i64::from(hash.is_some_and(|hash| hash.contains(&args[2]))));
+    let hash = cx.keyspace.read_hash(cx.db(), key)?;
+    cx.reply.integer(i64::from(hash.is_some_and(|hash| hash.get(&args[2]).is_some())));
     Ok(())
 }
 
@@ -155,10 +176,12 @@ fn hexists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let mut removed = 0;
-    if let Some(hash) = entry.collection_mut::<Hash>()? {
-        removed = args.iter().skip(2).map(|field| u64::from(hash.remove(field))).sum();
-    }
+    entry.expire_fields(args.iter().skip(2));
+    let remove = |hash: &mut Hash| args.iter().skip(2).map(|field| u64::from(hash.remove(field))).sum::<u64>();
+    let removed = match entry.collection_mut::<Hash>()? {
+        Some(hash) if !hash.has_expiries() => remove(hash),
+        _ => entry.edit_hash(remove).unwrap_or(0),
+    };
     let emptied = entry.commit(removed);
     cx.reply.integer(removed as i64);
     if removed > 0 {
@@ -176,7 +199,7 @@ fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut found = Found::default();
     let mut next = 0;
-    if let Some(hash) = cx.keyspace.read_as::<Hash>(cx.db(), key)? {
+    if let Some(hash) = cx.keyspace.read_hash(cx.db(), key)? {
         let options = ScanOptions::parse(args)?;
         next = hash.scan(cursor, options.count, &mut |field, value| {
             if options.wants(field) {
@@ -193,7 +216,7 @@ fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn hrandfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let Some(count) = args.get(2) else {
         let key = cx.key(&args[1]);
-        let hash = cx.keyspace.read_as::<Hash>(cx.db(), key)?;
+        let hash = cx.keyspace.read_hash(cx.db(), key)?;
         let drawn = hash.and_then(|hash| hash.random(cx.random));
         reply_element_or_null(&mut cx.reply, drawn.map(|(field, _)| field));
         return Ok(());
@@ -208,7 +231,7 @@ fn hrandfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::OutOfRange);
     }
     let key = cx.key(&args[1]);
-    match cx.keyspace.read_as::<Hash>(cx.db(), key)? {
+    match cx.keyspace.read_hash(cx.db(), key)? {
         None => cx.reply.array(0),
         Some(hash) => reply_drawn(&mut cx.reply, hash, count, with_values, cx.random),
     }
@@ -216,8 +239,11 @@ fn hrandfield(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// Fields drawn at random; with their values flat in version 2 and as pairs in version 3.
-fn reply_drawn(reply: &mut Reply<'_>, hash: &Hash, count: SampleCount, with_values: bool, random: &mut Random) {
-    let total = hash.len();
+fn reply_drawn(reply: &mut Reply<'_>, hash: LiveHash<'_>, count: SampleCount, with_values: bool, random: &mut Random) {
+    let total = hash.count();
+    if total == 0 {
+        return reply.array(0);
+    }
     let replied = match count {
         SampleCount::Distinct(count) => usize::try_from(count).map_or(total, |count| count.min(total)),
         SampleCount::Repeated(count) => usize::try_from(count).unwrap_or(usize::MAX),
@@ -235,13 +261,13 @@ fn reply_drawn(reply: &mut Reply<'_>, hash: &Hash, count: SampleCount, with_valu
         while_wanted(reply)
     };
     match count {
-        SampleCount::Repeated(count) if hash.listpack().is_some() && count > 1 => {
+        SampleCount::Repeated(count) if !hash.draws_quickly() && count > 1 => {
             draw(hash.iter(), count, random, reply_pair);
         }
         SampleCount::Repeated(_) => {
             let _ = (0..replied).filter_map(|_| hash.random(random)).try_for_each(reply_pair);
         }
-        SampleCount::Distinct(_) if hash.listpack().is_none() && is_sparse(replied, total) => {
+        SampleCount::Distinct(_) if hash.draws_quickly() && is_sparse(replied, total) => {
             let mut seen: HashSet<&[u8], ahash::RandomState> = HashSet::default();
             while seen.len() < replied
                 && let Some((Element::Bytes(field), value)) = hash.random(random)

@@ -1,5 +1,6 @@
 //! Numbers in hashes: HINCRBY and HINCRBYFLOAT.
 
+use super::expiry::journal_fields;
 use super::limits;
 use crate::base::long_double::LongDouble;
 use crate::config::NotifyFlags;
@@ -18,6 +19,7 @@ fn hincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
+    entry.expire_fields(args.get(2).into_iter());
     let before = match value(&entry, &args[2])? {
         None => 0,
         Some(value) => value.integer().ok_or(CommandError::text_static("ERR hash value is not an integer"))?,
@@ -38,6 +40,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let limits = limits(cx.config);
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
+    entry.expire_fields(args.get(2).into_iter());
     let before = match value(&entry, &args[2])? {
         None => LongDouble::ZERO,
         Some(value) => LongDouble::parse(value.as_bytes(&mut Digits::new()))
@@ -50,9 +53,13 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut text = Vec::new();
     after.format_human(&mut text);
     set(&mut entry, &args[2], &text, limits)?;
+    let has_expiry = entry.collection::<Hash>()?.is_some_and(|hash| hash.expiry(&args[2]).is_some());
     cx.reply.bulk(&text);
     cx.notify(NotifyFlags::HASH, "hincrbyfloat", &args[1]);
-    cx.journal_with(args, &[(0, b"HSET"), (3, &text)]);
+    match has_expiry {
+        true => journal_fields(cx, &[b"HSETEX", &args[1], b"KEEPTTL"], 1, &[&args[2], &text]),
+        false => cx.journal_with(args, &[(0, b"HSET"), (3, &text)]),
+    }
     Ok(())
 }
 
@@ -60,8 +67,9 @@ fn value<'e>(entry: &'e Entry<'_>, field: &[u8]) -> Result<Option<Element<'e>>, 
     Ok(entry.collection::<Hash>()?.and_then(|hash| hash.get(field)))
 }
 
+/// The field keeps its expiry, so the table has nothing to count.
 fn set(entry: &mut Entry<'_>, field: &[u8], value: &[u8], limits: HashLimits) -> CommandResult {
-    entry.collection_or_new::<Hash>()?.set(field, value, limits);
+    entry.collection_or_new::<Hash>()?.update(field, value, limits);
     entry.commit(1);
     Ok(())
 }

@@ -4,9 +4,8 @@
 
 use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::text;
-use crate::keyspace::hash::Hash;
 use crate::keyspace::listpack::{Digits, Element};
-use crate::keyspace::{Key, Keyspace, StringValue, Value};
+use crate::keyspace::{Key, Keyspace, StringValue};
 
 /// A pattern.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,10 +85,9 @@ impl<'a> Pattern<'a> {
         };
         name.clear();
         [before, element, behind].iter().for_each(|part| name.extend_from_slice(part));
-        match (keyspace.read(db, Key::new(name))?, field) {
-            (Value::String(string), None) => Some(Found::String(string)),
-            (value @ Value::Object(_), Some(field)) => value.collection::<Hash>().ok()?.get(field).map(Found::Element),
-            _ => None,
+        match field {
+            None => keyspace.read(db, Key::new(name))?.string().ok().map(Found::String),
+            Some(field) => keyspace.read_hash(db, Key::new(name)).ok()??.get(field).map(Found::Element),
         }
     }
 }

@@ -335,7 +335,10 @@ pub const FIELDS: &[Field] = &[
     is(Stats, "sync_full", |f| f.replication.syncs_full.to_string()),
     is(Stats, "sync_partial_ok", |f| f.replication.syncs_partial.to_string()),
     is(Stats, "sync_partial_err", |f| f.replication.syncs_partial_refused.to_string()),
+    is(Stats, "expired_subkeys", |f| f.keyspace.expired_fields.to_string()),
+    is(Stats, "expired_subkeys_active", |f| f.keyspace.expired_fields_active.to_string()),
     is(Stats, "expired_keys", |f| f.keyspace.expired_keys.to_string()),
+    is(Stats, "expired_fields", |f| f.keyspace.expired_fields.to_string()),
     always(Stats, "expired_stale_perc", "0.00", "expiry finds what is due without sampling"),
     is(Stats, "expired_time_cap_reached_count", |f| f.stats.expire_budget_reached.to_string()),
     is(Stats, "expire_cycle_cpu_milliseconds", |f| (f.stats.expire_cycle_ns / 1_000_000).to_string()),
@@ -590,8 +593,13 @@ fn cores(f: &Figures<'_>) -> Vec<String> {
 
 fn databases(f: &Figures<'_>) -> Vec<String> {
     let used = f.databases.iter().enumerate().filter(|(_, database)| database.keys > 0);
-    used.map(|(db, DatabaseFigures { keys, volatile_keys, average_ttl_ms, .. })| {
-        format!("db{db}:keys={keys},expires={volatile_keys},avg_ttl={average_ttl_ms}")
+    used.map(|(db, DatabaseFigures { keys, volatile_keys, average_ttl_ms, expiring_hashes, .. })| {
+        let line = format!("db{db}:keys={keys},expires={volatile_keys},avg_ttl={average_ttl_ms}");
+        // Tools for Redis 7 expect three numbers, so the names of Redis 8 and Valkey 9 follow only if they are needed.
+        match expiring_hashes {
+            0 => line,
+            count => format!("{line},subexpiry={count},keys_with_volatile_items={count}"),
+        }
     })
     .collect()
 }

@@ -123,6 +123,8 @@ pub struct ClientFigures {
 pub struct DatabaseFigures {
     pub keys: u64,
     pub volatile_keys: u64,
+    /// Hashes that have fields with an expiry.
+    pub expiring_hashes: u64,
     /// Milliseconds that volatile keys have left, on average.
     pub average_ttl_ms: i64,
     /// Bytes of tables, if asked for.
@@ -283,6 +285,7 @@ impl DatabaseFigures {
         DatabaseFigures {
             keys,
             volatile_keys,
+            expiring_hashes: core.keyspace.expiring_hashes(db),
             average_ttl_ms: if volatile_keys > 0 { core.keyspace.average_ttl_ms(db) } else { 0 },
             table_bytes: if tables && keys > 0 { core.keyspace.overhead_bytes(db) as u64 } else { 0 },
         }
@@ -298,6 +301,7 @@ impl DatabaseFigures {
         }
         self.keys += other.keys;
         self.volatile_keys += other.volatile_keys;
+        self.expiring_hashes += other.expiring_hashes;
         self.table_bytes += other.table_bytes;
     }
 }
@@ -364,6 +368,8 @@ impl<'a> Figures<'a> {
             ours.hits += theirs.hits;
             ours.misses += theirs.misses;
             ours.expired_keys += theirs.expired_keys;
+            ours.expired_fields += theirs.expired_fields;
+            ours.expired_fields_active += theirs.expired_fields_active;
             ours.lazyfreed_objects += theirs.lazyfreed_objects;
             ours.evicted_keys += theirs.evicted_keys;
         }

@@ -1,7 +1,8 @@
 //! Values as commands that make them: what a slot's keys are sent to another node as.
 //!
 //! A string is a SET, a small collection a RESTORE of its packed form, a large one the commands that add its elements, some at a time, so
-//! that neither side is long at it. The commands are those of Redis 7 and Valkey. A stream goes as one RESTORE, since no commands make what
+//! that neither side is long at it. The commands are those of Redis 7 and Valkey; the expiries of fields
+//! follow their hash as HPEXPIREAT, which Redis 8 and Valkey 9 both know. A stream goes as one RESTORE, since no commands make what
 //! waits in its groups for entries that are gone; a large one's payload is made in parts.
 //!
 //! Called by the runtime's part of `cluster::migration`; no I/O.
@@ -10,8 +11,8 @@ use crate::base::clock::UnixMillis;
 use crate::base::number::format_double;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::{Object, SnapshotEntry, StringValue, Value};
-use crate::persistence::rdb::Encoder;
 use crate::persistence::rdb::payload::{self, Partial};
+use crate::persistence::rdb::{Dialect, Encoder};
 use crate::resp::{write_head, write_request, write_word};
 
 /// The spelling of UNLINK for a key that is removed because it moves between nodes. Every server runs it as UNLINK. A
@@ -29,6 +30,27 @@ const COMMAND_BYTES: usize = 16 << 10;
 const HEAD_BYTES: usize = 128;
 /// Bytes of a payload that are made in one go.
 const PAYLOAD_STEP_BYTES: usize = 32 << 10;
+
+/// Calls `each` with the words of the commands that give fields of a hash these expiries.
+pub fn field_expiry_commands<'f>(
+    key: &[u8],
+    expiries: impl Iterator<Item = (&'f [u8], UnixMillis)>,
+    each: &mut dyn FnMut(&[&[u8]]),
+) {
+    let mut expiries: Vec<_> = expiries.collect();
+    expiries.sort_unstable_by_key(|(_, expiry)| *expiry);
+    for same in expiries.chunk_by(|one, other| one.1 == other.1).flat_map(|same| same.chunks(ELEMENTS_MAX)) {
+        let (mut time, mut count) = (Digits::new(), Digits::new());
+        let (time, count) = (time.format(same[0].1.get()).as_bytes(), count.format(same.len()).as_bytes());
+        let mut words = vec![&b"HPEXPIREAT"[..], key, time, b"FIELDS", count];
+        words.extend(same.iter().map(|(field, _)| *field));
+        each(&words);
+    }
+}
+
+fn write_field_expiries<'f>(key: &[u8], expiries: impl Iterator<Item = (&'f [u8], UnixMillis)>, out: &mut Vec<u8>) {
+    field_expiry_commands(key, expiries, &mut |words| write_request(out, words.iter().copied()));
+}
 
 /// Where a large value stands that is sent in pieces.
 pub struct Piece {
@@ -64,7 +86,8 @@ pub struct ValueWriter {
 impl Default for ValueWriter {
     fn default() -> ValueWriter {
         // The sender's time is dearer than the bytes.
-        ValueWriter { encoder: Encoder::new(false), payload: Vec::new(), words: Vec::new(), ends: Vec::new() }
+        let encoder = Encoder::new(false).with_dialect(Dialect::Redis7);
+        ValueWriter { encoder, payload: Vec::new(), words: Vec::new(), ends: Vec::new() }
     }
 }
 
@@ -99,6 +122,9 @@ impl ValueWriter {
         let ttl = number.format(expiry.unwrap_or(0));
         let words = [&b"RESTORE"[..], entry.key, ttl.as_bytes(), &self.payload, b"REPLACE", b"ABSTTL"];
         write_request(out, words.into_iter());
+        if let Value::Object(Object::Hash(hash)) = entry.value {
+            write_field_expiries(entry.key, hash.expiries(), out);
+        }
         if self.payload.capacity() > COMMAND_BYTES * 16 {
             self.payload = Vec::new();
         }
@@ -169,6 +195,7 @@ impl ValueWriter {
             }
         };
         self.write_words(name, entry.key, out);
+        self.write_expiries_of_words(entry, out);
         if !more && entry.expiry.is_some() {
             ValueWriter::expiry(entry, out);
         }
@@ -206,6 +233,7 @@ impl ValueWriter {
                 }
             }
             self.write_words(add, entry.key, out);
+            self.write_expiries_of_words(entry, out);
             if !gone.is_empty() {
                 write_request(out, [&[remove, entry.key], &gone[..]].concat().into_iter());
             }
@@ -249,6 +277,17 @@ impl ValueWriter {
         });
         let all: Vec<&[u8]> = [name, key].into_iter().chain(words).collect();
         write_request(out, all.into_iter());
+    }
+
+    /// The expiries of the fields among the words that have been gathered, if the value is a hash with expiries.
+    fn write_expiries_of_words(&self, entry: &SnapshotEntry<'_>, out: &mut Vec<u8>) {
+        if let Value::Object(Object::Hash(hash)) = entry.value
+            && hash.has_expiries()
+        {
+            let begins = std::iter::once(&0).chain(&self.ends);
+            let fields = begins.zip(&self.ends).step_by(2).map(|(begin, end)| &self.words[*begin..*end]);
+            write_field_expiries(entry.key, fields.filter_map(|field| Some((field, hash.expiry(field)?))), out);
+        }
     }
 
     /// Nothing is sent before the payload is whole: what others send over the same connection must not come into the middle of it.

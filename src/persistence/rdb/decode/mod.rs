@@ -4,9 +4,10 @@
 //! out in the form that Redis gives it when it loads it: what is packed stays packed unless it has too many elements for the
 //! configuration of today, what was stored element by element is packed if it is small.
 //!
-//! Strings and most collections are read here, `packed` has the formats of old versions, `stream` streams, `sliced` what is too large to be
+//! Strings and most collections are read here, `hashes` has those with expiries, `packed` the formats of old versions, `stream` streams, `sliced` what is too large to be
 //! made at once.
 
+mod hashes;
 mod packed;
 mod sliced;
 mod stream;
@@ -90,8 +91,8 @@ fn collection(
         SET => loaded(set(cursor, limits)?),
         SORTED_SET => loaded(sorted_set(cursor, score_of_text, limits)?),
         SORTED_SET_2 => loaded(sorted_set(cursor, |cursor| cursor.array().map(f64::from_le_bytes), limits)?),
-        HASH => loaded(hash(cursor, limits, |_| Ok(()))?),
-        HASH_WITH_EXPIRIES => loaded(hash(cursor, limits, no_expiry)?),
+        HASH | HASH_WITH_EXPIRIES | HASH_METADATA => loaded(hashes::hash(kind, cursor, limits)?),
+        HASH_LISTPACK_EX => loaded(hashes::hash_of_triples(cursor, limits)?),
         HASH_ZIPMAP => loaded(hash_of_zipmap(cursor, limits)?),
         LIST_ZIPLIST => loaded(list_of_ziplist(cursor, limits)?),
         SET_INTSET => loaded(Some(set_of_intset(cursor, limits)?)),
@@ -138,42 +139,6 @@ fn set(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<Set>, RdbE
         set.ok_or_else(|| whole.error(MEMBER_TWICE))?
     };
     Ok((count > 0).then_some(set))
-}
-
-fn hash(
-    cursor: &mut Cursor<'_>,
-    limits: &LoadLimits,
-    mut behind: impl FnMut(&mut Cursor<'_>) -> Result<(), RdbError>,
-) -> Result<Option<Hash>, RdbError> {
-    const FIELD_TWICE: &str = "a field stands twice in a hash";
-    let whole = cursor.clone();
-    let count = cursor.count(2)?;
-    let mut pair = || {
-        let pair = (cursor.string()?, cursor.string()?);
-        behind(cursor)?;
-        Ok(pair)
-    };
-    let hash = if count as u64 > limits.hash.entries {
-        let mut hash = Hash::large();
-        for _ in 0..count {
-            let (field, value) = pair()?;
-            if !hash.set(&field, &value, limits.hash) {
-                return Err(whole.error(FIELD_TWICE));
-            }
-        }
-        hash
-    } else {
-        let pairs = (0..count).map(|_| pair()).collect::<Result<Vec<_>, _>>()?;
-        let hash = Hash::from_pairs(pairs.iter().map(|(field, value)| (&**field, &**value)), limits.hash);
-        hash.ok_or_else(|| whole.error(FIELD_TWICE))?
-    };
-    Ok((count > 0).then_some(hash))
-}
-
-/// Valkey's expiry of a field: there must be none, because it could not be kept.
-fn no_expiry(cursor: &mut Cursor<'_>) -> Result<(), RdbError> {
-    let field = cursor.error("a field of a hash has an expiry of its own, which is not supported");
-    if cursor.millis()? == NO_FIELD_EXPIRY { Ok(()) } else { Err(field) }
 }
 
 fn sorted_set(

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+use super::hashes::Layout;
 use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::keyspace::hash::Hash;
@@ -17,7 +18,8 @@ use crate::keyspace::{Collection, LoadedValue};
 use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::types::{
-    HASH, LIST_QUICKLIST_2, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2, STREAM, STREAM_2, STREAM_3,
+    HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2, STREAM,
+    STREAM_2, STREAM_3,
 };
 
 /// With fewer elements, or nodes of a list, a value is decoded at once.
@@ -36,7 +38,7 @@ pub struct Sliced {
 
 #[derive(Debug)]
 enum Made {
-    Hash(Hash),
+    Hash(Layout, Hash),
     Set(Set),
     SortedSet(SortedSet),
     List(List),
@@ -49,17 +51,20 @@ impl Sliced {
     pub fn begin(kind: u8, bytes: Bytes, limits: &LoadLimits) -> Option<Sliced> {
         let mut cursor = Cursor::new(&bytes);
         let (least, bytes_min) = match kind {
-            HASH | SORTED_SET_2 => (ELEMENTS_MIN, 2),
+            HASH | HASH_WITH_EXPIRIES | HASH_METADATA | SORTED_SET_2 => (ELEMENTS_MIN, 2),
             SET => (ELEMENTS_MIN, 1),
             LIST_QUICKLIST_2 => (NODES_MIN, 1),
             STREAM | STREAM_2 | STREAM_3 => (NODES_MIN, 2),
             _ => return None,
         };
+        let layout = Layout::read(kind, &mut cursor).ok()?;
         let left = cursor.count(bytes_min).ok().filter(|count| *count >= least)?;
         let at = bytes.len() - cursor.rest().len();
         let is_small = |entries: u64| left as u64 <= entries;
         let made = match kind {
-            HASH if !is_small(limits.hash.entries) => Made::Hash(Hash::large()),
+            HASH | HASH_WITH_EXPIRIES | HASH_METADATA if !is_small(limits.hash.entries) => {
+                Made::Hash(layout, Hash::large())
+            }
             SET if !is_small(limits.set.intset_entries.max(limits.set.listpack_entries)) => Made::Set(Set::large()),
             SORTED_SET_2 if !is_small(limits.sorted_set.entries) => {
                 let mut set = SortedSet::default();
@@ -102,7 +107,7 @@ impl Sliced {
         }
         cursor.finish()?;
         let object = match made {
-            Made::Hash(hash) => hash.into_object(),
+            Made::Hash(_, hash) => hash.into_object(),
             Made::Set(set) => set.into_object(),
             Made::SortedSet(set) => set.into_object(),
             Made::List(mut list) => {
@@ -119,10 +124,7 @@ impl Made {
     fn element(&mut self, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<(), RdbError> {
         let start = cursor.clone();
         let is_new = match self {
-            Made::Hash(hash) => {
-                let (field, value) = (cursor.string()?, cursor.string()?);
-                hash.set(&field, &value, limits.hash)
-            }
+            Made::Hash(layout, hash) => layout.field(cursor)?.add_to(hash, limits.hash),
             Made::Set(set) => set.add(Element::Bytes(&cursor.string()?), limits.set),
             Made::SortedSet(set) => {
                 let member = cursor.string()?;

@@ -9,11 +9,14 @@ use std::time::Duration;
 use super::{ReplicationDriver, ReplicationMessage, feed, lead, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::config::RdbDialect;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
+use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::saving::SaveFor;
+use crate::replication::machine::NEEDS_FIELD_EXPIRY;
 use crate::replication::machine::{Delivery, LogMark, hand_over};
 use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
 use crate::runtime::cores::batch::ReplyTarget;
@@ -66,7 +69,19 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
     let now = host.core().clock.unix();
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
-    let replica = Replica::waiting(facts, client.host(), target.client, now);
+    let mut replica = Replica::waiting(facts, client.host(), target.client, now);
+    let core = host.core();
+    // Tools that only save a snapshot get what a file would have.
+    let is_tool = replica.facts.rdb_only || *request == SyncRequest::Sync;
+    if is_tool || core.config.rdb_dialect == RdbDialect::Redis {
+        replica.facts.dialect.get_or_insert(Dialect::of(&core.config));
+    }
+    if replica.facts.dialect.is_none() && core.ledger.has_expiring_fields() {
+        tracing::warn!("Refusing replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
+        // After any other code than this one, Redis would try again with SYNC.
+        let error = CommandError::formatted(format!("NOMASTERLINK Can't SYNC: {NEEDS_FIELD_EXPIRY}"));
+        return host.answer(target, error_reply(&error));
+    }
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
         tracing::info!("Failover request received for replid {}.", String::from_utf8_lossy(id_text));
         if let Err(text) = hand_over::may_take_over(&host.core_mut().node().replication, *id) {
@@ -111,6 +126,9 @@ pub(super) fn tick(host: &mut impl Host) {
     }
     feed::flush_journal(host);
     step(host, |_, cx| hand_over::go_on(cx));
+    if host.core().ledger.has_expiring_fields() {
+        step(host, |machines, cx| machines.serving.close_replicas_without_field_expiry(cx));
+    }
     begin_snapshot_if_due(host);
     let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
     let heard = |replica: &Replica| {

@@ -8,7 +8,7 @@ use crate::cluster::migration::{End, Job};
 use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::core::Core;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
-use crate::persistence::rdb::{Checksum, Encoder};
+use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
 
 /// `redis-ver` in a file: whose formats these are, as in INFO.
@@ -17,6 +17,8 @@ const REDIS_VERSION: &str = "7.2.4";
 /// What the header says of core 0 as it was at its cut. What changes until the other cores begin comes after the snapshot.
 #[derive(Default)]
 pub struct Front {
+    /// The dialect in which the cores write.
+    dialect: Dialect,
     /// The database that the stream of this node's primary had selected.
     stream_db: u16,
     /// The code of all libraries.
@@ -26,8 +28,9 @@ pub struct Front {
 }
 
 impl Front {
-    pub fn of(core: &mut Core) -> Front {
+    pub fn of(core: &mut Core, dialect: Dialect) -> Front {
         Front {
+            dialect,
             stream_db: core.node().replication.stream_db,
             functions: core.scripting.libraries().values().map(|library| library.code.clone()).collect(),
             slot_imports: core.node().migrations.open(End::Import).map(Job::fact).collect(),
@@ -53,7 +56,7 @@ impl Front {
             slot_imports: self.slot_imports,
         };
         let mut header = Vec::new();
-        file::header(&facts, &mut header);
+        file::header_in(self.dialect.format(at_cut.expiring_hashes > 0), &facts, &mut header);
         if !self.open_slots.is_empty() {
             let text = SlotChanges::whole_set(self.open_slots).to_string();
             file::auxiliary(file::OPEN_SLOTS_FACT.as_bytes(), text.as_bytes(), &mut header);
@@ -72,7 +75,7 @@ impl Front {
 
 /// A base of append-only files, with everything that stays when all keys are removed.
 pub fn base_without_keys(core: &mut Core) -> Vec<u8> {
-    let mut base = Front::of(core).header(core, true, 0, &AtCut::default());
+    let mut base = Front::of(core, Dialect::Redis7).header(core, true, 0, &AtCut::default());
     let checksum = core.config.rdbchecksum.then(|| {
         let mut checksum = Checksum::new();
         checksum.update(&base);

@@ -28,6 +28,7 @@ use crate::base::slot::SlotSet;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::journal::JournalReader;
+use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::cut::{AtCut, Chunk, Cut, CutPlan, SnapshotMessage};
 use crate::persistence::snapshots::machine::{Action, Context, Facts, Outcome, Snapshots, is_held_up_by_script};
 use crate::persistence::snapshots::saving::SaveFor;
@@ -429,7 +430,7 @@ fn begin<H: Host>(
     let Ok(target) = target.inspect_err(|line| tracing::warn!("{line}")) else {
         return state_mut(host).machine.begin(purpose, waiting, cut.number, 0);
     };
-    let (front, cores_count) = (Front::of(host.core_mut()), host.core().facts.cores_count);
+    let (front, cores_count) = (Front::of(host.core_mut(), plan.dialect), host.core().facts.cores_count);
     let own = state_mut(host);
     (own.target, own.front) = (Some(target), front);
     own.machine.begin(purpose, waiting, cut.number, cores_count);
@@ -438,8 +439,13 @@ fn begin<H: Host>(
     SnapshotsDriver::send_to_others(host, || SnapshotMessage::Cut);
 }
 
-fn plan(host: &impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
+fn plan(host: &mut impl Host, purpose: SaveFor, base: Option<&Base>) -> CutPlan {
+    let dialect = match delivery_of(purpose) {
+        Some(_) => host.core_mut().node().replication.replicas.choose_dialect(),
+        None => Dialect::of(&host.core().config),
+    };
     CutPlan {
+        dialect,
         begins_files: base.is_some_and(|base| base.begins_files),
         switches_files: base.is_some_and(|base| base.switches_files),
         // A node with a log has all cores in it, from this cut on at the latest.

@@ -145,7 +145,8 @@ impl Output {
 
 impl Recorder {
     pub fn new(output: Rc<RefCell<Output>>, plan: &CutPlan) -> Recorder {
-        Recorder { output, encoder: Encoder::new(plan.compress), access: plan.access, parts: [None; 2] }
+        let encoder = Encoder::new(plan.compress).with_dialect(plan.dialect);
+        Recorder { output, encoder, access: plan.access, parts: [None; 2] }
     }
 
     fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {

@@ -1,0 +1,156 @@
+//! Removes the fields of hashes that have expired: some when a command meets their hash, the others in the expiry cycle.
+//!
+//! A table counts its hashes with expiring fields, and a bucket's `min_expiry` covers their fields too. So the cycle
+//! finds them as it finds keys, and nothing else has to move with a slot. Readers never see an expired field
+//! ([`LiveHash`]), so a removal can always wait.
+
+use super::entry::EntryRef;
+use super::hash::{BEFORE_ALL, Hash, LiveHash};
+use super::maintenance::slot_of;
+use super::table::{EntryPlace, KeyHash};
+use super::{Disposal, Happening, Key, Keyspace, WrongKind};
+use crate::base::clock::UnixMillis;
+
+/// Expired fields that a command removes besides those that it names.
+pub(super) const LAZY_FIELDS_MAX: usize = 32;
+/// Expired fields of one hash that the cycle removes in one step, and records as one command.
+const ACTIVE_FIELDS_MAX: usize = 256;
+/// A hash with fewer fields is never dumped in parts.
+const DUMPED_IN_PARTS_MIN: usize = 1024;
+
+impl Keyspace {
+    /// Like [`Keyspace::read`], for the fields of a hash. Removes some of those that have expired, and hides the others.
+    ///
+    /// # Errors
+    /// [`WrongKind`]: the value has another type.
+    #[inline]
+    pub fn read_hash(&mut self, db: usize, key: Key<'_>) -> Result<Option<LiveHash<'_>>, WrongKind> {
+        let hash = self.hasher.hash(key.bytes);
+        let Some(place) = self.look(db, key, hash) else {
+            self.missed(db, key);
+            return Ok(None);
+        };
+        self.stats.hits += 1;
+        self.touch(db, key, place);
+        if self.databases[db].expiring_hashes() > 0 && !self.expire_for_reader(db, key, place) {
+            return Ok(None);
+        }
+        let hash = self.hash_at(db, key, place).ok_or(WrongKind)?;
+        Ok(Some(LiveHash::new(hash, self.time_of_fields())))
+    }
+
+    /// How many hashes of a database have fields with an expiry. This includes those of hidden slots.
+    pub fn expiring_hashes(&self, db: usize) -> u64 {
+        self.databases[db].expiring_hashes()
+    }
+
+    /// The same for all databases.
+    pub fn all_expiring_hashes(&self) -> u64 {
+        self.databases.iter().map(|database| database.expiring_hashes()).sum()
+    }
+
+    /// Fields with an earlier expiry have expired.
+    #[inline]
+    fn time_of_fields(&self) -> UnixMillis {
+        if self.expires_nothing { BEFORE_ALL } else { self.now }
+    }
+
+    #[inline]
+    fn hash_at(&self, db: usize, key: Key<'_>, place: EntryPlace) -> Option<&Hash> {
+        self.databases[db].table(key.slot.index())?.entry(place).value().collection().ok()
+    }
+
+    pub(super) fn has_expired_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
+        let earliest = self.hash_at(db, key, place).and_then(Hash::earliest_expiry);
+        earliest.is_some_and(|earliest| earliest < self.time_of_fields())
+    }
+
+    /// Whether there are expired fields that can be removed without harm. A change would make a snapshot take a large
+    /// hash at once, and would make MIGRATE begin with it again.
+    fn can_expire_fields(&self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
+        let is_large = || self.hash_at(db, key, place).is_some_and(|hash| hash.len() >= DUMPED_IN_PARTS_MIN);
+        self.has_expired_fields(db, key, place)
+            && !(self.is_dumping && is_large())
+            && !self.is_large_in_snapshot(db, key)
+    }
+
+    /// Returns whether the key still exists.
+    #[inline(never)]
+    fn expire_for_reader(&mut self, db: usize, key: Key<'_>, place: EntryPlace) -> bool {
+        self.keeps_expired
+            || !self.can_expire_fields(db, key, place)
+            || self.expire_fields(db, key, place, std::iter::empty(), LAZY_FIELDS_MAX)
+    }
+
+    /// Removes those of the `named` fields that have expired, and up to `others_max` other expired fields. Removes the
+    /// key with its last field. Returns whether the key still exists.
+    #[cold]
+    pub(super) fn expire_fields<'f>(
+        &mut self,
+        db: usize,
+        key: Key<'_>,
+        place: EntryPlace,
+        named: impl Iterator<Item = &'f [u8]>,
+        others_max: usize,
+    ) -> bool {
+        let now = self.time_of_fields();
+        self.keep(db, key.slot, place);
+        let remove = |hash: &mut Hash| {
+            let mut fields: Vec<Box<[u8]>> = Vec::new();
+            for field in named {
+                if hash.expiry(field).is_some_and(|expiry| expiry < now) && hash.remove(field) {
+                    fields.push(field.into());
+                }
+            }
+            fields.extend(std::iter::from_fn(|| hash.pop_expired(now)).take(others_max));
+            (fields, hash.is_empty())
+        };
+        let removed = self.databases[db].edit(key.slot.index(), |table| table.edit_hash(place, remove));
+        let Some((fields, is_key_gone)) = removed else { return true };
+        if is_key_gone {
+            self.discard(db, key.slot, place, Disposal::Now);
+        }
+        self.stats.expired_fields += fields.len() as u64;
+        self.changed(db, key, 0);
+        self.attention.note(db, key.bytes, Happening::FieldsExpired { fields: fields.into(), is_key_gone });
+        !is_key_gone
+    }
+
+    /// The keys of a bucket whose hashes have expired fields.
+    pub(super) fn keys_with_expired_fields(&self, db: usize, slot: usize, bucket: usize) -> Vec<Box<[u8]>> {
+        let table = self.databases[db].table(slot).filter(|table| table.expiring_hashes() > 0);
+        let entries = table.and_then(|table| table.buckets().get(bucket)).into_iter().flat_map(|found| found.entries());
+        let due = entries.filter(|entry| entry.field_expiry().is_some_and(|expiry| expiry < self.now.get()));
+        due.map(|entry| entry.key().into()).collect()
+    }
+
+    /// A step of the expiry cycle for these keys of one slot. Takes the removed fields off the budget `left`. Returns
+    /// false if the keys need another step.
+    pub(super) fn expire_fields_of(&mut self, db: usize, slot: usize, keys: &[Box<[u8]>], left: &mut usize) -> bool {
+        let mut is_done = true;
+        for bytes in keys {
+            let key = Key { bytes, slot: slot_of(slot) };
+            let table = self.databases[db].table(slot);
+            let place = table.and_then(|table| table.find(self.hasher.hash(bytes), bytes));
+            let Some(place) = place.filter(|place| self.can_expire_fields(db, key, *place)) else { continue };
+            let before = self.stats.expired_fields;
+            let exists = self.expire_fields(db, key, place, std::iter::empty(), ACTIVE_FIELDS_MAX);
+            let count = self.stats.expired_fields - before;
+            self.stats.expired_fields_active += count;
+            *left = left.saturating_sub(count as usize);
+            is_done &= !exists || !self.has_expired_fields(db, key, place);
+            if *left == 0 {
+                return false;
+            }
+        }
+        is_done
+    }
+}
+
+impl EntryRef<'_> {
+    /// The earliest expiry of a field in Unix milliseconds, if the value is a hash with expiring fields.
+    #[inline]
+    pub(super) fn field_expiry(self) -> Option<i64> {
+        self.value().collection::<Hash>().ok()?.earliest_expiry().map(UnixMillis::get)
+    }
+}

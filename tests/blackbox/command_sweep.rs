@@ -1,67 +1,181 @@
-//! Every row of the table of commands beside redis-server's: what COMMAND INFO says of commands and their sub-commands.
+//! Every row of the table of commands beside those of the peers: what COMMAND INFO says of commands and sub-commands.
 //!
-//! What differs on purpose stands in three tables, each entry with its reason; an entry that is no longer needed fails
-//! the test. With a 7.2 server as the peer (`SLOTCORE_PEER`) only `LEFT_OUT` applies.
+//! What differs on purpose stands in `command_exceptions.txt`, with its reason. The tests read that file when they run.
+//! `SLOTCORE_WRITE_DOCS=1` makes them write docs/commands.md instead of checking it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
 
-use crate::support::{Client, Server, Value, on_both};
+use crate::support::{Client, Kind, Server, Value, number_from_env, on_both};
 
-/// Commands of Redis that slotcore does not have (a container: with all its sub-commands), and why.
-const LEFT_OUT: &[(&str, &str)] = &[("module", NO_MODULES)];
+const EXCEPTIONS: &str = "tests/blackbox/command_exceptions.txt";
+const PAGE: &str = "docs/commands.md";
+const PAGE_HEAD: &str = "# Commands
 
-const NO_MODULES: &str = "modules are shared libraries for another server's interface";
-
-/// What 7.2 has and 7.0 has not.
-const NEW_IN_72: &[&str] = &["client|no-touch", "client|setinfo", "cluster|myshardid", "waitaof"];
-
-/// What is of Valkey 8 and 9, and no Redis has.
-const OF_VALKEY: &[&str] = &[
-    "cluster|cancelslotmigrations",
-    "cluster|getslotmigrations",
-    "cluster|migrateslots",
-    "cluster|slot-stats",
-    "cluster|syncslots",
-];
-
-/// Commands that take more arguments than in Redis, so that their arity is a minimum.
-const MORE_ARGUMENTS: &[&str] = &["cluster|nodes", "cluster|replicate"];
-
-/// One fact that 7.2 states otherwise than 7.0: of which command, which fact, what 7.0 says, why.
-const OTHERWISE_IN_70: &[(&str, &str, &str, &str)] = &[
-    ("blmove", "flags", "blocking denyoom noscript write", SCRIPTS),
-    ("blpop", "flags", "blocking noscript write", SCRIPTS),
-    ("brpop", "flags", "blocking noscript write", SCRIPTS),
-    ("brpoplpush", "flags", "blocking denyoom noscript write", SCRIPTS),
-    ("bzpopmax", "flags", "blocking fast noscript write", SCRIPTS),
-    ("bzpopmin", "flags", "blocking fast noscript write", SCRIPTS),
-    ("cluster|shards", "flags", "stale", LOADING),
-    ("cluster|slots", "flags", "stale", LOADING),
-    ("command|getkeys", "arity", ":-4", NO_ARGS),
-    ("command|getkeysandflags", "arity", ":-4", NO_ARGS),
-    ("wait", "categories", "@connection @slow", SCRIPTS),
-    ("wait", "flags", "noscript", SCRIPTS),
-    ("zrank", "arity", ":3", SCORE),
-    ("zrevrank", "arity", ":3", SCORE),
-];
-
-const SCRIPTS: &str = "since 7.2 scripts may call what waits: it does not wait there";
-const LOADING: &str = "since 7.2 clients may ask for the slots while the data are loaded";
-const NO_ARGS: &str = "since 7.2 a command without arguments may be asked about";
-const SCORE: &str = "since 7.2 WITHSCORE may follow";
+All commands of slotcore by family, with the other servers that have them. `COMMAND DOCS name` shows the arguments of a
+command. [Differences](differences.md#commands-of-redis-8-and-valkey-9) lists the newer options, and whose reply
+slotcore gives where the two servers differ. A [test](testing.md#newer-peers) writes this page.
+";
 
 /// What COMMAND INFO says of one command, each fact as a text in which the order of sets does not show.
 type Facts = BTreeMap<&'static str, String>;
+/// Every command and sub-command of a server, by its full name in lower case.
+type Table = BTreeMap<String, Facts>;
 
+/// One command of one line of the file of exceptions.
+struct Exception {
+    peers: String,
+    fact: String,
+    command: String,
+    reason: String,
+    is_used: bool,
+}
+
+struct Exceptions(Vec<Exception>);
+
+impl Exceptions {
+    fn read() -> Exceptions {
+        let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(EXCEPTIONS)).expect("the exceptions");
+        let mut all = Vec::new();
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let parts: Vec<&str> = line.splitn(4, " ; ").collect();
+            let [peers, fact, commands, reason] = parts[..] else { panic!("{EXCEPTIONS}: not four columns: {line}") };
+            all.extend(commands.split(' ').map(|command| Exception {
+                peers: peers.to_owned(),
+                fact: fact.to_owned(),
+                command: command.to_owned(),
+                reason: reason.to_owned(),
+                is_used: false,
+            }));
+        }
+        Exceptions(all)
+    }
+
+    /// Why a fact of a command differs, if the file says so.
+    fn reason(&mut self, peers: &str, fact: &str, name: &str) -> Option<String> {
+        let found = self.0.iter_mut().find(|exception| {
+            let Exception { command, .. } = &**exception;
+            let is_named = command.strip_suffix('*').map_or(command == name, |prefix| name.starts_with(prefix));
+            is_named && exception.fact == fact && (exception.peers == peers || fact == "missing")
+        })?;
+        found.is_used = true;
+        Some(found.reason.clone())
+    }
+
+    /// What differs from all of `theirs` and has no exception, each as the beginning of a line for the file.
+    fn findings(&mut self, peers: &str, ours: &Table, theirs: &[&Table]) -> Vec<String> {
+        let mut findings = Vec::new();
+        for name in theirs.iter().flat_map(|table| table.keys()).collect::<BTreeSet<_>>() {
+            let Some(facts) = ours.get(name) else {
+                if self.reason(peers, "missing", name).is_none() {
+                    findings.push(format!("newer ; missing ; {name} ;"));
+                }
+                continue;
+            };
+            for (fact, our) in facts {
+                let their: Vec<&String> = theirs.iter().filter_map(|table| Some(&table.get(name)?[fact])).collect();
+                if !their.contains(&our) && self.reason(peers, fact, name).is_none() {
+                    findings.push(format!("{peers} ; {fact} ; {name} ;\n  slotcore: {our}\n  peers: {their:?}"));
+                }
+            }
+        }
+        findings
+    }
+
+    fn unused(&self, peers: &str) -> impl Iterator<Item = String> {
+        let unused = self.0.iter().filter(move |exception| exception.peers == peers && !exception.is_used);
+        unused.map(|Exception { peers, fact, command, .. }| format!("no longer needed: {peers} ; {fact} ; {command}"))
+    }
+}
+
+fn assert_none(findings: &[String]) {
+    assert!(findings.is_empty(), "{} findings for {EXCEPTIONS}\n{}", findings.len(), findings.join("\n"));
+}
+
+/// Commands that this redis-server lacks are left to the test beside the newer peers.
 #[test]
 fn command_table_is_that_of_redis() {
     let (ours, theirs) = (Server::slotcore(&[]), Server::redis(&[]));
     let (mut ours, mut theirs) = (ours.connect(), theirs.connect());
-    let is_70 = theirs.info("redis_version").expect("a version").starts_with("7.0.");
-    let (ours, theirs) = (all_facts(&mut ours), all_facts(&mut theirs));
-    let mut findings = missing_and_extra(&ours, &theirs, is_70);
-    findings.extend(different(&ours, &theirs, is_70));
-    assert!(findings.is_empty(), "{} findings\n{}", findings.len(), findings.join("\n"));
+    let mut exceptions = Exceptions::read();
+    let mut findings = exceptions.findings("7.0", &all_facts(&mut ours), &[&all_facts(&mut theirs)]);
+    if theirs.info("redis_version").expect("a version").starts_with("7.0.") {
+        findings.extend(exceptions.unused("7.0"));
+    }
+    assert_none(&findings);
+}
+
+/// The tables of slotcore, Redis 8 and Valkey, if this machine has both peers.
+fn newer_tables(test: &str) -> Option<[Table; 3]> {
+    let table = |kind| {
+        let server = Server::start(kind, &[]);
+        all_facts(&mut server.connect())
+    };
+    (Kind::newer_peers(test).len() == 2).then(|| [Kind::Slotcore, Kind::Redis8, Kind::Valkey].map(table))
+}
+
+#[test]
+fn command_table_is_that_of_the_newer_peers() {
+    let Some([ours, redis, valkey]) = newer_tables("command_table_is_that_of_the_newer_peers") else { return };
+    let mut exceptions = Exceptions::read();
+    let mut findings = exceptions.findings("newer", &ours, &[&redis, &valkey]);
+    for name in ours.keys().filter(|name| !redis.contains_key(*name) && !valkey.contains_key(*name)) {
+        if exceptions.reason("newer", "only here", name).is_none() {
+            findings.push(format!("newer ; only here ; {name} ;"));
+        }
+    }
+    findings.extend(exceptions.unused("newer"));
+    assert_none(&findings);
+}
+
+#[test]
+fn the_manual_lists_all_commands() {
+    let Some([ours, redis, valkey]) = newer_tables("the_manual_lists_all_commands") else { return };
+    let peers_of = |name: &String| match (redis.contains_key(name), valkey.contains_key(name)) {
+        (true, true) => (0, "Both"),
+        (true, false) => (1, "Redis 8.8"),
+        (false, true) => (2, "Valkey 9.1"),
+        (false, false) => (3, "Neither"),
+    };
+    // A container is shown by its sub-commands.
+    let is_shown = |name: &&String| {
+        let subcommand = format!("{name}|");
+        let mut all = [&ours, &redis, &valkey].into_iter().flat_map(|table| table.keys());
+        *name == "command" || !all.any(|other| other.starts_with(&subcommand))
+    };
+    let shown = |name: &String| format!("`{}`", name.replace('|', " ").to_uppercase());
+    let server = Server::slotcore(&[]);
+    let docs = server.connect().must("COMMAND DOCS");
+    let mut families: BTreeMap<String, BTreeMap<_, Vec<String>>> = BTreeMap::new();
+    for name in ours.keys().filter(is_shown) {
+        let container = name.split('|').next().and_then(|container| docs.field(container));
+        let family = container.and_then(|docs| docs.field("group")).expect("a group").text();
+        families.entry(family).or_default().entry(peers_of(name)).or_default().push(shown(name));
+    }
+    let mut page = PAGE_HEAD.to_owned();
+    for (family, rows) in families {
+        let title = family[..1].to_uppercase() + &family[1..].replace('-', " ");
+        page += &format!("\n## {title}\n\n| Redis 8.8 or Valkey 9.1 | Commands |\n|---|---|\n");
+        page.extend(rows.iter().map(|((_, peers), names)| format!("| {peers} | {} |\n", names.join(", "))));
+    }
+    let (mut exceptions, mut missing) = (Exceptions::read(), BTreeMap::<_, Vec<String>>::new());
+    let theirs: BTreeSet<&String> = redis.keys().chain(valkey.keys()).collect();
+    for name in theirs.into_iter().filter(|name| !ours.contains_key(*name)).filter(is_shown) {
+        let reason = exceptions.reason("newer", "missing", name).unwrap_or_default();
+        missing.entry((peers_of(name), reason)).or_default().push(shown(name));
+    }
+    page += "\n## Not in slotcore\n\n| Redis 8.8 or Valkey 9.1 | Commands | Why |\n|---|---|---|\n";
+    page.extend(
+        missing.iter().map(|(((_, peers), why), names)| format!("| {peers} | {} | {why} |\n", names.join(", "))),
+    );
+
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
+    if number_from_env("SLOTCORE_WRITE_DOCS", 0) > 0 {
+        fs::write(&path, &page).expect("the page can be written");
+    }
+    let is_current = fs::read_to_string(&path).is_ok_and(|written| written == page);
+    assert!(is_current, "{PAGE} is out of date: run this test with SLOTCORE_WRITE_DOCS=1");
 }
 
 #[test]
@@ -76,62 +190,7 @@ fn list_and_count_agree_with_the_table() {
     });
 }
 
-fn missing_and_extra(ours: &BTreeMap<String, Facts>, theirs: &BTreeMap<String, Facts>, is_70: bool) -> Vec<String> {
-    let is_left_out = |name: &str| LEFT_OUT.iter().any(|(entry, _)| covers(entry, name));
-    let is_in_redis = |name: &str| theirs.contains_key(name) || is_70 && NEW_IN_72.contains(&name);
-    let missing = theirs.keys().filter(|name| !ours.contains_key(*name) && !is_left_out(name));
-    let extra = ours.keys().filter(|name| !is_in_redis(name) && !OF_VALKEY.contains(&name.as_str()));
-    let mut findings: Vec<String> = missing.map(|name| format!("missing: {name}")).collect();
-    findings.extend(extra.map(|name| format!("not in redis: {name}")));
-    for (entry, _) in LEFT_OUT {
-        if ours.keys().any(|name| covers(entry, name)) {
-            findings.push(format!("left out, but it is there: {entry}"));
-        }
-        if !is_in_redis(entry) {
-            findings.push(format!("left out, but redis does not have it: {entry}"));
-        }
-    }
-    if is_70 {
-        let old = NEW_IN_72.iter().filter(|name| theirs.contains_key(**name));
-        findings.extend(old.map(|name| format!("not new in 7.2: {name}")));
-    }
-    findings
-}
-
-fn different(ours: &BTreeMap<String, Facts>, theirs: &BTreeMap<String, Facts>, is_70: bool) -> Vec<String> {
-    let mut findings = Vec::new();
-    let mut used = BTreeSet::new();
-    for (name, ours) in ours {
-        let Some(theirs) = theirs.get(name) else { continue };
-        for (fact, our) in ours {
-            let their = &theirs[fact];
-            let is_minimum = *fact == "arity" && MORE_ARGUMENTS.contains(&name.as_str());
-            if our == their || is_minimum && *our == their.replace(':', ":-") {
-                continue;
-            }
-            let entry = OTHERWISE_IN_70.iter().position(|(command, of, old, _)| {
-                is_70 && *command == name.as_str() && of == fact && *old == their.as_str()
-            });
-            match entry {
-                Some(at) => drop(used.insert(at)),
-                None => findings.push(format!("{name}: {fact}\n  slotcore: {our}\n  redis:    {their}")),
-            }
-        }
-    }
-    if is_70 {
-        let unused = OTHERWISE_IN_70.iter().enumerate().filter(|(at, _)| !used.contains(at));
-        findings.extend(unused.map(|(_, (name, fact, ..))| format!("no longer otherwise: {name}: {fact}")));
-    }
-    findings
-}
-
-/// Is it the command itself or one of its sub-commands?
-fn covers(entry: &str, name: &str) -> bool {
-    name.strip_prefix(entry).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
-}
-
-/// Every command and sub-command, by its full name.
-fn all_facts(client: &mut Client) -> BTreeMap<String, Facts> {
+fn all_facts(client: &mut Client) -> Table {
     let mut facts = BTreeMap::new();
     let mut left = vec![client.must("COMMAND")];
     while let Some(commands) = left.pop() {
@@ -147,7 +206,7 @@ fn all_facts(client: &mut Client) -> BTreeMap<String, Facts> {
                 ("key specifications", items[8].items().iter().map(key_specification).collect::<Vec<_>>().join("; ")),
             ]
             .into();
-            let name = items[0].text();
+            let name = items[0].text().to_lowercase();
             assert!(facts.insert(name.clone(), of_one).is_none(), "{name} is there twice");
             left.push(items[9].clone());
         }

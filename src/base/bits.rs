@@ -11,6 +11,14 @@ pub enum Operation {
     Xor,
     /// Of one string alone.
     Not,
+    /// The bits of the first string that are in none of the others.
+    Diff,
+    /// The bits of any other string that are not in the first.
+    Diff1,
+    /// The bits of the first string that are in any of the others.
+    AndOr,
+    /// The bits that are in exactly one string.
+    One,
 }
 
 const WORD_BYTES: usize = 8;
@@ -140,14 +148,7 @@ pub fn combine(operation: Operation, sources: &[&[u8]]) -> Vec<u8> {
     for (index, block) in result.chunks_mut(BLOCK_BYTES).enumerate() {
         let start = index * BLOCK_BYTES;
         let end = start + block.len();
-        let first = part(first, start, end);
-        block[..first.len()].copy_from_slice(first);
-        for source in others {
-            combine_block(operation, block, part(source, start, end));
-        }
-        if operation == Operation::Not {
-            block.iter_mut().for_each(|byte| *byte = !*byte);
-        }
+        combine_block(operation, block, part(first, start, end), others.iter().map(|source| part(source, start, end)));
     }
     result
 }
@@ -158,17 +159,43 @@ fn part(bytes: &[u8], start: usize, end: usize) -> &[u8] {
     &bytes[start.min(end)..end]
 }
 
-/// Combines `block` with a source that may be shorter.
-fn combine_block(operation: Operation, block: &mut [u8], source: &[u8]) {
-    let (common, rest) = block.split_at_mut(source.len());
+/// Writes the result for one block, which is all zeros so far. The sources may be shorter than the block.
+fn combine_block<'a>(operation: Operation, block: &mut [u8], first: &[u8], others: impl Iterator<Item = &'a [u8]>) {
+    let or = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a | b);
+    let xor = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a ^ b);
+    let clear = |block: &mut [u8], source: &[u8]| each_word(&mut block[..source.len()], source, |a, b| a & !b);
+    let and = |block: &mut [u8], source: &[u8]| {
+        let (common, rest) = block.split_at_mut(source.len());
+        each_word(common, source, |a, b| a & b);
+        rest.fill(0);
+    };
+    if !matches!(operation, Operation::Diff1 | Operation::AndOr) {
+        block[..first.len()].copy_from_slice(first);
+    }
     match operation {
-        Operation::And => {
-            each_word(common, source, |a, b| a & b);
-            rest.fill(0);
+        Operation::And => others.for_each(|source| and(block, source)),
+        Operation::Or => others.for_each(|source| or(block, source)),
+        Operation::Xor => others.for_each(|source| xor(block, source)),
+        Operation::Not => block.iter_mut().for_each(|byte| *byte = !*byte),
+        Operation::Diff => others.for_each(|source| clear(block, source)),
+        Operation::Diff1 => {
+            others.for_each(|source| or(block, source));
+            clear(block, first);
         }
-        Operation::Or => each_word(common, source, |a, b| a | b),
-        Operation::Xor => each_word(common, source, |a, b| a ^ b),
-        Operation::Not => {}
+        Operation::AndOr => {
+            others.for_each(|source| or(block, source));
+            and(block, first);
+        }
+        Operation::One => {
+            let mut repeated = vec![0; block.len()];
+            for source in others {
+                for ((repeated, seen), byte) in repeated.iter_mut().zip(block.iter_mut()).zip(source) {
+                    *repeated |= *seen & byte;
+                    *seen |= byte;
+                }
+            }
+            clear(block, &repeated);
+        }
     }
 }
 
@@ -277,6 +304,19 @@ mod tests {
             ] {
                 let expected: Vec<u8> = (0..longest).map(|at| fold(at, function)).collect();
                 assert!(combine(operation, &slices) == expected, "{operation:?} {lengths:?}");
+            }
+            for (operation, function) in [
+                (Operation::Diff, (|first, others| first && others == 0) as fn(bool, usize) -> bool),
+                (Operation::Diff1, |first, others| !first && others > 0),
+                (Operation::AndOr, |first, others| first && others > 0),
+                (Operation::One, |first, others| usize::from(first) + others == 1),
+            ] {
+                let result = combine(operation, &slices);
+                for at in (0..8 * longest as u64).step_by(7) {
+                    let has = |source: &[u8]| field(source, at, 1) == 1;
+                    let others = slices[1..].iter().filter(|source| has(source)).count();
+                    assert_eq!(has(&result), function(has(slices[0]), others), "{operation:?} {lengths:?} {at}");
+                }
             }
         }
         assert_eq!(combine(Operation::Not, &[b"\x00\xf0\xff"]), b"\xff\x0f\x00");

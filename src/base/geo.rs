@@ -199,7 +199,7 @@ fn deinterleave(bits: u64) -> (u32, u32) {
 }
 
 /// What a search looks within, its sizes in units of `unit_m` metres.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Shape {
     pub center: Position,
     pub outline: Outline,
@@ -207,13 +207,47 @@ pub struct Shape {
 }
 
 /// The outline of a shape around its centre.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum Outline {
-    Circle { radius: f64 },
-    Box { width: f64, height: f64 },
+    Circle {
+        radius: f64,
+    },
+    Box {
+        width: f64,
+        height: f64,
+    },
+    /// The vertices. Edges are straight lines on a map of longitudes and latitudes, and do not cross longitude 180.
+    Polygon(Vec<Position>),
+}
+
+/// Whether a line from the position to the east crosses an odd number of the polygon's edges.
+fn is_in_polygon(position: Position, vertices: &[Position]) -> bool {
+    let Position { longitude, latitude } = position;
+    let crosses = |(from, to): &(&Position, &Position)| {
+        let (width, height) = (to.longitude - from.longitude, to.latitude - from.latitude);
+        (from.latitude > latitude) != (to.latitude > latitude)
+            && longitude < width * (latitude - from.latitude) / height + from.longitude
+    };
+    vertices.iter().zip(vertices.iter().cycle().skip(1)).filter(crosses).count() % 2 == 1
 }
 
 impl Shape {
+    /// A polygon of at least three vertices. Its centre is their mean on the globe, and its unit is the metre.
+    pub fn polygon(vertices: Vec<Position>) -> Shape {
+        let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+        for vertex in &vertices {
+            let (longitude, latitude) = (to_radians(vertex.longitude), to_radians(vertex.latitude));
+            x += latitude.cos() * longitude.cos();
+            y += latitude.cos() * longitude.sin();
+            z += latitude.sin();
+        }
+        let count = vertices.len() as f64;
+        let (x, y, z) = (x / count, y / count, z / count);
+        let center =
+            Position { longitude: to_degrees(y.atan2(x)), latitude: to_degrees(z.atan2((x * x + y * y).sqrt())) };
+        Shape { center, outline: Outline::Polygon(vertices), unit_m: 1.0 }
+    }
+
     /// Metres from the centre to a position, if it is within the shape.
     pub fn distance_m(&self, position: Position) -> Option<f64> {
         match self.outline {
@@ -232,6 +266,9 @@ impl Shape {
                     return None;
                 }
                 Some(self.center.distance_m(position))
+            }
+            Outline::Polygon(ref vertices) => {
+                is_in_polygon(position, vertices).then(|| self.center.distance_m(position))
             }
         }
     }
@@ -253,6 +290,15 @@ impl Shape {
             middle = Square::around(self.center, LATITUDES, step);
         }
         let (around_x, around_y) = middle.area();
+        // A huge polygon can reach beyond the nine squares, or lie apart from its centre. Then all members are looked at.
+        let takes_all = matches!(self.outline, Outline::Polygon(_)) && {
+            let has_center = longitudes.has(self.center.longitude) && latitudes.has(self.center.latitude);
+            step < 2
+                || !has_center
+                || is_small(middle)
+                || around_x.min >= LONGITUDES.max
+                || around_y.min >= LATITUDES.max
+        };
         let matters = move |east: i8, north: i8| {
             let is_needless = (north < 0 && around_y.min < latitudes.min)
                 || (north > 0 && around_y.max > latitudes.max)
@@ -264,14 +310,15 @@ impl Shape {
             [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         // With large shapes squares are their own neighbours; only equal ones in a row are noticed, and not the first.
         let mut before = None;
-        DIRECTIONS.into_iter().enumerate().filter_map(move |(index, (east, north))| {
+        let squares = DIRECTIONS.into_iter().enumerate().filter_map(move |(index, (east, north))| {
             let square = middle.neighbour(east, north);
-            if !matters(east, north) || before == Some(square) {
+            if takes_all || !matters(east, north) || before == Some(square) {
                 return None;
             }
             before = (index > 0).then_some(square);
             Some(square.scores())
-        })
+        });
+        squares.chain(takes_all.then_some((0.0, f64::INFINITY)))
     }
 
     /// The longitudes and latitudes that the shape reaches.
@@ -279,6 +326,13 @@ impl Shape {
         let (width, height) = match self.outline {
             Outline::Circle { radius } => (self.unit_m * radius, self.unit_m * radius),
             Outline::Box { width, height } => (self.unit_m * (width / 2.0), self.unit_m * (height / 2.0)),
+            Outline::Polygon(ref vertices) => {
+                let range = |degrees: fn(&Position) -> f64| Range {
+                    min: vertices.iter().map(degrees).fold(f64::INFINITY, f64::min),
+                    max: vertices.iter().map(degrees).fold(f64::NEG_INFINITY, f64::max),
+                };
+                return (range(|vertex| vertex.longitude), range(|vertex| vertex.latitude));
+            }
         };
         let Position { longitude, latitude } = self.center;
         let up = to_degrees(height / EARTH_RADIUS_M);
@@ -294,6 +348,13 @@ impl Shape {
         let reach = match self.outline {
             Outline::Circle { radius } => radius,
             Outline::Box { width, height } => ((width / 2.0) * (width / 2.0) + (height / 2.0) * (height / 2.0)).sqrt(),
+            Outline::Polygon(_) => {
+                let (x, y) = self.bounds();
+                let corners = [(x.min, y.min), (x.min, y.max), (x.max, y.min), (x.max, y.max)];
+                let distances =
+                    corners.map(|(longitude, latitude)| self.center.distance_m(Position { longitude, latitude }));
+                distances.into_iter().fold(0.0, f64::max)
+            }
         };
         reach * self.unit_m
     }
@@ -392,6 +453,27 @@ mod tests {
                     within += 1;
                     assert!(shape.score_ranges().any(|(min, max)| min <= score && score < max), "{shape:?} {other:?}");
                 }
+            }
+        }
+        assert!(within > 1000, "{within}");
+    }
+
+    #[test]
+    fn every_position_within_a_polygon_is_in_exactly_one_of_its_ranges() {
+        let mut random = crate::base::random::Random::new(12);
+        let mut within = 0;
+        for _ in 0..20_000 {
+            let size = [0.01, 1.0, 30.0, 400.0][random.below(4) as usize];
+            let (x, y) = (360.0 * random.unit() - 180.0, 170.0 * random.unit() - 85.0);
+            let mut near = || Position {
+                longitude: LONGITUDES.clamp(x + size * (random.unit() - 0.5)),
+                latitude: LATITUDES.clamp(y + size * (random.unit() - 0.5)),
+            };
+            let (shape, score) = (Shape::polygon(vec![near(), near(), near(), near(), near()]), near().score());
+            if shape.distance_m(Position::of_score(score)).is_some() {
+                within += 1;
+                let ranges = shape.score_ranges().filter(|(min, max)| *min <= score && score < *max);
+                assert_eq!(ranges.count(), 1, "{shape:?} {score}");
             }
         }
         assert!(within > 1000, "{within}");

@@ -1,8 +1,8 @@
-//! Extended-precision numbers, for INCRBYFLOAT and HINCRBYFLOAT.
+//! Extended-precision numbers, for INCRBYFLOAT, HINCRBYFLOAT and INCREX.
 //!
 //! Stock Redis adds increments as C `long double`, which on x86-64 has 64 bits of mantissa, and prints the sum with 17
 //! decimals. Doubles would show other digits, so this type does the same arithmetic in integers: read a decimal,
-//! add, print, each rounded to nearest with ties to even. Nothing else is offered.
+//! add, compare, print, each rounded to nearest with ties to even. Nothing else is offered.
 
 use super::number::{FloatBody, scan_float};
 
@@ -38,6 +38,10 @@ enum Kind {
 impl LongDouble {
     /// Zero, the value of a missing key.
     pub const ZERO: LongDouble = LongDouble { negative: false, kind: Kind::Finite { mantissa: 0, exponent: 0 } };
+
+    /// The largest finite number.
+    pub const MAX: LongDouble =
+        LongDouble { negative: false, kind: Kind::Finite { mantissa: u64::MAX, exponent: EXPONENT_MAX } };
 
     /// The number that stock's `string2ld` reads in `text`: what C's `strtold` accepts over all bytes, without leading
     /// white space. `None` for anything else, `nan`, 5120 bytes or more, overflow, and underflow to zero.
@@ -91,6 +95,18 @@ impl LongDouble {
                 LongDouble { negative: large.negative, kind: round(sum, exponent - 62, sticky) }
             }
         }
+    }
+
+    /// The number with the other sign.
+    #[must_use]
+    pub fn negated(self) -> LongDouble {
+        LongDouble { negative: !self.negative, kind: self.kind }
+    }
+
+    /// Whether the number is less than `other`. False if one of them is not a number.
+    pub fn is_below(self, other: LongDouble) -> bool {
+        let difference = self.plus(other.negated());
+        difference.negative && !matches!(difference.kind, Kind::NotANumber | Kind::Finite { mantissa: 0, .. })
     }
 
     /// Whether the number is infinite or not a number, which no key may become.

@@ -127,6 +127,26 @@ const fn tables() -> [[u16; 256]; 16] {
     tables
 }
 
+/// A hash tag of up to three letters and digits whose keys belong to `slot`.
+pub fn tag_of_slot(slot: Slot) -> Vec<u8> {
+    let characters = || (b'0'..=b'z').filter(u8::is_ascii_alphanumeric);
+    // The CRC is linear, and the CRCs of single bytes differ in their low byte. So that byte tells the last character.
+    let mut last_by_low_byte = [None; 256];
+    characters().for_each(|last| last_by_low_byte[usize::from(crc16(&[last]) as u8)] = Some(last));
+    let complete = |prefix: &[u8]| {
+        let mut padded = [0; 3];
+        padded[2 - prefix.len()..2].copy_from_slice(prefix);
+        let last = last_by_low_byte[usize::from((crc16(&padded) ^ slot.get()) as u8)]?;
+        padded[2] = last;
+        let tag = &padded[2 - prefix.len()..];
+        (key_slot(tag) == slot).then(|| tag.to_vec())
+    };
+    complete(&[])
+        .or_else(|| characters().find_map(|first| complete(&[first])))
+        .or_else(|| characters().find_map(|first| characters().find_map(|second| complete(&[first, second]))))
+        .expect("every slot has such a tag")
+}
+
 /// CRC16/XMODEM (polynomial 0x1021, initial value 0), sixteen, eight, four, then one byte at a time: the table look-ups
 /// of one step do not wait for each other, those of the byte-wise loop do.
 #[inline]

@@ -1,5 +1,7 @@
 //! Finds the keys among the arguments of a request, as its row describes them.
 
+use std::ops::Range;
+
 use super::arguments::is_word;
 use super::error::CommandError;
 use super::spec::{Access, CommandSpec, Keys};
@@ -55,6 +57,10 @@ pub fn indexes(spec: &CommandSpec, args: &Args<'_>) -> Result<impl Iterator<Item
         }
         Keys::Into(at, _) => (None, at..count, 1),
         Keys::Counted { count_at, .. } => (None, counted(count_at), 1),
+        Keys::CountedPairs { count_at, .. } => {
+            let Range { start, end } = counted(count_at);
+            (None, start..2 * end - start, 2)
+        }
         Keys::IntoCounted { into, count_at } => {
             let sources = counted(count_at);
             ((!sources.is_empty()).then_some(into), sources, 1)
@@ -87,6 +93,7 @@ pub fn access_at(spec: &CommandSpec, args: &Args<'_>, index: usize) -> Access {
         Keys::At(_, access) => access.of_request.map_or(access, |of_request| of_request(args)),
         Keys::Range { access, .. }
         | Keys::Counted { access, .. }
+        | Keys::CountedPairs { access, .. }
         | Keys::Behind { access, .. }
         | Keys::AtOrBehind { access, .. }
         | Keys::Found { access, .. } => access,

@@ -103,6 +103,11 @@ impl Routes {
             let slot = key_slot(args.get(at).unwrap_or_default());
             return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
         }
+        if let Keys::SlotNumber(at) = spec.keys {
+            let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
+            let slot = slot.ok_or_else(|| format!("'{}' without the number of a slot", spec.name))?;
+            return Ok(Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) });
+        }
         self.owner_of_keys(command, spec, args)
     }
 

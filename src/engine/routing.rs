@@ -167,6 +167,9 @@ struct KeysSeen {
 
 impl KeysSeen {
     fn add(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
+        if spec.is_routed_without_key() {
+            return Ok(());
+        }
         keys::for_each_key(spec, args, &mut |bytes| {
             let first = self.first.get_or_insert_with(|| bytes.to_vec());
             self.has_several |= first != bytes;

@@ -156,6 +156,11 @@ pub enum Keys {
         count_at: usize,
         access: Access,
     },
+    /// The number of keys at `count_at`, followed by the keys, each with a value (MSETEX).
+    CountedPairs {
+        count_at: usize,
+        access: Access,
+    },
     /// No key: the argument at this index is the number of a slot (CLUSTER COUNTKEYSINSLOT).
     SlotNumber(usize),
     /// The destination key at `into`, and source keys whose number is at `count_at` (ZUNIONSTORE).
@@ -232,7 +237,12 @@ impl Access {
 
     /// Up to reading and writing. `of_request` tells what one request does (SET, BITFIELD).
     pub const fn variable(of_request: fn(&Args<'_>) -> Access) -> Access {
-        Access { of_request: Some(of_request), ..Access::of(&["RW", "access", "update", "variable_flags"]) }
+        Access::CHANGE_AND_RETURN.at_most(of_request)
+    }
+
+    /// Up to this access. `of_request` tells what one request does.
+    pub const fn at_most(self, of_request: fn(&Args<'_>) -> Access) -> Access {
+        Access { flags: self.flags | Access::of(&["variable_flags"]).flags, of_request: Some(of_request) }
     }
 
     /// For constants: a name that is not in `NAMES` fails the build.
@@ -524,6 +534,11 @@ impl CommandSpec {
     /// Whether this is a command like WAIT: in the generic group, but about the connection's writes instead of keys.
     fn is_about_connection(&self) -> bool {
         self.group == Group::Generic && self.flags.has(Flags::CONNECTION)
+    }
+
+    /// Whether the command has one argument that is no key, but decides the slot as a key does (CLUSTERSCAN).
+    pub fn is_routed_without_key(&self) -> bool {
+        matches!(self.keys, Keys::At(_, access) if !access.is_key())
     }
 
     /// Whether the command runs a script, as EVAL and FCALL do.

@@ -9,7 +9,8 @@
 use super::bucket::Bucket;
 use super::entry::EntryRef;
 use super::table::{KeyHash, MAX_DEPTH, SlotTable};
-use crate::base::slot::SLOTS_COUNT;
+use super::{Keyspace, Value};
+use crate::base::slot::{SLOTS_COUNT, Slot};
 
 const SLOT_BITS: u32 = SLOTS_COUNT.ilog2();
 /// The bits of a hash that fit beside the slot in a signed 32-bit integer, which is what some clients keep of a cursor.
@@ -46,7 +47,17 @@ impl ScanCursor {
         ScanCursor { slot, hash }
     }
 
+    /// Before all keys of a slot.
+    pub fn before(slot: Slot) -> Self {
+        ScanCursor::at(slot.index(), 0)
+    }
+
     /// The slot where the scan continues.
+    pub fn slot(self) -> Slot {
+        Slot::new(self.slot as u16)
+    }
+
+    /// The index of that slot.
     pub fn slot_index(self) -> usize {
         self.slot
     }
@@ -54,6 +65,28 @@ impl ScanCursor {
     /// The hash where the scan continues in this slot, which must not be before the cursor's own.
     pub(super) fn hash_in(self, slot: usize) -> u64 {
         if slot == self.slot { self.hash } else { 0 }
+    }
+}
+
+impl Keyspace {
+    /// Looks at about `left` keys of the cursor's slot, subtracts them from `left`, and visits those that have not expired.
+    /// Returns where the scan continues, or `None` at the end of the slot.
+    pub fn scan_slot(
+        &self,
+        db: usize,
+        cursor: ScanCursor,
+        left: &mut usize,
+        visit: &mut dyn FnMut(&[u8], &Value<'_>),
+    ) -> Option<ScanCursor> {
+        let table = self.databases[db].table(cursor.slot).filter(|table| !table.is_empty())?;
+        let count = *left;
+        let stopped = scan_table(table, cursor.hash, count, &self.hasher, &mut |entry| {
+            *left = left.saturating_sub(1);
+            if !entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
+                visit(entry.key(), &entry.value());
+            }
+        });
+        stopped.map(|hash| ScanCursor::at(cursor.slot, hash))
     }
 }
 

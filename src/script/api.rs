@@ -15,11 +15,15 @@ use super::memory::STRING_BYTES_MAX;
 use super::native::until_nul;
 use super::words::Words;
 use super::{bits, json, msgpack, native, packing, values, watchdog};
+use crate::base::clock::thread_cpu_ns;
 use crate::resp::RespVersion;
 
 /// The version of Redis whose commands there are, as text and as a number.
 const REDIS_VERSION: &str = "7.2.4";
 const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;
+/// The same for Valkey.
+const VALKEY_VERSION: &str = "9.1.0";
+const VALKEY_VERSION_NUMBER: u32 = 0x0009_0100;
 
 /// Functions of Lua that scripts have; `prelude.lua` replaces some.
 const BUILTINS: &[&str] = &[
@@ -169,8 +173,16 @@ pub(super) fn functions(lua: &Lua, context: &Context) -> mlua::Result<Table> {
     libraries.set("cmsgpack", msgpack::cmsgpack(lua)?)?;
     libraries.set("struct", packing::structs(lua)?)?;
     libraries.set("bit", bits::bit(lua)?)?;
+    libraries.set("os", os(lua)?)?;
     raw.set("libraries", libraries)?;
     Ok(raw)
+}
+
+/// The table `os`. It has only `clock`: the processor time of this core, in seconds.
+fn os(lua: &Lua) -> mlua::Result<Table> {
+    let table = lua.create_table()?;
+    table.set("clock", lua.create_function(|_, Checked(_)| Ok((thread_cpu_ns() / 1000) as f64 / 1e6))?)?;
+    Ok(table)
 }
 
 fn constants(lua: &Lua) -> mlua::Result<Table> {
@@ -186,10 +198,13 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
         ("REPL_REPLICA", REPL_REPLICA),
         ("REPL_ALL", REPL_AOF | REPL_REPLICA),
         ("REDIS_VERSION_NUM", i64::from(REDIS_VERSION_NUMBER)),
+        ("VALKEY_VERSION_NUM", i64::from(VALKEY_VERSION_NUMBER)),
     ] {
         table.set(name, value)?;
     }
     table.set("REDIS_VERSION", REDIS_VERSION)?;
+    table.set("VALKEY_VERSION", VALKEY_VERSION)?;
+    table.set("SERVER_NAME", "slotcore")?;
     Ok(table)
 }
 

@@ -33,7 +33,12 @@ struct Settings {
     number_precision: i32,
     /// Without effect here: the buffer of `encode` is never kept.
     keep_buffer: bool,
+    /// Whether `decode` marks arrays with [`ARRAY_MARK`], so that an empty one is encoded as an array again.
+    marks_arrays: bool,
 }
+
+/// A table whose metatable has this field is encoded as an array, as in Redis 8.2.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 /// What `encode` does with numbers that JSON does not have.
 #[derive(Clone, Copy, PartialEq)]
@@ -53,6 +58,7 @@ const DEFAULTS: Settings = Settings {
     decode_invalid_numbers: true,
     number_precision: 14,
     keep_buffer: true,
+    marks_arrays: false,
 };
 
 /// The table `cjson`, with settings of its own.
@@ -108,6 +114,7 @@ const SETTERS: &[(&str, usize, Setter)] = &[
     ("decode_invalid_numbers", 1, |arguments, settings| {
         one(switch(arguments, 1, &mut settings.decode_invalid_numbers))
     }),
+    ("decode_array_with_array_mt", 1, |arguments, settings| one(switch(arguments, 1, &mut settings.marks_arrays))),
     ("encode_invalid_numbers", 1, encode_invalid_numbers),
 ];
 

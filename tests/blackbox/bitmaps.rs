@@ -78,7 +78,6 @@ fn bitcount_counts_a_range_of_bytes_or_bits() {
         ("BITCOUNT k -8 -1 BIT", ":4"),
         ("BITCOUNT k 1 1 BYTE", ":6"),
         ("BITCOUNT k 0 -1 bogus", SYNTAX),
-        ("BITCOUNT k 0", SYNTAX),
         ("BITCOUNT k 0 1 BIT x", SYNTAX),
         ("BITCOUNT k x 1", NOT_AN_INTEGER),
         ("BITCOUNT k 0 1.5", NOT_AN_INTEGER),

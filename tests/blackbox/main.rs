@@ -47,6 +47,7 @@ mod loading;
 mod manual;
 mod metrics;
 mod migrate;
+mod newer_commands;
 mod protocol;
 mod pubsub;
 mod readers;

@@ -4,8 +4,10 @@
 //! new view before their reply leaves. Keys of a slot are counted on the core that owns it.
 
 pub mod clients;
+mod flush_slot;
 pub mod members;
 pub mod migration;
+mod scan;
 mod slot_stats;
 mod slots;
 mod topology;
@@ -21,7 +23,7 @@ use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
 /// What the rows of this family have in common.
@@ -42,6 +44,19 @@ const TOPOLOGY: Flags = Flags::TOPOLOGY.and(Flags::STALE);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE);
 
 pub const COMMANDS: &[CommandSpec] = &[
+    // It comes first, because the sub-commands of CLUSTER go on in the next families.
+    CommandSpec {
+        name: "clusterscan",
+        arity: Arity::AtLeast(2),
+        flags: Flags::READONLY.and(Flags::KEYSPACE).and(Flags::TOUCHES_ARBITRARY_KEYS),
+        keys: Keys::At(1, Access::NOT_KEY),
+        since: "9.1.0",
+        summary: "Walks over the keys of the whole cluster, some with each call.",
+        complexity: "O(1) for a call, O(N) in the number of keys for the whole walk",
+        syntax: "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
+        run: Run::OnOwner(scan::cluster_scan),
+        ..ROW
+    },
     CommandSpec {
         name: "cluster",
         arity: Arity::AtLeast(2),
@@ -106,6 +121,18 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) where N is the number of slots in the ranges",
         syntax: "start-slot end-slot [start-slot end-slot ...]",
         run: Run::OnFirstCore(slots::del_slots_range),
+        ..ROW
+    },
+    CommandSpec {
+        name: "cluster|flushslot",
+        arity: Arity::AtLeast(3),
+        flags: Flags::WRITE.and(Flags::ADMIN).and(Flags::NO_ASYNC_LOADING).and(Flags::KEYSPACE),
+        keys: Keys::SlotNumber(2),
+        since: "9.0.0",
+        summary: "Removes all keys of a hash slot.",
+        complexity: "O(N) where N is the number of keys in the slot",
+        syntax: "slot [ASYNC | SYNC]",
+        run: Run::OnOwner(flush_slot::flush_slot),
         ..ROW
     },
     CommandSpec {
@@ -411,6 +438,8 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "    List up to <count> keys in a slot.",
             "GETSLOTMIGRATIONS",
             "    Describe moves of slots, under way or lately over.",
+            "FLUSHSLOT <slot> [ASYNC|SYNC]",
+            "    Remove all keys of a slot.",
             "FLUSHSLOTS",
             "    Give up all slots of this node.",
             "INFO",

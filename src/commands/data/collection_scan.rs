@@ -1,4 +1,4 @@
-//! What HSCAN and SSCAN have in common: their arguments, and the reply of cursor and elements.
+//! What HSCAN, SSCAN and ZSCAN have in common: their arguments, and the reply of cursor and elements.
 
 use crate::base::glob;
 use crate::base::number::parse_u64_lenient;
@@ -21,9 +21,19 @@ pub fn parse_cursor(argument: &[u8]) -> Result<u64, CommandError> {
     }
 }
 
-/// COUNT and MATCH.
+/// The option with which a scan returns only the names of elements.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NamesOnly {
+    /// Of HSCAN.
+    NoValues,
+    /// Of ZSCAN.
+    NoScores,
+}
+
+/// COUNT, MATCH, and NOVALUES or NOSCORES.
 pub struct ScanOptions<'a> {
     pub count: usize,
+    pub names_only: bool,
     pattern: Option<&'a [u8]>,
 }
 
@@ -33,9 +43,33 @@ impl<'a> ScanOptions<'a> {
     /// # Errors
     /// `Syntax`, `NotAnInteger`.
     pub fn parse(args: &Args<'a>) -> Result<ScanOptions<'a>, CommandError> {
-        let mut options = ScanOptions { count: COUNT_DEFAULT, pattern: None };
+        ScanOptions::read(args, None)
+    }
+
+    /// Like [`ScanOptions::parse`], for a command that also has the option `own`.
+    ///
+    /// # Errors
+    /// `Syntax`, `NotAnInteger`, or the text that names the command to which an option belongs.
+    pub fn parse_with(args: &Args<'a>, own: NamesOnly) -> Result<ScanOptions<'a>, CommandError> {
+        ScanOptions::read(args, Some(own))
+    }
+
+    fn read(args: &Args<'a>, own: Option<NamesOnly>) -> Result<ScanOptions<'a>, CommandError> {
+        const NAMES_ONLY: [(&str, NamesOnly, &str); 2] = [
+            ("NOVALUES", NamesOnly::NoValues, "ERR NOVALUES option can only be used in HSCAN"),
+            ("NOSCORES", NamesOnly::NoScores, "ERR NOSCORES option can only be used in ZSCAN"),
+        ];
+        let mut options = ScanOptions { count: COUNT_DEFAULT, names_only: false, pattern: None };
         let mut index = 3;
         while let Some(option) = args.get(index) {
+            if let Some((_, given, refusal)) = NAMES_ONLY.into_iter().find(|(name, ..)| is_word(option, name)) {
+                if own != Some(given) {
+                    return Err(CommandError::text_static(refusal));
+                }
+                options.names_only = true;
+                index += 1;
+                continue;
+            }
             let argument = args.get(index + 1).ok_or(CommandError::Syntax)?;
             if is_word(option, "COUNT") {
                 let count = integer(argument)?;

@@ -45,6 +45,17 @@ fn exists_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comm
     Ok(())
 }
 
+/// SCRIPT SHOW sha1: the code of a script that any core knows.
+fn show_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    Ok(Part::new(Digest::named(&args[2]).and_then(|digest| cx.core.scripting.code_of(digest))))
+}
+
+fn show_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
+    let code = parts.into_iter().find_map(Part::take::<Option<Bytes>>);
+    cx.reply.bulk(&code.ok_or(CommandError::text_static("NOSCRIPT No matching script."))?);
+    Ok(())
+}
+
 /// SCRIPT FLUSH [ASYNC | SYNC].
 fn flush_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     match (args.get(2), args.len()) {
@@ -89,6 +100,8 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "    End the script that runs.",
             "LOAD <script>",
             "    Learn a script without running it.",
+            "SHOW <sha1>",
+            "    Return the code of a script.",
         ],
     );
     Ok(())
@@ -127,6 +140,17 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(N) in the number of scripts asked about",
         syntax: "sha1 [sha1 ...]",
         run: Run::OnEveryCore { part: exists_part, merge: exists_merge },
+        ..SCRIPT
+    },
+    CommandSpec {
+        name: "script|show",
+        arity: Arity::Exactly(3),
+        flags: Flags::NOSCRIPT.and(Flags::STALE),
+        since: "8.0.0",
+        summary: "Returns the code of a script that the node knows.",
+        complexity: "O(N) in the length of the script",
+        syntax: "sha1",
+        run: Run::OnEveryCore { part: show_part, merge: show_merge },
         ..SCRIPT
     },
     CommandSpec {

@@ -154,6 +154,11 @@ impl Scripting {
         self.scripts.contains_key(&digest)
     }
 
+    /// The code of the script with this digest, if there is one.
+    pub fn code_of(&self, digest: Digest) -> Option<Bytes> {
+        self.scripts.get(&digest).map(|script| script.code.clone())
+    }
+
     /// How many functions all libraries have.
     pub fn functions_count(&self) -> usize {
         self.libraries.values().map(|library| library.functions.len()).sum()

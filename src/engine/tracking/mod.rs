@@ -72,6 +72,9 @@ pub fn remember(core: &mut Core, call: &Call<'_>) {
     if !spec.flags.has(Flags::READONLY) || spec.group == Group::PubSub || spec.runs_script() {
         return;
     }
+    if spec.is_routed_without_key() {
+        return;
+    }
     let (db, client) = (usize::from(call.caller.db), call.caller.client);
     let _ = keys::for_each_key(spec, &call.args, &mut |key| {
         core.keyspace.add_reader(db, Key::new(key), client);

@@ -125,11 +125,12 @@ fn keys_of(call: &Call<'_>) -> KeyScope {
     }
 }
 
-/// The slot of all keys that a call can use, if it is known. Scripts and SORT can use keys that are not their arguments.
+/// The slot of all keys that a call can use, if it is known. Scripts, SORT and scans can use keys that are not their
+/// arguments.
 fn only_slot(call: &Call<'_>) -> Option<Slot> {
     let spec = call.command.spec();
     match spec.keys {
-        _ if spec.runs_script() || spec.flags.has(Flags::SORTS) => None,
+        _ if spec.runs_script() || spec.flags.has_any(Flags::SORTS.and(Flags::TOUCHES_ARBITRARY_KEYS)) => None,
         // Outside of cluster mode, the gate computes no slot.
         Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
         _ => call.slot,

@@ -5,15 +5,16 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::Settings;
-use super::number;
+use super::{ARRAY_MARK, Settings, number};
 use crate::script::native::{Failure, Progress, STACK_SLOTS};
 
 /// The value of a whole document.
 pub(super) fn decode(lua: &Lua, text: &[u8], settings: &Settings) -> Result<Value, Failure> {
     let reader =
         Tokenizer { text, at: 0, start: 0, invalid_numbers: settings.decode_invalid_numbers, string: Vec::new() };
-    Parser { lua, reader, open: Vec::new(), used: 1, depth_max: settings.decode_max_depth }.document()
+    // Scripts can change a metatable, so no two documents share one.
+    let array_metatable = settings.marks_arrays.then(|| lua.create_table_from([(ARRAY_MARK, true)])).transpose()?;
+    Parser { lua, reader, open: Vec::new(), used: 1, depth_max: settings.decode_max_depth, array_metatable }.document()
 }
 
 /// A piece of the text.
@@ -227,6 +228,7 @@ struct Parser<'a> {
     /// How many slots of the stack the original would have taken by now.
     used: usize,
     depth_max: i32,
+    array_metatable: Option<Table>,
 }
 
 impl Parser<'_> {
@@ -267,6 +269,9 @@ impl Parser<'_> {
             Token::Null => Ok(Some(Value::NULL)),
             Token::ArrayBegin => {
                 let table = self.descend(2)?;
+                if self.array_metatable.is_some() {
+                    table.set_metatable(self.array_metatable.clone())?;
+                }
                 *token = self.reader.next();
                 if let Token::ArrayEnd = token {
                     return Ok(Some(Value::Table(table)));

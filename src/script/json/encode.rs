@@ -5,7 +5,7 @@
 
 use mlua::{Lua, Table, Value};
 
-use super::{InvalidNumbers, Settings, number};
+use super::{ARRAY_MARK, InvalidNumbers, Settings, number};
 use crate::script::native::{Failure, RESULT_BYTES_MAX, STACK_SLOTS, Visits, to_i32, type_name};
 
 /// The text of a value.
@@ -177,9 +177,15 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// The last index of a table that has no keys but indices; nothing for an object, as which an empty table counts.
+    /// The last index of a table that has no keys but indices; nothing for an object, as which an empty table counts
+    /// unless it is marked as an array.
     /// Counts as 32 bits do, as the original does.
     fn array_len(&self, table: &Table) -> Result<Option<usize>, Failure> {
+        if let Some(metatable) = table.metatable()
+            && metatable.raw_get::<bool>(ARRAY_MARK)?
+        {
+            return Ok(Some(table.raw_len()));
+        }
         let (mut last, mut items) = (0_i32, 0_i32);
         for pair in table.pairs::<Value, bool>() {
             self.visits.progress.step()?;

@@ -48,7 +48,7 @@ const COLLECTIONS: &[&[Row]] = &[
     super::streams::ROWS,
 ];
 
-const STRINGS: &[Row] = &[
+pub const STRINGS: &[Row] = &[
     (8, "GET <key>", Exact),
     (10, "SET <key> <val>", Exact),
     (6, "SET <key> <val> [NX|XX|GET|KEEPTTL|EXAT <at_s>|PXAT <at_ms>]", Exact),
@@ -310,6 +310,8 @@ pub struct Generator {
     pub others: Vec<String>,
     /// Whether this phase uses times relative to now.
     pub relative: bool,
+    /// If there are any, all requests are drawn from these families.
+    pub families: &'static [&'static [Row]],
     tag: u64,
     /// While a transaction is made, its tag is that of all requests.
     tag_is_held: bool,
@@ -320,7 +322,16 @@ pub struct Generator {
 impl Generator {
     pub fn new(seed: u64, cluster: bool) -> Self {
         let others = Vec::new();
-        Self { random: Random::new(seed), cluster, others, relative: false, tag: 0, tag_is_held: false, stream_ms: 0 }
+        Self {
+            random: Random::new(seed),
+            cluster,
+            others,
+            relative: false,
+            families: &[],
+            tag: 0,
+            tag_is_held: false,
+            stream_ms: 0,
+        }
     }
 
     pub fn random(&mut self) -> &mut Random {
@@ -353,6 +364,7 @@ impl Generator {
             return vec![self.line(template)];
         }
         let rows = match self.random.below(100) {
+            _ if !self.families.is_empty() => self.random.pick(self.families),
             _ if self.random.chance(40) => self.random.pick(COLLECTIONS),
             0..38 => STRINGS,
             38..52 => BITS,
@@ -394,19 +406,23 @@ impl Generator {
         // 7.0 creates consumers later, and a huge count of XAUTOCLAIM is a matter of the machine's memory.
         const STREAMS: &[&[u8]] = &[b"XREADGROUP", b"XCLAIM", b"XAUTOCLAIM"];
         let whole = [WHOLE, RANDOM, STREAMS].iter().any(|names| names.contains(&args[0].as_slice()));
+        // Where a hash command has FIELDS, each peer refuses other spellings.
+        let whole = whole || args.iter().any(|arg| arg == b"FIELDS");
         if !whole && self.random.chance(6) {
             self.damage(&mut args);
         }
         if self.random.chance(15) {
             self.change_case(&mut args);
         }
-        let leaves_expired = args.len() > 2
-            && args[0].eq_ignore_ascii_case(b"set")
-            && args.iter().any(|arg| arg.to_ascii_uppercase().ends_with(b"AT"));
+        let may_leave_expired = args.len() > 2 && args.iter().any(|arg| arg.to_ascii_uppercase().ends_with(b"AT"));
+        let expired: Vec<Vec<u8>> = match args[0].to_ascii_uppercase().as_slice() {
+            b"SET" if may_leave_expired => vec![args[1].clone()],
+            b"MSETEX" if may_leave_expired => args.iter().skip(2).step_by(2).cloned().collect(),
+            _ => Vec::new(),
+        };
         let mut requests = super::streams::before(&args);
         requests.push(Request { args, compare });
-        if leaves_expired {
-            let key = requests[0].args[1].clone();
+        for key in expired {
             requests.push(Request { args: vec![b"EXISTS".to_vec(), key], compare: Exact });
         }
         requests
@@ -489,6 +505,10 @@ impl Generator {
                         token => args.push(self.word(token)),
                     }
                 }
+            } else if token == "<vertex>" {
+                let mut degrees =
+                    |from: u64| format!("{}.{:06}", from + self.random.below(3), self.random.below(1_000_000));
+                args.extend([degrees(10).into_bytes(), degrees(40).into_bytes()]);
             } else if token == "<position>" {
                 args.extend(super::geo::position(&mut self.random));
             } else if let Some(words) = super::streams::words(token, &mut self.random, &mut self.stream_ms) {
@@ -579,6 +599,10 @@ impl Generator {
             "<copy_db>" if self.cluster => self.random.pick(&["0", "0", "x", ""]).to_owned(),
             "<copy_db>" => return self.word("<db>"),
             "<cursor>" => self.random.pick(&["x", "", "-1x", "1.5", "0"]).to_owned(),
+            // Of `a`, of `12`, of nothing, and none.
+            "<digest>" => {
+                self.random.pick(&["e6c632b61e964e1f", "7ECD2E572C949F74", "2d06800538d394c2", "e6"]).to_owned()
+            }
             "<glob>" => self.random.pick(GLOBS).to_owned(),
             "<word>" => self.random.pick(WORDS).to_owned(),
             "<name>" => self.random.pick(&["me", "you-2", "a b", "x\ny", "", "name!"]).to_owned(),

@@ -2,13 +2,15 @@
 //!
 //! `SLOTCORE_DIFF_COMMANDS` requests (default 40000, half of them to standalone nodes and half to one-node clusters) from
 //! seed `SLOTCORE_DIFF_SEED`, or from a fresh one that the run prints. A difference prints the seed, the index, the
-//! requests that touched the key before it and both replies; the same seed repeats the run.
+//! requests that touched the key before it and both replies; the same seed repeats the run. `newer` does the same beside
+//! Redis 8 and Valkey 9.
 
 mod bits;
 mod generate;
 mod geo;
 mod hashes;
 mod lists;
+mod newer;
 pub mod requests;
 mod sets;
 mod streams;
@@ -25,8 +27,9 @@ use transactions::Queue;
 
 use crate::cluster_one_node::own_all_slots;
 use crate::support::client::encode;
-use crate::support::{Client, Reply, Server, Value, number_from_env};
+use crate::support::{Client, Kind, Reply, Server, Value, number_from_env};
 
+const COMMANDS_DEFAULT: u64 = 40_000;
 const CONNECTIONS: usize = 4;
 const PIPELINE_MAX: u64 = 40;
 const TRANSACTIONS_PERCENT: u64 = 50;
@@ -165,12 +168,12 @@ const KNOWN: &[Known] = &[
 
 #[test]
 fn standalone_replies_are_those_of_redis() {
-    run(false);
+    run(Kind::Redis, false, COMMANDS_DEFAULT);
 }
 
 #[test]
 fn one_node_cluster_replies_are_those_of_redis() {
-    run(true);
+    run(Kind::Redis, true, COMMANDS_DEFAULT);
 }
 
 /// One server under comparison with its connections.
@@ -224,9 +227,9 @@ struct Run {
     has_stalled: bool,
 }
 
-fn run(cluster: bool) {
+fn run(peer: Kind, cluster: bool, commands_default: u64) {
     let seed = seed();
-    let commands = number_from_env("SLOTCORE_DIFF_COMMANDS", 40_000) / 2;
+    let commands = number_from_env("SLOTCORE_DIFF_COMMANDS", commands_default) / 2;
     println!("SLOTCORE_DIFF_SEED={seed} SLOTCORE_DIFF_COMMANDS={}, cluster: {cluster}", commands * 2);
     // Small nodes, so that streams soon have several of them.
     let args: &[&str] = if cluster {
@@ -235,11 +238,12 @@ fn run(cluster: bool) {
         &["--stream-node-max-entries", "4"]
     };
     let mut generator = Generator::new(seed, cluster);
+    generator.families = newer::families(peer);
     let mut run = Run {
         seed,
         cluster,
         ours: Side::new(Server::slotcore(args), cluster, CONNECTIONS),
-        theirs: Side::new(Server::redis(args), cluster, CONNECTIONS),
+        theirs: Side::new(Server::start(peer, args), cluster, CONNECTIONS),
         history: VecDeque::new(),
         differences: Vec::new(),
         queues: (0..CONNECTIONS).map(|_| Queue::default()).collect(),
@@ -259,11 +263,12 @@ fn run(cluster: bool) {
             phase_end = index + PHASE_REQUESTS;
         }
         let connection = generator.random().index(CONNECTIONS);
-        let steps = if generator.random().chance(TRANSACTIONS_PERCENT) {
+        let steps = if peer == Kind::Redis && generator.random().chance(TRANSACTIONS_PERCENT) {
             transactions::steps(&mut generator, CONNECTIONS)
         } else {
             let len = 1 + generator.random().below(PIPELINE_MAX);
-            vec![(connection, (0..len).flat_map(|_| generator.next()).collect())]
+            let requests = (0..len).flat_map(|_| generator.next());
+            vec![(connection, requests.filter(|request| newer::is_comparable(peer, cluster, &request.args)).collect())]
         };
         for (connection, batch) in steps {
             let mut parts = batch.chunk_by(|one, next| !has_to_be_alone(one) && !has_to_be_alone(next));
@@ -374,6 +379,7 @@ impl Run {
             if our.raw != their.raw
                 && !self.is_alike(our, their, request.compare)
                 && !is_known(&request.args, our, their)
+                && !newer::is_known(self.theirs.server.kind, &request.args, our, their)
             {
                 self.report(at, connection, &request.args, our, their);
                 return false;
@@ -581,6 +587,10 @@ fn without_identity(reply: &Value) -> Value {
 fn is_known(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
     let name = args[0].to_ascii_uppercase();
     if (name.starts_with(b"Z") || name.starts_with(b"GEO")) && same_numbers(ours, theirs) {
+        return true;
+    }
+    // Only Valkey takes a start without an end.
+    if name == b"BITCOUNT" && args.len() == 3 && *theirs == Value::Error("ERR syntax error".to_owned()) {
         return true;
     }
     // A set, which may be of another encoding, in the order in which it is kept.

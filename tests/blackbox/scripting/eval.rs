@@ -221,7 +221,6 @@ fn the_machine_gives_scripts_what_redis_gives_and_nothing_else() {
         ("return type(dofile)", &[]),
         ("return type(loadfile)", &[]),
         ("return type(require)", &[]),
-        ("return type(os)", &[]),
         ("return type(io)", &[]),
         ("return type(debug)", &[]),
         ("return type(loadstring)", &[]),

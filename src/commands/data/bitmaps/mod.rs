@@ -80,7 +80,7 @@ fn getbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// BITCOUNT key [start end [BYTE | BIT]]: how many bits are set. A key that is not there has none, whatever the arguments.
+/// BITCOUNT key [start [end [BYTE | BIT]]]: how many bits are set. A key that is not there has none, whatever the arguments.
 fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let Some(value) = cx.keyspace.read(cx.db(), key) else {
@@ -91,8 +91,8 @@ fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let bytes = string(value)?.as_bytes(&mut digits);
     let count = match args.len() {
         2 => bits::count_ones(bytes),
-        4 | 5 => {
-            let (start, end) = (integer(&args[2])?, integer(&args[3])?);
+        3..=5 => {
+            let (start, end) = (integer(&args[2])?, args.get(3).map_or(Ok(-1), integer)?);
             // Looked at before the unit, which may then be anything.
             let is_backwards = start < 0 && end < 0 && start > end;
             if is_backwards {
@@ -177,16 +177,27 @@ impl Unit {
     }
 }
 
-/// BITOP <AND | OR | XOR | NOT> destkey key [key ...]: the length of what it stores. Of empty strings alone it stores
-/// nothing and removes the destination.
+const OPERATIONS: [(&str, Operation); 8] = [
+    ("AND", Operation::And),
+    ("OR", Operation::Or),
+    ("XOR", Operation::Xor),
+    ("NOT", Operation::Not),
+    ("DIFF", Operation::Diff),
+    ("DIFF1", Operation::Diff1),
+    ("ANDOR", Operation::AndOr),
+    ("ONE", Operation::One),
+];
+
+/// BITOP operation destkey key [key ...]: the length of what it stores. Of empty strings alone it stores nothing and
+/// removes the destination.
 fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let operation = [("AND", Operation::And), ("OR", Operation::Or), ("XOR", Operation::Xor), ("NOT", Operation::Not)]
-        .into_iter()
-        .find(|(name, _)| is_word(&args[1], name))
-        .map(|(_, operation)| operation)
-        .ok_or(CommandError::Syntax)?;
+    let known = OPERATIONS.into_iter().find(|(name, _)| is_word(&args[1], name));
+    let (name, operation) = known.ok_or(CommandError::Syntax)?;
     if operation == Operation::Not && args.len() != 4 {
         return Err(CommandError::text_static("ERR BITOP NOT must be called with a single source key."));
+    }
+    if matches!(operation, Operation::Diff | Operation::Diff1 | Operation::AndOr) && args.len() < 5 {
+        return Err(CommandError::formatted(format!("ERR BITOP {name} must be called with at least two source keys.")));
     }
     let mut sources = Vec::with_capacity(args.len() - 3);
     for name in args.iter().skip(3) {
@@ -200,14 +211,14 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         });
     }
     let slices: Vec<&[u8]> = sources.iter().map(|source| &source[..]).collect();
-    let result = bits::combine(operation, &slices);
+    let result = Bytes::from(bits::combine(operation, &slices));
     let length = result.len();
     let key = cx.key(&args[2]);
     let mut entry = cx.keyspace.write(cx.db(), key);
     let removed = if length == 0 {
         entry.remove()
     } else {
-        entry.set_raw_shared(Bytes::from(result));
+        entry.set_raw_shared(result.clone());
         entry.set_expiry(None);
         false
     };
@@ -216,6 +227,14 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.notify(NotifyFlags::STRING, "set", &args[2]);
     } else if removed {
         cx.notify(NotifyFlags::GENERIC, "del", &args[2]);
+    }
+    // Only Redis 8 knows the other operations, so replicas and files get their result.
+    if !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not) {
+        if length > 0 {
+            cx.journal_as(&[b"SET", &args[2], &result]);
+        } else if removed {
+            cx.journal_as_removal(&args[2], false);
+        }
     }
     Ok(())
 }
@@ -254,7 +273,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.6.0",
         summary: "Counts the bits that are set in a string or a part of it.",
         complexity: "O(N) in the length of the part",
-        syntax: "key [start end [BYTE | BIT]]",
+        syntax: "key [start [end [BYTE | BIT]]]",
         run: Run::OnKeys(bitcount),
     },
     CommandSpec {
@@ -278,7 +297,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.6.0",
         summary: "Combines strings bit by bit and stores the result.",
         complexity: "O(N) in the length of the strings together",
-        syntax: "<AND | OR | XOR | NOT> destkey key [key ...]",
+        syntax: "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         run: Run::OnKeys(bitop),
     },
 ];

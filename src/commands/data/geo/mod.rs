@@ -9,7 +9,7 @@ use options::{Order, Search, Variant, position, unit};
 
 use super::elements::reply_element;
 use super::sorted_sets::{self, add, limits};
-use crate::base::geo::{Position, Shape};
+use crate::base::geo::{Outline, Position, Shape};
 use crate::base::number::format_i64;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -161,7 +161,11 @@ fn search(cx: &mut DataContext<'_>, args: &Args<'_>, variant: Variant) -> Comman
         let score = |found: &Found<'_>| if search.store_distance { found.distance_m / unit_m } else { found.score };
         let entries = found.iter().map(|found| (score(found), found.member.to_vec())).collect();
         let result = SortedSet::from_entries(entries, limits);
-        sorted_sets::store(cx, destination, result, variant.store_event(), count as u64);
+        let store = match search.shape.outline {
+            Outline::Polygon(_) => sorted_sets::store_and_journal_members,
+            _ => sorted_sets::store,
+        };
+        store(cx, destination, result, variant.store_event(), count as u64);
         return Ok(());
     }
     let with = search.with;
@@ -210,7 +214,7 @@ fn reply_position(reply: &mut Reply<'_>, position: Position) {
 }
 
 /// GEOSEARCH key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius unit | BYBOX width height unit>
-/// ...
+/// ..., or GEOSEARCH key BYPOLYGON num-vertices longitude latitude ...
 fn geosearch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     search(cx, args, Variant::Search)
 }
@@ -298,9 +302,9 @@ pub const COMMANDS: &[CommandSpec] = &[
         keys: Keys::At(1, Access::READ),
         group: Group::Geo,
         since: "6.2.0",
-        summary: "Returns the members within a circle or a box.",
+        summary: "Returns the members within a circle, a box or a polygon.",
         complexity: SEARCH,
-        syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+        syntax: "key [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         run: Run::OnKeys(geosearch),
     },
     CommandSpec {
@@ -310,9 +314,9 @@ pub const COMMANDS: &[CommandSpec] = &[
         keys: Keys::Pair(1, Access::WRITE, Access::READ),
         group: Group::Geo,
         since: "6.2.0",
-        summary: "Stores the members within a circle or a box under another key.",
+        summary: "Stores the members within a circle, a box or a polygon under another key.",
         complexity: SEARCH,
-        syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+        syntax: "destination source [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         run: Run::OnKeys(geosearchstore),
     },
     CommandSpec {

@@ -1,7 +1,7 @@
 //! The arguments of searches for positions, which four generations of commands share.
 
 use crate::base::geo::{Outline, Position, Shape};
-use crate::base::number::parse_f64;
+use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::error::CommandError;
 use crate::resp::Args;
@@ -155,7 +155,8 @@ impl<'a> OptionsDraft<'a, '_> {
         let mut index = first;
         while let Some(option) = self.args.get(index) {
             let left = self.args.len() - index - 1;
-            let is_search = self.variant.is_search();
+            // A polygon goes with no centre and no other outline.
+            let is_search = self.variant.is_search() && !self.has_polygon();
             index += 1;
             match () {
                 _ if is_word(option, "WITHDIST") => self.with.distance = true,
@@ -201,6 +202,9 @@ impl<'a> OptionsDraft<'a, '_> {
                     self.read_box(index)?;
                     index += 3;
                 }
+                _ if is_word(option, "BYPOLYGON") && left >= 2 && self.may_have_polygon() => {
+                    index = self.read_polygon(index)?;
+                }
                 _ => return Err(CommandError::Syntax),
             }
         }
@@ -209,6 +213,28 @@ impl<'a> OptionsDraft<'a, '_> {
 
     fn has_box(&self) -> bool {
         matches!(self.outline, Some(Outline::Box { .. }))
+    }
+
+    fn has_polygon(&self) -> bool {
+        matches!(self.outline, Some(Outline::Polygon(_)))
+    }
+
+    fn may_have_polygon(&self) -> bool {
+        let has_center = self.from_member || self.from_position;
+        self.variant.is_search() && !has_center && (self.outline.is_none() || self.has_polygon())
+    }
+
+    /// Reads the number of vertices at `index`, and the vertices. Returns the index after them.
+    fn read_polygon(&mut self, index: usize) -> Result<usize, CommandError> {
+        let count = parse_i64(self.argument(index)).and_then(|count| i32::try_from(count).ok());
+        let count = count.ok_or(CommandError::text_static("ERR invalid number of vertices"))?;
+        let given = (self.args.len() - index - 1) / 2;
+        let count = usize::try_from(count).ok().filter(|count| (3..=given).contains(count));
+        let count = count.ok_or(CommandError::text_static("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let end = index + 1 + 2 * count;
+        let vertices = (index + 1..end).step_by(2).map(|at| position(self.argument(at), self.argument(at + 1)));
+        self.outline = Some(Outline::Polygon(vertices.collect::<Result<_, _>>()?));
+        Ok(end)
     }
 
     fn read_member(&mut self, index: usize) -> Result<(), CommandError> {
@@ -251,7 +277,7 @@ impl<'a> OptionsDraft<'a, '_> {
                 _ => "ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
             }));
         }
-        if variant.is_search() && !(self.from_member || self.from_position) {
+        if variant.is_search() && !(self.from_member || self.from_position || self.has_polygon()) {
             let text = "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for ";
             return Err(CommandError::quoting(text, self.argument(0), ""));
         }
@@ -269,9 +295,12 @@ impl<'a> OptionsDraft<'a, '_> {
         };
         // Where there is no sorted set, no centre was read and none is needed.
         let center = self.center.unwrap_or(Position { longitude: 0.0, latitude: 0.0 });
-        let outline = self.outline.unwrap_or(Outline::Circle { radius: 0.0 });
+        let shape = match self.outline.unwrap_or(Outline::Circle { radius: 0.0 }) {
+            Outline::Polygon(vertices) => Shape::polygon(vertices),
+            outline => Shape { center, outline, unit_m: self.unit_m },
+        };
         Ok(Search {
-            shape: Shape { center, outline, unit_m: self.unit_m },
+            shape,
             order,
             count: count.unwrap_or(usize::MAX),
             any: self.any,

@@ -6,7 +6,7 @@ mod options;
 
 use hashbrown::HashSet;
 
-use super::collection_scan::{Found, ScanOptions, parse_cursor};
+use super::collection_scan::{Found, NamesOnly, ScanOptions, parse_cursor};
 use super::elements::{reply_element, reply_element_or_null};
 use super::sample::{SampleCount, choose, draw, is_sparse, while_wanted};
 use crate::base::random::Random;
@@ -200,11 +200,13 @@ fn hscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = Found::default();
     let mut next = 0;
     if let Some(hash) = cx.keyspace.read_hash(cx.db(), key)? {
-        let options = ScanOptions::parse(args)?;
+        let options = ScanOptions::parse_with(args, NamesOnly::NoValues)?;
         next = hash.scan(cursor, options.count, &mut |field, value| {
             if options.wants(field) {
                 found.push(field);
-                found.push(value);
+                if !options.names_only {
+                    found.push(value);
+                }
             }
         });
     }
@@ -437,7 +439,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.8.0",
         summary: "Walks over the fields of a hash, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of fields for the whole walk",
-        syntax: "key cursor [MATCH pattern] [COUNT count]",
+        syntax: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         run: Run::OnKeys(hscan),
     },
     CommandSpec {

@@ -6,7 +6,7 @@
 use hashbrown::HashMap;
 
 use super::source::{Member, Source, look_up};
-use super::{limits, reply_entries, store};
+use super::{limits, reply_entries, store, store_and_journal_members};
 use crate::base::number::{parse_f64, parse_i64};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
@@ -26,18 +26,25 @@ enum Operation {
 }
 
 /// How the scores of one member become one.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
 }
 
 impl Aggregate {
+    /// What a member with this score in an input contributes.
+    fn weighted(self, score: f64, weight: f64) -> f64 {
+        if self == Aggregate::Count { weight } else { weight * score }
+    }
+
     /// Infinities of both signs add up to 0.
     fn of(self, score: f64, other: f64) -> f64 {
         match self {
-            Aggregate::Sum => number_or_zero(score + other),
+            Aggregate::Sum | Aggregate::Count => number_or_zero(score + other),
             Aggregate::Min => {
                 if other < score {
                     other
@@ -113,6 +120,7 @@ impl Options {
                     word if is_word(word, "SUM") => Aggregate::Sum,
                     word if is_word(word, "MIN") => Aggregate::Min,
                     word if is_word(word, "MAX") => Aggregate::Max,
+                    word if is_word(word, "COUNT") => Aggregate::Count,
                     _ => return Err(CommandError::Syntax),
                 };
                 index += 1;
@@ -180,7 +188,10 @@ fn combine(cx: &mut DataContext<'_>, args: &Args<'_>, form: Form) -> CommandResu
     let sorted = entries.iter().map(|(member, score)| (member.as_element(), *score));
     if result == ResultKind::Stored {
         let set = SortedSet::from_sorted(sorted, limits);
-        store(cx, &args[1], set, name, 1);
+        match options.aggregate {
+            Aggregate::Count => store_and_journal_members(cx, &args[1], set, name, 1),
+            _ => store(cx, &args[1], set, name, 1),
+        }
     } else {
         reply_entries(&mut cx.reply, sorted, entries.len(), options.with_scores);
     }
@@ -193,7 +204,7 @@ fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> Vec<Entry<'a>> {
     scores.reserve(largest);
     for Input { source, weight } in inputs {
         for (member, score) in source.iter() {
-            let score = number_or_zero(weight * score);
+            let score = number_or_zero(aggregate.weighted(score, *weight));
             scores.entry(member).and_modify(|sum| *sum = aggregate.of(*sum, score)).or_insert(score);
         }
     }
@@ -204,10 +215,10 @@ fn union<'a>(inputs: &[Input<'a>], aggregate: Aggregate) -> Vec<Entry<'a>> {
 fn intersection<'a>(inputs: &[Input<'a>], aggregate: Aggregate, visit: &mut dyn FnMut(Entry<'a>) -> bool) {
     let Some((first, others)) = inputs.split_first() else { return };
     'members: for (member, score) in first.source.iter() {
-        let mut sum = number_or_zero(first.weight * score);
+        let mut sum = number_or_zero(aggregate.weighted(score, first.weight));
         for Input { source, weight } in others {
             let Some(score) = source.score(member) else { continue 'members };
-            sum = aggregate.of(sum, score * weight);
+            sum = aggregate.of(sum, aggregate.weighted(score, *weight));
         }
         if !visit((member, sum)) {
             return;
@@ -241,7 +252,7 @@ fn difference<'a>(inputs: &[Input<'a>]) -> Vec<Entry<'a>> {
 const REPLY: Form = Form { name: "", operation: Operation::Union, count_at: 1, result: ResultKind::Members };
 const STORE: Form = Form { name: "", operation: Operation::Union, count_at: 2, result: ResultKind::Stored };
 
-/// ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES].
+/// ZUNION numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES].
 fn zunion(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zunion", ..REPLY })
 }
@@ -256,7 +267,7 @@ fn zdiff(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zdiff", operation: Operation::Difference, ..REPLY })
 }
 
-/// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX].
+/// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE SUM | MIN | MAX | COUNT].
 fn zunionstore(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     combine(cx, args, Form { name: "zunionstore", ..STORE })
 }
@@ -292,7 +303,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "6.2.0",
         summary: "Returns the union of several sorted sets.",
         complexity: UNION,
-        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
+        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         run: Run::OnKeys(zunion),
     },
     CommandSpec {
@@ -304,7 +315,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "6.2.0",
         summary: "Returns the intersection of several sorted sets.",
         complexity: INTERSECTION,
-        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>] [WITHSCORES]",
+        syntax: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         run: Run::OnKeys(zinter),
     },
     CommandSpec {
@@ -328,7 +339,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.0.0",
         summary: "Stores the union of several sorted sets.",
         complexity: UNION,
-        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]",
+        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         run: Run::OnKeys(zunionstore),
     },
     CommandSpec {
@@ -340,7 +351,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.0.0",
         summary: "Stores the intersection of several sorted sets.",
         complexity: INTERSECTION,
-        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX>]",
+        syntax: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         run: Run::OnKeys(zinterstore),
     },
     CommandSpec {

@@ -96,3 +96,31 @@ pub fn store(cx: &mut DataContext<'_>, destination: &[u8], result: SortedSet, ev
     }
     cx.reply.integer(count as i64);
 }
+
+/// Like [`store`], for a request with an option that not every server knows. Replicas and files get DEL and ZADD.
+pub fn store_and_journal_members(
+    cx: &mut DataContext<'_>,
+    destination: &[u8],
+    result: SortedSet,
+    event: &'static str,
+    changes: u64,
+) {
+    const MEMBERS_PER_COMMAND: usize = 1024;
+    let mut words = Vec::new();
+    if cx.journals() {
+        for (member, score) in result.walk(0..result.len(), false) {
+            let mut text = Vec::new();
+            format_double(score, &mut text);
+            words.extend([text, member.to_vec()]);
+        }
+    }
+    let changes_before = cx.keyspace.stats.dirty;
+    store(cx, destination, result, event, changes);
+    if cx.keyspace.stats.dirty != changes_before {
+        cx.journal_as_removal(destination, true);
+    }
+    for some in words.chunks(2 * MEMBERS_PER_COMMAND) {
+        let command = [&b"ZADD"[..], destination].into_iter().chain(some.iter().map(Vec::as_slice));
+        cx.journal_as(&command.collect::<Vec<_>>());
+    }
+}

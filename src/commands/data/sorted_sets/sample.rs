@@ -4,7 +4,7 @@ use hashbrown::HashSet;
 
 use super::reply_entries;
 use crate::base::number::format_double;
-use crate::commands::data::collection_scan::{Found, ScanOptions, parse_cursor};
+use crate::commands::data::collection_scan::{Found, NamesOnly, ScanOptions, parse_cursor};
 use crate::commands::data::elements::reply_element_or_null;
 use crate::commands::data::sample::{SampleCount, choose, is_sparse};
 use crate::engine::arguments::is_word;
@@ -75,14 +75,16 @@ fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         found.reply(0, &mut cx.reply);
         return Ok(());
     };
-    let options = ScanOptions::parse(args)?;
+    let options = ScanOptions::parse_with(args, NamesOnly::NoScores)?;
     if let Some(listpack) = set.listpack() {
         // The compact form's scores are shown as they are written there.
         let mut elements = listpack.iter();
         while let (Some(member), Some(score)) = (elements.next(), elements.next()) {
             if options.wants(member) {
                 found.push(member);
-                found.push(score);
+                if !options.names_only {
+                    found.push(score);
+                }
             }
         }
         found.reply(0, &mut cx.reply);
@@ -91,10 +93,12 @@ fn zscan(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut text = Vec::new();
     let next = set.scan(cursor, options.count, &mut |member, score| {
         if options.wants(member) {
-            text.clear();
-            format_17_digits(score, &mut text);
             found.push(member);
-            found.push(Element::Bytes(&text));
+            if !options.names_only {
+                text.clear();
+                format_17_digits(score, &mut text);
+                found.push(Element::Bytes(&text));
+            }
         }
     });
     found.reply(next, &mut cx.reply);
@@ -145,7 +149,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "2.8.0",
         summary: "Walks over the members of a sorted set and their scores, some with each call.",
         complexity: "O(1) for a call, O(N) in the number of members for the whole walk",
-        syntax: "key cursor [MATCH pattern] [COUNT count]",
+        syntax: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         run: Run::OnKeys(zscan),
     },
 ];

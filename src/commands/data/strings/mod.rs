@@ -1,14 +1,18 @@
 //! Strings as a whole: GET and SET in all their forms, MGET and MSET. What works inside a string is in `ranges`,
-//! `counters` and `lcs`.
+//! `counters`, `increx` and `lcs`. Comparisons with the old value are in `conditions`.
 
+mod conditions;
 pub mod counters;
+mod increx;
 pub mod lcs;
 pub mod ranges;
 mod set_options;
 
+use conditions::Comparison;
 use set_options::{Clause, Options};
 
 use crate::base::clock::UnixMillis;
+use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
@@ -29,13 +33,17 @@ fn get(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
 }
 
-/// With GET, SET also reads.
+/// With GET, SET also returns the old value. With a comparison, it looks at it.
 fn access_of_set(args: &Args<'_>) -> Access {
     let gets = args.iter().skip(3).any(|option| crate::engine::arguments::is_word(option, "GET"));
-    if gets { Access::CHANGE_AND_RETURN } else { Access::WRITE }
+    match gets {
+        true => Access::CHANGE_AND_RETURN,
+        false if args.iter().skip(3).any(|option| Comparison::named(option).is_some()) => Access::CHANGE,
+        false => Access::WRITE,
+    }
 }
 
-/// SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
+/// SET key value [NX | XX | IFEQ v | IFNE v | IFDEQ d | IFDNE d] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
 fn set(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if args.len() > 3 {
         return set_with_options(cx, args);
@@ -58,7 +66,10 @@ fn set_with_options(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult 
     if options.get {
         reply_old(&mut cx.reply, &entry)?;
     }
-    let goes_on = if found { !options.nx } else { !options.xx };
+    let mut goes_on = if found { !options.nx } else { !options.xx };
+    if let Some((comparison, operand)) = options.condition {
+        goes_on = goes_on && comparison.holds(entry.value(), operand)?;
+    }
     if goes_on {
         store(&mut entry, args, 2);
         if !options.keep_ttl {
@@ -84,10 +95,12 @@ fn set_with_options(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult 
     Ok(())
 }
 
-/// A SET that did something is recorded with the moment of its expiry, whatever form that had, and without GET.
+/// A SET that did something is recorded with the moment of its expiry, whatever form that had, and without GET and
+/// comparisons.
 #[cold]
 fn journal_set(cx: &mut DataContext<'_>, args: &Args<'_>, options: &Options<'_>, deadline: Option<UnixMillis>) {
     match (options.expiry, deadline) {
+        _ if options.condition.is_some() => journal_plain_set(cx, &args[1], &args[2], deadline, options.keep_ttl),
         (Some((Clause::PxAt, _)), _) => {}
         (Some(_), Some(deadline)) => {
             cx.journal_as_number(&[b"SET", &args[1], &args[2], b"PXAT"], deadline.get());
@@ -97,6 +110,15 @@ fn journal_set(cx: &mut DataContext<'_>, args: &Args<'_>, options: &Options<'_>,
             cx.journal_as(&words.map(|(_, word)| word).collect::<Vec<_>>());
         }
         _ => {}
+    }
+}
+
+/// Records a SET that every server knows. `keep_ttl` counts only without a `deadline`.
+fn journal_plain_set(cx: &mut DataContext<'_>, key: &[u8], value: &[u8], deadline: Option<UnixMillis>, keep_ttl: bool) {
+    match deadline {
+        Some(deadline) => cx.journal_as_number(&[b"SET", key, value, b"PXAT"], deadline.get()),
+        None if keep_ttl => cx.journal_as(&[b"SET", key, value, b"KEEPTTL"]),
+        None => cx.journal_as(&[b"SET", key, value]),
     }
 }
 
@@ -242,6 +264,43 @@ fn msetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+/// MSETEX numkeys key value [key value ...] [NX | XX] [expiry | KEEPTTL]: sets all keys and replies 1, or none and
+/// replies 0. Replicas and files get one SET for each key, in a transaction.
+fn msetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let count = parse_i64(&args[1]).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+    let end = 2 + 2 * count.ok_or(CommandError::text_static("ERR invalid numkeys value"))? as usize;
+    if end > args.len() {
+        return Err(CommandError::text_static("ERR wrong number of key-value pairs"));
+    }
+    let options = Options::of_msetex(args, end)?;
+    let deadline = options.deadline(cx.keyspace.now(), "msetex")?;
+    if options.nx || options.xx {
+        for index in (2..end).step_by(2) {
+            let key = cx.key(&args[index]);
+            if cx.keyspace.peek(cx.db(), key).is_some() != options.xx {
+                cx.reply.integer(0);
+                return Ok(());
+            }
+        }
+    }
+    for index in (2..end).step_by(2) {
+        let name = &args[index];
+        let key = cx.key(name);
+        let mut entry = cx.keyspace.write(cx.db(), key);
+        store(&mut entry, args, index + 1);
+        if !options.keep_ttl {
+            entry.set_expiry(deadline);
+        }
+        cx.notify(NotifyFlags::STRING, "set", name);
+        if deadline.is_some() {
+            cx.notify(NotifyFlags::GENERIC, "expire", name);
+        }
+        journal_plain_set(cx, name, &args[index + 1], deadline, options.keep_ttl);
+    }
+    cx.reply.integer(1);
+    Ok(())
+}
+
 fn check_pairs(args: &Args<'_>, command: &'static str) -> CommandResult {
     if args.len().is_multiple_of(2) { Err(CommandError::WrongArity(command.into())) } else { Ok(()) }
 }
@@ -327,7 +386,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "1.0.0",
         summary: "Sets the string at a key, whatever was there before.",
         complexity: "O(1)",
-        syntax: "key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
+        syntax: "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         run: Run::OnKeys(set),
     },
     CommandSpec {
@@ -438,4 +497,20 @@ pub const COMMANDS: &[CommandSpec] = &[
         syntax: "key value [key value ...]",
         run: Run::OnKeys(msetnx),
     },
+    CommandSpec {
+        name: "msetex",
+        arity: Arity::AtLeast(4),
+        flags: Flags::WRITE.and(Flags::DENYOOM),
+        keys: Keys::CountedPairs { count_at: 1, access: Access::WRITE },
+        group: Group::String,
+        since: "8.4.0",
+        summary: "Sets the strings at several keys, with one expiry for all.",
+        complexity: "O(N) in the number of keys",
+        syntax: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
+        run: Run::OnKeys(msetex),
+    },
+    conditions::DELEX,
+    conditions::DELIFEQ,
+    conditions::DIGEST,
+    increx::INCREX,
 ];

@@ -1,5 +1,6 @@
-//! The options of SET and GETEX, and the times that they name. Called by `strings`; changes nothing.
+//! The options of SET, MSETEX and GETEX, and the times that they name. Called by `strings`; changes nothing.
 
+use super::conditions::Comparison;
 use crate::base::clock::UnixMillis;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::error::CommandError;
@@ -22,7 +23,8 @@ impl Clause {
     const ALL: [(Clause, &'static str); 4] =
         [(Clause::Ex, "EX"), (Clause::Px, "PX"), (Clause::ExAt, "EXAT"), (Clause::PxAt, "PXAT")];
 
-    fn named(option: &[u8]) -> Option<Clause> {
+    /// The clause that an option names, if any.
+    pub fn named(option: &[u8]) -> Option<Clause> {
         Clause::ALL.iter().find(|(_, name)| is_word(option, name)).map(|(clause, _)| *clause)
     }
 
@@ -51,7 +53,7 @@ impl Clause {
     }
 }
 
-/// What SET and GETEX were asked for beyond the value.
+/// What SET, MSETEX and GETEX were asked for beyond the value.
 #[derive(Clone, Copy, Default)]
 pub struct Options<'a> {
     /// Only when the key is not there.
@@ -65,6 +67,8 @@ pub struct Options<'a> {
     pub persist: bool,
     /// The clause and its argument, not read yet.
     pub expiry: Option<(Clause, &'a [u8])>,
+    /// Only when the old value compares so with the operand (SET).
+    pub condition: Option<(Comparison, &'a [u8])>,
 }
 
 impl<'a> Options<'a> {
@@ -73,20 +77,36 @@ impl<'a> Options<'a> {
     /// # Errors
     /// `Syntax` for anything unknown or contradictory. The same option twice is none.
     pub fn of_set(args: &Args<'a>) -> Result<Options<'a>, CommandError> {
+        Options::read(args, 3, true)
+    }
+
+    /// Options of MSETEX, which begin at the argument `first`: those of SET without GET and comparisons.
+    ///
+    /// # Errors
+    /// As for [`Options::of_set`].
+    pub fn of_msetex(args: &Args<'a>, first: usize) -> Result<Options<'a>, CommandError> {
+        Options::read(args, first, false)
+    }
+
+    #[inline]
+    fn read(args: &Args<'a>, mut index: usize, has_one_key: bool) -> Result<Options<'a>, CommandError> {
         let mut options = Options::default();
-        let mut index = 3;
         while let Some(option) = args.get(index) {
             index += 1;
             if is_word(option, "NX") && !options.xx {
                 options.nx = true;
             } else if is_word(option, "XX") && !options.nx {
                 options.xx = true;
-            } else if is_word(option, "GET") {
+            } else if is_word(option, "GET") && has_one_key {
                 options.get = true;
             } else if is_word(option, "KEEPTTL") && options.expiry.is_none() {
                 options.keep_ttl = true;
             } else {
-                options.take_expiry(option, args.get(index))?;
+                match Clause::named(option) {
+                    Some(clause) => options.take_expiry(clause, args.get(index))?,
+                    None if has_one_key => options.take_condition(option, args.get(index))?,
+                    None => return Err(CommandError::Syntax),
+                }
                 index += 1;
             }
         }
@@ -105,16 +125,25 @@ impl<'a> Options<'a> {
             if is_word(option, "PERSIST") && options.expiry.is_none() {
                 options.persist = true;
             } else {
-                options.take_expiry(option, args.get(index))?;
+                options.take_expiry(Clause::named(option).ok_or(CommandError::Syntax)?, args.get(index))?;
                 index += 1;
             }
         }
         Ok(options)
     }
 
+    /// As in Redis 8, a comparison may be repeated, and NX or XX may follow it. Redis sends both to its replicas.
+    fn take_condition(&mut self, option: &[u8], operand: Option<&'a [u8]>) -> Result<(), CommandError> {
+        let (comparison, operand) = Comparison::named(option).zip(operand).ok_or(CommandError::Syntax)?;
+        if self.nx || self.xx || self.condition.is_some_and(|(before, _)| before != comparison) {
+            return Err(CommandError::Syntax);
+        }
+        self.condition = Some((comparison, operand));
+        Ok(())
+    }
+
     /// An expiry may be repeated by the same clause: the last one counts.
-    fn take_expiry(&mut self, option: &[u8], argument: Option<&'a [u8]>) -> Result<(), CommandError> {
-        let clause = Clause::named(option).ok_or(CommandError::Syntax)?;
+    fn take_expiry(&mut self, clause: Clause, argument: Option<&'a [u8]>) -> Result<(), CommandError> {
         let argument = argument.ok_or(CommandError::Syntax)?;
         let other_clause = self.expiry.is_some_and(|(before, _)| before != clause);
         if self.keep_ttl || self.persist || other_clause {

@@ -85,9 +85,9 @@ const TIPS: &[Tips] = &[
     ),
     (&[ALL_NODES, SUM], &["latency|reset"]),
     (&[MULTI_SHARD], &["mget"]),
-    (&[MULTI_SHARD, ALL_SUCCEEDED], &["mset"]),
+    (&[MULTI_SHARD, ALL_SUCCEEDED], &["mset", "msetex"]),
     (&[ALL_SHARDS, SPECIAL, RANDOM], &["randomkey"]),
-    (&[RANDOM, "request_policy:special", SPECIAL], &["scan"]),
+    (&[RANDOM, "request_policy:special", SPECIAL], &["clusterscan", "scan"]),
     (&[ALL_NODES, RANDOM], &["slowlog|get"]),
     (&[ALL_NODES, SUM, RANDOM], &["slowlog|len"]),
 ];
@@ -119,6 +119,7 @@ const DOUBLES: &[(&str, &str)] = &[
     ("brpoplpush", "timeout"),
     ("hincrbyfloat", "increment"),
     ("incrbyfloat", "increment"),
+    ("increx", "float"),
 ];
 
 /// Is this argument of the command a double, though others of its name are not?
@@ -128,6 +129,9 @@ pub fn is_double(command: &str, argument: &str) -> bool {
 
 /// Arguments of other types than their names tell elsewhere: the command, the argument, the type.
 const TYPES: &[(&str, &str, &str)] = &[
+    ("clusterscan", "cursor", "string"),
+    ("geosearch", "num-vertices", "integer"),
+    ("geosearchstore", "num-vertices", "integer"),
     ("xautoclaim", "start", "string"),
     ("xclaim", "ms", "integer"),
     ("xgroup|create", "entries-read", "integer"),

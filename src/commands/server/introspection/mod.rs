@@ -185,7 +185,9 @@ enum Find {
     /// The first half of what follows.
     FirstHalf,
     /// The count stands where the search begins, the keys behind it.
-    Counted,
+    Counted {
+        step: usize,
+    },
     Unknown,
 }
 
@@ -204,7 +206,10 @@ fn key_specs(spec: &CommandSpec) -> Vec<KeySpec> {
             vec![at(index, access), KeySpec { access: Access::READ, begin: Begin::At(index + 1), find: sources }]
         }
         Keys::Counted { count_at, access } => {
-            vec![KeySpec { access, begin: Begin::At(count_at), find: Find::Counted }]
+            vec![KeySpec { access, begin: Begin::At(count_at), find: Find::Counted { step: 1 } }]
+        }
+        Keys::CountedPairs { count_at, access } => {
+            vec![KeySpec { access, begin: Begin::At(count_at), find: Find::Counted { step: 2 } }]
         }
         Keys::Behind { word, from, access, .. } => {
             vec![KeySpec { access, begin: Begin::Behind(word, from as isize), find: Find::FirstHalf }]
@@ -218,7 +223,7 @@ fn key_specs(spec: &CommandSpec) -> Vec<KeySpec> {
             std::iter::once(at(index, access)).chain(more.iter().map(unknown)).collect()
         }
         Keys::IntoCounted { into, count_at } => {
-            let sources = KeySpec { access: Access::READ, begin: Begin::At(count_at), find: Find::Counted };
+            let sources = KeySpec { access: Access::READ, begin: Begin::At(count_at), find: Find::Counted { step: 1 } };
             vec![at(into, Access::WRITE), sources]
         }
         Keys::AndStore { from } => {
@@ -277,7 +282,9 @@ fn describe_keys(reply: &mut Reply<'_>, keys: &KeySpec) {
             search(reply, "range", &[("lastkey", last as i64), ("keystep", step as i64), ("limit", 0)]);
         }
         Find::FirstHalf => search(reply, "range", &[("lastkey", -1), ("keystep", 1), ("limit", 2)]),
-        Find::Counted => search(reply, "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]),
+        Find::Counted { step } => {
+            search(reply, "keynum", &[("keynumidx", 0), ("firstkey", 1), ("keystep", step as i64)]);
+        }
         Find::Unknown => search(reply, "unknown", &[]),
     }
 }
@@ -323,7 +330,7 @@ fn find_keys(args: &Args<'_>) -> Result<Vec<(usize, Access)>, CommandError> {
     let request = request.as_args();
     let command = table().find_request(&request).ok_or(CommandError::text_static("ERR Invalid command specified"))?;
     let spec = command.spec();
-    if key_specs(spec).is_empty() {
+    if key_specs(spec).is_empty() || spec.group == Group::Cluster {
         return Err(CommandError::text_static("ERR The command has no key arguments"));
     }
     if !spec.arity.accepts(request.len()) {
@@ -348,6 +355,9 @@ fn counts_fit(spec: &CommandSpec, request: &Args<'_>) -> bool {
     match spec.keys {
         Keys::Into(at, _) => request.len() > at + 1,
         Keys::Counted { count_at, .. } | Keys::IntoCounted { count_at, .. } => keys_count(request, count_at).is_some(),
+        Keys::CountedPairs { count_at, .. } => {
+            keys_count(request, count_at).is_some_and(|count| count_at + 2 * count <= request.len())
+        }
         _ => true,
     }
 }

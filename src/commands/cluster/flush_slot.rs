@@ -1,0 +1,54 @@
+//! CLUSTER FLUSHSLOT. A primary of Valkey sends this command to its replicas. Our own replicas and files get the keys by
+//! name, because Redis does not know it.
+
+use super::slots::slot as parse_slot;
+use super::{needs_cluster, unknown_or_wrong};
+use crate::config::NotifyFlags;
+use crate::engine::arguments::is_word;
+use crate::engine::context::Context;
+use crate::engine::error::CommandError;
+use crate::engine::spec::CommandResult;
+use crate::keyspace::{Disposal, Key};
+use crate::resp::Args;
+
+/// The most keys in one recorded command.
+const RECORDED_KEYS_MAX: usize = 1024;
+
+/// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]: removes the keys of a slot, with a `del` event for each.
+pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    let is_replayed = cx.core.obeys();
+    if !is_replayed {
+        needs_cluster(cx)?;
+    }
+    if args.len() > 4 {
+        return Err(unknown_or_wrong(args));
+    }
+    let slot = parse_slot(&args[2])?;
+    let in_background = match args.get(3) {
+        None => cx.core.config.lazyfree_lazy_user_flush,
+        Some(mode) if is_word(mode, "ASYNC") => true,
+        Some(mode) if is_word(mode, "SYNC") => false,
+        Some(_) => return Err(CommandError::Syntax),
+    };
+    // The source would hand over a slot that lacks keys.
+    if !is_replayed && cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) {
+        return Err(CommandError::formatted(format!("ERR the slot {slot} is being migrated to this node")));
+    }
+    let (disposal, command) = if in_background { (Disposal::Background, "UNLINK") } else { (Disposal::Now, "DEL") };
+    let db = cx.db();
+    let mut cx = cx.data();
+    let mut keys = cx.keyspace.slot_keys(db, slot);
+    keys.retain(|bytes| cx.keyspace.remove(db, Key { bytes, slot }, disposal));
+    for key in &keys {
+        cx.notify(NotifyFlags::GENERIC, "del", key);
+    }
+    cx.journal_nothing();
+    if cx.journals() {
+        for some in keys.chunks(RECORDED_KEYS_MAX) {
+            let words = [command.as_bytes()].into_iter().chain(some.iter().map(|key| &key[..]));
+            cx.journal_as(&words.collect::<Vec<_>>());
+        }
+    }
+    cx.reply.ok();
+    Ok(())
+}

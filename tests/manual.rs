@@ -197,7 +197,7 @@ fn directives_without_effect_are_those_of_the_program() {
 #[test]
 fn directives_that_redis_lacks_are_listed() {
     let page = Page::read(root().join("docs/configuration.md"));
-    let missing = DIFFERENCES.iter().filter(|(name, _)| !page.text.contains(&format!("| `{name}` |")));
+    let missing = DIFFERENCES.iter().filter(|(name, _)| !page.text.contains(&format!("`{name}`")));
     let missing: Vec<String> = missing.map(|(name, _)| (*name).to_owned()).collect();
     assert_none("docs/configuration.md lacks directives", &missing);
 }

@@ -5,7 +5,7 @@
 use std::fmt::Write as _;
 
 use super::announced::ClientKind;
-use super::figures::SlotCounts;
+use super::figures::{NodeState, SlotCounts};
 use super::machine::BusStats;
 use super::message::Kind;
 use super::node::{ClusterNode, NodeFlags, NodeIndex};
@@ -146,6 +146,21 @@ pub fn info_text(state: &ClusterState, stats: &BusStats) -> String {
         let _ = write!(text, "cluster_stats_messages_{direction}:{}\r\n", counts.iter().sum::<u64>());
     }
     let _ = write!(text, "total_cluster_links_buffer_limit_exceeded:{}\r\n", stats.overrun);
+    // Valkey's fields come last, so that the text begins as in Redis 7.2.
+    for (wanted, name) in [(NodeState::Pfail, "pfail"), (NodeState::Fail, "fail")] {
+        let failing = || state.nodes().iter().filter(move |node| NodeState::of(node) == wanted);
+        let voting_count = failing().filter(|node| node.is_primary() && node.slots_count() > 0).count();
+        let _ = write!(
+            text,
+            "cluster_nodes_{name}:{}\r\ncluster_voting_nodes_{name}:{voting_count}\r\n",
+            failing().count()
+        );
+    }
+    for (bytes, direction) in [(stats.sent_bytes, "sent"), (stats.received_bytes, "received")] {
+        for (kind, count) in [("", bytes.all), ("pubsub_", bytes.pubsub), ("module_", bytes.module)] {
+            let _ = write!(text, "cluster_stats_{kind}bytes_{direction}:{count}\r\n");
+        }
+    }
     text
 }
 
@@ -194,14 +209,14 @@ mod tests {
         let mut stats = BusStats::default();
         let text = info_text(&state(), &stats);
         assert!(text.starts_with("cluster_state:fail\r\ncluster_slots_assigned:4\r\ncluster_slots_ok:4\r\n"), "{text}");
-        assert!(text.ends_with("\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n"));
-        assert_eq!(text.lines().count(), 12);
+        assert!(text.contains("\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\ncluster_nodes_pfail:0\r\n"));
+        assert_eq!(text.lines().count(), 22);
         stats.sent[Kind::Ping as usize] = 3;
         stats.sent[Kind::VoteRequest as usize] = 4;
         stats.received[Kind::Pong as usize] = 5;
         stats.overrun = 6;
         let text = info_text(&state(), &stats);
-        let messages: Vec<&str> = text.lines().skip(9).collect();
+        let messages: Vec<&str> = text.lines().skip(9).take(6).collect();
         assert_eq!(
             messages,
             [

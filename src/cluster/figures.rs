@@ -37,7 +37,7 @@ pub enum NodeState {
 }
 
 impl NodeState {
-    fn of(node: &ClusterNode) -> NodeState {
+    pub(super) fn of(node: &ClusterNode) -> NodeState {
         match (node.has_failed(), node.flags.has(NodeFlags::PFAIL)) {
             (true, _) => NodeState::Fail,
             (false, true) => NodeState::Pfail,

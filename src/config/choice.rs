@@ -3,7 +3,7 @@
 //! Owns the types and their names, in the order that Redis's error texts list them. The table names them; the rest
 //! of the server matches on them. Nothing here reads or applies a directive.
 
-use super::value::{Kind, Named, Origin, must_be_one_of, text};
+use super::value::{Kind, Named, Origin, YesNo, must_be_one_of, text};
 
 /// Declares an enum together with the names of its values in the configuration.
 macro_rules! choices {
@@ -94,6 +94,18 @@ choices! {
         Disabled = "disabled",
         OnEmptyDb = "on-empty-db",
         SwapDb = "swapdb",
+        /// The names of Redis 8 and of Valkey 8.1.
+        Flush = "flushdb" | "flush-before-load",
+    }
+    /// `rdb-version-check`.
+    RdbVersionCheck {
+        Strict = "strict",
+        Relaxed = "relaxed",
+    }
+    /// `cluster-config-save-behavior`.
+    ConfigSaveBehavior {
+        Sync = "sync",
+        BestEffort = "best-effort",
     }
     /// `tls-auth-clients`.
     TlsAuthClients {
@@ -233,6 +245,22 @@ impl Kind for ActiveCoresKind {
             ActiveCores::All => b"all".to_vec(),
             ActiveCores::Count(count) => count.to_string().into_bytes(),
         }
+    }
+}
+
+/// `cluster-slot-stats-enabled`: yes or no. Any of Redis 8's `cpu`, `net` and `mem` counts as yes.
+pub struct SlotStatsKind;
+
+impl Kind for SlotStatsKind {
+    type Value = bool;
+
+    fn parse(&self, words: &[Vec<u8>], old: &bool, origin: Origin) -> Result<bool, String> {
+        let is_metric = |word: &Vec<u8>| matches!(word.to_ascii_lowercase().as_slice(), b"cpu" | b"net" | b"mem");
+        if !words.is_empty() && words.iter().all(is_metric) { Ok(true) } else { YesNo.parse(words, old, origin) }
+    }
+
+    fn format(&self, value: &bool) -> Vec<u8> {
+        YesNo.format(value)
     }
 }
 

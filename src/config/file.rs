@@ -243,6 +243,11 @@ fn is_setting_of_module(name: &[u8]) -> bool {
     name.contains(&b'.') && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
 }
 
+/// Whether a name belongs to a module that comes with Redis 8. Their settings have no dot.
+fn is_setting_of_bundled_module(name: &[u8]) -> bool {
+    ["search-", "ts-", "bf-", "cf-"].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+}
+
 /// The reason for a line that begins with `name` and is no directive, with the likely cause.
 fn bad_directive(name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
@@ -371,6 +376,7 @@ impl ConfigReader {
         let Some((name, values)) = words.split_first() else {
             return Ok(());
         };
+        let has_modules = self.config.file_rows.iter().any(|row| row.kind() == "loadmodule");
         match (name.as_slice(), values.len()) {
             // Names that Redis itself no longer knows and passes over.
             (b"list-max-ziplist-entries" | b"list-max-ziplist-value" | b"lua-replicate-commands", 1) => Ok(()),
@@ -388,7 +394,7 @@ impl ConfigReader {
             (setting, 0) if is_setting_of_module(setting) => {
                 Err(ConfigError::at(place, "Module config specified without value"))
             }
-            (setting, _) if is_setting_of_module(setting) => {
+            (setting, _) if is_setting_of_module(setting) || has_modules && is_setting_of_bundled_module(setting) => {
                 self.config.file_rows.push(FileRow { place, words, is_elsewhere: depth > 0 });
                 Ok(())
             }
@@ -493,6 +499,22 @@ mod tests {
         assert_eq!(kinds, ["rename-command", "user", "loadmodule", "settings of modules"]);
         let error = config.file_rows[0].error("No such command in rename-command");
         assert_eq!((error.line, error.text.as_str()), (1, "rename-command FLUSHALL \"\""));
+    }
+
+    #[test]
+    fn settings_of_the_modules_of_redis_8_need_a_module() {
+        assert!(read("loadmodule redisearch.so\nsearch-timeout 500\nts-num-threads 3\n").is_ok());
+        assert_eq!(reason("ts-port 6380"), BAD_DIRECTIVE);
+    }
+
+    #[test]
+    fn newer_values_are_read_or_refused_with_their_reason() {
+        let config = read("cluster-slot-stats-enabled cpu net\nrepl-diskless-load flush-before-load\n").unwrap().config;
+        assert!(config.cluster_slot_stats_enabled);
+        assert!(read("cluster-databases 1\nhash-seed ''\nrdma-port 0\n").is_ok());
+        assert_eq!(reason("cluster-databases 2"), "A cluster node has only one database");
+        assert_eq!(reason("rdma-port 6379"), "RDMA is not supported");
+        assert_eq!(reason("cluster-slot-stats-enabled disk"), "argument must be 'yes' or 'no'");
     }
 
     #[test]

@@ -127,8 +127,7 @@ impl Directive {
     }
 }
 
-/// Names that a redis-server 7.2 does not have, each with its reason. CONFIG GET shows them by their exact names: what
-/// tools read with a pattern and set again is what Redis has.
+/// Names that a redis-server 7.2 does not have, each with its reason.
 pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cores", "ours: the number of threads"),
     ("active-cores", "ours: how many of them get clients and slots"),
@@ -161,6 +160,46 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("log-format", "of Valkey 9.1"),
     ("log-timestamp-format", "of Valkey 8.1"),
     ("hide-user-data-from-log", "of Valkey 8"),
+    ("commandlog-execution-slower-than", "of Valkey 9.1"),
+    ("commandlog-slow-execution-max-len", "of Valkey 9.1"),
+    ("commandlog-request-larger-than", "of Valkey 9.1"),
+    ("commandlog-large-request-max-len", "of Valkey 9.1"),
+    ("commandlog-reply-larger-than", "of Valkey 9.1"),
+    ("commandlog-large-reply-max-len", "of Valkey 9.1"),
+    ("unixsocketgroup", "of Valkey 9.1"),
+    ("import-mode", "of Valkey 9.1"),
+    ("hash-seed", "of Valkey 9.1"),
+    ("active-defrag-cycle-us", "of Valkey 9.1"),
+    ("cluster-config-save-behavior", "of Valkey 9.1"),
+    ("cluster-databases", "of Valkey 9.1"),
+    ("dual-channel-replication-enabled", "of Valkey 9.1"),
+    ("extended-redis-compatibility", "of Valkey 9.1"),
+    ("mptcp", "of Valkey 9.1"),
+    ("repl-mptcp", "of Valkey 9.1"),
+    ("prefetch-batch-max-size", "of Valkey 9.1"),
+    ("rdb-version-check", "of Valkey 9.1"),
+    ("rdma-port", "of Valkey 9.1"),
+    ("rdma-bind", "of Valkey 9.1"),
+    ("rdma-rx-size", "of Valkey 9.1"),
+    ("rdma-completion-vector", "of Valkey 9.1"),
+    ("aof-load-corrupt-tail-max-size", "of Redis 8.8"),
+    ("array-slice-size", "of Redis 8.8"),
+    ("array-sparse-kmax", "of Redis 8.8"),
+    ("array-sparse-kmin", "of Redis 8.8"),
+    ("vset-force-single-threaded-execution", "of Redis 8.8"),
+    ("cluster-compatibility-sample-ratio", "of Redis 8.8"),
+    ("cluster-slot-migration-handoff-max-lag-bytes", "of Redis 8.8"),
+    ("cluster-slot-migration-write-pause-timeout", "of Redis 8.8"),
+    ("key-memory-histograms", "of Redis 8.8"),
+    ("lookahead", "of Redis 8.8"),
+    ("repl-rdb-channel", "of Redis 8.8"),
+    ("replica-full-sync-buffer-limit", "of Redis 8.8"),
+    ("slowlog-entry-max-argc", "of Redis 8.8"),
+    ("slowlog-entry-max-string-len", "of Redis 8.8"),
+    ("bio-cpulist", "of Redis 8.8 and Valkey 9.1"),
+    ("aof-rewrite-cpulist", "of Redis 8.8 and Valkey 9.1"),
+    ("bgsave-cpulist", "of Redis 8.8 and Valkey 9.1"),
+    ("max-new-connections-per-cycle", "of Redis 8.8 and Valkey 9.1"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];
@@ -177,7 +216,7 @@ impl Config {
     /// CONFIG GET: the names that any of the patterns matches, with their values, in the order of the table.
     ///
     /// A pattern without `*`, `?` and `[` is a name and comes back as the client wrote it; hidden directives are
-    /// found only so, and so are names of our own. Nothing comes twice.
+    /// found only so. Nothing comes twice.
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut found = Vec::new();
         for directive in DIRECTIVES {
@@ -219,9 +258,7 @@ fn asked_as(pattern: &[u8], directive: &Directive, name: &'static str) -> Option
     if !is_pattern {
         return pattern.eq_ignore_ascii_case(name.as_bytes()).then(|| pattern.to_vec());
     }
-    let is_ours = DIFFERENCES.iter().any(|(ours, _)| *ours == name);
-    let is_hidden = directive.flags.has(Flags::HIDDEN) || is_ours;
-    let shown = !is_hidden && glob::matches(pattern, name.as_bytes(), true);
+    let shown = !directive.flags.has(Flags::HIDDEN) && glob::matches(pattern, name.as_bytes(), true);
     shown.then(|| name.as_bytes().to_vec())
 }
 
@@ -306,7 +343,7 @@ mod tests {
     fn hidden_directives_are_found_by_their_exact_name_alone() {
         assert_eq!(names(&["watchdog-period"]), ["watchdog-period"]);
         assert!(!names(&["*"]).contains(&"watchdog-period".to_owned()));
-        assert_eq!(names(&["*"]).len(), 195);
+        assert_eq!(names(&["*"]).len(), 195 + DIFFERENCES.len());
         assert_eq!(names(&["cores", "server-cpulist"]), ["server-cpulist", "cores"]);
     }
 

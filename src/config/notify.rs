@@ -74,6 +74,13 @@ impl Kind for NotifyKind {
                 flags |= NotifyFlags::ALL;
                 continue;
             }
+            // Redis 8's class of arrays. There are none, so no event is missed.
+            if *letter == b'a' {
+                continue;
+            }
+            if b"ocSTIV".contains(letter) {
+                return Err(format!("The event class '{}' of Redis 8 is not supported", char::from(*letter)));
+            }
             let known = NotifyFlags::CLASSES.iter().chain(&NotifyFlags::CHANNELS).find(|(one, _)| one == letter);
             match known {
                 Some((_, flag)) => flags |= flag,
@@ -115,5 +122,7 @@ mod tests {
             assert_eq!(NotifyKind.format(&parse(word).unwrap()), shown.as_bytes(), "{word}");
         }
         assert!(parse("KQ").is_err());
+        assert_eq!(parse("Kga"), parse("Kg"));
+        assert_eq!(parse("KAo").unwrap_err(), "The event class 'o' of Redis 8 is not supported");
     }
 }

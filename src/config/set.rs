@@ -3,7 +3,7 @@
 //! Called by the handler of CONFIG SET. Applying the change, and going back to the old snapshot if that fails, is the
 //! runtime's, which answers with [`SetError::failed`] then.
 
-use super::{Config, Directive, Flags, Origin, lookup};
+use super::{Config, DIFFERENCES, Directive, Flags, Origin, lookup};
 
 /// What CONFIG SET must know about its caller.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,6 +66,13 @@ impl Config {
         let mut settings: Vec<(&Directive, &'static str, &[u8])> = Vec::with_capacity(pairs.len());
         for (name, value) in pairs {
             let (directive, matched) = lookup(name).ok_or_else(|| SetError::Unknown(name.to_vec()))?;
+            // Tools set all that CONFIG GET * shows, except the immutable directives that they know from Redis.
+            let is_repeated = directive.flags.has(Flags::IMMUTABLE)
+                && DIFFERENCES.iter().any(|(newer, _)| *newer == matched)
+                && (directive.format)(self) == *value;
+            if is_repeated {
+                continue;
+            }
             self.check_right(directive, name, requester)?;
             if settings.iter().any(|(_, earlier, _)| *earlier == matched) {
                 return Err(SetError::Failed { name: name.to_vec(), reason: "duplicate parameter".to_owned() });
@@ -165,6 +172,13 @@ mod tests {
         for (pairs, expected) in table {
             assert_eq!(&set(&Config::default(), pairs).unwrap_err(), expected, "{pairs:?}");
         }
+    }
+
+    #[test]
+    fn an_immutable_directive_that_redis_lacks_may_be_set_to_its_value() {
+        assert_eq!(set(&Config::default(), &[("cores", "auto")]).unwrap().changed, Vec::<&str>::new());
+        assert!(set(&Config::default(), &[("cores", "2")]).is_err());
+        assert!(set(&Config::default(), &[("daemonize", "no")]).is_err());
     }
 
     #[test]

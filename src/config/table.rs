@@ -3,8 +3,9 @@
 //!
 //! A row is
 //! `field: type = default; "name" | "alias", kind, [flags], where it applies;`
-//! and to add a directive is to add a row. The names, defaults, ranges and flags are those of Redis 7.2; the rows of
-//! our own stand last. Called by the rest of this module; others read the fields. Nothing here applies a value.
+//! and to add a directive is to add a row. The names, defaults, ranges and flags are those of Redis 7.2, and those of
+//! Redis 8 or Valkey 9 for newer directives; the rows of our own stand last. Called by the rest of this module; others
+//! read the fields. Nothing here applies a value.
 //!
 //! The file is longer than others because the table is one table: split, it would have to be joined again to be
 //! swept, and a reader would search in two places.
@@ -27,6 +28,12 @@ const LONG: i128 = i64::MAX as i128;
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
 const DEFRAG: Applies = Never("the allocator has no defragmentation");
+const ARRAYS: Applies = Never("there are no arrays and no vector sets");
+const RDMA: Applies = Never("there is no RDMA");
+const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
+const LOOKAHEAD: Applies = Never("a core always reads up to 16 requests ahead");
+const ONE_CHANNEL: Applies =
+    Never("a full synchronisation uses one connection, and the primary keeps the stream meanwhile");
 const CHILD: Applies = Never("threads beside the cores use all CPUs of the process");
 
 /// Makes the struct, its defaults and the rows out of the table.
@@ -112,6 +119,8 @@ directives! {
     unixsocket: String = String::new(); "unixsocket", text_or_unset(), [IMMUTABLE], Now;
     /// Permission bits; 0 leaves what the umask gives.
     unixsocketperm: u32 = 0; "unixsocketperm", octal(0, 0o777), [IMMUTABLE], Now;
+    /// The name of the group that owns the Unix socket; empty leaves that of the process.
+    unixsocketgroup: String = String::new(); "unixsocketgroup", text_or_unset(), [IMMUTABLE], Now;
     /// Seconds.
     timeout: u32 = 0; "timeout", integer(0, INT), [], Now;
     /// Seconds.
@@ -125,6 +134,16 @@ directives! {
     client_output_buffer_limit: OutputLimits = OutputLimits::DEFAULT; "client-output-buffer-limit", OutputLimitsKind, [MULTI], Now;
     maxmemory_clients: BytesOrPercent = BytesOrPercent::Bytes(0); "maxmemory-clients", MemoryOrPercent, [], Now;
     tracking_table_max_keys: u64 = 1_000_000; "tracking-table-max-keys", integer(0, LONG), [], Now;
+    max_new_connections_per_cycle: u32 = 10; "max-new-connections-per-cycle", integer(1, 1000), [], Never("the node accepts up to 64 connections at a time");
+    lookahead: u32 = 16; "lookahead", integer(1, INT), [], LOOKAHEAD;
+    prefetch_batch_max_size: u32 = 16; "prefetch-batch-max-size", integer(0, 128), [], LOOKAHEAD;
+    mptcp: bool = false; "mptcp", YesNo, [IMMUTABLE], MPTCP;
+    repl_mptcp: bool = false; "repl-mptcp", YesNo, [IMMUTABLE], MPTCP;
+    rdma_port: u16 = 0; "rdma-port", integer(0, 65535), [], Refused("RDMA is not supported");
+    rdma_bind: Vec<String> = Vec::new(); "rdma-bind", BindKind, [MULTI], RDMA;
+    rdma_rx_size: u32 = 1 << 20; "rdma-rx-size", integer(64 << 10, 16 << 20), [IMMUTABLE], RDMA;
+    rdma_completion_vector: i32 = -1; "rdma-completion-vector", integer(-1, 1024), [IMMUTABLE], RDMA;
+    extended_redis_compatibility: bool = false; "extended-redis-compatibility", YesNo, [], Never("HELLO and errors always name Redis");
 
     // Process.
     daemonize: bool = false; "daemonize", YesNo, [IMMUTABLE], Now;
@@ -161,13 +180,13 @@ directives! {
     /// Turns of the background work in a second; values outside 1..=500 are taken as the nearest of these.
     hz: u32 = 10; "hz", integer(0, INT), [], Now;
     dynamic_hz: bool = true; "dynamic-hz", YesNo, [], Never("hz does not follow the number of clients");
-    io_threads: u32 = 1; "io-threads", integer(1, 128), [DEBUG, IMMUTABLE], Never("cores is the number of threads");
+    io_threads: u32 = 1; "io-threads", integer(1, 256), [DEBUG, IMMUTABLE], Never("cores is the number of threads");
     io_threads_do_reads: bool = false; "io-threads-do-reads", YesNo, [DEBUG, IMMUTABLE], Never("cores is the number of threads");
     /// CPUs as in `0-3,8`; empty pins nothing.
     server_cpulist: String = String::new(); "server_cpulist" | "server-cpulist", text_or_unset(), [IMMUTABLE], Now;
-    bio_cpulist: String = String::new(); "bio_cpulist", text_or_unset(), [IMMUTABLE], CHILD;
-    aof_rewrite_cpulist: String = String::new(); "aof_rewrite_cpulist", text_or_unset(), [IMMUTABLE], CHILD;
-    bgsave_cpulist: String = String::new(); "bgsave_cpulist", text_or_unset(), [IMMUTABLE], CHILD;
+    bio_cpulist: String = String::new(); "bio_cpulist" | "bio-cpulist", text_or_unset(), [IMMUTABLE], CHILD;
+    aof_rewrite_cpulist: String = String::new(); "aof_rewrite_cpulist" | "aof-rewrite-cpulist", text_or_unset(), [IMMUTABLE], CHILD;
+    bgsave_cpulist: String = String::new(); "bgsave_cpulist" | "bgsave-cpulist", text_or_unset(), [IMMUTABLE], CHILD;
 
     // Who may do what.
     requirepass: Vec<u8> = Vec::new(); "requirepass", Secret, [SENSITIVE, VOLATILE], Now;
@@ -204,6 +223,10 @@ directives! {
     active_defrag_cycle_min: u32 = 1; "active-defrag-cycle-min", integer(1, 99), [], DEFRAG;
     active_defrag_cycle_max: u32 = 25; "active-defrag-cycle-max", integer(1, 99), [], DEFRAG;
     active_defrag_max_scan_fields: u64 = 1000; "active-defrag-max-scan-fields", integer(1, LONG), [], DEFRAG;
+    active_defrag_cycle_us: u32 = 500; "active-defrag-cycle-us", integer(0, 100_000), [], DEFRAG;
+    /// Of Valkey 8.1: a primary neither removes expired keys nor evicts, while a tool copies another server into it.
+    import_mode: bool = false; "import-mode", YesNo, [], Now;
+    hash_seed: String = String::new(); "hash-seed", text_or_unset(), [IMMUTABLE, SENSITIVE], Refused(NO_HASH_SEED);
 
     // Encodings of values.
     /// Entries of a node, or from -1 to -5 its size: 4, 8, 16, 32, 64 kb.
@@ -219,11 +242,25 @@ directives! {
     hll_sparse_max_bytes: u64 = 3000; "hll-sparse-max-bytes", memory(0, LONG), [], Now;
     stream_node_max_bytes: u64 = 4096; "stream-node-max-bytes", memory(0, LONG), [], Now;
     stream_node_max_entries: u64 = 100; "stream-node-max-entries", integer(0, LONG), [], Now;
+    array_slice_size: u32 = 4096; "array-slice-size", integer(256, 65536), [], ARRAYS;
+    array_sparse_kmax: u32 = 10; "array-sparse-kmax", integer(0, 256), [], ARRAYS;
+    array_sparse_kmin: u32 = 5; "array-sparse-kmin", integer(0, 256), [], ARRAYS;
+    vset_force_single_threaded_execution: bool = false; "vset-force-single-threaded-execution", YesNo, [], ARRAYS;
 
     // What is measured and told.
     /// Microseconds; 0 logs everything, -1 nothing.
-    slowlog_log_slower_than: i64 = 10000; "slowlog-log-slower-than", integer(-1, LONG), [], Now;
-    slowlog_max_len: u64 = 128; "slowlog-max-len", integer(0, LONG), [], Now;
+    slowlog_log_slower_than: i64 = 10000; "slowlog-log-slower-than" | "commandlog-execution-slower-than", integer(-1, LONG), [], Now;
+    slowlog_max_len: u64 = 128; "slowlog-max-len" | "commandlog-slow-execution-max-len", integer(0, LONG), [], Now;
+    slowlog_entry_max_argc: u32 = 32; "slowlog-entry-max-argc", integer(2, INT), [], Now;
+    slowlog_entry_max_string_len: u64 = 128; "slowlog-entry-max-string-len", integer(1, LONG), [], Now;
+    /// Bytes; -1 logs nothing.
+    commandlog_request_larger_than: i64 = 1 << 20; "commandlog-request-larger-than", integer(-1, LONG), [], Now;
+    commandlog_large_request_max_len: u64 = 128; "commandlog-large-request-max-len", integer(0, LONG), [], Now;
+    /// Bytes; -1 logs nothing.
+    commandlog_reply_larger_than: i64 = 1 << 20; "commandlog-reply-larger-than", integer(-1, LONG), [], Now;
+    commandlog_large_reply_max_len: u64 = 128; "commandlog-large-reply-max-len", integer(0, LONG), [], Now;
+    key_memory_histograms: bool = false; "key-memory-histograms", YesNo, [], Never("INFO has no histograms of key sizes");
+    cluster_compatibility_sample_ratio: u32 = 0; "cluster-compatibility-sample-ratio", integer(0, 100), [], Never("commands are not checked for whether a cluster would accept them");
     /// Milliseconds.
     latency_monitor_threshold: u64 = 0; "latency-monitor-threshold", integer(0, LONG), [], Now;
     latency_tracking: bool = true; "latency-tracking", YesNo, [], Now;
@@ -244,6 +281,7 @@ directives! {
     rdb_dialect: RdbDialect = RdbDialect::Auto; "rdb-dialect", choice(), [], Now;
     rdbcompression: bool = true; "rdbcompression", YesNo, [], Now;
     rdbchecksum: bool = true; "rdbchecksum", YesNo, [IMMUTABLE], Now;
+    rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict; "rdb-version-check", choice(), [], Never("data of unknown versions are always refused");
     rdb_del_sync_files: bool = false; "rdb-del-sync-files", YesNo, [], Now;
     rdb_save_incremental_fsync: bool = true; "rdb-save-incremental-fsync", YesNo, [], Now;
     /// Microseconds for each key, for tests.
@@ -260,6 +298,7 @@ directives! {
     auto_aof_rewrite_percentage: u32 = 100; "auto-aof-rewrite-percentage", integer(0, INT), [], Now;
     auto_aof_rewrite_min_size: u64 = 64 << 20; "auto-aof-rewrite-min-size", memory(0, LONG), [], Now;
     aof_load_truncated: bool = true; "aof-load-truncated", YesNo, [], Now;
+    aof_load_corrupt_tail_max_size: u64 = 0; "aof-load-corrupt-tail-max-size", integer(0, LONG), [], Never("a damaged append-only file always stops the start, until slotcore check-aof --fix has cut it");
     aof_use_rdb_preamble: bool = true; "aof-use-rdb-preamble", YesNo, [], Never("the base that a rewrite makes is always an RDB file");
     aof_timestamp_enabled: bool = false; "aof-timestamp-enabled", YesNo, [], Now;
     aof_rewrite_incremental_fsync: bool = true; "aof-rewrite-incremental-fsync", YesNo, [], Now;
@@ -294,11 +333,16 @@ directives! {
     repl_diskless_sync_delay: u32 = 5; "repl-diskless-sync-delay", integer(0, INT), [], Now;
     repl_diskless_sync_max_replicas: u32 = 0; "repl-diskless-sync-max-replicas", integer(0, INT), [], Now;
     repl_diskless_load: DisklessLoad = DisklessLoad::Disabled; "repl-diskless-load", choice(), [DEBUG, DENY_LOADING], Now;
+    dual_channel_replication_enabled: bool = false; "dual-channel-replication-enabled", YesNo, [], ONE_CHANNEL;
+    repl_rdb_channel: bool = true; "repl-rdb-channel", YesNo, [], ONE_CHANNEL;
+    replica_full_sync_buffer_limit: u64 = 0; "replica-full-sync-buffer-limit", memory(0, LONG), [], ONE_CHANNEL;
     propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore; "propagation-error-behavior", choice(), [], Now;
 
     // Cluster.
     cluster_enabled: bool = false; "cluster-enabled", YesNo, [IMMUTABLE], Now;
     cluster_config_file: String = "nodes.conf".to_owned(); "cluster-config-file", text_or_empty(), [IMMUTABLE], Now;
+    cluster_config_save_behavior: ConfigSaveBehavior = ConfigSaveBehavior::Sync; "cluster-config-save-behavior", choice(), [], Never("a node that cannot write nodes.conf goes on, but does not vote or take slots");
+    cluster_databases: u32 = 1; "cluster-databases", integer(1, INT), [IMMUTABLE], Refused("A cluster node has only one database");
     /// 0 is `port` + 10000.
     cluster_port: u16 = 0; "cluster-port", integer(0, 65535), [IMMUTABLE], Now;
     /// Milliseconds.
@@ -316,10 +360,13 @@ directives! {
     slot_migration_max_failover_repl_bytes: i64 = 0; "slot-migration-max-failover-repl-bytes", integer(-1, LONG), [], Now;
     /// Of Valkey 9: jobs that CLUSTER GETSLOTMIGRATIONS shows, those that are not over apart.
     cluster_slot_migration_log_max_len: u64 = 1000; "cluster-slot-migration-log-max-len", integer(0, LONG), [], Now;
+    /// Of Redis 8.4: milliseconds for which a source holds writes at most, before the target has asked for the slots.
+    cluster_slot_migration_write_pause_timeout: u64 = 10_000; "cluster-slot-migration-write-pause-timeout", integer(0, LONG), [], Now;
+    cluster_slot_migration_handoff_max_lag_bytes: u64 = 1 << 20; "cluster-slot-migration-handoff-max-lag-bytes", memory(0, LONG), [], Never("slot-migration-max-failover-repl-bytes sets this limit");
     /// Ours: whether slots change their core by themselves, so that all cores are busy alike.
     slots_rebalance: bool = false; "slots-rebalance", YesNo, [], Now;
     /// Of Valkey 8: CLUSTER SLOT-STATS tells more than the number of keys.
-    cluster_slot_stats_enabled: bool = false; "cluster-slot-stats-enabled", YesNo, [], Now;
+    cluster_slot_stats_enabled: bool = false; "cluster-slot-stats-enabled", SlotStatsKind, [MULTI], Now;
     cluster_link_sendbuf_limit: u64 = 0; "cluster-link-sendbuf-limit", memory(0, u64::MAX as i128), [], Now;
     cluster_announce_ip: String = String::new(); "cluster-announce-ip", text_or_unset(), [], Now;
     cluster_announce_port: u16 = 0; "cluster-announce-port", integer(0, 65535), [], Now;
@@ -395,6 +442,8 @@ directives! {
 
 /// Redis's reason where its allocator cannot move memory either.
 const NO_DEFRAG: &str = "Active defragmentation cannot be enabled: it requires a Redis server compiled with a modified Jemalloc like the one shipped by default with the Redis source distribution";
+
+const NO_HASH_SEED: &str = "Each node chooses a random seed, so a cursor of SCAN is valid on one node only";
 
 fn is_path(name: &str) -> bool {
     name.contains(['/', '\\'])

@@ -63,6 +63,8 @@ pub struct Caller {
     pub wants_reply: bool,
     /// It is what another node's client has said there, and belongs to a slot that is on its way here.
     pub is_import: bool,
+    /// CLIENT IMPORT-SOURCE: in `import-mode`, the command also finds expired keys.
+    pub is_import_source: bool,
     /// The client has come to the port of the core that serves it.
     pub is_on_core_port: bool,
     /// Which addresses and ports of nodes the client is given.
@@ -93,6 +95,7 @@ impl Caller {
             lacks_memory: false,
             wants_reply: false,
             is_import: false,
+            is_import_source: false,
             is_on_core_port: false,
             kind: ClientKind::default(),
             is_muted: false,
@@ -209,6 +212,9 @@ pub struct Client {
     pub asking: bool,
     pub no_evict: bool,
     pub no_touch: bool,
+    /// CLIENT CAPA redirect: a replica outside of a cluster sends it to its primary.
+    pub follows_redirects: bool,
+    pub is_import_source: bool,
     pub monitor: bool,
     pub reply_mode: ReplyMode,
     /// What was queued since MULTI.
@@ -255,7 +261,10 @@ pub struct Client {
 pub struct Traffic {
     pub received_bytes: u64,
     pub sent_bytes: u64,
-    /// The sum of these two when the load of the core was last measured.
+    /// How often bytes have arrived, and how many requests have begun.
+    pub reads_count: u64,
+    pub requests_count: u64,
+    /// The sum of the received and sent bytes when the load of the core was last measured.
     pub measured_bytes: u64,
     /// Bytes of requests received and not yet run.
     pub query_buffer_bytes: usize,
@@ -295,6 +304,8 @@ impl Client {
             asking: false,
             no_evict: false,
             no_touch: false,
+            follows_redirects: false,
+            is_import_source: false,
             monitor: false,
             reply_mode: ReplyMode::On,
             transaction: None,
@@ -367,6 +378,7 @@ impl Client {
             lacks_memory: false,
             wants_reply: true,
             is_import: false,
+            is_import_source: self.is_import_source,
             is_on_core_port: self.is_on_core_port,
             kind: self.kind(),
             is_muted: false,
@@ -422,6 +434,7 @@ impl Client {
         (self.name, self.library_name, self.library_version) = (name, library_name, library_version);
         (self.db, self.resp, self.authenticated, self.readonly) = (db, resp, authenticated, readonly);
         self.user = copy.user;
+        (self.follows_redirects, self.is_import_source) = (copy.follows_redirects, copy.is_import_source);
         (self.no_evict, self.no_touch, self.reply_mode) = (copy.no_evict, copy.no_touch, copy.reply_mode);
     }
 
@@ -454,6 +467,7 @@ impl Client {
             (self.readonly, 'r'),
             (self.no_evict, 'e'),
             (self.no_touch, 'T'),
+            (self.is_import_source, 'I'),
         ] {
             if set {
                 text.push(letter);
@@ -463,6 +477,11 @@ impl Client {
             text.push('N');
         }
         text
+    }
+
+    /// The capa column of CLIENT LIST.
+    pub fn capabilities_text(&self) -> &'static str {
+        if self.follows_redirects { "r" } else { "" }
     }
 
     /// RESET: everything but the connection itself as it was after the accept.

@@ -139,7 +139,7 @@ impl DataContext<'_> {
     /// Whether the command has run before, on this or another node (see `Core::obeys`).
     #[inline]
     pub fn obeys(&self) -> bool {
-        self.keyspace.expires_nothing
+        self.keyspace.expires_nothing && !self.caller.is_import_source
     }
 
     /// The most bytes that a command may make a string grow to. A replayed command has passed the `proto-max-bulk-len` of
@@ -158,10 +158,10 @@ impl DataContext<'_> {
     }
 
     /// Whether a key is removed at once if its new expiry has already passed. Not if another node decides what has
-    /// expired.
+    /// expired, as it also does in `import-mode`.
     #[inline]
     pub fn removes_expired(&self) -> bool {
-        self.decides_expiry && !self.obeys()
+        self.decides_expiry && !self.obeys() && !self.config.import_mode
     }
 
     /// Ends a handler that has found nothing: its client waits. In a transaction, the client is told at once that nothing

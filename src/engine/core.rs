@@ -14,6 +14,8 @@ use super::accounts::log::Refusal;
 use super::accounts::{Accounts, UserChanges};
 use super::blocking::{Blocked, Wait};
 use super::client::{Client, CloseReason};
+use super::command_log::{CommandLogs, LogEntry};
+use super::hot_keys::Session;
 use super::journal::{Journal, JournalReader};
 use super::key_moves::KeyMoves;
 use super::keys::likely_key;
@@ -27,7 +29,6 @@ use super::pubsub::{Delivery, Subscriptions};
 use super::relocation::Layout;
 use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
-use super::slowlog::{SlowEntry, SlowLog};
 use super::stats::CoreStats;
 use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
@@ -126,7 +127,9 @@ pub struct Core {
     pub stats: CoreStats,
     /// What requests to this core's slots have cost, while this is measured.
     pub slot_usage: SlotUsage,
-    pub slowlog: SlowLog,
+    pub command_logs: CommandLogs,
+    /// The last session of HOTKEYS, until it is reset.
+    pub hot_keys: Option<Box<Session>>,
     pub latency: LatencyEvents,
     /// A client of another core, while its transaction runs here.
     pub guest: Option<Box<Client>>,
@@ -158,6 +161,12 @@ pub struct Core {
     pub active_expire: bool,
     /// Calls that take this long are reported: the lower threshold of the slow log and the latency monitor.
     pub slow_threshold_ns: u64,
+    /// Calls with a reply of at least this size are observed (`execute::observe`). 0 while every call is measured.
+    pub observed_reply_bytes: usize,
+    /// Requests of at least this size are logged.
+    pub large_request_bytes: usize,
+    /// The running command is one of a client that sees expired keys (CLIENT IMPORT-SOURCE).
+    pub serves_import_source: bool,
     /// What handlers want the runtime to do. Emptied after every request.
     pub effects: Vec<Effect>,
     /// What exists once per node. `None` on all cores but core 0.
@@ -237,10 +246,10 @@ pub enum Effect {
     Left(ClientRef),
     /// Give every core a new copy of a value before the reply leaves (core 0 only).
     Publish(StateUpdate),
-    /// Add an entry to the slow log of the core that holds the client. That core completes the entry.
-    Slow {
+    /// Add an entry to a command log of the core that holds the client. That core completes the entry.
+    Log {
         client: ClientRef,
-        entry: Box<SlowEntry>,
+        entry: Box<LogEntry>,
     },
     /// Add an entry to ACL LOG. The core that holds the client describes it, and core 0 keeps the entry.
     Refused {
@@ -257,6 +266,8 @@ pub enum Effect {
     CallShutdownOff,
     /// Begin a snapshot that `saving` has registered (core 0 only).
     Save(SaveFor),
+    /// Give up the snapshot of BGSAVE, which `saving` has marked as cancelled (core 0 only).
+    CancelSave,
     /// Wake another core that has been asked to free memory.
     FreeMemory(CoreId),
     /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.
@@ -341,8 +352,10 @@ impl Core {
     #[inline]
     pub fn set_time_of_keys(&mut self, now: UnixMillis) {
         // On a replica, an expired key stays until the primary removes it. A script that stands still may need it yet.
-        let keeps_expired =
-            self.replication.role.is_replica() || self.is_busy() || self.pause.until(self.clock.unix()).is_some();
+        let keeps_expired = self.replication.role.is_replica()
+            || self.config.import_mode
+            || self.is_busy()
+            || self.pause.until(self.clock.unix()).is_some();
         self.keyspace.set_clock(now, keeps_expired);
     }
 
@@ -467,7 +480,7 @@ impl Core {
     /// from a migration. Such commands are not checked again.
     #[inline]
     pub fn obeys(&self) -> bool {
-        self.keyspace.expires_nothing
+        self.keyspace.expires_nothing && !self.serves_import_source
     }
 
     /// Loads the likely keys of the next requests into the CPU's cache. A wrong guess is harmless.

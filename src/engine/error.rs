@@ -40,6 +40,8 @@ pub enum CommandError {
         slot: u16,
         address: String,
     },
+    /// To the primary, as `host:port`, outside of a cluster.
+    Redirect(String),
     ClusterDisabled,
     InvalidSlot,
     Loading,
@@ -118,6 +120,7 @@ impl CommandError {
             ClusterDownUnbound => "CLUSTERDOWN Hash slot not served".into(),
             Moved { slot, address } => format!("MOVED {slot} {address}").into(),
             Ask { slot, address } => format!("ASK {slot} {address}").into(),
+            Redirect(address) => format!("REDIRECT {address}").into(),
             ClusterDisabled => "ERR This instance has cluster support disabled".into(),
             InvalidSlot => "ERR Invalid or out of range slot".into(),
             Loading => "LOADING Redis is loading the dataset in memory".into(),

@@ -1,20 +1,20 @@
 //! Runs the handler of a request that has passed the gate, on the core that the gate has chosen. Also updates the
-//! statistics: calls, time, errors, the slow log and the latency monitor.
+//! statistics: calls, time, errors, the command logs and the latency monitor.
 
 use super::arguments::is_word;
 use super::attention;
 use super::client::Caller;
+use super::command_log::{LogEntry, LogKind};
 use super::context::Context;
 use super::core::{Core, Effect};
 use super::error::CommandError;
+use super::hot_keys;
 use super::key_moves;
 use super::memory_limit;
 use super::migration::Order;
 use super::own_expiries;
-use super::redact::redacted;
 use super::routing;
 use super::slot_usage::SlotCost;
-use super::slowlog::SlowEntry;
 use super::spec::{CommandResult, Flags, Group, Part, Run};
 use super::table::CommandId;
 use super::tracking;
@@ -75,8 +75,8 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
-    if call.caller.is_import {
-        return run_import(core, call, output);
+    if call.caller.is_import | call.caller.is_import_source {
+        return run_for_other_server(core, call, output);
     }
     timed(core, call, 0, output, |cx| handle(cx, call));
 }
@@ -93,6 +93,28 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
             unreachable!("the gate sends these elsewhere")
         }
     }
+}
+
+/// Runs a command that comes from the source of a slot migration, or from a tool that copies another server.
+#[cold]
+fn run_for_other_server(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    match call.caller.is_import {
+        true => run_import(core, call, output),
+        false => with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call))),
+    }
+}
+
+/// Lets `work` find expired keys if its caller is an import source, and the node a primary in `import-mode`.
+fn with_expired_keys<T>(core: &mut Core, caller: &Caller, work: impl FnOnce(&mut Core) -> T) -> T {
+    if !(caller.is_import_source && core.config.import_mode) || core.replication.role.is_replica() {
+        return work(core);
+    }
+    // The calls of a script come here again.
+    let before = (core.keyspace.expires_nothing, core.serves_import_source);
+    (core.keyspace.expires_nothing, core.serves_import_source) = (true, true);
+    let result = work(core);
+    (core.keyspace.expires_nothing, core.serves_import_source) = before;
+    result
 }
 
 /// Runs a command that has already run on another node, for a slot that is moving here. The command still finds expired
@@ -126,7 +148,9 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     core.keyspace.no_touch = call.caller.no_touch;
     let reply = Reply::new(&mut scratch, call.caller.resp);
     core.running_client = call.caller.client.id;
-    let part = part(&mut Context::new(core, call.caller, call.slot, reply), &call.args);
+    let part = with_expired_keys(core, &call.caller, |core| {
+        part(&mut Context::new(core, call.caller, call.slot, reply), &call.args)
+    });
     // A scan meets expired keys by chance. They are unrelated, so `core.settle` below records each one separately.
     if core.keyspace.has_notes() && !call.command.spec().flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
         attention::settle(core);
@@ -249,8 +273,8 @@ fn timed(
         return; // counted when the reply is ready
     }
     core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);
-    if core.slot_usage.is_measured() {
-        note_usage(core, call, duration_ns, output.len_bytes() - sent_before);
+    if output.len_bytes() >= sent_before + core.observed_reply_bytes {
+        observe(core, call, duration_ns, output.len_bytes() - sent_before);
     }
     if duration_ns >= core.slow_threshold_ns {
         note_slow(core, call, duration_ns);
@@ -260,8 +284,8 @@ fn timed(
 /// Counts a call whose end came long after its handler had returned.
 pub(super) fn count_late(core: &mut Core, call: &Call<'_>, duration_ns: u64, failed: bool) {
     core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);
-    if core.slot_usage.is_measured() {
-        note_usage(core, call, duration_ns, 0);
+    if core.observed_reply_bytes == 0 {
+        observe(core, call, duration_ns, 0);
     }
     if duration_ns >= core.slow_threshold_ns {
         note_slow(core, call, duration_ns);
@@ -296,17 +320,33 @@ pub(super) fn note_cut_reply(core: &mut Core, caller: &Caller) -> Result<(), Com
     Ok(())
 }
 
-/// Adds the cost of a call to its slot. Calls by a script are not added, because the script's own duration includes
-/// them.
+/// Adds the cost of a call to its slot and to its keys while these are measured, and logs a large reply. Calls by a
+/// script are left out, because the script's own duration includes them.
 #[inline(never)]
-fn note_usage(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usize) {
-    let Some(slot) = call.slot.filter(|_| !core.in_script) else { return };
-    let cost = SlotCost {
-        cpu_ns: duration_ns,
-        received_bytes: call.args.wire_bytes() as u64,
-        sent_bytes: if call.caller.wants_reply { reply_bytes as u64 } else { 0 },
-    };
-    core.slot_usage.add(slot, cost);
+fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usize) {
+    if core.in_script {
+        return;
+    }
+    let sent_bytes = if call.caller.wants_reply { reply_bytes as u64 } else { 0 };
+    let cost = SlotCost { cpu_ns: duration_ns, received_bytes: call.args.wire_bytes() as u64, sent_bytes };
+    if let Some(slot) = call.slot {
+        core.slot_usage.add(slot, cost);
+    }
+    if hot_keys::is_active(core) {
+        let cost = hot_keys::Cost { cpu_ns: duration_ns, net_bytes: cost.received_bytes + sent_bytes };
+        hot_keys::note_call(core, call, cost);
+    }
+    if u64::try_from(core.config.commandlog_reply_larger_than).is_ok_and(|bytes| sent_bytes >= bytes.max(1)) {
+        log(core, call, LogKind::LargeReply, sent_bytes);
+    }
+}
+
+/// Sends an entry to a command log of the client's core. Returns false for a command that is never logged.
+#[cold]
+fn log(core: &mut Core, call: &Call<'_>, kind: LogKind, value: u64) -> bool {
+    let Some(entry) = LogEntry::new(core, kind, value, call.command.spec(), &call.args) else { return false };
+    core.effects.push(Effect::Log { client: call.caller.client, entry: Box::new(entry) });
+    true
 }
 
 /// Reports a call that was slow enough for the slow log, the latency monitor, or both.
@@ -314,12 +354,11 @@ fn note_usage(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: u
 fn note_slow(core: &mut Core, call: &Call<'_>, duration_ns: u64) {
     let duration_us = duration_ns / 1000;
     let flags = call.command.spec().flags;
-    let slower_than = core.config.slowlog_log_slower_than;
-    if slower_than >= 0 && duration_us >= slower_than as u64 && !flags.has(Flags::SKIP_SLOWLOG) {
-        let shown = redacted(call.command.spec(), &call.args);
-        let shown = shown.as_ref().map_or(call.args, |args| args.as_args());
-        let entry = Box::new(SlowEntry::new(core.clock.unix_us(), duration_us, &shown));
-        core.effects.push(Effect::Slow { client: call.caller.client, entry });
+    let is_slow = u64::try_from(core.config.slowlog_log_slower_than).is_ok_and(|us| duration_us >= us);
+    if is_slow && log(core, call, LogKind::Slow, duration_us) {
+        core.stats.slow_calls += 1;
+        core.stats.slow_calls_us += duration_us;
+        core.stats.slow_call_max_us = core.stats.slow_call_max_us.max(duration_us);
     }
     core.note_latency(if flags.has(Flags::FAST) { "fast-command" } else { "command" }, duration_ns);
 }

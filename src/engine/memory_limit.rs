@@ -236,7 +236,7 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     if is_above && (core.keyspace.has_garbage() || bytes_to_evict(core) <= 0) {
         return Pressure::Easing;
     }
-    let rule = EvictionRule::of(core.config.maxmemory_policy);
+    let rule = eviction_rule(core);
     let Some(rule) = rule.filter(|_| is_above) else {
         core.ledger.answer(core.ledger.asked(core.id));
         return if is_above { Pressure::Full } else { Pressure::None };
@@ -409,10 +409,15 @@ fn note_exceeded(core: &mut Core, pressure: Pressure) {
     }
 }
 
+/// Which keys may be evicted. None on a primary in `import-mode`, whose keys must stay those of the other server.
+fn eviction_rule(core: &Core) -> Option<EvictionRule> {
+    let is_importing = core.config.import_mode && !core.replication.role.is_replica();
+    EvictionRule::of(core.config.maxmemory_policy).filter(|_| !is_importing)
+}
+
 /// Tells the other cores what could be evicted here: when a turn ends, and when the settings have changed.
 pub fn offer(core: &Core) {
-    let rule = EvictionRule::of(core.config.maxmemory_policy);
-    let rule = rule.filter(|_| !core.is_busy());
+    let rule = eviction_rule(core).filter(|_| !core.is_busy());
     core.ledger.offer(rule.map_or(0, |rule| core.keyspace.evictable_len(rule)));
 }
 

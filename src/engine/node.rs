@@ -11,6 +11,7 @@ use super::host::Host;
 use super::readiness::Readiness;
 use crate::base::clock::{Clock, UnixMillis};
 use crate::base::slot::Slot;
+use crate::cluster::describe;
 use crate::cluster::machine::LinkId;
 use crate::cluster::membership::{Membership, Step};
 use crate::cluster::migration::{Jobs, Limits};
@@ -124,11 +125,21 @@ impl Node {
         Some(cluster.step(clock, |_, _| ()).1)
     }
 
+    /// The lines of CLUSTER INFO, which INFO also shows. `None` outside of a cluster.
+    pub fn cluster_info(&self) -> Option<String> {
+        let membership = self.cluster.as_deref()?;
+        let text = describe::info_text(membership.state(), membership.machine().stats());
+        let tasks = self.migrations.requests().chain(self.migrations.iter());
+        let active_count = tasks.filter(|job| !job.state.is_over() && !job.is_only_known()).count();
+        Some(format!("{text}cluster_slot_migration_active_tasks:{active_count}\r\n"))
+    }
+
     /// What limits migrations of slots.
     pub fn migration_limits(&self) -> Limits {
         Limits {
             silence_ms: u64::from(self.config.repl_timeout) * 1000,
             pause_below_bytes: u64::try_from(self.config.slot_migration_max_failover_repl_bytes).ok(),
+            pause_ms: self.config.cluster_slot_migration_write_pause_timeout,
         }
     }
 

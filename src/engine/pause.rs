@@ -55,6 +55,11 @@ impl Pause {
         self.until.filter(|end| *end > now)
     }
 
+    /// The milliseconds that CLIENT PAUSE still lasts.
+    pub fn client_pause_left_ms(&self, now: UnixMillis) -> Option<i64> {
+        self.until.filter(|end| *end > now).map(|end| end.since(now))
+    }
+
     /// Whether the node holds writes by itself.
     pub fn is_of_node(&self) -> bool {
         self.holds_writes || self.is_cut_off

@@ -5,6 +5,7 @@
 //! the settings when it needs them.
 
 use super::core::{Core, Effect, StateUpdate};
+use super::hot_keys;
 use super::memory_limit;
 use super::slot_usage;
 use crate::config::{Config, MaxmemoryPolicy};
@@ -47,15 +48,27 @@ impl Core {
     pub fn settings_changed(&mut self) {
         self.keyspace.set_access_policy(super::settings::access_policy(&self.config));
         self.keyspace.lazy_free = lazy_free(&self.config);
-        self.slow_threshold_ns = slow_threshold_ns(&self.config);
-        self.slowlog.set_length_max(self.config.slowlog_max_len as usize);
+        self.command_logs.trim(&self.config);
         self.slot_usage.measure(slot_usage::is_wanted(&self.config));
+        self.update_thresholds();
+        self.set_time_of_keys(self.keyspace.now());
         memory_limit::settings_changed(self);
         super::attention::settings_changed(self);
         super::tracking::limit(self);
         if !self.config.latency_tracking {
             self.stats.forget_latencies();
         }
+    }
+
+    /// Sets the thresholds above which a call or a request leaves the fast path, to be logged or measured.
+    pub(super) fn update_thresholds(&mut self) {
+        // Never reached, and small enough to be added to another size.
+        const OFF: usize = usize::MAX / 4;
+        let bytes = |setting: i64| usize::try_from(setting).map_or(OFF, |bytes| bytes.min(OFF));
+        let measures_all = self.slot_usage.is_measured() || hot_keys::is_active(self);
+        self.slow_threshold_ns = slow_threshold_ns(&self.config);
+        self.observed_reply_bytes = if measures_all { 0 } else { bytes(self.config.commandlog_reply_larger_than) };
+        self.large_request_bytes = bytes(self.config.commandlog_request_larger_than);
     }
 
     /// `appendonly` was set; the runtime sees to the files. While data are loaded nothing is recorded in any case.

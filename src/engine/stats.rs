@@ -62,6 +62,12 @@ pub struct CoreStats {
     pub unexpected_error_replies: u64,
     pub client_output_limit_disconnections: u64,
     pub client_query_buffer_limit_disconnections: u64,
+    /// Calls that went to the slow log, the sum of their durations, and the longest.
+    pub slow_calls: u64,
+    pub slow_calls_us: u64,
+    pub slow_call_max_us: u64,
+    /// Expired keys that the expiry cycle has removed, and no request.
+    pub expired_keys_active: u64,
     pub requests_forwarded: u64,
     pub requests_for_others: u64,
     /// Slots that have come here from another core of this node.
@@ -289,6 +295,10 @@ impl CoreStats {
         self.unexpected_error_replies += other.unexpected_error_replies;
         self.client_output_limit_disconnections += other.client_output_limit_disconnections;
         self.client_query_buffer_limit_disconnections += other.client_query_buffer_limit_disconnections;
+        self.slow_calls += other.slow_calls;
+        self.slow_calls_us += other.slow_calls_us;
+        self.slow_call_max_us = self.slow_call_max_us.max(other.slow_call_max_us);
+        self.expired_keys_active += other.expired_keys_active;
         self.requests_forwarded += other.requests_forwarded;
         self.requests_for_others += other.requests_for_others;
         self.slots_relocated += other.slots_relocated;

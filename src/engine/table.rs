@@ -69,8 +69,11 @@ struct Names {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct NameKey(u64, u64, u64);
 
-/// Commands of Redis 7.2 that are not here. `rename-command` takes them as well: files that harden a node turn them off.
-const ABSENT: [&str; 1] = ["module"];
+/// The commands of Redis 8 for arrays and vector sets, which are not here. `rename-command` and the rules of users may
+/// name them, because files that harden a node turn commands off.
+pub const ABSENT: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget armset \
+    arnext arop arring arscan arseek arset vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem \
+    vsetattr vsim";
 
 /// No row has a longer name; `rename-command` may give some. One byte of the key is the length, so that a NUL is not padding.
 const NAME_BYTES_MAX: usize = 23;
@@ -201,7 +204,7 @@ impl CommandTable {
     /// Which pair is wrong, and why.
     fn rename(&mut self, pairs: &[(&[u8], &[u8])]) -> Result<(), (usize, &'static str)> {
         let present = names_of(self.rows).into_iter().map(|(name, id)| (name, Some(id)));
-        let mut names: Vec<_> = present.chain(ABSENT.map(|name| (name.into(), None))).collect();
+        let mut names: Vec<_> = present.chain(ABSENT.split(' ').map(|name| (name.into(), None))).collect();
         let place_of = |names: &[(Vec<u8>, Option<CommandId>)], name: &[u8]| {
             names.iter().position(|(known, _)| known.eq_ignore_ascii_case(name))
         };
@@ -404,10 +407,10 @@ mod tests {
     #[test]
     fn commands_of_redis_that_are_not_here_may_be_renamed() {
         let mut table = CommandTable::new(crate::commands::FAMILIES);
-        table.rename(&[(b"MODULE", b"users"), (b"Users", b"")]).unwrap();
-        assert_eq!((table.find(b"module"), table.find(b"users")), (None, None));
+        table.rename(&[(b"VADD", b"users"), (b"Users", b"")]).unwrap();
+        assert_eq!((table.find(b"vadd"), table.find(b"users")), (None, None));
         assert_eq!(table.top_level().count(), CommandTable::new(crate::commands::FAMILIES).top_level().count());
-        assert_eq!(table.rename(&[(b"get", b"module")]), Err((0, "Target command name already exists")));
+        assert_eq!(table.rename(&[(b"get", b"vadd")]), Err((0, "Target command name already exists")));
     }
 
     #[test]

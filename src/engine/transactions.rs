@@ -403,7 +403,8 @@ pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> 
     // What the cluster has against it is said first, if this is an EXEC at all.
     let transaction = transaction.filter(|_| core.cluster.enabled && !matches!(error, CommandError::WrongArity(_)));
     let elsewhere = transaction.and_then(|mut transaction| plan(core, &caller, &mut transaction).err());
-    elsewhere.unwrap_or_else(|| discarded(error))
+    elsewhere
+        .unwrap_or_else(|| if matches!(error, CommandError::Redirect(_)) { error.clone() } else { discarded(error) })
 }
 
 /// What EXEC answers when it is refused with this.

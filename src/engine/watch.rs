@@ -46,6 +46,11 @@ impl Watches {
         self.by_key.is_empty() && self.by_client.is_empty()
     }
 
+    /// How many different keys are watched.
+    pub fn keys_count(&self) -> usize {
+        self.by_key.len()
+    }
+
     /// Takes out what clients watch of these slots.
     pub fn take_slots(&mut self, keyspace: &mut Keyspace, slots: &SlotSet) -> MovedWatches {
         let mut moved = Vec::new();

@@ -27,6 +27,19 @@ pub struct Upstream {
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
     pub applied: u64,
+    pub history: LinkHistory,
+}
+
+/// What has happened to the link to one primary.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkHistory {
+    /// Attempts to connect: since the link last broke, and in all.
+    pub attempts: u64,
+    pub total_attempts: u64,
+    /// When the link last came up.
+    pub up_since: Option<UnixMillis>,
+    /// The sum of the outages that are over.
+    pub down_ms: i64,
 }
 
 /// A command of the primary that this node could not apply. Both texts are one line of printable ASCII.
@@ -95,6 +108,7 @@ pub struct UpstreamFigures {
     /// Up to where the stream was received and applied; nothing is known while all data are to come.
     pub received: u64,
     pub applied: u64,
+    pub history: LinkHistory,
     /// The moment that all this is of.
     pub now: UnixMillis,
 }
@@ -118,6 +132,16 @@ impl UpstreamFigures {
     /// Seconds since something came, over whatever link there is.
     pub fn transfer_silence_s(&self) -> i64 {
         (self.now.seconds() - self.last_io.seconds()).max(0)
+    }
+
+    /// Seconds since the link came up, while it stands.
+    pub fn up_s(&self) -> Option<i64> {
+        self.history.up_since.filter(|_| self.link == LinkState::Up).map(|since| self.now.since(since).max(0) / 1000)
+    }
+
+    /// Seconds of all outages of the link, the present one included.
+    pub fn total_down_s(&self) -> i64 {
+        (self.history.down_ms + self.down_since.map_or(0, |since| self.now.since(since).max(0))) / 1000
     }
 
     /// Seconds without a link; -1 when there never was one.
@@ -153,6 +177,7 @@ impl Upstream {
             last_io: now,
             transfer: Transfer::default(),
             applied: 0,
+            history: LinkHistory::default(),
         }
     }
 
@@ -183,6 +208,7 @@ impl Upstream {
             halt: self.halt.clone(),
             received: known(place),
             applied: known(self.applied),
+            history: self.history,
             now,
         }
     }

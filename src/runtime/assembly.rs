@@ -39,7 +39,6 @@ use crate::engine::node::Node;
 use crate::engine::pause::Pause;
 use crate::engine::relocation::Layout;
 use crate::engine::slot_usage::SlotUsage;
-use crate::engine::slowlog::SlowLog;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
 use crate::persistence::aof::orders::AppendFile;
@@ -252,7 +251,8 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         random,
         stats: CoreStats::new(crate::engine::table::table().len()),
         slot_usage: SlotUsage::default(),
-        slowlog: SlowLog::new(config.slowlog_max_len as usize),
+        command_logs: Default::default(),
+        hot_keys: None,
         latency: LatencyEvents::default(),
         guest: None,
         wait: None,
@@ -271,6 +271,9 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         pause: Pause::default(),
         active_expire: true,
         slow_threshold_ns: u64::MAX,
+        observed_reply_bytes: 0,
+        large_request_bytes: 0,
+        serves_import_source: false,
         effects: Vec::new(),
         node,
         startup_bytes: 0,

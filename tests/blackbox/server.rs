@@ -1,5 +1,11 @@
 //! Commands about the server: INFO, COMMAND, CONFIG, SLOWLOG, LATENCY, MONITOR, MEMORY, SHUTDOWN.
 
+mod clients;
+mod directives;
+mod migration_tasks;
+mod observing;
+mod peers;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;

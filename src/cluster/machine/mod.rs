@@ -55,7 +55,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::message::KINDS_COUNT;
+use super::message::{KINDS_COUNT, Kind};
 use super::node::NodeIndex;
 use super::slot_changes::SlotChanges;
 use super::state::ClusterState;
@@ -160,12 +160,34 @@ pub enum Action {
     },
 }
 
+/// The bytes of packets: of all, and of those among them that belong to Pub/Sub and to modules.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BusBytes {
+    pub all: u64,
+    pub pubsub: u64,
+    pub module: u64,
+}
+
+impl BusBytes {
+    /// Counts a packet of `length` bytes.
+    pub fn count(&mut self, kind: Option<Kind>, length: usize) {
+        self.all += length as u64;
+        match kind {
+            Some(Kind::Publish | Kind::PublishShard) => self.pubsub += length as u64,
+            Some(Kind::Module) => self.module += length as u64,
+            _ => {}
+        }
+    }
+}
+
 /// The counters that CLUSTER INFO shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BusStats {
     /// Packets by kind.
     pub sent: [u64; KINDS_COUNT],
     pub received: [u64; KINDS_COUNT],
+    pub sent_bytes: BusBytes,
+    pub received_bytes: BusBytes,
     /// Packets that could not be decoded.
     pub damaged: u64,
     /// Links that were closed because too much output waited in them (`cluster-link-sendbuf-limit`).

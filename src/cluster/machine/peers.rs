@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::super::message::{Body, Header, Message};
 use super::super::node::{NodeFlags, NodeIndex};
 use super::super::state::Health;
-use super::{Action, Ends, Link, LinkId, Machine, Now};
+use super::{Action, BusBytes, Ends, Link, LinkId, Machine, Now};
 
 /// A node whose identity is not known yet is given the node timeout to say it, this long at least.
 const HANDSHAKE_MIN_MS: u64 = 1000;
@@ -193,6 +193,14 @@ impl Machine {
         self.actions.push(Action::Close(id));
     }
 
+    /// Counts the bytes of packets that have come.
+    pub fn count_received(&mut self, bytes: BusBytes) {
+        let sums = &mut self.stats.received_bytes;
+        sums.all += bytes.all;
+        sums.pubsub += bytes.pubsub;
+        sums.module += bytes.module;
+    }
+
     /// More waits in a connection than cluster-link-sendbuf-limit allows.
     pub fn link_overran(&mut self, id: LinkId) {
         self.stats.overrun += 1;
@@ -357,7 +365,9 @@ impl Machine {
         if let Some(kind) = message.body.kind() {
             self.stats.sent[kind as usize] += 1;
         }
-        self.actions.push(Action::Send { link, packet: message.encode() });
+        let packet = message.encode();
+        self.stats.sent_bytes.count(message.body.kind(), packet.len());
+        self.actions.push(Action::Send { link, packet });
     }
 
     /// Sends the same to all nodes that `is_meant` and that this one is connected to.
@@ -375,6 +385,7 @@ impl Machine {
                 self.stats.sent[kind as usize] += 1;
             }
             let packet = packet.get_or_insert_with(|| message.encode()).clone();
+            self.stats.sent_bytes.count(message.body.kind(), packet.len());
             self.actions.push(Action::Send { link, packet });
         }
     }

@@ -1,8 +1,6 @@
 //! A job of the source.
 
-use super::{
-    Act, Event, GRANT_MS, Job, Limits, Moment, OUT_OF_TURN, Owner, PAUSE_MS, SILENT, State, TargetFacts, Word,
-};
+use super::{Act, Event, GRANT_MS, Job, Limits, Moment, OUT_OF_TURN, Owner, SILENT, State, TargetFacts, Word};
 
 const NOT_OURS: &str = "Slots are no longer owned by myself";
 const LOST: &str =
@@ -48,7 +46,7 @@ impl Job {
                         "Pausing writes (remaining_repl_size is {bytes}) to allow slot migration {} to finalize failover.",
                         self.description()
                     );
-                    (self.holds, self.holds_until_ms) = (true, now.ms + PAUSE_MS);
+                    (self.holds, self.holds_until_ms) = (true, now.ms.saturating_add(limits.pause_ms));
                     acts.push(Act::Hold);
                 }
             }

@@ -10,7 +10,7 @@ impl Job {
         match (event, self.state) {
             (_, state) if state.is_over() => {}
             (Event::Dropped, State::CleaningUp) => {
-                self.end_as(now, State::Failed);
+                self.end_as(now, if self.is_cancelled { State::Cancelled } else { State::Failed });
                 acts.push(Act::TellEnd);
             }
             (Event::Demoted, State::CleaningUp) => self.leave_to_primary(now, acts),
@@ -34,6 +34,10 @@ impl Job {
             }
             (Event::Owned(Owner::Other), _) => self.fail_import(now, "Slots are no longer owned by source node", acts),
             (Event::Demoted, _) => self.leave_to_primary(now, acts),
+            (Event::Cancelled, state) if state != State::FailoverGranted => {
+                self.is_cancelled = true;
+                self.fail_import(now, "Cancelled on the target", acts);
+            }
             (Event::Flushed, _) => self.fail_import(now, "Data was flushed", acts),
             (Event::Broken(why), _) => self.fail_import(now, &why, acts),
             (Event::Tick, _) => {

@@ -50,6 +50,7 @@
 mod export;
 pub mod facts;
 mod import;
+mod requests;
 mod review;
 #[cfg(test)]
 mod tests;
@@ -65,8 +66,6 @@ use crate::base::user_data;
 pub const CLAIM_WITHIN_MS: u64 = 1000;
 /// The source holds writes so long from the grant on at least, whatever it hears. As Valkey's CLUSTER_OPERATION_TIMEOUT.
 pub const GRANT_MS: u64 = 2000;
-/// Writes are held so long at most before the target has asked for the grant. As Valkey's: twice the time of a manual failover.
-pub const PAUSE_MS: u64 = 10_000;
 /// Either side says so often that it is there.
 const ACK_EVERY_MS: u64 = 1000;
 
@@ -222,7 +221,7 @@ pub enum Event {
     Demoted,
     /// This node, which was a replica, is a primary from now on.
     Promoted,
-    /// CLUSTER CANCELSLOTMIGRATIONS.
+    /// CLUSTER CANCELSLOTMIGRATIONS, or CLUSTER MIGRATION CANCEL.
     Cancelled,
     /// All keys of this node were removed.
     Flushed,
@@ -266,6 +265,8 @@ pub struct Limits {
     pub silence_ms: u64,
     /// `slot-migration-max-failover-repl-bytes`; none for no limit.
     pub pause_below_bytes: Option<u64>,
+    /// `cluster-slot-migration-write-pause-timeout`: how long writes are held at most before the target asks for the grant.
+    pub pause_ms: u64,
 }
 
 /// The moment of an event.
@@ -309,7 +310,7 @@ pub struct Job {
     asked_ms: u64,
     /// The connection is there, as far as the job knows.
     is_linked: bool,
-    /// Of a source that has granted: CLUSTER CANCELSLOTMIGRATIONS came too late, but counts if nothing comes of it.
+    /// It was cancelled and cannot end at once: a source has granted the slots already, or a target drops the keys.
     is_cancelled: bool,
 }
 
@@ -450,6 +451,8 @@ impl Totals {
 #[derive(Debug, Default)]
 pub struct Jobs {
     list: VecDeque<Job>,
+    /// See `requests`.
+    requests: VecDeque<Job>,
     totals: Totals,
 }
 

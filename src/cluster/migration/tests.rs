@@ -3,7 +3,7 @@
 use super::*;
 use crate::base::random::Random;
 
-const LIMITS: Limits = Limits { silence_ms: 60_000, pause_below_bytes: Some(0) };
+const LIMITS: Limits = Limits { silence_ms: 60_000, pause_below_bytes: Some(0), pause_ms: 10_000 };
 
 fn at(ms: u64) -> Moment {
     Moment { ms, unix_s: i64::try_from(ms / 1000).unwrap() }

@@ -2,10 +2,12 @@
 //!
 //! The figures of a connection's buffers are what the runtime last reported.
 
+use super::filter::{Filter, Purpose};
 use crate::base::clock::UnixMillis;
-use crate::base::number::parse_i64;
+use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::context::Context;
+use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandResult, Part};
 use crate::engine::tracking;
@@ -16,85 +18,22 @@ const QUERY_BUFFER_BYTES: usize = 16 * 1024;
 /// Up to here what waits to be sent counts as lying in the client's own buffer, beyond it as a list of replies.
 const OWN_OUTPUT_BYTES: usize = 16 * 1024;
 
-/// What LIST is asked for.
-enum Wanted {
-    All,
-    Type(ClientType),
-    Ids(Vec<i64>),
-}
-
-/// The kinds that TYPE names.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClientType {
-    Normal,
-    Replica,
-    PubSub,
-    Primary,
-}
-
-impl ClientType {
-    pub(super) fn parse(name: &[u8]) -> Result<ClientType, CommandError> {
-        const NAMES: &[(&[u8], ClientType)] = &[
-            (b"normal", ClientType::Normal),
-            (b"slave", ClientType::Replica),
-            (b"replica", ClientType::Replica),
-            (b"pubsub", ClientType::PubSub),
-            (b"master", ClientType::Primary),
-        ];
-        let found = NAMES.iter().find(|(known, _)| name.eq_ignore_ascii_case(known));
-        found.map(|(_, kind)| *kind).ok_or_else(|| CommandError::quoting("ERR Unknown client type '", name, "'"))
-    }
-
-    /// A monitor is a normal client, as in Redis.
-    pub(super) fn of(client: &Client) -> ClientType {
-        match client {
-            Client { is_upstream: true, .. } => ClientType::Primary,
-            Client { is_replica: true, .. } => ClientType::Replica,
-            client if client.is_listening() => ClientType::PubSub,
-            _ => ClientType::Normal,
-        }
-    }
-}
-
-fn wanted(args: &Args<'_>) -> Result<Wanted, CommandError> {
-    match args.get(2) {
-        None => Ok(Wanted::All),
-        Some(word) if args.len() == 4 && word.eq_ignore_ascii_case(b"type") => {
-            ClientType::parse(&args[3]).map(Wanted::Type)
-        }
-        Some(word) if args.len() > 3 && word.eq_ignore_ascii_case(b"id") => {
-            let ids = args.iter().skip(3).map(parse_i64).collect::<Option<Vec<i64>>>();
-            ids.map(Wanted::Ids).ok_or(CommandError::text_static("ERR Invalid client ID"))
-        }
-        Some(_) => Err(CommandError::Syntax),
-    }
+fn filter<'a>(core: &Core, args: &Args<'a>) -> Result<Filter<'a>, CommandError> {
+    Filter::parse(args, Purpose::List, &core.accounts, core.config.databases)
 }
 
 /// A core's lines with the numbers of their clients.
 type Lines = Vec<(u64, Vec<u8>)>;
 
 pub(super) fn list_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let wanted = wanted(args)?;
-    let now = cx.core.clock.unix();
-    let own = cx.caller.client.id;
+    let core = &*cx.core;
+    let (filter, now, own) = (filter(core, args)?, core.clock.unix(), cx.caller.client.id);
     let mut lines = Lines::new();
-    for (_, client) in cx.core.clients.iter().filter(|(_, client)| !is_gone(client)) {
-        let is_wanted = match &wanted {
-            Wanted::All => true,
-            Wanted::Type(kind) => *kind == ClientType::of(client),
-            Wanted::Ids(ids) => ids.contains(&(client.id as i64)),
-        };
-        if is_wanted {
-            let mut line = Vec::with_capacity(400);
-            describe(
-                client,
-                &cx.core.accounts.get(client.user).name,
-                now,
-                (client.id == own).then_some(args),
-                &mut line,
-            );
-            lines.push((client.id, line));
-        }
+    for (_, client) in core.clients.iter().filter(|(_, client)| !is_gone(client) && filter.matches(client, own, now)) {
+        let mut line = Vec::with_capacity(512);
+        let (user, request) = (&core.accounts.get(client.user).name, (client.id == own).then_some(args));
+        describe(client, core.id, user, now, request, &mut line);
+        lines.push((client.id, line));
     }
     Ok(Part::new(lines))
 }
@@ -104,9 +43,9 @@ pub(super) fn list_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>
     let mut lines: Lines = parts.into_iter().flat_map(|part| part.take::<Lines>()).collect();
     lines.sort_unstable_by_key(|(id, _)| *id);
     let mut text = Vec::new();
-    if let Wanted::Ids(ids) = wanted(args)? {
+    if let Some(ids) = filter(cx.core, args)?.ids() {
         for id in ids {
-            if let Ok(at) = lines.binary_search_by_key(&id, |(id, _)| *id as i64) {
+            if let Ok(at) = lines.binary_search_by_key(id, |(id, _)| *id as i64) {
                 text.extend_from_slice(&lines[at].1);
             }
         }
@@ -123,7 +62,14 @@ pub(super) fn is_gone(client: &Client) -> bool {
 }
 
 /// Writes a client's line. `request`: the arguments of the request that asks, when it is the client's own.
-pub fn describe(client: &Client, user: &[u8], now: UnixMillis, request: Option<&Args<'_>>, out: &mut Vec<u8>) {
+pub fn describe(
+    client: &Client,
+    core: CoreId,
+    user: &[u8],
+    now: UnixMillis,
+    request: Option<&Args<'_>>,
+    out: &mut Vec<u8>,
+) {
     let figures = Figures::of(client, request);
     let mut field = |name: &str, value: &[u8]| {
         if !out.is_empty() {
@@ -157,6 +103,23 @@ pub fn describe(client: &Client, user: &[u8], now: UnixMillis, request: Option<&
     field("resp", if client.resp == RespVersion::V3 { b"3" } else { b"2" });
     field("lib-name", &client.library_name);
     field("lib-ver", &client.library_version);
+    // The fields of later versions come last, so that a line begins as in Redis 7.2.
+    field("capa", client.capabilities_text().as_bytes());
+    let traffic = &client.traffic;
+    for (name, value) in [
+        ("watch", client.watched_count as u64),
+        ("omem-shared", 0),
+        ("omem-unshared", figures.output_list as u64),
+        ("io-thread", core.index() as u64),
+        ("tot-net-in", traffic.received_bytes),
+        ("tot-net-out", traffic.sent_bytes),
+        ("tot-cmds", traffic.requests_count),
+        ("read-events", traffic.reads_count),
+        ("avg-pipeline-len-sum", traffic.requests_count),
+        ("avg-pipeline-len-cnt", traffic.reads_count),
+    ] {
+        field(name, value.to_string().as_bytes());
+    }
     out.push(b'\n');
 }
 
@@ -238,10 +201,10 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_every_field_of_7_2() {
+    fn a_line_begins_with_the_fields_of_7_2() {
         let request = args("client list");
         let mut line = Vec::new();
-        describe(&client(7), b"default", UnixMillis(8_000), Some(&request.as_args()), &mut line);
+        describe(&client(7), CoreId::FIRST, b"default", UnixMillis(8_000), Some(&request.as_args()), &mut line);
         let line = String::from_utf8(line).unwrap();
         let (fixed, sizes) = line.split_once(" rbs=").unwrap();
         assert_eq!(
@@ -252,6 +215,6 @@ mod tests {
         let names: Vec<&str> = sizes.split(' ').skip(1).filter_map(|field| field.split('=').next()).collect();
         let expected =
             ["rbp", "obl", "oll", "omem", "tot-mem", "events", "cmd", "user", "redir", "resp", "lib-name", "lib-ver"];
-        assert_eq!(names, expected);
+        assert_eq!(names[..expected.len()], expected);
     }
 }

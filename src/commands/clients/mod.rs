@@ -1,8 +1,9 @@
 //! CLIENT: what a client says of itself, and what is known of all of them.
 //!
 //! A client lies on the core of its connection, so LIST, KILL and PAUSE ask every core. The data are in `client`; the rows are
-//! here, `settings` is about the client itself, `listing`, `killing` and `pausing` are what their names say.
+//! here, `settings` is about the client itself, and `filter` selects the clients for `listing` and `killing`.
 
+mod filter;
 mod killing;
 pub(super) mod listing;
 mod pausing;
@@ -13,7 +14,7 @@ pub mod unblocking;
 use killing::{kill_merge, kill_part};
 use listing::{list_merge, list_part};
 use pausing::{answer_ok, pause_part, unpause_part};
-use settings::{get_name, id, info, no_evict, no_touch, reply, set_info, set_name};
+use settings::{capabilities, get_name, id, import_source, info, no_evict, no_touch, reply, set_info, set_name};
 
 use crate::engine::context::Context;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -59,7 +60,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: ADMIN,
         summary: "Answers a line for each connection.",
         complexity: "O(N) where N is the number of client connections",
-        syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]",
+        syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] \
+                 [ADDR addr] [LADDR laddr] [SKIPME <YES | NO>] \
+                 [NAME name] [IP ip] [DB db] [FLAGS flags] [CAPA capa] [LIB-NAME lib-name] \
+                 [LIB-VER lib-ver] [MAXAGE maxage] [IDLE idle] [NOT-ID client-id [client-id ...]] \
+                 [NOT-TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] [NOT-USER username] \
+                 [NOT-ADDR addr] [NOT-LADDR laddr] [NOT-NAME name] [NOT-IP ip] [NOT-DB db] \
+                 [NOT-FLAGS flags] [NOT-CAPA capa] [NOT-LIB-NAME lib-name] [NOT-LIB-VER lib-ver]",
         run: Run::OnEveryCore { part: list_part, merge: list_merge },
         ..SUB
     },
@@ -69,8 +76,13 @@ pub const COMMANDS: &[CommandSpec] = &[
         flags: ADMIN,
         summary: "Closes connections.",
         complexity: "O(N) where N is the number of client connections",
-        syntax: "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] \
-                 | [ADDR addr] | [LADDR laddr] | [SKIPME <YES | NO>]> ...>",
+        syntax: "<ip:port | <[ID client-id [client-id ...]] | [TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] \
+                 | [USER username] | [ADDR addr] | [LADDR laddr] | [SKIPME <YES | NO>] \
+                 | [NAME name] | [IP ip] | [DB db] | [FLAGS flags] | [CAPA capa] | [LIB-NAME lib-name] \
+                 | [LIB-VER lib-ver] | [MAXAGE maxage] | [IDLE idle] | [NOT-ID client-id [client-id ...]] \
+                 | [NOT-TYPE <NORMAL | MASTER | PRIMARY | SLAVE | REPLICA | PUBSUB>] | [NOT-USER username] \
+                 | [NOT-ADDR addr] | [NOT-LADDR laddr] | [NOT-NAME name] | [NOT-IP ip] | [NOT-DB db] \
+                 | [NOT-FLAGS flags] | [NOT-CAPA capa] | [NOT-LIB-NAME lib-name] | [NOT-LIB-VER lib-ver]> ...>",
         run: Run::OnEveryCore { part: kill_part, merge: kill_merge },
         ..SUB
     },
@@ -148,6 +160,25 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..SUB
     },
     CommandSpec {
+        name: "client|capa",
+        arity: Arity::AtLeast(3),
+        flags: ANY_TIME.and(Flags::ALLOW_BUSY),
+        since: "8.0.0",
+        summary: "Says what the client can handle, such as redirections to the primary.",
+        syntax: "capability [capability ...]",
+        run: Run::OnConnection(capabilities),
+        ..SUB
+    },
+    CommandSpec {
+        name: "client|import-source",
+        arity: Arity::Exactly(3),
+        since: "8.1.0",
+        summary: "Lets the connection see expired keys in import mode.",
+        syntax: "<ON | OFF>",
+        run: Run::OnConnection(import_source),
+        ..SUB
+    },
+    CommandSpec {
         name: "client|help",
         flags: Flags::LOADING.and(Flags::STALE),
         since: "5.0.0",
@@ -161,26 +192,32 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     cx.help(
         "CLIENT",
         &[
+            "CAPA <capability> [<capability> ...]",
+            "    With REDIRECT, a replica outside of a cluster sends this connection to its primary.",
             "GETNAME",
             "    Answer the connection's name.",
             "ID",
             "    Answer the connection's number.",
+            "IMPORT-SOURCE (ON|OFF)",
+            "    Let this connection see expired keys while import-mode is on.",
             "INFO",
             "    Answer the connection's line of LIST.",
             "KILL <ip:port>",
             "    Close the connection from <ip:port>.",
             "KILL <option> <value> [<option> <value> [...]]",
             "    Close the connections that all options match:",
-            "    * ID <client-id>",
+            "    * ID <client-id> [<client-id> ...]",
             "    * ADDR (<ip:port>|<unixsocket>:0)",
             "    * LADDR (<ip:port>|<unixsocket>:0)",
             "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
             "    * USER <username>",
+            "    * NAME <name>, LIB-NAME <name>, LIB-VER <version>, IP <ip>, DB <number>",
+            "    * FLAGS <letters>, CAPA <letters>: it has all of these letters.",
+            "    * NOT- before any option above: the opposite.",
+            "    * MAXAGE <seconds>, IDLE <seconds>: it is at least so old, or idle for so long.",
             "    * SKIPME (YES|NO): spare this connection (default: yes).",
-            "LIST [options ...]",
-            "    Answer a line for each connection. Options:",
-            "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
-            "    * ID <client-id> [<client-id> ...]",
+            "LIST [<option> <value> [...]]",
+            "    Answer a line for each connection that all options match. They are those of KILL.",
             "NO-EVICT (ON|OFF)",
             "    Spare the connection when client memory runs short.",
             "NO-TOUCH (ON|OFF)",

@@ -15,10 +15,10 @@ pub(super) fn id(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 }
 
 pub(super) fn info(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let now = cx.core.clock.unix();
+    let (core, now) = (cx.core.id, cx.core.clock.unix());
     let mut line = Vec::new();
     let account = cx.core.accounts.get(cx.caller.user).clone();
-    describe(cx.client(), &account.name, now, Some(args), &mut line);
+    describe(cx.client(), core, &account.name, now, Some(args), &mut line);
     cx.reply.verbatim("txt", &line);
     Ok(())
 }
@@ -82,6 +82,23 @@ pub(super) fn no_evict(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 pub(super) fn no_touch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     cx.client().no_touch = on_or_off(&args[2])?;
+    cx.reply.ok();
+    Ok(())
+}
+
+/// CLIENT CAPA capability [capability ...]. Unknown ones are ignored, because a client cannot know which the node has.
+pub(super) fn capabilities(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    cx.client().follows_redirects |= args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"redirect"));
+    cx.reply.ok();
+    Ok(())
+}
+
+/// CLIENT IMPORT-SOURCE <ON | OFF>.
+pub(super) fn import_source(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    if !cx.core.config.import_mode && !args[2].eq_ignore_ascii_case(b"off") {
+        return Err(CommandError::text_static("ERR Server is not in import mode"));
+    }
+    cx.client().is_import_source = on_or_off(&args[2])?;
     cx.reply.ok();
     Ok(())
 }

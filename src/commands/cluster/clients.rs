@@ -42,15 +42,20 @@ fn asking(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// READONLY.
 fn readonly(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    needs_cluster(cx)?;
+    needs_redirections(cx)?;
     cx.client().readonly = true;
     cx.reply.ok();
     Ok(())
 }
 
+/// Refuses a client that replicas never redirect: one outside of a cluster that has not said CLIENT CAPA redirect.
+fn needs_redirections(cx: &mut Context<'_>) -> CommandResult {
+    if cx.client().follows_redirects { Ok(()) } else { needs_cluster(cx) }
+}
+
 /// READWRITE.
 fn readwrite(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    needs_cluster(cx)?;
+    needs_redirections(cx)?;
     cx.client().readonly = false;
     cx.reply.ok();
     Ok(())

@@ -3,6 +3,8 @@
 //! The jobs are core 0's. What a connection of another node sends to slots that are on their way passes [`judge`] in place of the gate.
 //! SYNCSLOTS does its share on every core, so that whatever came before it over the same connection is done by then.
 
+pub mod tasks;
+
 use super::{ADMIN, ROW, membership};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -149,12 +151,14 @@ impl Ranges {
 }
 
 /// CLUSTER MIGRATESLOTS SLOTSRANGE first last [first last ...] NODE id [SLOTSRANGE ... NODE id ...].
+///
+/// A target that asks for a move (`tasks`) adds `NAME name` after its id, so that it knows the move again.
 fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     check_node(membership(cx)?.state())?;
     let node = cx.core.node();
     let Some(state) = node.cluster.as_deref().map(|cluster| cluster.state()) else { return Ok(()) };
     let source = state.myself().id;
-    let mut wanted: Vec<(Ranges, HexId)> = Vec::new();
+    let mut wanted: Vec<(Ranges, HexId, Option<HexId>)> = Vec::new();
     let mut at = 2;
     while let Some(word) = args.get(at) {
         if !is_word(word, "SLOTSRANGE") {
@@ -170,7 +174,7 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 return Err(CommandError::formatted(format!("ERR I am already migrating slot {slot}.")));
             }
         }
-        if wanted.iter().any(|(other, _)| other.slots().overlaps(&slots)) {
+        if wanted.iter().any(|(other, ..)| other.slots().overlaps(&slots)) {
             return Err(refused("ERR Slot ranges in migrations overlap"));
         }
         let (Some(word), Some(id)) = (args.get(ranges.end), args.get(ranges.end + 1)) else {
@@ -188,11 +192,19 @@ fn migrate(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             return Err(refused("ERR Target node can not be this node."));
         }
         at = ranges.end + 2;
-        wanted.push((ranges, target));
+        let mut name = None;
+        if args.get(at).is_some_and(|word| is_word(word, "NAME")) {
+            let is_new = |name: &HexId| {
+                node.migrations.get(name).is_none() && wanted.iter().all(|(.., other)| *other != Some(*name))
+            };
+            name = Some(args.get(at + 1).and_then(HexId::parse).filter(is_new).ok_or(CommandError::Syntax)?);
+            at += 2;
+        }
+        wanted.push((ranges, target, name));
     }
     let now = moment(cx.core);
-    for (ranges, target) in wanted {
-        let name = HexId::random(&mut cx.core.random);
+    for (ranges, target, name) in wanted {
+        let name = name.unwrap_or_else(|| HexId::random(&mut cx.core.random));
         cx.core.node().migrations.begin_export(now, name, ranges.list, source, target);
         cx.core.effects.push(Effect::Migration(Order::Do { job: name, acts: vec![Act::Connect] }));
     }
@@ -412,6 +424,9 @@ pub fn establish(core: &mut Core, args: &Args<'_>) -> Result<(HexId, Box<SlotSet
     }
     if node.migrations.get(&name).is_some() {
         return Err(CommandError::Syntax);
+    }
+    if !node.migrations.accept_requested(&name) {
+        return Err(refused("ERR The target has cancelled the import, or has given it up"));
     }
     let target = state.myself().id;
     node.migrations.begin_import(now, name, ranges.list, source, target);

@@ -450,6 +450,8 @@ fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
             "    Get to know another node, and all that it knows.",
             "MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [...] NODE <node-id> [SLOTSRANGE ... NODE <node-id> ...]",
             "    Move slots to other nodes, each with all its keys at one moment.",
+            "MIGRATION IMPORT <start slot> <end slot> [...] | STATUS (ID <id>|ALL) | CANCEL (ID <id>|ALL)",
+            "    Move slots to this node as MIGRATESLOTS does, or show or cancel moves.",
             "MYID",
             "    Show the node id.",
             "MYSHARDID",

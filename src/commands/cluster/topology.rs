@@ -4,8 +4,6 @@
 
 use hashbrown::HashMap;
 
-use super::membership;
-use crate::cluster::describe;
 use crate::cluster::machine::{Link, LinkId};
 use crate::cluster::replies::{Replies, Shown};
 use crate::engine::arguments::is_word;
@@ -48,8 +46,7 @@ pub fn shards(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// CLUSTER INFO.
 pub fn info(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    let membership = membership(cx)?;
-    let text = describe::info_text(membership.state(), membership.machine().stats());
+    let text = cx.core.node().cluster_info().ok_or(CommandError::ClusterDisabled)?;
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

@@ -32,7 +32,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "1.0.0",
         summary: "Saves all data to disk in the background.",
         complexity: "O(1)",
-        syntax: "[SCHEDULE]",
+        syntax: "[SCHEDULE | CANCEL]",
         run: Run::OnFirstCore(bgsave),
     },
     CommandSpec {
@@ -67,11 +67,12 @@ fn save(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// BGSAVE [SCHEDULE].
+/// BGSAVE [SCHEDULE | CANCEL].
 fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let schedules = match args.get(1) {
         None => false,
         Some(word) if args.len() == 2 && is_word(word, "SCHEDULE") => true,
+        Some(word) if args.len() == 2 && is_word(word, "CANCEL") => return cancel(cx),
         Some(_) => return Err(CommandError::Syntax),
     };
     if !cx.core.has_whole_data() {
@@ -98,6 +99,21 @@ fn bgsave(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     saving.begin(SaveFor::Background, now_s);
     cx.core.effects.push(Effect::Save(SaveFor::Background));
     cx.reply.simple("Background saving started");
+    Ok(())
+}
+
+/// BGSAVE CANCEL. A snapshot that SAVE, a rewrite or a replica waits for goes on.
+fn cancel(cx: &mut Context<'_>) -> CommandResult {
+    let saving = &mut cx.core.node().persistence.saving;
+    let was_scheduled = saving.unschedule();
+    if saving.cancel_background() {
+        cx.core.effects.push(Effect::CancelSave);
+        cx.reply.simple("Background saving cancelled");
+    } else if was_scheduled {
+        cx.reply.simple("Scheduled background saving cancelled");
+    } else {
+        return Err(CommandError::text_static("ERR Background saving is currently not in progress or scheduled"));
+    }
     Ok(())
 }
 

@@ -1,12 +1,14 @@
 //! Small commands about the node: TIME and LOLWUT.
 
+pub mod command_log;
 pub mod config;
+pub mod hot_keys;
 pub mod info;
 pub mod introspection;
 pub mod latency;
 pub mod memory;
+pub mod modules;
 pub mod shutdown;
-pub mod slowlog;
 
 use crate::base::clock::Clock;
 use crate::engine::arguments::{integer, is_word};

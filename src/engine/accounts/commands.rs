@@ -4,14 +4,16 @@
 
 use crate::acl::{CommandRule, RuleFault, Selector};
 use crate::engine::spec::{Flags, category};
-use crate::engine::table::{CommandId, table};
+use crate::engine::table::{ABSENT, CommandId, table};
 use crate::resp::Args;
 
-/// Commands of Redis 7.2 and Valkey 9.1 that this node does not have. Rules may name them, so that their files load.
-const ABSENT: &str = "module module|help module|list module|load module|loadex module|unload client|capa \
-    client|import-source cluster|flushslot clusterscan commandlog commandlog|get commandlog|help commandlog|len \
-    commandlog|reset delifeq hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl \
-    hsetex httl msetex script|show";
+/// Commands of Redis 8.8 and Valkey 9.1 that rules may name whether or not this node has them, so that their files load.
+const OPTIONAL: &str = "cluster|flushslot clusterscan delifeq delex digest increx msetex script|show hexpire hexpireat \
+    hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl xackdel xcfgset xdelex \
+    xidmprecord xnack";
+/// The same for the categories of arrays and of the modules that come with Redis 8, and the prefixes of their commands.
+const ABSENT_CATEGORIES: &str = "@array @search @json @timeseries @bloom @cuckoo @cms @topk @tdigest";
+const MODULE_PREFIXES: &str = "ft. _ft. search. json. ts. timeseries. bf. cf. cms. topk. tdigest.";
 
 /// The commands that a selector allows.
 pub struct AllowedCommands {
@@ -40,13 +42,19 @@ pub fn check_rule(rule: &CommandRule) -> Result<(), RuleFault> {
 
 fn subject(rule: &CommandRule) -> Result<Subject<'_>, RuleFault> {
     let name = rule.name.as_slice();
+    let is_among = |names: &str| names.split(' ').any(|known| known.as_bytes() == name);
+    if is_among(ABSENT_CATEGORIES) {
+        return Ok(Subject::Absent);
+    }
     if let Some(name) = name.strip_prefix(b"@") {
         return category(name).map(Subject::Category).ok_or(RuleFault::UnknownCommand);
     }
     if let Some(command) = table().find_by_own_name(name) {
         return Ok(Subject::Command(command));
     }
-    if ABSENT.split(' ').any(|absent| absent.as_bytes() == name) {
+    let is_of_module = MODULE_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix.as_bytes()))
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(byte));
+    if is_among(ABSENT) || is_among(OPTIONAL) || is_of_module {
         return Ok(Subject::Absent);
     }
     let bar = name.iter().rposition(|byte| *byte == b'|').filter(|_| rule.allows).ok_or(RuleFault::UnknownCommand)?;

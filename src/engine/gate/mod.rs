@@ -208,6 +208,15 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
     let client = &core.clients[index as usize];
     let asked = Asked { spec, queue: queue_of_exec(client, spec), is_on_core_port: client.is_on_core_port };
+    if client.follows_redirects
+        && let Some(error) = rules::redirection(core, asked, client.readonly)
+    {
+        // During FAILOVER the other node is still a replica, and would send the client back.
+        return match core.replication.holds_writes {
+            true => Verdict::Wait(Awaited::EndOfPause),
+            false => Verdict::Refused { error, command: Some(command) },
+        };
+    }
     if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec, args)) {
         return Verdict::Refused { error, command: Some(command) };
     }

@@ -69,6 +69,16 @@ pub(super) fn refusal(
         .or_else(|| busy_refusal(core, asked))
 }
 
+/// Sends a client that has said CLIENT CAPA redirect from a replica to its primary: for writes, and for reads unless it
+/// has said READONLY.
+#[cold]
+pub(super) fn redirection(core: &Core, asked: Asked<'_>, is_readonly: bool) -> Option<CommandError> {
+    let primary =
+        core.config.replicaof.as_ref().filter(|_| core.replication.role.is_replica() && !core.cluster.enabled)?;
+    let needs_primary = asked.writes() || !is_readonly && asked.any(|flags| flags.has(Flags::READONLY));
+    needs_primary.then(|| CommandError::Redirect(format!("{}:{}", primary.host, primary.port)))
+}
+
 /// Returns the first reason why an accepted request must not touch the data any more. The other rules only decide
 /// whether the node takes new work: Redis would have run the request before their state changed.
 pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {

@@ -23,6 +23,8 @@ pub enum Order {
     Word { client: ClientRef, words: ArgsBuf },
     /// What a client at the other end of a migration has sent cannot be done.
     Broken { client: ClientRef, why: String },
+    /// Ask the source for the move that the request of this name describes (core 0).
+    AskSource(HexId),
     /// The primary, or a file, has told of a job (core 0).
     Known,
 }

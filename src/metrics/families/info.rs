@@ -26,6 +26,10 @@ const MEMORY_PARTS: Source = Source::InfoBy(
         ("functions", "used_memory_functions"),
     ],
 );
+const LIMITS: Source = Source::InfoBy(
+    "buffer",
+    &[("query", "client_query_buffer_limit_disconnections"), ("output", "client_output_buffer_limit_disconnections")],
+);
 const CPU_MODES: Source = Source::InfoBy("mode", &[("user", "used_cpu_user"), ("system", "used_cpu_sys")]);
 const SYNCS: Source = Source::InfoBy(
     "kind",
@@ -57,6 +61,11 @@ pub(super) const FAMILIES: &[Family] = &[
     counter("connections_received_total", field("total_connections_received"), "Accepted connections."),
     counter("connections_rejected_total", field("rejected_connections"), "Refused connections."),
     counter("evicted_clients_total", field("evicted_clients"), "Clients closed because of maxmemory-clients."),
+    counter("limit_disconnections_total", LIMITS, "Clients closed because a buffer has exceeded its limit."),
+    gauge("pubsub_clients", field("pubsub_clients"), "Clients with subscriptions."),
+    gauge("watching_clients", field("watching_clients"), "Clients that watch keys."),
+    gauge("watched_keys", field("total_watched_keys"), "Keys that clients watch."),
+    counter("slow_commands_total", field("slowlog_commands_count"), "Calls that went to the slow log."),
     counter("network_received_bytes_total", field("total_net_input_bytes"), "Bytes received, with replication."),
     counter("network_sent_bytes_total", field("total_net_output_bytes"), "Bytes sent, with replication."),
     counter("network_reads_total", field("total_reads_processed"), "Reads from connections."),
@@ -238,6 +247,14 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "os process_id process_supervised run_id tcp_port server_time_usec hz configured_hz lru_clock executable \
          config_file listener loading_rdb_used_mem slave_priority slave_read_only replica_announced master_replid \
          master_replid2 second_repl_offset active_cores_reason",
+    ),
+    (
+        "a detail or another name that Redis 8 or Valkey 9 has for what other metrics show",
+        "server_mode clients_hz paused_reason paused_actions paused_timeout_milliseconds mem_cluster_slot_import \
+         mem_cluster_slot_export mem_cluster_slot_migration_input_buffer mem_cluster_slot_migration_output_buffer \
+         rdb_saves_consecutive_failures expired_keys_active slowlog_commands_time_ms_max slowlog_commands_time_ms_sum \
+         master_link_up_since_seconds master_current_sync_attempts master_total_sync_attempts \
+         total_disconnect_time_sec cluster_info",
     ),
     ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state"),
     ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),

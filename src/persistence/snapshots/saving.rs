@@ -55,6 +55,7 @@ pub struct Saving {
     last_try_s: i64,
     /// The last one in the background.
     failed: bool,
+    failures_in_a_row: u64,
     last_duration_s: Option<i64>,
     saves: u64,
     /// The sum of the cores' changes that the last file has.
@@ -75,6 +76,8 @@ struct CurrentSave {
     changes: u64,
     keys_total: u64,
     keys_processed: u64,
+    /// By BGSAVE CANCEL: it is not made again later.
+    is_cancelled: bool,
 }
 
 /// What INFO shows.
@@ -83,6 +86,7 @@ pub struct SavingFigures {
     pub in_progress: bool,
     pub last_save_s: i64,
     pub failed: bool,
+    pub failures_in_a_row: u64,
     pub last_duration_s: Option<i64>,
     pub begun_s: Option<i64>,
     pub saves: u64,
@@ -166,12 +170,31 @@ impl Saving {
         self.scheduled = true;
     }
 
+    /// Takes back BGSAVE SCHEDULE. Returns false if nothing was scheduled.
+    pub fn unschedule(&mut self) -> bool {
+        std::mem::take(&mut self.scheduled)
+    }
+
+    /// Marks the snapshot of BGSAVE or of a save point as cancelled. Returns false if none is under way.
+    pub fn cancel_background(&mut self) -> bool {
+        let Some(current) = self.current_for(SaveFor::Background) else { return false };
+        current.is_cancelled = true;
+        true
+    }
+
     /// One begins. Handlers say it before the runtime does, so that there are never two.
     pub fn begin(&mut self, purpose: SaveFor, now_s: i64) {
         assert!(self.current.is_none(), "one snapshot at a time");
         self.saves += u64::from(!matches!(purpose, SaveFor::Shutdown(_)));
         self.last_try_s = now_s;
-        self.current = Some(CurrentSave { purpose, begun_s: now_s, changes: 0, keys_total: 0, keys_processed: 0 });
+        self.current = Some(CurrentSave {
+            purpose,
+            begun_s: now_s,
+            changes: 0,
+            keys_total: 0,
+            keys_processed: 0,
+            is_cancelled: false,
+        });
     }
 
     /// All cores have begun: what there is to save, and the changes that the file will have.
@@ -203,12 +226,15 @@ impl Saving {
         match outcome {
             Some(true) => {
                 self.saved_changes = current.changes;
-                (self.last_save_s, self.failed) = (now_s, false);
+                (self.last_save_s, self.failed, self.failures_in_a_row) = (now_s, false, 0);
             }
             // As in Redis: whoever waits for the reply knows.
-            Some(false) => self.failed |= is_background,
+            Some(false) => {
+                self.failed |= is_background;
+                self.failures_in_a_row += u64::from(is_background);
+            }
             // It is made as soon as what came in between is over, be it SHUTDOWN that was called off.
-            None => self.scheduled |= current.purpose == SaveFor::Background,
+            None => self.scheduled |= current.purpose == SaveFor::Background && !current.is_cancelled,
         }
         if is_background && outcome.is_some() {
             self.last_duration_s = Some(now_s - current.begun_s);
@@ -256,6 +282,7 @@ impl Saving {
             in_progress: current.is_some(),
             last_save_s: self.last_save_s,
             failed: self.failed,
+            failures_in_a_row: self.failures_in_a_row,
             last_duration_s: self.last_duration_s,
             begun_s: current.map(|current| current.begun_s),
             saves: self.saves,
@@ -328,6 +355,17 @@ mod tests {
         assert!(saving.is_due(&config, 16, 1, false));
         config.stop_writes_on_bgsave_error = false;
         assert!(!saving.refuses_writes(&config));
+    }
+
+    #[test]
+    fn a_snapshot_that_is_given_up_is_made_again_unless_it_was_cancelled() {
+        for is_cancelled in [false, true] {
+            let mut saving = Saving::new(0);
+            saving.begin(SaveFor::Background, 10);
+            assert!(!is_cancelled || saving.cancel_background());
+            saving.end(SaveFor::Background, None, 10);
+            assert_eq!(saving.is_due(&config(&[]), 11, 1, false), !is_cancelled);
+        }
     }
 
     #[test]

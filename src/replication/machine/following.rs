@@ -122,6 +122,8 @@ impl Following {
         let Some(upstream) = cx.books.upstream.as_mut().filter(|_| is_due) else { return };
         self.stage = Stage::Attempting;
         (upstream.link, upstream.transfer) = (LinkState::Connecting, Transfer::default());
+        upstream.history.attempts += 1;
+        upstream.history.total_attempts += 1;
         tracing::info!("Connecting to MASTER {}:{}", upstream.host, upstream.port);
         tracing::info!("MASTER <-> REPLICA sync started");
         cx.actions.push(Action::Connect { known: upstream.resumes.then_some((id, place)) });
@@ -262,6 +264,8 @@ impl Following {
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
         let applied = self.applying.place(cx.books.place_of_all());
         if let Some(upstream) = &mut cx.books.upstream {
+            upstream.history.up_since = Some(cx.clock.unix());
+            upstream.history.down_ms += upstream.down_since.map_or(0, |since| cx.clock.unix().since(since).max(0));
             (upstream.link, upstream.down_since, upstream.last_io) = (LinkState::Up, None, cx.clock.unix());
             (upstream.resumes, upstream.has_synced, upstream.is_diverged) = (true, true, false);
             (upstream.transfer, upstream.applied) = (Transfer::default(), applied);
@@ -402,7 +406,7 @@ impl Following {
         self.stage = Stage::Idle;
         let Some(upstream) = &mut cx.books.upstream else { return };
         if upstream.link == LinkState::Up {
-            upstream.down_since = Some(cx.clock.unix());
+            (upstream.down_since, upstream.history.attempts) = (Some(cx.clock.unix()), 0);
         }
         (upstream.link, upstream.transfer, self.stage) = (LinkState::Down, Transfer::default(), Stage::Due(due_ms));
         cx.actions.push(Action::PublishRole);

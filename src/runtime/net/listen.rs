@@ -55,7 +55,7 @@ pub struct Accepted {
 pub fn listen(config: &Config, cores_count: usize) -> Result<Vec<Listener>, String> {
     let mut listeners = open_all_tcp(config, cores_count, START_PATIENCE)?;
     if !config.unixsocket.is_empty() {
-        let listener = listen_unix(&config.unixsocket, config.unixsocketperm, config.tcp_backlog)
+        let listener = listen_unix(config)
             .map_err(|error| format!("Failed opening Unix socket: bind: {}: {error}", config.unixsocket))?;
         listeners.push(listener);
     }
@@ -218,14 +218,29 @@ fn listen_tcp(address: &str, port: u16, backlog: u32) -> io::Result<Listener> {
     Ok(Listener { descriptor: socket.into(), unix_path: None, core: None, is_tls: false })
 }
 
-fn listen_unix(path: &str, permissions: u32, backlog: u32) -> io::Result<Listener> {
+fn listen_unix(config: &Config) -> io::Result<Listener> {
+    let (path, permissions) = (config.unixsocket.as_str(), config.unixsocketperm);
+    let group = group_id(&config.unixsocketgroup)?;
     let _ = std::fs::remove_file(path); // a socket left behind by a process that was killed
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.bind(&SockAddr::unix(path)?)?;
+    if group.is_some() {
+        std::os::unix::fs::chown(path, None, group)?;
+    }
     let permissions = if permissions == 0 { process::socket_permissions() } else { permissions };
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(permissions))?;
-    socket.listen(backlog_of(backlog))?;
+    socket.listen(backlog_of(config.tcp_backlog))?;
     Ok(Listener { descriptor: socket.into(), unix_path: Some(path.to_owned()), core: None, is_tls: false })
+}
+
+/// The id of the group that `unixsocketgroup` names. `None` if it is empty.
+fn group_id(name: &str) -> io::Result<Option<u32>> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let group = nix::unistd::Group::from_name(name)?;
+    let group = group.ok_or_else(|| io::Error::other(format!("unixsocketgroup: there is no group '{name}'")))?;
+    Ok(Some(group.gid.as_raw()))
 }
 
 /// The kernel cuts the backlog to net.core.somaxconn by itself.

@@ -73,11 +73,12 @@ impl CoreServer {
                     }
                 }
             }
-            if place == first {
-                if !self.request(run, &ahead.request(place, data)) {
-                    break;
-                }
+            if place > first {
+                self.core.clients[index as usize].traffic.requests_count += (place - first) as u64;
+            } else if self.request(run, &ahead.request(place, data)) {
                 place += 1;
+            } else {
+                break;
             }
         }
         place
@@ -151,6 +152,7 @@ impl CoreServer {
             }
             Verdict::Queued | Verdict::Dropped | Verdict::Wait(_) => {}
         }
+        self.core.clients[index as usize].traffic.requests_count += 1;
         self.after_own_request(run, &caller, may_write);
         true
     }

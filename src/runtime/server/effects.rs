@@ -9,9 +9,9 @@ use crate::commands::acl::log::client_line;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::blocking;
 use crate::engine::client::CloseReason;
+use crate::engine::command_log::{self, LogEntry};
 use crate::engine::core::Effect;
 use crate::engine::relocation::Relocation;
-use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::persistence::aof::waits::Waiter;
@@ -81,7 +81,7 @@ impl CoreServer {
                 self.mesh.send_to_others(|| Message::Script { digest, code: code.clone() });
             }
             Effect::Close { index, reason } => self.close(index, reason),
-            Effect::Slow { client, entry } => self.log_slow(client, entry),
+            Effect::Log { client, entry } => self.log_command(client, entry),
             Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),
             Effect::PauseChanged => self.has_pause_changed = true,
             Effect::Shutdown(options) => shutdown::begin(self, options, None),
@@ -90,6 +90,7 @@ impl CoreServer {
                 shutdown::cancel(self);
             }
             Effect::Save(purpose) => snapshots::ask(self, purpose, None),
+            Effect::CancelSave => snapshots::cancel_background(self),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
             Effect::Flushed => replication::feed::core_flushed(self),
@@ -143,16 +144,11 @@ impl CoreServer {
         }
     }
 
-    /// Takes an entry of the slow log to the core of its client, which completes and keeps it.
-    pub fn log_slow(&mut self, client: ClientRef, mut entry: Box<SlowEntry>) {
+    /// Takes an entry of a command log to the core of its client, which completes and keeps it.
+    pub fn log_command(&mut self, client: ClientRef, entry: Box<LogEntry>) {
         if client.core != self.core.id {
-            return self.mesh.send(client.core, Message::Slow { client, entry });
+            return self.mesh.send(client.core, Message::Log { client, entry });
         }
-        if let Some(client) = self.core.own_client(client) {
-            entry.client_address = client.peer.to_string();
-            entry.client_name = client.name.clone();
-        }
-        let (core, cores_count) = (self.core.id.index(), self.core.facts.cores_count);
-        self.core.slowlog.add(*entry, core, cores_count);
+        command_log::add(&mut self.core, client, *entry);
     }
 }

@@ -5,6 +5,7 @@ use super::message::Departure;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
 use crate::engine::client::{CloseReason, WaitState};
+use crate::engine::command_log;
 use crate::resp::{
     ArgsBuf, LOOKAHEAD_MAX, Parse, ProtocolError, REQUEST_BYTES_MAX, Reply, RequestLimits, RespVersion, Stopped,
 };
@@ -53,6 +54,7 @@ impl CoreServer {
         self.core.stats.reads_processed += 1;
         own.last_interaction = self.core.clock.unix();
         own.traffic.received_bytes += length as u64;
+        own.traffic.reads_count += 1;
         Some(ClientRef { core: self.core.id, index, id: own.id })
     }
 
@@ -180,8 +182,14 @@ impl CoreServer {
             // The limits for requests depend on AUTH. Before it, requests are parsed one at a time.
             let count = if authenticated { LOOKAHEAD_MAX } else { 1 };
             let limits = RequestLimits { bulk_bytes_max: self.core.config.proto_max_bulk_len, authenticated };
+            let batch_start = at;
             let stopped = ahead.fill(&mut parser, data, &mut at, &limits, count);
             let begun_count = self.run_ahead(run, &ahead, data);
+            if at - batch_start >= self.core.large_request_bytes {
+                for place in 0..ahead.len() {
+                    command_log::note_request(&mut self.core, run.client, &ahead.request(place, data));
+                }
+            }
             if begun_count < ahead.len() {
                 let waiting = (begun_count..ahead.len()).map(|place| ArgsBuf::from(&ahead.request(place, data)));
                 self.connections.at(index).input.parsed.extend(waiting);
@@ -193,6 +201,7 @@ impl CoreServer {
                     if !(args.is_empty() || self.may_run(index) && self.request(run, &args)) {
                         self.connections.at(index).input.parsed.push_back(ArgsBuf::from(&args));
                     }
+                    command_log::note_request(&mut self.core, run.client, &args);
                     parser.next();
                     at += bytes;
                 }

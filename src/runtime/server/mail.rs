@@ -107,7 +107,7 @@ impl CoreServer {
             Message::Script { digest, code } => self.core.scripting.learn(digest, code),
             Message::Busy(error) => self.core.note_busy(from, error),
             Message::RunDeferred => self.run_deferred(),
-            Message::Slow { client, entry } => self.log_slow(client, entry),
+            Message::Log { client, entry } => self.log_command(client, entry),
             Message::Refused { client, refusal, client_line } => self.log_refusal(client, refusal, client_line),
             Message::FreeMemory => {}
             Message::Feature(message) => features::receive(self, from, *message),

@@ -7,11 +7,11 @@ use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
+use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
 use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
-use crate::engine::slowlog::SlowEntry;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
@@ -123,10 +123,10 @@ pub enum Message {
         client_id: u64,
         redirect: Option<Box<Redirect>>,
     },
-    /// An entry of the slow log, for a client of the receiver.
-    Slow {
+    /// An entry of a command log, for a client of the receiver.
+    Log {
         client: ClientRef,
-        entry: Box<SlowEntry>,
+        entry: Box<LogEntry>,
     },
     /// An entry of ACL LOG. The core of the client adds `client_line` and sends it on to core 0.
     Refused {

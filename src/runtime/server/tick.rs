@@ -7,6 +7,7 @@ use crate::base::core_id::CoreId;
 use crate::commands::server::info::ClientFigures;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::core::Core;
+use crate::engine::hot_keys;
 use crate::engine::own_expiries::{self, OwnExpiries};
 use crate::engine::readiness;
 use crate::keyspace::ExpireRound;
@@ -43,6 +44,7 @@ impl CoreServer {
         self.begin_expiring();
         self.carry_out_effects();
         self.begin_compacting();
+        hot_keys::stop_if_due(&mut self.core);
         let now = self.core.clock.unix();
         let timeout_ms = i64::from(self.core.config.timeout) * 1000;
         // What clients have sent since the last tick may not have been read: this core may have been busy.
@@ -103,11 +105,15 @@ pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
     if core.replication.role.is_replica() {
         return own_expiries::expire(core, time_ns);
     }
+    if core.config.import_mode {
+        return false;
+    }
     if !core.own_expiries.is_empty() {
         // They expire like all others now.
         core.own_expiries = OwnExpiries::default();
     }
     let (begun_ns, before) = (core.nanos.now_ns(), *round);
+    let expired_before = core.keyspace.stats.expired_keys;
     let (more, duration_ns) = loop {
         let more = core.keyspace.expire_some(round, LOOKS_AT_ONCE, &mut |_, _, _| {});
         let duration_ns = core.nanos.now_ns().saturating_sub(begun_ns);
@@ -116,6 +122,7 @@ pub fn expire(core: &mut Core, round: &mut ExpireRound, time_ns: u64) -> bool {
         }
     };
     core.stats.expire_cycle_ns += duration_ns;
+    core.stats.expired_keys_active += core.keyspace.stats.expired_keys - expired_before;
     core.note_latency("expire-cycle", duration_ns);
     let (looked, expired) = (round.looked - before.looked, round.expired - before.expired);
     more && (round.looked < LOOKS_PER_TICK || expired * ONE_DEAD_IN >= looked)

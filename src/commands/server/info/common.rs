@@ -2,6 +2,7 @@
 
 use crate::base::slot::Slot;
 use crate::engine::core::Core;
+use crate::engine::pause::Pause;
 use crate::engine::pubsub::Kind;
 use crate::engine::relocation::Layout;
 use crate::tls::{self, CertificateFacts, Which};
@@ -19,6 +20,7 @@ pub struct CommonFigures {
     pub patterns_count: usize,
     pub shard_channels_count: usize,
     pub tracking_prefixes_count: usize,
+    pub pause: Pause,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
@@ -42,6 +44,7 @@ impl CommonFigures {
             patterns_count: core.subscriptions.names(Kind::Pattern).len(),
             shard_channels_count: core.subscriptions.names(Kind::Shard).len(),
             tracking_prefixes_count: core.tracking.prefixes_count(),
+            pause: core.pause,
             layout: core.layout(),
             active_cores_reason: core.active_cores_reason,
             certificates: certificates.collect(),

@@ -1,6 +1,6 @@
 //! The table of INFO's fields: section, name, and how the value is computed, in the order in which they are shown.
 //!
-//! Names and sections are those of Redis 7.2, with a few of our own behind `redis_version`. A field whose subject
+//! Names and sections are those of Redis 8 and Valkey 9, with a few of our own. A field whose subject
 //! does not exist yet shows Redis's neutral value and says here what will bring the real one.
 
 use std::borrow::Cow;
@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use crate::engine::accounts::log::Reason;
 use Coming::Persistence;
 use Section::{
-    Clients, Cluster, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Keyspace, Latencystats, Memory,
-    Modules, Persistence as Saved, Replication as Replicas, Server, Stats,
+    Clients, Cluster, ClusterInfo, Commandstats, Cores, Cpu, Debug as Debugging, Errorstats, Keyspace, Latencystats,
+    Memory, Modules, Persistence as Saved, Replication as Replicas, Server, Stats,
 };
 
 use super::figures::{DatabaseFigures, Figures, human, ratio};
@@ -34,6 +34,7 @@ pub enum Section {
     Errorstats,
     Latencystats,
     Cluster,
+    ClusterInfo,
     Keyspace,
     Cores,
     Debug,
@@ -41,7 +42,7 @@ pub enum Section {
 
 impl Section {
     /// In the order of the reply.
-    pub const ALL: [Section; 15] = [
+    pub const ALL: [Section; 16] = [
         Section::Server,
         Section::Clients,
         Section::Memory,
@@ -54,6 +55,7 @@ impl Section {
         Section::Errorstats,
         Section::Latencystats,
         Section::Cluster,
+        Section::ClusterInfo,
         Section::Keyspace,
         Section::Cores,
         Section::Debug,
@@ -73,6 +75,7 @@ impl Section {
             Section::Errorstats => "Errorstats",
             Section::Latencystats => "Latencystats",
             Section::Cluster => "Cluster",
+            Section::ClusterInfo => "Cluster Info",
             Section::Keyspace => "Keyspace",
             Section::Cores => "Cores",
             Section::Debug => "Debug",
@@ -81,7 +84,10 @@ impl Section {
 
     /// Shown by INFO without arguments: what Redis shows then, and nothing else.
     pub const fn is_default(self) -> bool {
-        !matches!(self, Section::Commandstats | Section::Latencystats | Section::Cores | Section::Debug)
+        !matches!(
+            self,
+            Section::Commandstats | Section::Latencystats | Section::ClusterInfo | Section::Cores | Section::Debug
+        )
     }
 
     /// Shown by `all` and `everything`.
@@ -93,6 +99,7 @@ impl Section {
     pub fn is_named(self, argument: &[u8]) -> bool {
         argument.eq_ignore_ascii_case(self.title().as_bytes())
             || self == Section::Modules && argument.eq_ignore_ascii_case(b"module_list")
+            || self == Section::ClusterInfo && argument.eq_ignore_ascii_case(b"cluster_info")
     }
 }
 
@@ -166,6 +173,7 @@ const fn lines(section: Section, name: &'static str, value: fn(&Figures<'_>) -> 
 const NO_FORK: &str = "no process is forked";
 const NO_DEFRAG: &str = "the allocator has no defragmentation";
 const NO_IO_THREADS: &str = "cores are not I/O threads";
+const ONE_CHANNEL: &str = "the primary keeps the stream during a full synchronisation";
 const NO_MODULES: &str = "there are no modules";
 const NO_SHARED_BUFFER: &str = "reply buffers have no fixed part that could shrink or expand";
 
@@ -177,7 +185,8 @@ pub const FIELDS: &[Field] = &[
     always(Server, "redis_git_sha1", "00000000", "not a build of Redis"),
     always(Server, "redis_git_dirty", "0", "not a build of Redis"),
     always(Server, "redis_build_id", "0", "not a build of Redis"),
-    is(Server, "redis_mode", |f| if f.config.cluster_enabled { "cluster" } else { "standalone" }.to_owned()),
+    is(Server, "redis_mode", mode),
+    is(Server, "server_mode", mode),
     is(Server, "os", |f| f.facts.operating_system.clone()),
     always(Server, "arch_bits", "64", "the only kind supported"),
     always(Server, "monotonic_clock", "POSIX clock_gettime", "the only kind used"),
@@ -193,6 +202,7 @@ pub const FIELDS: &[Field] = &[
     is(Server, "uptime_in_days", |f| (f.uptime_s() / 86_400).to_string()),
     is(Server, "hz", |f| f.config.hz.to_string()),
     is(Server, "configured_hz", |f| f.config.hz.to_string()),
+    is(Server, "clients_hz", |f| f.config.hz.to_string()),
     is(Server, "lru_clock", |f| lru_clock(f.clock.unix()).to_string()),
     is(Server, "executable", |f| f.facts.executable.clone()),
     is(Server, "config_file", |f| f.facts.config_file.clone()),
@@ -212,9 +222,17 @@ pub const FIELDS: &[Field] = &[
     is(Clients, "client_recent_max_output_buffer", |f| f.clients.largest_output_bytes.to_string()),
     is(Clients, "blocked_clients", |f| f.clients.blocked_count.to_string()),
     is(Clients, "tracking_clients", |f| f.clients.tracking_count.to_string()),
+    is(Clients, "pubsub_clients", |f| f.clients.subscribers_count.to_string()),
+    is(Clients, "watching_clients", |f| f.clients.watching_count.to_string()),
+    is(Clients, "total_watched_keys", |f| f.clients.watched_keys_count.to_string()),
     is(Clients, "clients_in_timeout_table", |f| f.waits.with_deadline.to_string()),
     is(Clients, "total_blocking_keys", |f| f.waits.keys.to_string()),
     is(Clients, "total_blocking_keys_on_nokey", |f| f.waits.keys_or_removed.to_string()),
+    is(Clients, "paused_reason", |f| paused_reason(f).to_owned()),
+    is(Clients, "paused_actions", |f| paused_actions(f).to_owned()),
+    is(Clients, "paused_timeout_milliseconds", |f| {
+        f.common.pause.client_pause_left_ms(f.clock.unix()).unwrap_or(0).to_string()
+    }),
     //
     is(Memory, "used_memory", |f| f.used_bytes().to_string()),
     is(Memory, "used_memory_human", |f| human(f.used_bytes())),
@@ -263,6 +281,13 @@ pub const FIELDS: &[Field] = &[
     is(Memory, "mem_clients_slaves", |f| f.clients.replicas_memory_bytes.to_string()),
     is(Memory, "mem_clients_normal", |f| f.clients.memory_bytes.to_string()),
     is(Memory, "mem_cluster_links", |f| f.bus.links_bytes.to_string()),
+    is(Memory, "mem_cluster_slot_import", |f| f.clients.import_bytes.to_string()),
+    is(Memory, "mem_cluster_slot_export", |f| f.clients.export_bytes.to_string()),
+    is(Memory, "mem_cluster_slot_migration_input_buffer", |f| f.clients.import_bytes.to_string()),
+    is(Memory, "mem_cluster_slot_migration_output_buffer", |f| f.clients.export_bytes.to_string()),
+    always(Memory, "mem_replicas_repl_buffer", "0", ONE_CHANNEL),
+    always(Memory, "mem_replica_full_sync_buffer", "0", ONE_CHANNEL),
+    always(Memory, "mem_overhead_db_hashtable_rehashing", "0", "no table is rehashed as a whole"),
     is(Memory, "mem_aof_buffer", |f| f.append.buffer_bytes.to_string()),
     always(Memory, "mem_allocator", "mimalloc", "the only one built in"),
     always(Memory, "active_defrag_running", "0", NO_DEFRAG),
@@ -284,6 +309,7 @@ pub const FIELDS: &[Field] = &[
     is(Saved, "rdb_last_bgsave_time_sec", |f| f.saving.last_duration_s.unwrap_or(-1).to_string()),
     is(Saved, "rdb_current_bgsave_time_sec", |f| f.save_age_s().unwrap_or(-1).to_string()),
     is(Saved, "rdb_saves", |f| f.saving.saves.to_string()),
+    is(Saved, "rdb_saves_consecutive_failures", |f| f.saving.failures_in_a_row.to_string()),
     always(Saved, "rdb_last_cow_size", "0", NO_FORK),
     is(Saved, "rdb_last_load_keys_expired", |f| f.loading.last_keys_expired.to_string()),
     is(Saved, "rdb_last_load_keys_loaded", |f| f.loading.last_keys_loaded.to_string()),
@@ -299,6 +325,7 @@ pub const FIELDS: &[Field] = &[
     always(Saved, "aof_last_cow_size", "0", NO_FORK),
     always(Saved, "module_fork_in_progress", "0", NO_MODULES),
     always(Saved, "module_fork_last_cow_size", "0", NO_MODULES),
+    always(Saved, "slot_migration_fork_in_progress", "0", NO_FORK),
     maybe(Saved, "aof_current_size", |f| appended(f, f.append.size_bytes)),
     maybe(Saved, "aof_base_size", |f| appended(f, f.append.base_bytes)),
     maybe(Saved, "aof_pending_rewrite", |f| appended(f, 0)),
@@ -340,10 +367,13 @@ pub const FIELDS: &[Field] = &[
     is(Stats, "expired_keys", |f| f.keyspace.expired_keys.to_string()),
     is(Stats, "expired_fields", |f| f.keyspace.expired_fields.to_string()),
     always(Stats, "expired_stale_perc", "0.00", "expiry finds what is due without sampling"),
+    always(Stats, "expired_keys_with_volatile_items_stale_perc", "0.00", "expiry finds what is due without sampling"),
+    is(Stats, "expired_keys_active", |f| f.stats.expired_keys_active.to_string()),
     is(Stats, "expired_time_cap_reached_count", |f| f.stats.expire_budget_reached.to_string()),
     is(Stats, "expire_cycle_cpu_milliseconds", |f| (f.stats.expire_cycle_ns / 1_000_000).to_string()),
     is(Stats, "evicted_keys", |f| f.keyspace.evicted_keys.to_string()),
     is(Stats, "evicted_clients", |f| f.stats.evicted_clients.to_string()),
+    always(Stats, "evicted_scripts", "0", "scripts stay until SCRIPT FLUSH"),
     is(Stats, "total_eviction_exceeded_time", |f| {
         ((f.stats.eviction_exceeded_us + f.eviction_exceeded_us()) / 1000).to_string()
     }),
@@ -378,6 +408,18 @@ pub const FIELDS: &[Field] = &[
     is(Stats, "total_writes_processed", |f| f.stats.writes_processed.to_string()),
     always(Stats, "io_threaded_reads_processed", "0", NO_IO_THREADS),
     always(Stats, "io_threaded_writes_processed", "0", NO_IO_THREADS),
+    always(Stats, "io_threaded_freed_objects", "0", NO_IO_THREADS),
+    always(Stats, "io_threaded_accept_processed", "0", NO_IO_THREADS),
+    always(Stats, "io_threaded_poll_processed", "0", NO_IO_THREADS),
+    always(Stats, "io_threaded_total_prefetch_batches", "0", NO_IO_THREADS),
+    always(Stats, "io_threaded_total_prefetch_entries", "0", NO_IO_THREADS),
+    is(Stats, "client_query_buffer_limit_disconnections", |f| {
+        f.stats.client_query_buffer_limit_disconnections.to_string()
+    }),
+    is(Stats, "client_output_buffer_limit_disconnections", |f| f.stats.client_output_limit_disconnections.to_string()),
+    is(Stats, "slowlog_commands_count", |f| f.stats.slow_calls.to_string()),
+    is(Stats, "slowlog_commands_time_ms_max", |f| format!("{:.2}", ratio(f.stats.slow_call_max_us, 1000))),
+    is(Stats, "slowlog_commands_time_ms_sum", |f| format!("{:.2}", ratio(f.stats.slow_calls_us, 1000))),
     always(Stats, "reply_buffer_shrinks", "0", NO_SHARED_BUFFER),
     always(Stats, "reply_buffer_expands", "0", NO_SHARED_BUFFER),
     is(Stats, "eventloop_cycles", |f| f.stats.turns.to_string()),
@@ -420,6 +462,10 @@ pub const FIELDS: &[Field] = &[
     of_primary("master_link_down_since_seconds", |_, primary| {
         (primary.link != LinkState::Up).then(|| primary.down_s().to_string())
     }),
+    of_primary("master_link_up_since_seconds", |_, primary| primary.up_s().map(|seconds| seconds.to_string())),
+    of_primary("master_current_sync_attempts", |_, primary| Some(primary.history.attempts.to_string())),
+    of_primary("master_total_sync_attempts", |_, primary| Some(primary.history.total_attempts.to_string())),
+    of_primary("total_disconnect_time_sec", |_, primary| Some(primary.total_down_s().to_string())),
     of_primary("replica_halted_command", |_, primary| primary.halt.as_ref().map(|halt| halt.command.clone())),
     of_primary("replica_halted_error", |_, primary| primary.halt.as_ref().map(|halt| halt.error.clone())),
     // Sentinel never promotes a replica with priority 0.
@@ -437,6 +483,11 @@ pub const FIELDS: &[Field] = &[
         let replicas = f.replication.replicas.iter().enumerate();
         replicas.map(|(number, line)| format!("slave{number}:{line}")).collect()
     }),
+    always(Replicas, "replicas_waiting_psync", "0", ONE_CHANNEL),
+    always(Replicas, "replicas_repl_buffer_size", "0", ONE_CHANNEL),
+    always(Replicas, "replicas_repl_buffer_peak", "0", ONE_CHANNEL),
+    always(Replicas, "replica_full_sync_buffer_size", "0", ONE_CHANNEL),
+    always(Replicas, "replica_full_sync_buffer_peak", "0", ONE_CHANNEL),
     is(Replicas, "master_failover_state", |f| f.replication.failover_state.to_owned()),
     is(Replicas, "master_replid", |f| f.replication.id.to_string()),
     is(Replicas, "master_replid2", |f| f.replication.second.0.to_string()),
@@ -462,6 +513,10 @@ pub const FIELDS: &[Field] = &[
     //
     is(Cluster, "cluster_enabled", |f| u8::from(f.config.cluster_enabled).to_string()),
     //
+    lines(ClusterInfo, "cluster_info", |f| {
+        f.cluster_info.iter().flat_map(|text| text.lines()).map(str::to_owned).collect()
+    }),
+    //
     lines(Keyspace, "db", databases),
     //
     lines(Cores, "core", cores),
@@ -477,6 +532,27 @@ pub const FIELDS: &[Field] = &[
     is(Debugging, "eventloop_duration_max", |f| (f.stats.turn_max_ns / 1000).to_string()),
     is(Debugging, "eventloop_cmd_per_cycle_max", |f| f.stats.turn_commands_max.to_string()),
 ];
+
+fn mode(f: &Figures<'_>) -> String {
+    if f.config.cluster_enabled { "cluster" } else { "standalone" }.to_owned()
+}
+
+fn paused_reason(f: &Figures<'_>) -> &'static str {
+    match f.common.pause.holds_all_writes() {
+        true if f.replication.leaves_in_ms.is_some() => "shutdown_in_progress",
+        true => "failover_in_progress",
+        false if f.common.pause.client_pause_left_ms(f.clock.unix()).is_some() => "client_pause",
+        false => "none",
+    }
+}
+
+fn paused_actions(f: &Figures<'_>) -> &'static str {
+    match [false, true].map(|writes| f.common.pause.holds_late(writes, f.clock.unix())) {
+        [true, _] => "all",
+        [false, true] => "write",
+        [false, false] => "none",
+    }
+}
 
 fn listeners(f: &Figures<'_>) -> Vec<String> {
     let config = f.config;

@@ -4,7 +4,7 @@ use super::common::CommonFigures;
 use crate::base::clock::Clock;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
-use crate::engine::client::Client;
+use crate::engine::client::{Client, MigrationEnd};
 use crate::engine::context::Context;
 use crate::engine::core::{Core, NodeFacts};
 use crate::engine::host::{CpuTimes, ProcessMemory};
@@ -38,6 +38,8 @@ pub struct Wanted {
     pub clients: bool,
     /// The memory of the process: reads files of the kernel.
     pub memory: bool,
+    /// The text of CLUSTER INFO: visits every node.
+    pub cluster: bool,
 }
 
 /// One core's memory.
@@ -76,6 +78,7 @@ struct NodeShare {
     rewrite: RewriteFigures,
     saving: SavingFigures,
     bus: BusFigures,
+    cluster_info: Option<String>,
     readiness: Result<(), ProbeFailure>,
 }
 
@@ -111,7 +114,14 @@ pub struct ClientFigures {
     pub blocked_count: u64,
     /// Those that are told of changes of what they have read.
     pub tracking_count: u64,
+    pub subscribers_count: u64,
+    /// Those that watch keys, and the different keys that they watch.
+    pub watching_count: u64,
+    pub watched_keys_count: u64,
     pub memory_bytes: u64,
+    /// The part of it that the connections of slot migrations take: those from sources, and those to targets.
+    pub import_bytes: u64,
+    pub export_bytes: u64,
     /// Memory of replicas, which are not counted among the clients.
     pub replicas_memory_bytes: u64,
     pub largest_input_bytes: u64,
@@ -162,6 +172,8 @@ pub struct Figures<'a> {
     pub loading: Loading,
     pub saving: SavingFigures,
     pub bus: BusFigures,
+    /// The text of CLUSTER INFO, if it was asked for.
+    pub cluster_info: Option<String>,
     pub readiness: Result<(), ProbeFailure>,
     /// By the core's number.
     pub cores: Vec<CoreFigures>,
@@ -194,6 +206,7 @@ impl Share {
                 links_count: node.cluster.as_ref().map_or(0, |cluster| cluster.machine().links().count()),
                 links_bytes: node.links_bytes(),
             },
+            cluster_info: wanted.cluster.then(|| node.cluster_info()).flatten(),
             readiness: readiness::check(core, node),
         });
         Share {
@@ -205,7 +218,7 @@ impl Share {
                 startup_bytes: core.startup_bytes,
                 held_bytes: allocated_bytes + core.gained_bytes,
             },
-            clients,
+            clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),
             tracked_keys: core.keyspace.readers().keys_count(),
             tracked_items: core.keyspace.readers().pairs_count(),
@@ -256,8 +269,18 @@ impl ClientFigures {
             self.replicas_memory_bytes += client.memory_bytes() as u64;
             return;
         }
+        let (import_bytes, export_bytes) = match client.migration.as_deref() {
+            None => (0, 0),
+            Some(MigrationEnd::Import { .. }) => (client.memory_bytes() as u64, 0),
+            Some(MigrationEnd::Export { .. }) => (0, client.memory_bytes() as u64),
+        };
         self.add(ClientFigures {
             count: 1,
+            subscribers_count: u64::from(client.is_listening()),
+            watching_count: u64::from(client.watched_count > 0),
+            watched_keys_count: 0,
+            import_bytes,
+            export_bytes,
             replicas_memory_bytes: 0,
             blocked_count: u64::from(client.shows_as_blocked()),
             tracking_count: u64::from(client.tracking.is_some()),
@@ -271,6 +294,11 @@ impl ClientFigures {
         self.count += other.count;
         self.blocked_count += other.blocked_count;
         self.tracking_count += other.tracking_count;
+        self.subscribers_count += other.subscribers_count;
+        self.watching_count += other.watching_count;
+        self.watched_keys_count += other.watched_keys_count;
+        self.import_bytes += other.import_bytes;
+        self.export_bytes += other.export_bytes;
         self.memory_bytes += other.memory_bytes;
         self.replicas_memory_bytes += other.replicas_memory_bytes;
         self.largest_input_bytes = self.largest_input_bytes.max(other.largest_input_bytes);
@@ -348,6 +376,7 @@ impl<'a> Figures<'a> {
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
+            cluster_info: None,
             readiness: Err(ProbeFailure::Starting),
             cores: Vec::new(),
             allocated_bytes: 0,
@@ -396,6 +425,7 @@ impl<'a> Figures<'a> {
             self.rewrite = node.rewrite;
             self.saving = node.saving;
             self.bus = node.bus;
+            self.cluster_info.clone_from(&node.cluster_info);
             self.readiness = node.readiness;
         }
     }
@@ -540,9 +570,19 @@ mod tests {
 
     #[test]
     fn average_ttl_weighs_cores_by_their_volatile_keys() {
-        let mut sum = DatabaseFigures { keys: 5, volatile_keys: 1, average_ttl_ms: 1000, table_bytes: 0 };
-        sum.add(DatabaseFigures { keys: 4, volatile_keys: 3, average_ttl_ms: 2000, table_bytes: 7 });
-        assert_eq!(sum, DatabaseFigures { keys: 9, volatile_keys: 4, average_ttl_ms: 1750, table_bytes: 7 });
+        let mut sum =
+            DatabaseFigures { keys: 5, volatile_keys: 1, expiring_hashes: 0, average_ttl_ms: 1000, table_bytes: 0 };
+        sum.add(DatabaseFigures {
+            keys: 4,
+            volatile_keys: 3,
+            expiring_hashes: 0,
+            average_ttl_ms: 2000,
+            table_bytes: 7,
+        });
+        assert_eq!(
+            sum,
+            DatabaseFigures { keys: 9, volatile_keys: 4, expiring_hashes: 0, average_ttl_ms: 1750, table_bytes: 7 }
+        );
         sum.add(DatabaseFigures::default());
         assert_eq!(sum.average_ttl_ms, 1750);
     }

@@ -58,6 +58,7 @@ fn info_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
         tables: false,
         clients: [Section::Clients, Section::Memory, Section::Cores].iter().any(|section| sections.contains(section)),
         memory: sections.contains(&Section::Memory),
+        cluster: sections.contains(&Section::ClusterInfo),
     };
     Ok(Share::of(cx, wanted).part())
 }
@@ -105,8 +106,8 @@ mod tests {
         assert_eq!(titles(&[]), titles(&["default"]));
         assert_eq!(titles(&[]).len(), 11);
         assert_eq!(titles(&["all"]), titles(&["everything"]));
-        assert_eq!(titles(&["all", "cpu"]).len(), 14);
-        assert_eq!(titles(&["all", "debug"]).len(), 15);
+        assert_eq!(titles(&["all", "cpu"]).len(), 15);
+        assert_eq!(titles(&["all", "debug"]).len(), 16);
         assert_eq!(titles(&["CORES"]), ["Cores"]);
         assert_eq!(titles(&["default", "commandstats"]).len(), 12);
         assert_eq!(titles(&["sentinel"]), Vec::<&str>::new());

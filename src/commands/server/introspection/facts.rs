@@ -17,7 +17,15 @@ const RANDOM_ORDER: &str = "nondeterministic_output_order";
 const TIPS: &[Tips] = &[
     (
         &[ALL_NODES, ALL_SUCCEEDED],
-        &["client|setinfo", "client|setname", "config|resetstat", "config|rewrite", "config|set", "slowlog|reset"],
+        &[
+            "client|setinfo",
+            "client|setname",
+            "config|resetstat",
+            "config|rewrite",
+            "config|set",
+            "slowlog|reset",
+            "commandlog|reset",
+        ],
     ),
     (
         &[RANDOM],
@@ -88,8 +96,8 @@ const TIPS: &[Tips] = &[
     (&[MULTI_SHARD, ALL_SUCCEEDED], &["mset", "msetex"]),
     (&[ALL_SHARDS, SPECIAL, RANDOM], &["randomkey"]),
     (&[RANDOM, "request_policy:special", SPECIAL], &["clusterscan", "scan"]),
-    (&[ALL_NODES, RANDOM], &["slowlog|get"]),
-    (&[ALL_NODES, SUM, RANDOM], &["slowlog|len"]),
+    (&[ALL_NODES, RANDOM], &["commandlog|get", "slowlog|get"]),
+    (&[ALL_NODES, SUM, RANDOM], &["commandlog|len", "slowlog|len"]),
 ];
 
 /// What has gone out of use: the command, since when, and what to use instead.

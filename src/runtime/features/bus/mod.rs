@@ -411,7 +411,11 @@ fn readable(host: &mut impl Host, number: u32) {
     let mut messages = std::mem::take(&mut on_bus.messages);
     let flow = on_bus.sockets().receive(id, is_known, &mut messages);
     if !messages.is_empty() {
-        step(host, |machine, now| messages.drain(..).for_each(|message| hear(machine, now, id, message)));
+        let bytes = on_bus.sockets().take_received_bytes(id);
+        step(host, |machine, now| {
+            machine.count_received(bytes);
+            messages.drain(..).for_each(|message| hear(machine, now, id, message));
+        });
     }
     if let Some(on_bus) = &mut state_mut(host).on_bus {
         on_bus.messages = messages;

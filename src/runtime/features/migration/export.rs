@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::link::{Report, Settings, TargetAttempt};
+use super::link::{Peer, Report, Settings, TargetAttempt};
 use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, state, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -109,21 +109,24 @@ pub(super) fn cancel_attempt(host: &mut impl Host, job: HexId) {
 }
 
 fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
-    let config = &host.core().config;
     let job = job_named(host, name).ok_or("the job is gone")?;
+    let (source, target) = job.source.zip(job.target).ok_or("target node not found")?;
+    let words = ["CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", source.as_str(), "NAME", name.as_str(), "SLOTSRANGE"];
+    let mut words = words.map(str::to_owned).to_vec();
+    words.extend(job.ranges.iter().flat_map(|(first, last)| [first.to_string(), last.to_string()]));
+    link_settings(host, Peer::Target, target, &words)
+}
+
+/// The settings of a connection to the client port of the node `id`, over which `words` is the first request.
+pub(super) fn link_settings(host: &impl Host, peer: Peer, id: HexId, words: &[String]) -> Result<Settings, String> {
+    let config = &host.core().config;
     let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).ok_or("no cluster")?.state();
-    let address = &state.node(job.target.and_then(|id| state.find(&id)).ok_or("target node not found")?).address;
+    let address = &state.node(state.find(&id).ok_or_else(|| format!("{} node not found", peer.name()))?).address;
     let request = |words: Vec<&[u8]>| {
         let mut bytes = Vec::new();
         write_request(&mut bytes, words.into_iter());
         bytes
     };
-    let numbers: Vec<String> =
-        job.ranges.iter().flat_map(|(first, last)| [first.to_string(), last.to_string()]).collect();
-    let mut establish: Vec<&[u8]> =
-        vec![b"CLUSTER", b"SYNCSLOTS", b"ESTABLISH", b"SOURCE", state.myself().id.as_bytes()];
-    establish.extend([&b"NAME"[..], name.as_bytes(), b"SLOTSRANGE"]);
-    establish.extend(numbers.iter().map(|number| number.as_bytes()));
     let auth = [&b"AUTH"[..], &config.masteruser, &config.masterauth].into_iter().filter(|word| !word.is_empty());
     // The data travel as those for replicas do, and as those of MIGRATE do.
     let is_tls = config.tls_replication || config.tls_cluster;
@@ -134,7 +137,8 @@ fn settings(host: &impl Host, name: HexId) -> Result<Settings, String> {
         source: config.bind_source_addr.clone(),
         patience: Duration::from_secs(u64::from(config.repl_timeout)),
         auth: (!config.masterauth.is_empty()).then(|| request(auth.collect())),
-        establish: request(establish),
+        request: request(words.iter().map(String::as_bytes).collect()),
+        peer,
     })
 }
 

@@ -1,5 +1,6 @@
 //! A source's connection to its target while it is made: a thread of its own connects, authenticates and has the job accepted. Then the
-//! socket goes to core 0, as a connection whose input are the target's words.
+//! socket goes to core 0, as a connection whose input are the target's words. A target that asks its source for a move
+//! (`request`) makes the same attempt, and drops the socket.
 //!
 //! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
@@ -25,6 +26,19 @@ const STACK_BYTES: usize = 128 << 10;
 /// Longest line that a target answers with.
 const LINE_BYTES_MAX: usize = 16 << 10;
 
+/// Which end of the move the other node is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Peer {
+    Target,
+    Source,
+}
+
+impl Peer {
+    pub fn name(self) -> &'static str {
+        if self == Peer::Target { "target" } else { "source" }
+    }
+}
+
 /// What an attempt needs to know.
 pub struct Settings {
     pub host: String,
@@ -34,9 +48,10 @@ pub struct Settings {
     /// `repl-timeout`.
     pub patience: Duration,
     pub tls: Option<Credentials>,
-    /// AUTH, if there is a password; and ESTABLISH.
+    /// AUTH, if there is a password; and the request that the other node must accept.
     pub auth: Option<Vec<u8>>,
-    pub establish: Vec<u8>,
+    pub request: Vec<u8>,
+    pub peer: Peer,
 }
 
 /// What the thread reports.
@@ -124,24 +139,27 @@ impl Attempt {
     }
 
     fn make(&self) -> Result<Report, String> {
-        let unable = |why| format!("Unable to connect to target node: {why}");
+        let peer = self.settings.peer.name();
+        let unable = |why| format!("Unable to connect to {peer} node: {why}");
         let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
         let mut socket = Transport::new(self.connect().map_err(unable)?, session);
         socket.handshake().map_err(|error| unable(error.to_string()))?;
         self.say(Report::Connected);
         if let Some(auth) = &self.settings.auth {
-            let lost = |error| format!("Failed to send AUTH command to target node: {error}");
+            let lost = |error| format!("Failed to send AUTH command to {peer} node: {error}");
             socket.write_all(auth).map_err(lost)?;
-            let (line, _) = answer(&mut socket).ok_or("Target node did not respond to AUTH command")?;
+            let title = if self.settings.peer == Peer::Target { "Target" } else { "Source" };
+            let (line, _) =
+                answer(&mut socket).ok_or_else(|| format!("{title} node did not respond to AUTH command"))?;
             if line.starts_with('-') {
-                return Err(format!("Failed to AUTH to target node: {}", user_data::peer_reply(&line)));
+                return Err(format!("Failed to AUTH to {peer} node: {}", user_data::peer_reply(&line)));
             }
         }
-        let lost = "Connection lost during handshake to target";
-        socket.write_all(&self.settings.establish).map_err(|_| lost)?;
-        let (line, rest) = answer(&mut socket).ok_or(lost)?;
+        let lost = || format!("Connection lost during handshake to {peer}");
+        socket.write_all(&self.settings.request).map_err(|_| lost())?;
+        let (line, rest) = answer(&mut socket).ok_or_else(lost)?;
         if !line.starts_with('+') {
-            return Err(format!("Received error during handshake to target: {line}"));
+            return Err(format!("Received error during handshake to {peer}: {line}"));
         }
         let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
         ready.map(|()| Report::Made(socket, rest)).map_err(|error| error.to_string())

@@ -13,6 +13,7 @@
 pub mod export;
 pub mod import;
 mod link;
+mod request;
 
 use bytes::Bytes;
 
@@ -50,6 +51,8 @@ pub struct MigrationDriver {
     sources: Vec<(ClientRef, u64)>,
     /// Core 0 only.
     traffic: Traffic,
+    /// Core 0 only: the threads that ask sources to begin a move.
+    requests: Vec<(HexId, link::TargetAttempt)>,
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,
@@ -98,7 +101,11 @@ impl Feature for MigrationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let has_jobs = host.core().node.as_ref().is_some_and(|node| !node.migrations.is_empty());
+        let has_jobs = host
+            .core()
+            .node
+            .as_ref()
+            .is_some_and(|node| !node.migrations.is_empty() || node.migrations.requests().next().is_some());
         has_jobs && !host.core().disk.loading && poll_jobs(host)
     }
 
@@ -154,6 +161,7 @@ pub fn carry_out(host: &mut impl Host, order: Order) {
         Order::Do { job, acts } => act(host, job, acts),
         Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
+        Order::AskSource(name) => request::ask_source(host, name),
         Order::Known => publish(host),
     }
 }
@@ -181,7 +189,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 fn poll_jobs(host: &mut impl Host) -> bool {
-    let worked = export::poll(host);
+    let worked = export::poll(host) | request::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
     let (core, own) = host.split::<MigrationDriver>();
@@ -194,6 +202,9 @@ fn poll_jobs(host: &mut impl Host) -> bool {
     }
     if is_due && !host.core().paused_tick {
         state_mut(host).ticked_ms = now_ms;
+        let (now, node) = (moment(host), host.core_mut().node());
+        let limits = node.migration_limits();
+        node.migrations.expire_requests(now, &limits);
         let jobs: Vec<_> =
             host.core_mut().node().migrations.under_way().map(|job| (job.name, job.state, job.target)).collect();
         for (job, state, target) in jobs {

@@ -252,6 +252,15 @@ pub fn cancel(host: &mut impl Host, outcome: Outcome) {
     step(host, |machine, cx| machine.give_up(cx, outcome));
 }
 
+/// Gives up the snapshot of BGSAVE or of a save point, whether it has begun or still waits.
+pub fn cancel_background(host: &mut impl Host) {
+    tracing::info!("Background saving cancelled");
+    take_back(host, |purpose| purpose == SaveFor::Background);
+    if current(host) == Some(SaveFor::Background) {
+        cancel(host, Outcome::GivenUp);
+    }
+}
+
 /// Lets all cores send their output again.
 pub fn release_output(host: &mut impl Host) {
     if host.is_output_held() {

@@ -1,6 +1,6 @@
 //! One connection of the bus: what has come and is no whole packet yet, and what has still to leave.
 
-use crate::cluster::machine::LinkId;
+use crate::cluster::machine::{BusBytes, LinkId};
 use crate::cluster::message::{Damage, Message, decode, packet_len};
 use crate::engine::node::LinkBuffers;
 use crate::runtime::net::peer_socket::PeerSocket;
@@ -28,24 +28,33 @@ pub struct BusSocket {
     pub is_dirty: bool,
     /// Nothing more can be sent.
     pub is_broken: bool,
+    /// The packets that were taken since this was last reset.
+    pub received_bytes: BusBytes,
     /// The beginning of a packet.
     input: Vec<u8>,
 }
 
 impl BusSocket {
     pub fn new(id: LinkId, socket: PeerSocket) -> BusSocket {
-        BusSocket { id, socket, is_dirty: false, is_broken: false, input: Vec::new() }
+        BusSocket {
+            id,
+            socket,
+            is_dirty: false,
+            is_broken: false,
+            received_bytes: BusBytes::default(),
+            input: Vec::new(),
+        }
     }
 
     /// Takes whole packets out of what has come, together with what had come before. The rest is kept.
     pub fn take(&mut self, bytes: &[u8], is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> Taken {
         if self.input.is_empty() {
-            let (used, taken) = split(bytes, is_known, into);
+            let (used, taken) = split(bytes, is_known, into, &mut self.received_bytes);
             self.input.extend_from_slice(&bytes[used..]);
             return taken;
         }
         self.input.extend_from_slice(bytes);
-        let (used, taken) = split(&self.input, is_known, into);
+        let (used, taken) = split(&self.input, is_known, into, &mut self.received_bytes);
         if used == self.input.len() {
             self.input = Vec::new();
         } else if used > 0 {
@@ -67,7 +76,12 @@ impl BusSocket {
 }
 
 /// Decodes the packets at the beginning of `bytes`; how many bytes they had.
-fn split(bytes: &[u8], is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> (usize, Taken) {
+fn split(
+    bytes: &[u8],
+    is_known: bool,
+    into: &mut Vec<Result<Message, Damage>>,
+    counted: &mut BusBytes,
+) -> (usize, Taken) {
     let mut used = 0;
     let begun = into.len();
     loop {
@@ -88,7 +102,9 @@ fn split(bytes: &[u8], is_known: bool, into: &mut Vec<Result<Message, Damage>>) 
             return (used, Taken::Lost);
         }
         let Some(packet) = rest.get(..length) else { return (used, Taken::All) };
-        into.push(decode(packet));
+        let message = decode(packet);
+        counted.count(message.as_ref().ok().and_then(|message| message.body.kind()), length);
+        into.push(message);
         used += length;
     }
 }

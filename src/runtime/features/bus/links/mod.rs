@@ -22,7 +22,7 @@ use hashbrown::{HashMap, HashSet};
 
 use link::{BusSocket, Taken};
 
-use crate::cluster::machine::{Ends, LinkId};
+use crate::cluster::machine::{BusBytes, Ends, LinkId};
 use crate::cluster::message::{Damage, Message};
 use crate::config::Config;
 use crate::engine::core::Core;
@@ -243,6 +243,11 @@ impl Bus {
         }
         link.socket.await_input(&mut self.orders);
         Flow::GoesOn
+    }
+
+    /// The bytes of the packets that have come over a link since the last call.
+    pub fn take_received_bytes(&mut self, id: LinkId) -> BusBytes {
+        self.links.get_mut(&number_of(id)).map(|link| std::mem::take(&mut link.received_bytes)).unwrap_or_default()
     }
 
     /// How many links count against `maxclients`: those with other nodes. A connection that has sent no valid message

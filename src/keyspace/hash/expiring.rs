@@ -20,7 +20,7 @@ const EXPIRY_BYTES: usize = 6;
 /// A run of the order with more words is split.
 const RUN_WORDS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// A run grows by this many words at a time.
-const RUN_GROWTH_WORDS: usize = 8;
+const RUN_GROWTH_WORDS: usize = 4;
 
 /// A field, its value and its expiry.
 pub type ExpiringField<'a> = (&'a [u8], &'a [u8], UnixMillis);

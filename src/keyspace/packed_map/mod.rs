@@ -353,7 +353,7 @@ impl PackedMap {
                 segment.push(bucket);
                 self.segments.push(segment);
             }
-            None => self.segments.push(vec![bucket]),
+            None => self.segments = vec![vec![bucket]],
         }
         self.buckets_count += 1;
     }

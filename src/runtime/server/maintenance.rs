@@ -89,7 +89,7 @@ impl CoreServer {
         let spent_ns = self.core.nanos.now_ns().saturating_sub(begun_ns);
         // As long as many of the keys that are looked at are dead, the number of keys tells whether the dead become more.
         let keyspace = &self.core.keyspace;
-        let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db)).sum();
+        let keys = (0..keyspace.databases()).map(|db| keyspace.volatile_len(db) + keyspace.expiring_hashes(db)).sum();
         self.maintenance.expiry_upkeep.worked(spent_ns, if self.maintenance.expiring.is_some() { keys } else { 0 });
     }
 

@@ -10,7 +10,7 @@ use crate::support::{Client, Kind, Server, Value, check, holds_within};
 /// The first of January 2100, in Unix milliseconds.
 const LATER: i64 = 4_102_444_800_000;
 /// So many fields make a hash that is written in parts.
-const LARGE: i64 = 9000;
+const LARGE: i64 = 3000;
 
 /// slotcore, and the newer peers that this machine has.
 fn all_kinds(test: &str) -> Vec<Kind> {
@@ -129,7 +129,7 @@ fn changes_publish_their_events() {
 
 #[test]
 fn expired_fields_go_by_themselves_and_everybody_is_told() {
-    let server = Server::slotcore(&["--notify-keyspace-events", "Ehg"]);
+    let server = node(Kind::Slotcore, &["--notify-keyspace-events", "Ehg"]);
     let [mut client, mut listener, mut reader] = [(); 3].map(|()| server.connect());
     client.must("DEBUG SET-ACTIVE-EXPIRE 0");
     client.must("HSET h a 1 b 2");
@@ -193,7 +193,7 @@ fn a_replica_hides_expired_fields_and_its_primary_removes_them_before_a_write() 
 
 #[test]
 fn nothing_is_removed_while_writes_are_paused() {
-    let server = Server::slotcore(&[]);
+    let server = node(Kind::Slotcore, &[]);
     let mut client = server.connect();
     client.must("DEBUG SET-ACTIVE-EXPIRE 0");
     client.must("HSET h a 1");
@@ -275,7 +275,7 @@ fn migrate_to_redis_7_leaves_the_hash_where_it_is() {
 fn files_have_version_10_as_long_as_the_data_fit() {
     let peers = Kind::newer_peers("files_have_version_10_as_long_as_the_data_fit");
     for (dialect, magic, peer) in [("auto", b"REDIS0012", Kind::Redis8), ("valkey", b"VALKEY080", Kind::Valkey)] {
-        let mut server = Server::slotcore(&["--rdb-dialect", dialect, "--appendonly", "yes"]);
+        let mut server = node(Kind::Slotcore, &["--rdb-dialect", dialect, "--appendonly", "yes"]);
         fill(&mut server.connect(), "");
         let before = contents(&server, "");
         server.restart();
@@ -296,6 +296,36 @@ fn files_have_version_10_as_long_as_the_data_fit() {
         assert!(file().starts_with(b"REDIS0010"));
         assert!(client.must("DUMP small").bytes().rchunks(8).nth(1).is_some_and(|end| end.ends_with(&[10, 0])));
     }
+}
+
+#[test]
+fn the_packed_form_of_redis_is_restored() {
+    let payload = r"\x19\x00\xd8\xc3\x2c\xbb\x03\x00\x00\x1d\x1d\x00\x00\x00\x06\x00\x81a\x02\x01\x01".to_owned()
+        + r"\xf4\x00\xd8\xc3\x2c\xbb\x03\x00\x00\x09\x81b\x02\x02\x01\x00\x01\xff\x0e\x00\xfc\x89\x95\xe3\x3a\x83\x16\x3c";
+    let table = [
+        (&*format!(r#"RESTORE h 0 "{payload}""#), "+OK"),
+        ("HMGET h a b", "['1', '2']"),
+        ("HPEXPIRETIME h FIELDS 2 a b", "[:4102444800000, :-1]"),
+    ];
+    check(&mut Server::slotcore(&[]).connect(), &table);
+}
+
+#[test]
+fn a_snapshot_has_the_fields_of_its_moment_while_they_expire() {
+    let server = node(Kind::Slotcore, &["--rdb-key-save-delay", "200000"]);
+    let mut client = server.connect();
+    client.must("DEBUG SET-ACTIVE-EXPIRE 0");
+    fill(&mut client, "");
+    ["small", "large"].into_iter().for_each(|key| lapse(&mut client, key, "f0 f1"));
+    client.must("BGSAVE");
+    client.must("DEBUG SET-ACTIVE-EXPIRE 1");
+    let before = contents(&server, "");
+    client.must("HPERSIST large FIELDS 1 f2");
+    assert!(holds_within(SYNC_LIMIT, || client.info_number("rdb_bgsave_in_progress") == 0));
+    let reader = Server::slotcore(&["--dir", server.dir.to_str().expect("a path of text")]);
+    wait_until_loaded(&reader);
+    assert!(holds_within(SYNC_LIMIT, || reader.connect().info_number("expired_fields") == 4));
+    assert!(contents(&reader, "") == before);
 }
 
 #[test]

@@ -139,7 +139,7 @@ impl<'a> Options<'a> {
             index += 1;
             let unit = UNITS.iter().find(|(name, _)| is_word(word, name)).map(|(_, unit)| *unit);
             if is_word(word, "FIELDS") {
-                if words.is_none() && index + 1 >= args.len() {
+                if words.is_none() && index == args.len() {
                     return Err(CommandError::WrongArity(command.into()));
                 }
                 take_fields(args, &mut index, 1 + usize::from(sets), "ERR invalid number of fields", &mut words)?;
@@ -186,7 +186,8 @@ fn take_fields<'a>(
     if words.is_some() {
         return Err(error("ERR FIELDS keyword specified multiple times"));
     }
-    let count = args.get(*index).and_then(positive).ok_or_else(|| error(bad_count))?.saturating_mul(step);
+    let count = args.get(*index).and_then(positive).filter(|count| i32::try_from(*count).is_ok());
+    let count = count.ok_or_else(|| error(bad_count))? * step;
     let first = *index + 1;
     if count > args.len() - first {
         return Err(error("ERR wrong number of arguments"));

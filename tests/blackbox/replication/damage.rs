@@ -210,7 +210,7 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
     let _link = primary.synchronised("whole", "again", 10);
     wait_for_key(&replica, "whole", "again");
     assert!(replica.connect().line("GET k").is_nil());
-    for obstacle in ["version 9999", "were being imported", "an expiry of its own", "duplicated key", "nosuch"] {
+    for obstacle in ["version 9999", "were being imported", "an invalid expiry", "duplicated key", "nosuch"] {
         assert!(replica.log().contains(obstacle), "{}", replica.log());
     }
 }

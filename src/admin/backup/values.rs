@@ -31,20 +31,22 @@ impl Decoder {
     }
 }
 
-/// The command that adds elements to a value of this type. Streams have none that would keep their groups.
+/// The command that adds elements to a value of this type. Streams have none that would keep their groups, and
+/// hashes none that would keep the expiries of their fields.
 pub fn append_command(value: &LoadedValue<'_>) -> Option<&'static str> {
     let LoadedValue::Object(object) = value else { return Some("APPEND") };
     match **object {
         Object::List(_) => Some("RPUSH"),
         Object::Set(_) => Some("SADD"),
         Object::SortedSet(_) => Some("ZADD"),
-        Object::Hash(_) => Some("HSET"),
+        Object::Hash(ref hash) => (!hash.has_expiries()).then_some("HSET"),
         Object::Stream(_) => None,
     }
 }
 
 /// Calls `each` with the arguments that `append_command` takes for each element. A string's elements are its pieces
-/// of `CHUNK_BYTES`. A stream is one element, in the form that slotcore serializes.
+/// of `CHUNK_BYTES`. A stream is one element, in the form that slotcore serializes. The expiry of a field is an element
+/// of its own.
 ///
 /// # Errors
 /// Those of `each`.
@@ -67,7 +69,9 @@ pub fn for_each_element(
             each(&[&bytes, member.as_bytes(&mut first)])
         }),
         Object::Hash(hash) => {
-            hash.iter().try_for_each(|(field, value)| each(&[field.as_bytes(&mut first), value.as_bytes(&mut second)]))
+            hash.iter()
+                .try_for_each(|(field, value)| each(&[field.as_bytes(&mut first), value.as_bytes(&mut second)]))?;
+            hash.expiries().try_for_each(|(field, expiry)| each(&[field, &expiry.get().to_le_bytes(), b"expiry"]))
         }
         Object::Stream(_) => {
             Encoder::new(false).value(Value::Object(object), &mut bytes);

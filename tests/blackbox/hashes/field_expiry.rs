@@ -298,6 +298,32 @@ fn files_have_version_10_as_long_as_the_data_fit() {
     }
 }
 
+/// Files that a release has written must open in every later one, so these fixtures never change.
+#[test]
+fn stored_append_only_files_of_both_dialects_open_whole() {
+    for dialect in ["redis", "valkey"] {
+        let dir = crate::support::server::fresh_dir();
+        let folder = dir.join("appendonlydir");
+        fs::create_dir_all(&folder).expect("a folder");
+        let fixture = format!("{}/tests/fixtures/field-expiry-{dialect}", env!("CARGO_MANIFEST_DIR"));
+        for file in fs::read_dir(fixture).expect("the fixture").flatten() {
+            fs::copy(file.path(), folder.join(file.file_name())).expect("a copy");
+        }
+        let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        let expiries = "[:4102444800000, :4102444800123, :-1, :-2]";
+        let table = [
+            ("HMGET base a b c", "['1', '2', '3']"),
+            ("HMGET later a b c", "['1.5', '2', '3']"),
+            ("HPEXPIRETIME base FIELDS 4 a b c d", expiries),
+            ("HPEXPIRETIME later FIELDS 4 a b c d", expiries),
+        ];
+        check(&mut server.connect(), &table);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
 #[test]
 fn the_packed_form_of_redis_is_restored() {
     let payload = r"\x19\x00\xd8\xc3\x2c\xbb\x03\x00\x00\x1d\x1d\x00\x00\x00\x06\x00\x81a\x02\x01\x01".to_owned()

@@ -73,8 +73,8 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
     let core = host.core();
     // Tools that only save a snapshot get what a file would have.
     let is_tool = replica.facts.rdb_only || *request == SyncRequest::Sync;
-    if is_tool || core.config.rdb_dialect == RdbDialect::Redis {
-        replica.facts.dialect.get_or_insert(Dialect::of(&core.config));
+    if is_tool || replica.facts.dialect.is_none() && core.config.rdb_dialect == RdbDialect::Redis {
+        replica.facts.dialect = Some(Dialect::of(&core.config));
     }
     if replica.facts.dialect.is_none() && core.ledger.has_expiring_fields() {
         tracing::warn!("Refusing replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());

@@ -153,7 +153,7 @@ fn forbidden_key(patterns: &KeyPatterns, spec: &CommandSpec, args: &Args<'_>) ->
 fn forbidden_database(allowed: &BTreeSet<u32>, request: &Request<'_>) -> Option<usize> {
     let (spec, args) = (request.command.spec(), &request.args);
     let named: Vec<usize> = match spec.name {
-        "flushall" | "cluster|migrateslots" | "cluster|cancelslotmigrations" => {
+        "flushall" | "cluster|flushslot" | "cluster|migrateslots" | "cluster|cancelslotmigrations" => {
             return (0..request.databases_count).any(|db| !allowed.contains(&db)).then_some(0);
         }
         "select" => vec![1],

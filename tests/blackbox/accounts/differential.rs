@@ -217,6 +217,10 @@ fn compare_with(kind: Kind) {
     let mut common = rows(&mut ours.admin);
     common.retain(|row| their_rows.iter().any(|other| (&other.name, other.arity) == (&row.name, row.arity)));
     common.retain(|row| row.name != left_out(kind));
+    // Valkey 9.1.0 does not check the selected database for these two. Later releases do.
+    if theirs.admin.info("valkey_version").as_deref() == Some("9.1.0") {
+        common.retain(|row| row.name != "move" && row.name != "copy");
+    }
     assert!(common.len() > 330, "only {} commands are compared", common.len());
     let categories = ours.admin.must("ACL CAT").items().iter().map(Value::text).collect();
     let mut generator =

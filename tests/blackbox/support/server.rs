@@ -94,16 +94,12 @@ fn installed_peer(program: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("target/peers").join(program)
 }
 
-/// conda-forge's valkey-server, or else the one in the virtual environment, whichever Python made that.
+/// The valkey-server in the virtual environment, whichever Python made that, or else conda-forge's older release.
 fn valkey() -> PathBuf {
-    let installed = installed_peer("valkey9/bin/valkey-server");
-    if installed.exists() {
-        return installed;
-    }
     let lib = Path::new(env!("CARGO_MANIFEST_DIR")).join(".venv/lib");
     let folders = fs::read_dir(&lib).into_iter().flatten().flatten();
     let mut programs = folders.map(|python| python.path().join(VALKEY)).filter(|program| program.exists());
-    programs.next().unwrap_or_else(|| lib.join("python3").join(VALKEY))
+    programs.next().unwrap_or_else(|| installed_peer("valkey9/bin/valkey-server"))
 }
 
 /// How many cores slotcore is tested with.

@@ -75,7 +75,10 @@ fn main() -> ExitCode {
         Some(b"dashboard") => return ExitCode::from(admin::dashboard(&arguments[1..])),
         Some(b"top") => return ExitCode::from(admin::top(&arguments[1..])),
         Some(b"announce") => return ExitCode::from(admin::announce(&arguments[1..])),
-        Some(b"cluster") => return ExitCode::from(admin::run(&arguments[1..])),
+        Some(b"cluster") => {
+            let commands: Vec<&str> = FAMILIES.iter().copied().flatten().map(|spec| spec.name).collect();
+            return ExitCode::from(admin::run(&arguments[1..], &commands));
+        }
         _ if arguments.iter().any(|word| word == b"--sentinel") => return fail(NO_SENTINEL),
         _ => {}
     }

@@ -78,6 +78,9 @@ pub enum Command {
         search_owners: bool,
         json: bool,
     },
+    CheckForReplacement {
+        node: HostPort,
+    },
     Info {
         node: HostPort,
         json: bool,
@@ -230,6 +233,7 @@ fn build(name: &str, given: &ArgMatches) -> Result<Command, Failure> {
     let node = || one::<HostPort>(given, "node");
     Ok(match name {
         "create" => create(given)?,
+        "check" if given.get_flag("for-replacement") => Command::CheckForReplacement { node: about(given)? },
         "check" => Command::Check {
             node: about(given)?,
             search_owners: given.get_flag("search-multiple-owners"),

@@ -20,6 +20,7 @@
 //! | `plan` | which node serves which slots, which replicates which |
 //! | `create` | forming a cluster |
 //! | `check` | `check` and `info` |
+//! | `replacement` | `check --for-replacement` |
 //! | `membership` | `add-node` and `del-node` |
 //! | `discovery` | what a node does by itself that finds others by name |
 //! | `reshard`, `shares` | `reshard` and `rebalance`, and which slots they move |
@@ -62,6 +63,7 @@ mod own_node;
 mod place;
 mod plan;
 mod repair;
+mod replacement;
 mod reply;
 mod reshard;
 mod shares;
@@ -116,12 +118,13 @@ impl Failure {
 
 /// Runs `slotcore cluster` with the words that follow it. Results go to standard output, errors to standard error.
 /// Returns the exit code: 0, 1 when what was asked for failed or a check found something, 2 for a wrong command line.
-pub fn run(words: &[Vec<u8>]) -> u8 {
+/// `commands` are the names of the commands that a node has.
+pub fn run(words: &[Vec<u8>], commands: &[&str]) -> u8 {
     let mut output = Output::new();
     let result = environment()
         .and_then(|environment| arguments::parse(words, environment))
         .and_then(with_tls)
-        .and_then(|invocation| perform(&invocation, &mut output));
+        .and_then(|invocation| perform(&invocation, commands, &mut output));
     exit_code(result, &mut output)
 }
 
@@ -240,7 +243,7 @@ fn with_tls(mut invocation: Invocation) -> Result<Invocation, Failure> {
     Ok(invocation)
 }
 
-fn perform(invocation: &Invocation, output: &mut Output) -> Result<(), Failure> {
+fn perform(invocation: &Invocation, commands: &[&str], output: &mut Output) -> Result<(), Failure> {
     let settings = &invocation.settings;
     match &invocation.command {
         Command::Help(text) => {
@@ -252,6 +255,7 @@ fn perform(invocation: &Invocation, output: &mut Output) -> Result<(), Failure> 
             check::json::check(node, *search_owners, settings, output)
         }
         Command::Check { node, search_owners, json: false } => check::check(node, *search_owners, settings, output),
+        Command::CheckForReplacement { node } => replacement::check(node, commands, settings, output),
         Command::Info { node, json: true } => check::json::info(node, settings, output),
         Command::Info { node, json: false } => check::info(node, settings, output),
         Command::AddNode { new, existing, role } => membership::add(new, existing, role, settings, output),

@@ -73,6 +73,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::sort::COMMANDS,
     keyspace::scan::COMMANDS,
     keyspace::flush::COMMANDS,
+    keyspace::trim_slots::COMMANDS,
     data::object::COMMANDS,
     cluster::COMMANDS,
     cluster::members::COMMANDS,
@@ -104,4 +105,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     data::streams::pending::COMMANDS,
     data::streams::claim::COMMANDS,
     data::streams::info::COMMANDS,
+    data::streams::references::COMMANDS,
+    data::streams::release::COMMANDS,
+    data::streams::idempotent::COMMANDS,
 ];

@@ -140,6 +140,8 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("cluster-discovery-host", "ours: the machine that the node runs on"),
     ("cluster-discovery-leaving", "ours: whether the node is about to leave for good"),
     ("rdb-dialect", "ours: whose form files have for data that do not fit RDB version 10"),
+    ("stream-idmp-duration", "Redis 8.6 has it"),
+    ("stream-idmp-maxsize", "Redis 8.6 has it"),
     ("metrics-port", "ours: the port of Prometheus's metrics and of the probes"),
     ("metrics-bind", "ours: the addresses of that port"),
     ("slot-migration-max-failover-repl-bytes", "of Valkey 9, as CLUSTER MIGRATESLOTS is"),

@@ -241,6 +241,8 @@ directives! {
     zset_max_listpack_value: u64 = 64; "zset-max-listpack-value" | "zset-max-ziplist-value", memory(0, LONG), [], Now;
     hll_sparse_max_bytes: u64 = 3000; "hll-sparse-max-bytes", memory(0, LONG), [], Now;
     stream_node_max_bytes: u64 = 4096; "stream-node-max-bytes", memory(0, LONG), [], Now;
+    stream_idmp_duration: u64 = 100; "stream-idmp-duration", integer(1, 86_400), [], Now;
+    stream_idmp_maxsize: u64 = 100; "stream-idmp-maxsize", integer(1, 10_000), [], Now;
     stream_node_max_entries: u64 = 100; "stream-node-max-entries", integer(0, LONG), [], Now;
     array_slice_size: u32 = 4096; "array-slice-size", integer(256, 65536), [], ARRAYS;
     array_sparse_kmax: u32 = 10; "array-sparse-kmax", integer(0, 256), [], ARRAYS;

@@ -38,6 +38,8 @@ pub struct Wait {
     /// The handler is run again also when a key goes away or changes its kind (XREADGROUP).
     pub or_removed: bool,
     pub timeout: Timeout,
+    /// The handler is run again after so many milliseconds, although no key has changed (XREADGROUP CLAIM).
+    pub retry_ms: Option<u64>,
     /// The reply when the client must not wait. When the time is over it is a null array for all who wait for keys.
     pub nothing: Nothing,
     /// What to run in place of the request (XREAD has found out what `$` means).
@@ -66,6 +68,9 @@ pub enum Nothing {
 /// Redis refuses a timeout whose end, as a Unix time in milliseconds, overflows 63 bits. From this one on, it has done
 /// so since 2023.
 const TIMEOUT_OUT_OF_RANGE_MS: u64 = i64::MAX as u64 - 1_700_000_000_000;
+
+/// How much later a request is run again if the core may not write when its `Wait::retry_ms` is over.
+const RETRY_DELAY_MS: u64 = 50;
 
 /// How long to wait, in milliseconds; `None` for ever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +148,8 @@ struct Waiter {
     wait: Wait,
     /// Monotonic milliseconds.
     deadline_ms: Option<u64>,
+    /// When `Wait::retry_ms` is over, in monotonic milliseconds.
+    retry_at_ms: Option<u64>,
     /// Who has come before has a lower one.
     arrival: u64,
 }
@@ -166,6 +173,7 @@ pub struct Blocked {
     keys_or_removed: usize,
     by_client: HashMap<u64, usize>,
     deadlines: BTreeSet<(u64, usize)>,
+    retries: BTreeSet<(u64, usize)>,
     /// Keys that have changed since the waiters were last looked at.
     ready: VecDeque<KeyInDb>,
     /// Keys that were ready while MIGRATE or RESTORE held one of their waiters.
@@ -227,9 +235,16 @@ impl Blocked {
         !self.ready.is_empty()
     }
 
-    /// The next moment, in monotonic milliseconds, when somebody has waited long enough.
+    /// The next moment, in monotonic milliseconds, when somebody has waited long enough, or is to be run again.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.deadlines.first().map(|(deadline_ms, _)| *deadline_ms)
+        self.deadlines.first().into_iter().chain(self.retries.first()).map(|(at_ms, _)| *at_ms).min()
+    }
+
+    fn set_retry(&mut self, index: usize, at_ms: Option<u64>) {
+        if let Some(old_ms) = std::mem::replace(&mut self.waiters[index].retry_at_ms, at_ms) {
+            self.retries.remove(&(old_ms, index));
+        }
+        self.retries.extend(at_ms.map(|at_ms| (at_ms, index)));
     }
 
     /// A marked key has changed.
@@ -305,6 +320,7 @@ impl Blocked {
         if let Some(deadline_ms) = waiter.deadline_ms {
             self.deadlines.insert((deadline_ms, index));
         }
+        self.retries.extend(waiter.retry_at_ms.map(|at_ms| (at_ms, index)));
         self.by_client.insert(client, index);
         self.waiters.insert(waiter);
     }
@@ -331,6 +347,9 @@ impl Blocked {
         if let Some(deadline_ms) = waiter.deadline_ms {
             self.deadlines.remove(&(deadline_ms, index));
         }
+        if let Some(at_ms) = waiter.retry_at_ms {
+            self.retries.remove(&(at_ms, index));
+        }
         self.by_client.remove(&waiter.caller.client.id);
         self.by_key.shrink_if_sparse();
         self.by_client.shrink_if_sparse();
@@ -348,8 +367,9 @@ pub fn run(core: &mut Core, call: &Call<'_>, sequence: u32, output: &mut ReplyBu
     let args = wait.request.take().unwrap_or_else(|| ArgsBuf::from(&call.args));
     let now_ms = core.clock.monotonic_us() / 1000;
     let deadline_ms = wait.timeout.0.map(|timeout_ms| now_ms.saturating_add(timeout_ms));
+    let retry_at_ms = wait.retry_ms.map(|retry_ms| now_ms.saturating_add(retry_ms));
     let (command, caller, slot) = (call.command, call.caller, call.slot);
-    let waiter = Waiter { command, caller, slot, args, sequence, wait, deadline_ms, arrival: 0 };
+    let waiter = Waiter { command, caller, slot, args, sequence, wait, deadline_ms, retry_at_ms, arrival: 0 };
     core.blocked.add(&mut core.keyspace, waiter);
     false
 }
@@ -421,7 +441,9 @@ fn serve_one(core: &mut Core, index: usize, place: &KeyInDb) {
     core.stats.last_instant_ns = core.nanos.now_ns();
     let effects_before = core.effects.len();
     execute::run(core, &call, &mut reply);
-    if core.wait.take().is_some() {
+    if let Some(wait) = core.wait.take() {
+        let now_ms = core.clock.monotonic_us() / 1000;
+        core.blocked.set_retry(index, wait.retry_ms.map(|retry_ms| now_ms.saturating_add(retry_ms)));
         core.blocked.waiters[index].args = args;
         return;
     }
@@ -436,13 +458,27 @@ fn answer(core: &mut Core, index: usize, reply: Box<ReplyBuffer>, has_run: bool)
     core.effects.push(Effect::Answer { to: waiter.caller.client, sequence: waiter.sequence, reply, has_run });
 }
 
-/// Ends the waits whose time is over.
+/// Ends the waits whose time is over, and runs those requests again whose `Wait::retry_ms` is over.
 pub fn time_out(core: &mut Core) {
     let now_ms = core.clock.monotonic_us() / 1000;
     while let Some((deadline_ms, index)) = core.blocked.deadlines.first().copied()
         && deadline_ms <= now_ms
     {
         nothing_came(core, index);
+    }
+    // Such a request may write.
+    let is_paused = core.is_handing_over() || core.pause.holds(true, Clock::read().unix());
+    let must_wait = is_paused || core.is_busy() || core.disk.loading;
+    while let Some((at_ms, index)) = core.blocked.retries.first().copied()
+        && at_ms <= now_ms
+    {
+        core.blocked.set_retry(index, must_wait.then_some(now_ms + RETRY_DELAY_MS));
+        let waiter = &core.blocked.waiters[index];
+        if let Some(key) = waiter.wait.keys.first().filter(|_| !must_wait) {
+            let place = (usize::from(waiter.caller.db), Box::from(key.as_slice()));
+            core.blocked.make_ready(place);
+            serve(core);
+        }
     }
 }
 
@@ -552,7 +588,15 @@ pub fn no_files() -> CommandError {
 
 /// A wait that no key ends.
 pub fn waits(timeout: Timeout, nothing: Nothing) -> Wait {
-    Wait { keys: Vec::new(), kind: ValueKind::String, or_removed: false, timeout, nothing, request: None }
+    Wait {
+        keys: Vec::new(),
+        kind: ValueKind::String,
+        or_removed: false,
+        timeout,
+        retry_ms: None,
+        nothing,
+        request: None,
+    }
 }
 
 #[cfg(test)]

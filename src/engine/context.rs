@@ -212,6 +212,13 @@ impl DataContext<'_> {
         }
     }
 
+    /// Like [`DataContext::journal_as`], but not in one transaction with the commands recorded before, unless the client
+    /// runs one. A replica that does not know this command would drop the whole transaction.
+    pub fn journal_apart(&mut self, words: &[&[u8]]) {
+        self.journal.close_unit();
+        self.journal_as(words);
+    }
+
     /// Like [`DataContext::journal_as`], with a number as the last word.
     pub fn journal_as_number(&mut self, words: &[&[u8]], number: i64) {
         if self.journals() {

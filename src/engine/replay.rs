@@ -12,6 +12,7 @@ use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, key_slot};
 use crate::base::user_data;
 use crate::cluster::view::SlotOwners;
+use crate::persistence::rdb::unsupported;
 use crate::resp::Args;
 
 /// Where a command of a file runs.
@@ -136,7 +137,12 @@ fn find(args: &Args<'_>) -> Result<CommandId, String> {
     let shown = || String::from_utf8_lossy(name.get(..128).unwrap_or(name)).into_owned();
     let unknown = || match args.get(1).filter(|_| table().find_recorded(name, None).is_some()) {
         Some(sub) => format!("Unknown command '{} {}'", shown(), user_data::value(sub.get(..128).unwrap_or(sub))),
-        None => format!("Unknown command '{}'", shown()),
+        None => match unsupported::describe_written_by(name).zip(args.get(1)) {
+            Some((what, key)) => {
+                format!("Unknown command '{}': {}", shown(), unsupported::refusal(key, what))
+            }
+            None => format!("Unknown command '{}'", shown()),
+        },
     };
     let command = table().find_recorded(name, args.get(1)).ok_or_else(unknown)?;
     if !command.spec().arity.accepts(args.len()) {

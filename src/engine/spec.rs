@@ -229,6 +229,7 @@ impl Access {
     pub const MERGE: Access = Access::of(&["RW", "access", "insert"]);
     pub const REMOVE: Access = Access::of(&["RM", "delete"]);
     pub const REMOVE_SOME: Access = Access::of(&["RW", "delete"]);
+    pub const CHANGE_AND_REMOVE_SOME: Access = Access::of(&["RW", "update", "delete"]);
     pub const TAKE: Access = Access::of(&["RW", "access", "delete"]);
     pub const TAKE_INCOMPLETE: Access = Access::of(&["RW", "access", "delete", "incomplete"]);
     pub const REPLACE: Access = Access::of(&["OW", "insert"]);

@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::admin::cluster;
 use crate::cluster::nodes::wait_until_loaded;
+use crate::streams::newer::check_state;
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, check};
 
@@ -63,6 +65,30 @@ fn the_append_only_files_of_format_4_open_whole_with_their_offset() {
         let mut client = server.connect();
         assert_eq!(client.info_number("master_repl_offset"), offset);
         check(&mut client, &[("GET foo", "'1'"), ("SELECT 3", "+OK"), ("GET bar", "'2'")]);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+/// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the
+/// auxiliary field `slotcore-stream-state`. Redis 8.8 wrote the others, with a snapshot and with commands as the base.
+#[test]
+fn streams_open_with_their_released_entries_and_idempotent_ids() {
+    for fixture in ["stream-state", "redis-8.8-snapshot", "redis-8.8-commands"] {
+        let dir = dir_with(fixture);
+        let server = Server::slotcore(&["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        check_state(&mut server.connect());
+        let snapshot = dir.join("appendonlydir/appendonly.aof.2.base.rdb");
+        if snapshot.exists() {
+            let mut client = server.connect();
+            client.must("DEL s");
+            // The second run compares the stream with the one that is there.
+            for part in ["Copied 1 key ", "Already there"] {
+                cluster(&["restore", &server.address(), &snapshot.display().to_string()]).must(0, &[part]);
+            }
+            check_state(&mut client);
+        }
         drop(server);
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }

@@ -1,5 +1,7 @@
 //! Streams and consumer groups, as tables.
 
+pub mod newer;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::support::{Client, Kind, Reply, Server, Value, check, on_both, on_both_with};
@@ -202,7 +204,6 @@ fn xread_reads_on_from_an_id_in_several_streams() {
         ("XREAD STREAMS s 2", "null"),
         ("XRANGE s - + COUNT 0", "null"),
         ("HELLO 2", "?"),
-        ("XREAD STREAMS s +", INVALID_ID),
         (
             "XREAD STREAMS s >",
             "-ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",

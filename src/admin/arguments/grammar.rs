@@ -29,7 +29,11 @@ pub fn cluster() -> Command {
             .arg(wait()),
         about_one("check", "Do all nodes agree, and is every slot served? Exit code 1 if not")
             .arg(search_owners())
-            .arg(json()),
+            .arg(json())
+            .arg(
+                flag("cluster-for-replacement", "Instead: can slotcore take over from this Redis or Valkey?")
+                    .conflicts_with_all(["json", "search-multiple-owners"]),
+            ),
         about_one("info", "Show keys, slots and replicas of each primary").arg(json()),
         subcommand("add-node", "Let an empty node join, as a primary without slots or as a replica")
             .arg(nodes("new", 1).value_name("new_host:port"))

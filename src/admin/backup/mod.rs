@@ -9,6 +9,7 @@
 //! | `layout` | the shards of a cluster or of a standalone server |
 //! | `source` | the replication link: a snapshot, and the writes that follow it |
 //! | `splitter` | RDB bytes into keys and libraries |
+//! | `streams` | replicated XADD and XTRIM as a client must send them |
 //! | `pipeline` | requests to the owners of slots, with redirects and retries |
 //! | `loader` | keys into the target: conflicts, large values, the count |
 //! | `libraries` | libraries of functions into the target |
@@ -31,6 +32,7 @@ mod restore;
 mod save;
 mod source;
 mod splitter;
+mod streams;
 mod values;
 mod writes;
 

@@ -33,7 +33,7 @@ impl Splitter {
     pub fn new(name: String, total_bytes: Option<u64>) -> Splitter {
         Splitter {
             name,
-            reader: RecordReader::for_copying(ReaderOptions { checksum: true, total_bytes }),
+            reader: RecordReader::new(ReaderOptions { checksum: true, total_bytes }),
             format: Format::Redis(0),
             window: Vec::new(),
             wanted_bytes: 0,

@@ -4,9 +4,9 @@
 
 use std::collections::HashMap;
 
-use super::expiries;
 use super::loader::{Loader, count_keys, show_command};
 use super::pipeline::{Pipeline, Purpose};
+use super::{expiries, streams};
 use crate::admin::Failure;
 use crate::admin::reply::Reply;
 use crate::base::number::parse_u64;
@@ -69,6 +69,11 @@ impl Applier {
                 let Some(db) = loader.options.target_db(origin.db) else { return Ok(()) };
                 loader.select(db)?;
                 match name.as_slice() {
+                    b"XADD" | b"XTRIM" => {
+                        for request in streams::requests_for(words) {
+                            self.forward(&request, origin, &mut loader.pipeline)?;
+                        }
+                    }
                     b"FLUSHDB" => flush(db, origin, loader)?,
                     b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,
                     // MSETNX is in the stream only if it has set its keys.

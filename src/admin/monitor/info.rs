@@ -92,6 +92,11 @@ impl Info {
         self.numbered("db").into_iter().map(|(number, line)| (number, count(line, "keys"))).collect()
     }
 
+    /// Returns the commands that have run since the statistics were reset, each with its number of calls.
+    pub fn called_commands(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.starting_with("cmdstat_").map(|(name, line)| (name, count(line, "calls"))).filter(|(_, calls)| *calls > 0)
+    }
+
     /// Returns how many keys of all databases have an expiry.
     pub fn keys_with_expiry(&self) -> u64 {
         self.numbered("db").into_iter().fold(0, |sum, (_, line)| sum.saturating_add(count(line, "expires")))

@@ -17,7 +17,7 @@ use crate::keyspace::hash::Hash;
 use crate::keyspace::{Digits, Disposal, LoadedValue, StoredAccess};
 use crate::persistence::aof::format::values::field_expiry_commands;
 use crate::persistence::rdb::payload::{self, PayloadError};
-use crate::persistence::rdb::{Dialect, Encoder, LoadLimits};
+use crate::persistence::rdb::{Dialect, Encoder, LoadLimits, unsupported};
 use crate::resp::Args;
 
 /// DUMP key: the payload, null when there is no such key.
@@ -96,7 +96,13 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         Err(PayloadError::Value(line)) => {
             // As in Redis only from "verbose" on: a client could fill the log.
             tracing::debug!("RESTORE of key {}: {line}", user_data::value(&args[1]));
-            return Err(error("ERR Bad data format"));
+            return Err(match payload::describe_unsupported(&args[3]) {
+                Some(what) => {
+                    let refusal = unsupported::refusal(&args[1], &what);
+                    CommandError::formatted(format!("ERR Bad data format: {refusal}"))
+                }
+                None => error("ERR Bad data format"),
+            });
         }
     };
     let now = cx.core.keyspace.now();
@@ -142,16 +148,18 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
 
 /// Records a RESTORE so that both Redis and Valkey can run it. A time to live is recorded as the time that it ends,
 /// `expiry`. A hash in the form of one of them is recorded without the expiries of its fields, which follow as commands.
+/// A stream in a form of Redis 8 is recorded in that of version 10.
 #[cold]
 fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
     let (mut portable, mut expiries) = (payload::with_older_version(&args[3]), Vec::<(Box<[u8]>, UnixMillis)>::new());
-    if payload::is_hash_with_expiries(&args[3])
+    if (payload::is_hash_with_expiries(&args[3]) || payload::is_stream_of_redis_8(&args[3]))
         && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
-        && let Ok(hash) = entry.value.collection::<Hash>()
     {
         let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);
         payload::write(entry.value, &mut encoder, portable.insert(Vec::new()));
-        expiries.extend(hash.expiries().map(|(field, expiry)| (field.into(), expiry)));
+        if let Ok(hash) = entry.value.collection::<Hash>() {
+            expiries.extend(hash.expiries().map(|(field, expiry)| (field.into(), expiry)));
+        }
     }
     let mut digits = Digits::new();
     let mut words: Vec<&[u8]> = args.iter().collect();

@@ -5,3 +5,4 @@ pub mod flush;
 pub mod migrate;
 pub mod scan;
 pub mod swap;
+pub mod trim_slots;

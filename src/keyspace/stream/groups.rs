@@ -1,9 +1,8 @@
 //! Consumer groups of a stream: how far each has read, who its consumers are, and which entries wait to be acknowledged.
 //!
 //! A pending entry stands once in its group, by id, and names its consumer by a small number; each consumer has the set of
-//! its own ids. Both are changed together and only here.
+//! its own ids. Both are changed together and only here. An entry that XNACK has released has no consumer.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use slab::Slab;
@@ -38,6 +37,16 @@ impl Groups {
     /// Groups in the order of their names, to be changed.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
         self.by_name.iter_mut().flat_map(|groups| groups.values_mut())
+    }
+
+    /// Like [`Groups::iter_mut`], with the names.
+    pub fn named_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Group)> {
+        self.by_name.iter_mut().flat_map(|groups| groups.iter_mut()).map(|(name, group)| (&**name, group))
+    }
+
+    /// Whether a group has yet to read or to acknowledge the entry with this id.
+    pub fn refer_to(&self, id: StreamId) -> bool {
+        self.iter().any(|(_, group)| id > group.last_id || group.pending.contains_key(&id))
     }
 
     /// Groups in the order of their names.
@@ -82,13 +91,38 @@ impl Groups {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConsumerId(u32);
 
+impl ConsumerId {
+    /// Stands in a released entry. No consumer has this number.
+    const NOBODY: ConsumerId = ConsumerId(u32::MAX);
+}
+
 /// An entry that was delivered and not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// When it was delivered last, in unix milliseconds.
     pub delivered_ms: i64,
     pub deliveries: i64,
+    /// Of no use if the entry [is released](Pending::is_released).
     pub consumer: ConsumerId,
+}
+
+impl Pending {
+    /// Whether XNACK has taken the entry from its consumer. Its time of delivery is 0 then.
+    pub fn is_released(&self) -> bool {
+        self.consumer == ConsumerId::NOBODY
+    }
+
+    /// Whether the entry may be claimed by a consumer that asks for entries which have been idle this long.
+    pub fn is_idle_for(&self, min_idle_ms: i64, now_ms: i64) -> bool {
+        min_idle_ms <= 0 || self.is_released() || now_ms.saturating_sub(self.delivered_ms) >= min_idle_ms
+    }
+}
+
+/// The released entries of a group, in the order of their release. Each release draws a higher number.
+#[derive(Clone, Debug, Default)]
+struct Released {
+    by_number: BTreeMap<u64, StreamId>,
+    numbers: BTreeMap<StreamId, u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -122,6 +156,9 @@ pub struct Group {
     pending: BTreeMap<StreamId, Pending>,
     consumers: Slab<Consumer>,
     by_name: BTreeMap<Box<[u8]>, ConsumerId>,
+    released: Released,
+    /// The entries that have a consumer, by time of delivery. Only a group that XREADGROUP CLAIM reads has this index.
+    by_time: Option<BTreeSet<(i64, StreamId)>>,
 }
 
 impl Group {
@@ -132,6 +169,28 @@ impl Group {
     /// Entries that wait to be acknowledged.
     pub fn pending(&self) -> &BTreeMap<StreamId, Pending> {
         &self.pending
+    }
+
+    /// The released entries, in the order of their release.
+    pub fn released(&self) -> impl ExactSizeIterator<Item = StreamId> {
+        self.released.by_number.values().copied()
+    }
+
+    /// The name of an entry's consumer. It is empty for a released entry, as Redis shows it.
+    pub fn owner_name(&self, pending: &Pending) -> &[u8] {
+        if pending.is_released() { &[] } else { self.consumer(pending.consumer).name() }
+    }
+
+    /// The pending entries in the order in which XREADGROUP CLAIM takes them: released ones, then the longest idle.
+    /// The first call on a group builds an index, in O(N log N).
+    pub fn longest_idle_first(&mut self) -> impl Iterator<Item = (StreamId, Pending)> {
+        let Group { pending, released, by_time, .. } = self;
+        let pending = &*pending;
+        let by_time = &*by_time.get_or_insert_with(|| {
+            let owned = pending.iter().filter(|(_, entry)| !entry.is_released());
+            owned.map(|(id, entry)| (entry.delivered_ms, *id)).collect()
+        });
+        released.by_number.values().chain(by_time.iter().map(|(_, id)| id)).map(move |id| (*id, pending[id]))
     }
 
     /// Changes the consumers, in the order of their names.
@@ -174,8 +233,10 @@ impl Group {
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
         let id = self.by_name.remove(name)?;
         let consumer = self.consumers.remove(id.0 as usize);
-        for entry in &consumer.pending {
-            self.pending.remove(entry);
+        for id in &consumer.pending {
+            if let (Some(pending), Some(by_time)) = (self.pending.remove(id), &mut self.by_time) {
+                by_time.remove(&(pending.delivered_ms, *id));
+            }
         }
         Some(consumer.pending.len())
     }
@@ -217,34 +278,53 @@ impl Group {
 
     /// A pending entry was given to its consumer once more.
     pub fn redeliver(&mut self, id: StreamId, now_ms: i64) {
-        if let Some(pending) = self.pending.get_mut(&id) {
-            pending.delivered_ms = now_ms;
-            pending.deliveries = pending.deliveries.wrapping_add(1);
+        if let Some(&pending) = self.pending.get(&id) {
+            self.assign(
+                id,
+                Pending { delivered_ms: now_ms, deliveries: pending.deliveries.saturating_add(1), ..pending },
+            );
         }
     }
 
     /// Makes `pending` what is known of an entry, and moves it to its consumer.
     pub fn assign(&mut self, id: StreamId, pending: Pending) {
-        match self.pending.entry(id) {
-            Entry::Vacant(place) => {
-                place.insert(pending);
-            }
-            Entry::Occupied(mut place) => {
-                let old = place.insert(pending);
-                if old.consumer == pending.consumer {
-                    return;
-                }
-                self.consumers[old.consumer.0 as usize].pending.remove(&id);
-            }
+        if let Some(old) = self.pending.insert(id, pending) {
+            self.unlist(id, &old);
+        }
+        if pending.is_released() {
+            let number = self.released.by_number.last_key_value().map_or(0, |(last, _)| last + 1);
+            self.released.by_number.insert(number, id);
+            self.released.numbers.insert(id, number);
+            return;
         }
         self.consumers[pending.consumer.0 as usize].pending.insert(id);
+        if let Some(by_time) = &mut self.by_time {
+            by_time.insert((pending.delivered_ms, id));
+        }
+    }
+
+    /// Makes an entry pending without a consumer, as the last of the released ones.
+    pub fn release(&mut self, id: StreamId, deliveries: i64) {
+        self.assign(id, Pending { delivered_ms: 0, deliveries, consumer: ConsumerId::NOBODY });
     }
 
     /// The entry waits no longer; whether it did.
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
-        self.consumers[pending.consumer.0 as usize].pending.remove(&id);
+        self.unlist(id, &pending);
         true
+    }
+
+    /// Removes an entry from all lists but `pending`.
+    fn unlist(&mut self, id: StreamId, pending: &Pending) {
+        if let Some(number) = self.released.numbers.remove(&id) {
+            self.released.by_number.remove(&number);
+            return;
+        }
+        self.consumers[pending.consumer.0 as usize].pending.remove(&id);
+        if let Some(by_time) = &mut self.by_time {
+            by_time.remove(&(pending.delivered_ms, id));
+        }
     }
 
     /// Bytes allocated, about: both orders of pending entries with the maps' spare places.
@@ -252,12 +332,17 @@ impl Group {
         let pending = self.pending.len() * (2 * size_of::<StreamId>() + size_of::<Pending>()) * 3 / 2;
         let names: usize = self.by_name.keys().map(|name| 2 * name.len()).sum();
         let consumers = self.by_name.len() * (size_of::<Consumer>() + size_of::<(Box<[u8]>, ConsumerId)>() * 3 / 2);
-        size_of::<Group>() + pending + names + consumers
+        let ordered_count = 2 * self.released.numbers.len() + self.by_time.as_ref().map_or(0, BTreeSet::len);
+        size_of::<Group>() + pending + names + consumers + ordered_count * size_of::<(i64, StreamId)>() * 3 / 2
     }
 
     /// Frees what is pending, then one consumer after the other. Whether all is gone.
     fn dismantle(&mut self, budget: &mut usize) -> bool {
         while *budget > 0 && self.pending.pop_first().is_some() {
+            // None of these has more entries than `pending`.
+            self.released.by_number.pop_first();
+            self.released.numbers.pop_first();
+            self.by_time.as_mut().and_then(BTreeSet::pop_first);
             *budget -= 1;
         }
         while *budget > 0

@@ -4,6 +4,7 @@
 //! and ask it what they need; the log knows nothing of them.
 
 use super::id::StreamId;
+use super::idempotency::{Idempotency, Retention};
 use super::node::{Backward, Fields, Forward, Head, Node};
 use super::nodes::{NodePlace, Nodes};
 use crate::keyspace::listpack::{Damaged, Listpack};
@@ -49,6 +50,8 @@ pub struct Log {
     last_id: StreamId,
     max_deleted_id: StreamId,
     entries_added: u64,
+    /// `None` until the stream uses idempotent ids, or gets its own limits for them.
+    idempotency: Option<Box<Idempotency>>,
 }
 
 /// An entry where it lies.
@@ -97,6 +100,20 @@ impl Log {
     /// Entries ever added.
     pub fn entries_added(&self) -> u64 {
         self.entries_added
+    }
+
+    pub fn idempotency(&self) -> Option<&Idempotency> {
+        self.idempotency.as_deref()
+    }
+
+    /// The idempotent ids, to be changed. `retention` counts only if the stream has had none.
+    pub fn idempotency_or_new(&mut self, retention: Retention) -> &mut Idempotency {
+        self.idempotency.get_or_insert_with(|| Box::new(Idempotency::new(retention)))
+    }
+
+    /// Takes over stored idempotent ids.
+    pub fn set_idempotency(&mut self, state: Idempotency) {
+        self.idempotency = Some(Box::new(state));
     }
 
     /// Nodes with their ids, in order: what a dump writes.
@@ -251,6 +268,30 @@ impl Log {
         removed
     }
 
+    /// The ids, in order, that `trim` removes if it may remove only entries up to `end` that `may_go` accepts. It then
+    /// works entry by entry, so `~` only brings in the limit, which counts whole nodes.
+    pub fn ids_to_trim(&self, trim: &Trim, end: StreamId, may_go: impl Fn(StreamId) -> bool) -> Vec<StreamId> {
+        let mut ids = Vec::new();
+        for (base, node) in self.nodes.iter() {
+            if trim.limit != 0 && (ids.len() as u64).saturating_add(node.live()) > trim.limit {
+                break;
+            }
+            for head in node.forward(base).filter(Head::is_live) {
+                let is_short_enough = match trim.to {
+                    Threshold::Length(keep) => self.length.saturating_sub(ids.len() as u64) <= keep,
+                    Threshold::Id(keep) => head.id >= keep,
+                };
+                if is_short_enough || head.id > end {
+                    return ids;
+                }
+                if may_go(head.id) {
+                    ids.push(head.id);
+                }
+            }
+        }
+        ids
+    }
+
     fn find_first(&mut self) {
         let first = self.range(StreamId::MIN, StreamId::MAX).next();
         self.first_id = first.map_or(StreamId::MIN, |entry| entry.id());
@@ -330,7 +371,8 @@ impl Log {
     /// Bytes allocated; see `Object::memory_bytes`. Nodes count here, as in Redis, not entries.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         let listpacks = self.nodes.iter().map(|(_, node)| (1, node.listpack().memory_bytes()));
-        extrapolate(listpacks, self.nodes_count(), samples) + self.nodes.memory_bytes()
+        let idempotency = self.idempotency().map_or(0, Idempotency::memory_bytes);
+        extrapolate(listpacks, self.nodes_count(), samples) + self.nodes.memory_bytes() + idempotency
     }
 
     /// Frees nodes, for `Object::dismantle`.
@@ -338,7 +380,7 @@ impl Log {
         while *budget > 0 && self.nodes.pop_last() {
             *budget -= 1;
         }
-        self.nodes.is_empty()
+        self.nodes.is_empty() && self.idempotency.as_mut().is_none_or(|state| state.dismantle(budget))
     }
 
     /// How many nodes there are.

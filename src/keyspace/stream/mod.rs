@@ -1,11 +1,12 @@
 //! Streams: `log` has the entries, `groups` who reads them together; `node` is the byte format of Redis for entries that lie
-//! together, `id` what they are ordered by.
+//! together, `id` what they are ordered by, `idempotency` what recognises a repeated XADD.
 //!
 //! Called by the stream commands through [`Stream`], whose two halves may be borrowed apart: a group is changed while entries
 //! are read. Nothing here reads a clock; times come in with each call.
 
 mod groups;
 mod id;
+mod idempotency;
 mod log;
 mod node;
 mod nodes;
@@ -15,6 +16,7 @@ mod tests;
 
 pub use groups::{Consumer, ConsumerId, Group, Groups, Pending};
 pub use id::{IdText, StreamId};
+pub use idempotency::{Idempotency, Producer, Retention, id_of_content};
 pub use log::{Entry, Log, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};
 pub use node::Fields;
 
@@ -26,6 +28,11 @@ pub struct Stream {
 }
 
 impl Stream {
+    /// Whether the stream has state that only Redis 8 has a format for: idempotent ids, or released entries.
+    pub fn has_redis_8_state(&self) -> bool {
+        self.log.idempotency().is_some() || self.groups.iter().any(|(_, group)| group.released().len() > 0)
+    }
+
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
         size_of::<Log>() + self.log.memory_bytes(samples) + self.groups.memory_bytes()
@@ -34,7 +41,7 @@ impl Stream {
     /// Allocations, about, without a look at all of them: the first group stands for the others.
     pub fn free_effort(&self) -> usize {
         let groups = self.groups.iter().next().map_or(0, |(_, first)| self.groups.len() * (1 + first.pending().len()));
-        self.log.nodes_count() + 1 + groups
+        self.log.nodes_count() + 1 + groups + self.log.idempotency().map_or(0, Idempotency::free_effort)
     }
 
     /// Frees parts, for `Object::dismantle`.

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use super::active_times;
 use super::dialect::{Dialect, written_version};
 use super::lzf::Compressor;
+use super::stream_state;
 use super::types::*;
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
@@ -56,12 +57,23 @@ impl Encoder {
         written_version(self.type_of(value)) != WRITTEN_VERSION
     }
 
-    /// The type under which a value is written.
+    /// The type under which a value is written in a payload.
     pub(super) fn type_of(&self, value: Value<'_>) -> u8 {
         match (value, self.dialect) {
             (Value::Object(Object::Hash(hash)), Dialect::Redis8) if hash.has_expiries() => HASH_METADATA,
             (Value::Object(Object::Hash(hash)), Dialect::Valkey9) if hash.has_expiries() => HASH_WITH_EXPIRIES,
+            _ if self.payload_form(value) == StreamForm::Redis8 => STREAM_5,
             _ => type_in_version_10(value),
+        }
+    }
+
+    /// How a value is written in a payload, if it is a stream.
+    pub(super) fn payload_form(&self, value: Value<'_>) -> StreamForm {
+        match (value, self.dialect) {
+            (Value::Object(Object::Stream(stream)), Dialect::Redis8) if stream.has_redis_8_state() => {
+                StreamForm::Redis8
+            }
+            _ => StreamForm::Version10,
         }
     }
 
@@ -75,7 +87,7 @@ impl Encoder {
         out: &mut Vec<u8>,
     ) {
         self.entry_head(key, value, expiry, access, out);
-        self.content(value, out);
+        self.content(value, StreamForm::Version10, out);
     }
 
     /// What stands before the value.
@@ -87,8 +99,11 @@ impl Encoder {
         access: StoredAccess,
         out: &mut Vec<u8>,
     ) {
+        let mut kind = self.type_of(value);
         if let Value::Object(Object::Stream(stream)) = value {
             active_times::write(stream, out);
+            // The header of the file is written already, and may name version 10.
+            kind = STREAM_2;
         }
         if let Some(expiry) = expiry {
             out.push(OP_EXPIRY_MS);
@@ -102,14 +117,14 @@ impl Encoder {
             }
             StoredAccess::Frequency(counter) => out.extend_from_slice(&[OP_FREQ, counter]),
         }
-        out.push(self.type_of(value));
+        out.push(kind);
         self.string(key, out);
     }
 
     /// The value alone, behind its type.
     pub fn value(&mut self, value: Value<'_>, out: &mut Vec<u8>) {
         out.push(self.type_of(value));
-        self.content(value, out);
+        self.content(value, self.payload_form(value), out);
     }
 
     /// A string: as an integer if it is one of 32 bits, compressed if that helps, else as it is.
@@ -132,7 +147,7 @@ impl Encoder {
         out.extend_from_slice(bytes);
     }
 
-    fn content(&mut self, value: Value<'_>, out: &mut Vec<u8>) {
+    fn content(&mut self, value: Value<'_>, form: StreamForm, out: &mut Vec<u8>) {
         match value {
             Value::String(StringValue::Integer(integer)) => match i32::try_from(integer) {
                 Ok(integer) => put_integer(integer, out),
@@ -144,7 +159,7 @@ impl Encoder {
             Value::Object(Object::Set(set)) => self.set(set, out),
             Value::Object(Object::SortedSet(set)) => self.sorted_set(set, out),
             Value::Object(Object::Hash(hash)) => self.hash(hash, out),
-            Value::Object(Object::Stream(stream)) => self.stream(stream, out),
+            Value::Object(Object::Stream(stream)) => self.stream(stream, form, out),
         }
     }
 
@@ -245,11 +260,11 @@ impl Encoder {
         }
     }
 
-    fn stream(&mut self, stream: &Stream, out: &mut Vec<u8>) {
+    fn stream(&mut self, stream: &Stream, form: StreamForm, out: &mut Vec<u8>) {
         put_length(stream.log.nodes_count() as u64, out);
         stream.log.nodes().for_each(|(id, listpack)| self.stream_node(id, listpack, out));
         put_stream_counters(stream, out);
-        self.stream_groups(stream, GroupsPlace::default(), usize::MAX, out);
+        self.stream_groups(stream, form, GroupsPlace::default(), usize::MAX, out);
     }
 
     pub(super) fn stream_node(&mut self, id: StreamId, listpack: &Listpack, out: &mut Vec<u8>) {
@@ -257,10 +272,12 @@ impl Encoder {
         self.listpack(listpack, out);
     }
 
-    /// Writes the groups of a stream from a place on, until `out` has `end` bytes. Returns where to go on, if any is left.
+    /// Writes the groups of a stream from a place on, and what follows them, until `out` has `end` bytes. Returns where
+    /// to go on, if any is left.
     pub(super) fn stream_groups(
         &mut self,
         stream: &Stream,
+        form: StreamForm,
         from: GroupsPlace,
         end: usize,
         out: &mut Vec<u8>,
@@ -268,6 +285,7 @@ impl Encoder {
         let GroupsPlace { group: first_group, mut list, mut after } = from;
         let behind = |id: Option<StreamId>| (id.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         for (number, (name, group)) in stream.groups.iter().enumerate().skip(first_group) {
+            let has_stand_in = form != StreamForm::Redis8 && group.released().len() > 0;
             let first_list = std::mem::take(&mut list);
             if first_list == 0 {
                 if after.is_none() {
@@ -281,11 +299,11 @@ impl Encoder {
                         return Some(GroupsPlace { group: number, list: 0, after: Some(*id) });
                     }
                 }
-                put_length(group.consumers().len() as u64, out);
+                put_length(group.consumers().len() as u64 + u64::from(has_stand_in), out);
             }
             for (list, consumer) in (1..).zip(group.consumers()).skip(first_list.saturating_sub(1)) {
                 if after.is_none() {
-                    self.consumer_head(consumer, out);
+                    self.consumer_head(consumer, form, out);
                 }
                 let is_last_list = list == group.consumers().len() && number + 1 == stream.groups.len();
                 let mut ids = consumer.pending().range(behind(after.take())).peekable();
@@ -297,6 +315,18 @@ impl Encoder {
                     }
                 }
             }
+            if has_stand_in {
+                // Its name, and the time at which it was seen.
+                self.string(&stream_state::stand_in_name(group), out);
+                put_i64(0, out);
+            }
+            if has_stand_in || form == StreamForm::Redis8 {
+                stream_state::put_released(group, out);
+            }
+        }
+        match form {
+            StreamForm::Version10 => stream_state::write(stream, out),
+            StreamForm::Redis8 => stream_state::put_idempotency(&stream.log, out),
         }
         None
     }
@@ -310,11 +340,23 @@ impl Encoder {
     }
 
     /// What stands before the pending entries of a consumer.
-    fn consumer_head(&mut self, consumer: &Consumer, out: &mut Vec<u8>) {
+    fn consumer_head(&mut self, consumer: &Consumer, form: StreamForm, out: &mut Vec<u8>) {
         self.string(consumer.name(), out);
         put_i64(consumer.seen_ms, out);
+        if form == StreamForm::Redis8 {
+            put_i64(consumer.active_ms, out);
+        }
         put_length(consumer.pending().len() as u64, out);
     }
+}
+
+/// Where the state of a stream goes that `stream_state` describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StreamForm {
+    /// Type 19, and a fact after it.
+    Version10,
+    /// Type 27.
+    Redis8,
 }
 
 /// A place among the groups of a stream. Each group has a list of its pending entries, and then one for each consumer.

@@ -35,6 +35,8 @@ const OWN_PENDING: Part = Repeat(&[ENTRY_ID]);
 /// Name, time seen, ids of what waits for it.
 const CONSUMERS: Part = Repeat(&[String, TIME, OWN_PENDING]);
 const CONSUMERS_3: Part = Repeat(&[String, TIME, TIME, OWN_PENDING]);
+/// Name; idempotent ids, each with the id of its entry.
+const PRODUCERS: Part = Repeat(&[String, Repeat(&[String, Length, Length])]);
 
 /// What a value of a type consists of; `None` for types that there are none of, or only with modules.
 pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
@@ -75,12 +77,45 @@ pub(super) fn value_parts(kind: u8) -> Option<&'static [Part]> {
             Length,
             Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]),
         ],
+        STREAM_4 => &[
+            NODES,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]),
+            Length,
+            Length,
+            PRODUCERS,
+            Length,
+            Length,
+        ],
+        STREAM_5 => &[
+            NODES,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Length,
+            Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3, OWN_PENDING]),
+            Length,
+            Length,
+            PRODUCERS,
+            Length,
+            Length,
+        ],
         _ => return None,
     })
 }
 
-/// What follows an opcode, of those of modules and before a module's value the part that names the module; `None` for no
-/// opcodes.
+/// What follows an opcode, of that of modules the part that names the module; `None` for no opcodes.
 pub(super) fn opcode_parts(opcode: u8) -> Option<&'static [Part]> {
     Some(match opcode {
         OP_SLOT_IMPORT => &[String, Repeat(&[Length, Length])],
@@ -92,7 +127,6 @@ pub(super) fn opcode_parts(opcode: u8) -> Option<&'static [Part]> {
         OP_RESIZE_DB => &[Length, Length],
         OP_EXPIRY_MS => &[TIME],
         OP_EXPIRY_S => &[Bytes(4)],
-        MODULE => &[String, Length],
         OP_MODULE_AUX => &[Length],
         OP_EOF => &[],
         _ => return None,
@@ -213,7 +247,7 @@ mod tests {
     #[test]
     fn every_type_has_its_parts_but_for_modules() {
         for kind in 0..=255u8 {
-            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 9..=22), "{kind}");
+            assert_eq!(value_parts(kind).is_some(), matches!(kind, 0..=5 | 9..=22 | 24..=27), "{kind}");
             assert!(value_parts(kind).is_none() || opcode_parts(kind).is_none());
         }
     }

@@ -28,8 +28,10 @@ mod lzf;
 mod parts;
 pub mod payload;
 mod reader;
+mod stream_state;
 mod survey;
 mod types;
+pub mod unsupported;
 
 #[cfg(test)]
 mod tests;

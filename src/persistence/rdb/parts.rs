@@ -3,7 +3,7 @@
 //! [`Encoder::begin`] writes what stands before the elements, [`Encoder::go_on`] some elements more. The value must not change in
 //! between, which is the caller's to see to. The bytes are those of a value of the same elements, in some order of a file.
 
-use super::encode::{Encoder, GroupsPlace, put_length, put_stream_counters};
+use super::encode::{Encoder, GroupsPlace, StreamForm, put_length, put_stream_counters};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::set::SetForm;
@@ -29,6 +29,7 @@ pub struct Parts {
     /// The last node of a stream that is behind it.
     last_node: Option<StreamId>,
     tail: Tail,
+    form: StreamForm,
 }
 
 /// What is still to come of the part behind a stream's nodes.
@@ -58,8 +59,8 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
 }
 
 impl Parts {
-    fn of(total: u64) -> Parts {
-        Parts { total, place: 0, left: total, last_node: None, tail: Tail::All }
+    fn of(total: u64, form: StreamForm) -> Parts {
+        Parts { total, place: 0, left: total, last_node: None, tail: Tail::All, form }
     }
 
     /// Whether this can be the value that was begun with, as far as its size tells.
@@ -86,22 +87,22 @@ impl Encoder {
     ) -> Option<Parts> {
         let left = parts_count(value)?;
         self.entry_head(key, value, expiry, access, out);
-        Some(self.elements_head(value, left, out))
+        Some(self.elements_head(value, left, StreamForm::Version10, out))
     }
 
     /// As [`Encoder::begin`], with the type of the value alone before its elements: how a payload begins.
     pub fn begin_value(&mut self, value: Value<'_>, out: &mut Vec<u8>) -> Option<Parts> {
         let left = parts_count(value)?;
         out.push(self.type_of(value));
-        Some(self.elements_head(value, left, out))
+        Some(self.elements_head(value, left, self.payload_form(value), out))
     }
 
-    fn elements_head(&self, value: Value<'_>, count: u64, out: &mut Vec<u8>) -> Parts {
+    fn elements_head(&self, value: Value<'_>, count: u64, form: StreamForm, out: &mut Vec<u8>) -> Parts {
         match value {
             Value::Object(Object::Hash(hash)) => self.hash_head(hash, out),
             _ => put_length(count, out),
         }
-        Parts::of(count)
+        Parts::of(count, form)
     }
 
     /// Writes elements of about `budget` bytes more; whether there are others to come.
@@ -123,7 +124,7 @@ impl Encoder {
                 Tail::Groups(place) => place,
                 Tail::Nothing => return false,
             };
-            parts.tail = self.stream_groups(stream, from, end, out).map_or(Tail::Nothing, Tail::Groups);
+            parts.tail = self.stream_groups(stream, parts.form, from, end, out).map_or(Tail::Nothing, Tail::Groups);
         }
         !matches!(parts.tail, Tail::Nothing)
     }
@@ -292,6 +293,33 @@ mod tests {
             }
             assert!(bytes.len() > before, "the last part is not empty");
             assert!(bytes.len() - before < budget + 200 && vec![bytes] == content(&object), "{budget}");
+        }
+    }
+
+    #[test]
+    fn released_entries_and_idempotent_ids_come_back_from_each_form() {
+        use crate::keyspace::stream::Retention;
+        use crate::persistence::rdb::Dialect;
+
+        let mut stream = stream(5000);
+        let group = stream.groups.get_mut(b"group").unwrap();
+        (1..=1000).rev().for_each(|number| group.release(StreamId::new(4 * number, 1), number as i64));
+        // A consumer may have the name of the stand-in.
+        let (namesake, _) = group.consumer_or_new(b"slotcore-released", 5);
+        group.consumer_mut(namesake).active_ms = 5;
+        stream.log.idempotency_or_new(Retention::DEFAULT).record(b"producer", b"7", StreamId::new(9, 1), 0);
+        let object = Object::Stream(stream);
+        for (dialect, kind) in [(Dialect::Redis7, 19), (Dialect::Redis8, 27), (Dialect::Valkey9, 19)] {
+            for budget in [1, usize::MAX] {
+                let (mut encoder, mut bytes) = (Encoder::new(true).with_dialect(dialect), Vec::new());
+                let mut parts = encoder.begin_value(Value::Object(&object), &mut bytes).expect("large");
+                while encoder.go_on(Value::Object(&object), &mut parts, budget, &mut bytes) {}
+                assert_eq!(bytes[0], kind);
+                let loaded = decode_value(kind, &bytes[1..], &LIMITS).unwrap().expect("a value");
+                let crate::keyspace::LoadedValue::Object(loaded) = loaded else { panic!("a string") };
+                assert_eq!(content(&loaded), content(&object));
+                assert!(decode_value(kind, &bytes[1..bytes.len() - 1], &LIMITS).is_err());
+            }
         }
     }
 

@@ -9,7 +9,8 @@ use super::dialect::written_version;
 use super::encode::{Encoder, string_head};
 use super::parts::Parts;
 use super::types::{
-    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, WRITTEN_VERSION, form_name,
+    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_4, STREAM_5, WRITTEN_VERSION,
+    form_name,
 };
 use crate::keyspace::{LoadedValue, StringValue, Value};
 
@@ -61,6 +62,19 @@ pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {
 /// Whether a payload has one of the types for hashes whose fields expire.
 pub fn is_hash_with_expiries(payload: &[u8]) -> bool {
     matches!(payload.first(), Some(HASH_WITH_EXPIRIES..=HASH_LISTPACK_EX))
+}
+
+/// Describes the value in a payload of a server newer than Redis 7.2, if it is one that a node cannot hold. For older
+/// payloads, RESTORE has the reply of Redis 7.2.
+pub fn describe_unsupported(payload: &[u8]) -> Option<String> {
+    let sealed = open(payload, true).ok().filter(|sealed| sealed.format.version() > COMMON_VERSION_MAX)?;
+    let (&kind, value) = sealed.body.split_first()?;
+    super::unsupported::describe(kind, value)
+}
+
+/// Whether a payload has one of the types of Redis 8 for streams.
+pub fn is_stream_of_redis_8(payload: &[u8]) -> bool {
+    matches!(payload.first(), Some(&(STREAM_4 | STREAM_5)))
 }
 
 /// The type and the value of a payload, without version and checksum.

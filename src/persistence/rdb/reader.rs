@@ -9,10 +9,12 @@
 use std::borrow::Cow;
 
 use super::checksum::Checksum;
-use super::cursor::{Cursor, Stop, string_end};
+use super::cursor::{Cursor, Stop, length, string_end};
 use super::error::RdbError;
 use super::grammar::{Part, Scan, opcode_parts, value_parts};
+use super::stream_state;
 use super::types::*;
+use super::unsupported::{self, module_name};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::StoredAccess;
 
@@ -109,7 +111,6 @@ pub struct RecordReader {
     access: StoredAccess,
     checksum: Checksum,
     finished: bool,
-    is_for_copying: bool,
 }
 
 /// What is being passed over.
@@ -137,14 +138,7 @@ impl RecordReader {
             access: StoredAccess::Unknown,
             checksum: Checksum::new(),
             finished: false,
-            is_for_copying: false,
         }
-    }
-
-    /// A reader for a tool that passes values on to a server. It also reads newer versions of Redis, as far as their
-    /// types are known. Its error for any other type names the key.
-    pub fn for_copying(options: ReaderOptions) -> RecordReader {
-        RecordReader { is_for_copying: true, ..RecordReader::new(options) }
     }
 
     /// Whether the last record has been read. What follows in the file is not RDB (an AOF may go on with commands).
@@ -277,6 +271,9 @@ impl<'w> Batch<'_, 'w> {
                     item.value.unwrap_or(item.body)
                 }
             };
+            if item.code == STREAM_2 {
+                reader.at = stream_state::end_with_fact(self.window, reader.at)?;
+            }
             return self.key(item, value).map(Some);
         }
         self.after_opcode(item, format)
@@ -284,8 +281,7 @@ impl<'w> Batch<'_, 'w> {
 
     fn magic(&mut self) -> Result<Option<Record<'w>>, Halt> {
         let magic = self.window.first_chunk::<MAGIC_BYTES>().ok_or(Stop::More(MAGIC_BYTES as u64))?;
-        let redis_max = if self.reader.is_for_copying { REDIS_COPIED_VERSION_MAX } else { REDIS_VERSION_MAX };
-        let format = Format::of_magic(magic, redis_max).map_err(|reason| Halt::Error(self.error(0, reason)))?;
+        let format = Format::of_magic(magic).map_err(|reason| Halt::Error(self.error(0, reason)))?;
         self.reader.format = Some(format);
         self.reader.at = MAGIC_BYTES;
         Ok(Some(Record::Start(format)))
@@ -298,7 +294,10 @@ impl<'w> Batch<'_, 'w> {
         let code = *self.window.get(at).ok_or(Stop::More(at as u64 + 1))?;
         let parts = match (value_parts(code), opcode_parts(code)) {
             (Some(_), _) if format.has_type(code) => KEY,
-            _ if self.reader.is_for_copying && code < OPCODES_MIN => return Err(self.unsupported_value(code, at)),
+            _ if code < OPCODES_MIN => return Err(self.unsupported_value(code, at)),
+            _ if code == OP_SLOT_IMPORT && matches!(format, Format::Redis(13..)) => {
+                return Err(Halt::Error(self.error(at, "a key has metadata of a module: modules are not supported")));
+            }
             (None, Some(parts)) => parts,
             _ => return Err(Halt::Error(self.error(at, why_not(code)))),
         };
@@ -309,22 +308,22 @@ impl<'w> Batch<'_, 'w> {
         Ok(item)
     }
 
-    /// The error for a value of the type `kind` at `at`, once its key is in the window.
+    /// The error for a value of the type `kind` at `at`, once its key and the name of its module are in the window.
     fn unsupported_value(&self, kind: u8, at: usize) -> Halt {
-        match string_end(self.window, at + 1) {
+        let key_end = match string_end(self.window, at + 1) {
             Ok(end) if end > self.window.len() as u64 => return Stop::More(end).into(),
-            Ok(_) => {}
+            Ok(end) => end as usize,
             Err(stop) => return stop.into(),
+        };
+        if kind == MODULE
+            && let Err(stop) = length(self.window, key_end)
+        {
+            return stop.into();
         }
         let key = Cursor::new(&self.window[at + 1..]).string().unwrap_or_default();
-        let shown = key.get(..SHOWN_KEY_BYTES).unwrap_or(&key).escape_ascii();
-        let what = match kind {
-            MODULE_PRE_GA | MODULE => "a value of a module",
-            22..=25 => "a hash whose fields expire",
-            26 | 27 => "a stream of Redis 8",
-            _ => "unknown",
-        };
-        Halt::Error(self.error(at, format!("the key '{shown}' has RDB type {kind} ({what}), which is not supported")))
+        let what = unsupported::describe(kind, &self.window[key_end..]);
+        let what = what.unwrap_or_else(|| format!("a value of the unknown type {kind}"));
+        Halt::Error(self.error(at, unsupported::refusal(&key, &what)))
     }
 
     #[inline]
@@ -378,12 +377,6 @@ impl<'w> Batch<'_, 'w> {
                 let (slot, keys, volatile) = (cursor.length()?, cursor.length()?, cursor.length()?);
                 return Ok(Some(Record::SlotInfo { slot, keys, volatile }));
             }
-            MODULE => {
-                cursor.string()?;
-                let name = module_name(cursor.length()?);
-                let reason = format!("a value of the module type {name}: modules are not supported");
-                return Err(RdbError::new(0, reason));
-            }
             OP_MODULE_AUX => {
                 let name = module_name(cursor.length()?);
                 return Err(RdbError::new(0, format!("data of the module {name}: modules are not supported")));
@@ -425,7 +418,6 @@ impl<'w> Batch<'_, 'w> {
 /// Why an item of this code is not read.
 fn why_not(code: u8) -> String {
     match code {
-        MODULE_PRE_GA => "a value in a module format of before Redis 4.0: it is not supported".to_owned(),
         OP_FUNCTION_PRE_GA => "functions in the format of before Redis 7.0: it is not supported".to_owned(),
         _ => format!("{code} is no type of value and no opcode that is known"),
     }
@@ -434,13 +426,6 @@ fn why_not(code: u8) -> String {
 /// What stands between a type and its value.
 const KEY: &[Part] = &[Part::String];
 const CHECKSUM_BYTES: usize = 8;
-const SHOWN_KEY_BYTES: usize = 256;
-
-/// The name of a module's type: nine letters of six bits above ten bits of a version.
-fn module_name(id: u64) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|index| char::from(LETTERS[(id >> (58 - 6 * index)) as usize & 0x3f])).collect()
-}
 
 #[cfg(test)]
 mod tests {
@@ -506,6 +491,21 @@ mod tests {
     }
 
     #[test]
+    fn the_fact_after_a_stream_is_part_of_its_value_however_the_file_is_cut() {
+        const STREAM: &[u8] = b"\x13\x01s\0\0\0\0\0\0\0\0\0\0";
+        let file =
+            file("REDIS0010", &[STREAM, b"\xfa\x15slotcore-stream-state\x01\0", STREAM, b"\xfa\x01a\x01b", STREAM]);
+        let whole = records(&file, file.len()).unwrap();
+        assert_eq!(
+            whole.iter().map(|record| &record[..3]).collect::<Vec<_>>(),
+            ["Sta", "Key", "Key", "Aux", "Key", "End"]
+        );
+        for step in 1..20 {
+            assert_eq!(records(&file, step).unwrap(), whole);
+        }
+    }
+
+    #[test]
     fn a_checksum_is_compared_unless_there_is_none() {
         let good = file("REDIS0009", ITEMS);
         let last = |file: &[u8]| records(file, 11).unwrap().pop().unwrap();
@@ -523,13 +523,19 @@ mod tests {
     fn what_is_not_read_is_named() {
         let error = |file: &[u8]| records(file, 4096).unwrap_err().to_string();
         assert_eq!(error(b"REDIX0011"), "offset 0: no RDB file: it does not begin with REDIS or VALKEY and a version");
-        assert_eq!(error(b"REDIS0013"), "offset 0: RDB version 13 is not supported (1 to 12 and Valkey's 80 are)");
+        assert_eq!(error(b"REDIS0015"), "offset 0: RDB version 15 is not supported (1 to 14 and Valkey's 80 are)");
         assert_eq!(error(b"VALKEY081"), "offset 0: Valkey's RDB version 81 is not supported (80 is)");
-        assert_eq!(error(b"REDIS0000"), "offset 0: RDB version 0 is not supported (1 to 12 and Valkey's 80 are)");
-        assert!(error(b"REDIS0012\x16").ends_with("22 is no type of value and no opcode that is known"));
-        assert!(error(b"REDIS0012\x08").ends_with("8 is no type of value and no opcode that is known"));
+        assert_eq!(error(b"REDIS0000"), "offset 0: RDB version 0 is not supported (1 to 14 and Valkey's 80 are)");
+        assert!(error(b"REDIS0012\x16\x01k").contains("the key 'k' is a value of the unknown type 22"));
+        assert!(error(b"REDIS0012\xf0").ends_with("240 is no type of value and no opcode that is known"));
+        assert_eq!(error(b"REDIS0014\x1c\x01k"), "offset 9: the key 'k' is an array, which is not supported");
+        assert!(error(b"REDIS0014\x07\x01k\x81\xbd\xe7\x2d\xa2\xbb\x1e\xb4\x00").contains("'k' is a vector set"));
+        assert!(error(b"REDIS0014\xf3").contains("metadata of a module"));
         let module = b"REDIS0009\x07\x03key\x81\x00\x10\x83\x10\x51\x87\x20\x92\x0a";
-        assert_eq!(error(module), "offset 10: a value of the module type ABCDEFGHI: modules are not supported");
+        assert_eq!(
+            error(module),
+            "offset 9: the key 'key' is a value of the module type ABCDEFGHI, which is not supported"
+        );
         let aux = b"REDIS0009\xf7\x81\x00\x10\x83\x10\x51\x87\x20\x92\x0a";
         assert_eq!(error(aux), "offset 10: data of the module ABCDEFGHI: modules are not supported");
         for file in [&module[..], aux] {

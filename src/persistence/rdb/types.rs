@@ -4,8 +4,6 @@
 pub const WRITTEN_VERSION: u16 = 10;
 /// The newest version of Redis that is read: of Redis 8.8.
 pub(super) const REDIS_VERSION_MAX: u16 = 14;
-/// The newest version of Redis (8.8) whose records are known to have the same frame, so that its values can be copied.
-pub(super) const REDIS_COPIED_VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, with a magic of its own.
 pub(super) const VALKEY_VERSION: u16 = 80;
 /// Redis has hashes whose fields expire from this version on: of Redis 7.4.
@@ -27,8 +25,8 @@ impl Format {
     /// What the first nine bytes of a file say: `REDIS` and four digits, or `VALKEY` and three.
     ///
     /// # Errors
-    /// Why the file cannot be read, for example a version of Redis above `redis_max`.
-    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES], redis_max: u16) -> Result<Format, String> {
+    /// Why the file cannot be read, for example a version of Redis that is too new.
+    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES]) -> Result<Format, String> {
         let version = |digits: &[u8]| {
             digits
                 .iter()
@@ -40,10 +38,10 @@ impl Format {
             _ => None,
         };
         match format {
-            Some(format @ Format::Redis(version)) if (1..=redis_max).contains(&version) => Ok(format),
+            Some(format @ Format::Redis(version)) if (1..=REDIS_VERSION_MAX).contains(&version) => Ok(format),
             Some(format @ Format::Valkey(VALKEY_VERSION)) => Ok(format),
             Some(Format::Redis(version)) => Err(format!(
-                "RDB version {version} is not supported (1 to {redis_max} and Valkey's {VALKEY_VERSION} are)"
+                "RDB version {version} is not supported (1 to {REDIS_VERSION_MAX} and Valkey's {VALKEY_VERSION} are)"
             )),
             Some(Format::Valkey(version)) => {
                 Err(format!("Valkey's RDB version {version} is not supported ({VALKEY_VERSION} is)"))
@@ -88,7 +86,7 @@ impl Format {
 
 /// Codes from here on are opcodes, and those below are types of values.
 pub(super) const OPCODES_MIN: u8 = 240;
-/// Slots that a Valkey node was importing when it wrote the file.
+/// Slots that a Valkey node was importing when it wrote the file. Redis means something else by this number.
 pub(super) const OP_SLOT_IMPORT: u8 = 243;
 /// How many keys the slot has that follows.
 pub(super) const OP_SLOT_INFO: u8 = 244;
@@ -147,6 +145,12 @@ pub(super) const HASH_WITH_EXPIRIES: u8 = 22;
 pub(super) const HASH_METADATA: u8 = 24;
 /// The same as a listpack of triples.
 pub(super) const HASH_LISTPACK_EX: u8 = 25;
+/// With idempotent ids (`stream_state`).
+pub(super) const STREAM_4: u8 = 26;
+/// Also with released entries.
+pub(super) const STREAM_5: u8 = 27;
+/// Redis 8.8's, which is not read.
+pub(super) const ARRAY: u8 = 28;
 
 /// How a type is called in the log, in Redis's words where Redis names it.
 pub fn form_name(kind: u8) -> &'static str {
@@ -165,7 +169,7 @@ pub fn form_name(kind: u8) -> &'static str {
         HASH_LISTPACK | HASH_LISTPACK_EX => "Hash listpack",
         SORTED_SET_LISTPACK => "Zset listpack",
         LIST_QUICKLIST_2 => "Quicklist listpack",
-        STREAM | STREAM_2 | STREAM_3 => "Stream listpack",
+        STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => "Stream listpack",
         SET_LISTPACK => "Set listpack",
         _ => "Value of unknown type",
     }

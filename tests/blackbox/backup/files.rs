@@ -137,7 +137,7 @@ fn files_of_newer_servers_restore_or_name_what_is_not_supported() {
     restore(b"REDIS0014\x00\x01a\x01b\x14\x01t\x0a\x0a\0\0\0\x01\0\x81a\x02\xff", b"").must(0, &["Copied 2 keys"]);
     restore(&hash(b'h', -1), b"").must(0, &["Copied 1 key "]);
     restore(&hash(b'e', i64::MAX), b"").must(0, &["Copied 1 key "]);
-    restore(b"REDIS0014\x00\x01x\x01y\x1b\x06events", b"").must(1, &["the key 'events' has RDB type 27"]);
+    restore(b"REDIS0014\x00\x01x\x01y\x1c\x06events", b"").must(1, &["the key 'events' is an array"]);
     restore(b"REDIS0015", b"").must(1, &["version 15 is not supported"]);
     restore(b"REDIS0009\x00\x01x\x01y", b"*1\r\n").must(1, &["more data follows"]);
     check(&mut target.connect(), &[("MGET a x", "['b', nil]"), ("SMEMBERS t", "['a']"), ("HGET h f", "'v'")]);

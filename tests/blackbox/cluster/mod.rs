@@ -38,6 +38,7 @@ mod routing;
 mod script_keys;
 mod slot_stats;
 mod slots;
+mod takeover;
 mod together;
 mod valkey;
 mod valkey_commands;

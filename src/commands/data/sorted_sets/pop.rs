@@ -155,7 +155,15 @@ fn pop_or_wait(cx: &mut DataContext<'_>, args: &Args<'_>, end: End) -> CommandRe
 fn wait_for<'a>(cx: &mut DataContext<'_>, keys: impl Iterator<Item = &'a [u8]>, timeout: Timeout) -> CommandResult {
     let keys = keys.map(<[u8]>::to_vec).collect();
     let nothing = Nothing::NullArray;
-    cx.wait(Wait { keys, kind: ValueKind::SortedSet, or_removed: false, timeout, nothing, request: None })
+    cx.wait(Wait {
+        keys,
+        kind: ValueKind::SortedSet,
+        or_removed: false,
+        timeout,
+        retry_ms: None,
+        nothing,
+        request: None,
+    })
 }
 
 /// The arguments that ZMPOP and BZMPOP have in common.

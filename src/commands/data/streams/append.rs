@@ -1,6 +1,10 @@
 //! Changing what a stream holds: XADD, XTRIM, XDEL, XSETID.
 
+use std::borrow::Cow;
+
+use super::idempotent::default_retention;
 use super::ids::{self, AddedId};
+use super::references::{Policy, Removals};
 use super::trim::{Command, ExactWords, Options};
 use super::{SHRINK, reply_id};
 use crate::config::NotifyFlags;
@@ -8,10 +12,11 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::stream::{IdText, Log, NODE_BYTES_MAX, NodeLimits, Stream, StreamId};
+use crate::keyspace::stream::{IdText, Log, NODE_BYTES_MAX, NodeLimits, Stream, StreamId, id_of_content};
 use crate::resp::Args;
 
-/// XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]: the id.
+/// XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer idempotent-id]
+/// [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]: the id.
 fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
     let config = cx.config;
@@ -25,6 +30,9 @@ fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if options.id == Some(AddedId::Exact(StreamId::MIN)) {
         return Err(CommandError::text_static("ERR The ID specified in XADD must be greater than 0-0"));
     }
+    if options.policy.is_some() || options.idempotent.is_some() {
+        return add_with_redis_8_options(cx, args, &options, limits);
+    }
     let now_ms = super::now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
@@ -33,16 +41,9 @@ fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         cx.reply.null();
         return Ok(());
     }
-    let id = stream.map_or_else(
-        || choose_id(&Log::default(), options.id, now_ms),
-        |stream| choose_id(&stream.log, options.id, now_ms),
-    )?;
-    let words = args.iter().skip(first_word);
-    if words.clone().map(|word| word.len() as u64).sum::<u64>() > NODE_BYTES_MAX {
-        return Err(CommandError::text_static("ERR Elements are too large to be stored"));
-    }
+    let id = admit(stream, args, &options, now_ms)?;
     let stream = entry.collection_or_new::<Stream>()?;
-    stream.log.append(id, words, limits);
+    stream.log.append(id, args.iter().skip(first_word), limits);
     let trimmed = options.trim.map_or(0, |trim| stream.log.trim(&trim));
     let exact = if journals { options.exact_words(&stream.log) } else { None };
     reply_id(&mut cx.reply, id);
@@ -53,6 +54,84 @@ fn xadd(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     }
     if journals {
         journal_add(cx, args, &options, id, exact);
+    }
+    Ok(())
+}
+
+/// Checks that the entry can be added to the stream, or to a new one, and returns its id.
+#[inline]
+fn admit(stream: Option<&Stream>, args: &Args<'_>, options: &Options, now_ms: i64) -> Result<StreamId, CommandError> {
+    let id = stream.map_or_else(
+        || choose_id(&Log::default(), options.id, now_ms),
+        |stream| choose_id(&stream.log, options.id, now_ms),
+    )?;
+    if args.iter().skip(options.id_at + 1).map(|word| word.len() as u64).sum::<u64>() > NODE_BYTES_MAX {
+        return Err(CommandError::text_static("ERR Elements are too large to be stored"));
+    }
+    Ok(id)
+}
+
+/// XADD with a policy for references or an idempotent id. Older servers know neither, so the journal gets the effects.
+#[inline(never)]
+fn add_with_redis_8_options(
+    cx: &mut DataContext<'_>,
+    args: &Args<'_>,
+    options: &Options,
+    limits: NodeLimits,
+) -> CommandResult {
+    let words = args.iter().skip(options.id_at + 1);
+    let idempotent = options.idempotent.map(|places| {
+        let of_content = || Cow::Owned(id_of_content(words.clone()).to_vec());
+        (&args[places.producer_at], places.id_at.map_or_else(of_content, |at| Cow::Borrowed(&args[at])))
+    });
+    let (retention, now_ms, is_replayed) = (default_retention(cx), super::now_ms(cx), cx.obeys());
+    let (db, key) = (cx.db(), cx.key(&args[1]));
+    let mut entry = cx.keyspace.write(db, key);
+    let stream = entry.collection::<Stream>()?;
+    if let (Some((producer, idempotent_id)), None) = (&idempotent, options.id) {
+        let known = stream.and_then(|stream| stream.log.idempotency()?.find(producer, idempotent_id, now_ms));
+        // Redis 8 records a repeated request as it is, with `*`. It must add nothing, even if the id has expired since.
+        if known.is_some() || is_replayed {
+            if let Some(stream) = entry.collection_mut::<Stream>()? {
+                let state = stream.log.idempotency_or_new(retention);
+                state.duplicates_count = state.duplicates_count.wrapping_add(1);
+            }
+            reply_id(&mut cx.reply, known.unwrap_or_default());
+            return Ok(());
+        }
+    }
+    if stream.is_none() && options.no_stream {
+        cx.reply.null();
+        return Ok(());
+    }
+    let id = admit(stream, args, options, now_ms)?;
+    let stream = entry.collection_or_new::<Stream>()?;
+    stream.log.append(id, words.clone(), limits);
+    if let Some((producer, idempotent_id)) = &idempotent {
+        stream.log.idempotency_or_new(retention).record(producer, idempotent_id, id, now_ms);
+    }
+    let policy = options.policy.unwrap_or(Policy::Keep);
+    let removals = options.trim.map(|trim| Removals::of_trim(stream, &trim, policy)).unwrap_or_default();
+    reply_id(&mut cx.reply, id);
+    entry.commit(1);
+    cx.notify(NotifyFlags::STREAM, "xadd", &args[1]);
+    if removals.entries_count() > 0 {
+        cx.notify(NotifyFlags::STREAM, "xtrim", &args[1]);
+    }
+    if cx.journals() {
+        let (mut text, length) = (IdText::new(), removals.length_after_trim.map(|length| length.to_string()));
+        let id = id.format(&mut text);
+        let mut request: Vec<&[u8]> = vec![b"XADD", &args[1]];
+        if let Some(length) = &length {
+            request.extend([&b"MAXLEN"[..], length.as_bytes()]);
+        }
+        request.push(id);
+        request.extend(args.iter().skip(options.id_at + 1));
+        cx.journal_as(&request);
+        removals.record(cx, &args[1]);
+        if let Some((producer, idempotent_id)) = &idempotent {
+            cx.journal_apart(&[b"XIDMPRECORD", &args[1], producer, idempotent_id, id]);
+        }
     }
     Ok(())
 }
@@ -87,21 +166,27 @@ fn choose_id(log: &Log, wanted: Option<AddedId>, now_ms: i64) -> Result<StreamId
     ))
 }
 
-/// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]: how many entries went.
+/// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]: how many entries went.
 fn xtrim(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let journals = cx.journals();
     let options = Options::parse(args, Command::Trim, cx.config.stream_node_max_entries, cx.obeys())?;
     let (db, key) = (cx.db(), cx.key(&args[1]));
     let mut entry = cx.keyspace.write(db, key);
-    let (mut trimmed, mut exact) = (0, None);
+    let (mut removals, mut exact) = (Removals::default(), None);
     if let (Some(stream), Some(trim)) = (entry.collection_mut::<Stream>()?, options.trim) {
-        trimmed = stream.log.trim(&trim);
+        removals = Removals::of_trim(stream, &trim, options.policy.unwrap_or(Policy::Keep));
         exact = if journals { options.exact_words(&stream.log) } else { None };
     }
+    let trimmed = removals.entries_count();
     if trimmed > 0 {
         entry.commit(trimmed);
         cx.notify(NotifyFlags::STREAM, "xtrim", &args[1]);
-        if let Some(exact) = exact {
+        if options.policy.is_some() {
+            if let Some(length) = removals.length_after_trim {
+                cx.journal_as_number(&[b"XTRIM", &args[1], b"MAXLEN"], length.cast_signed());
+            }
+            removals.record(cx, &args[1]);
+        } else if let Some(exact) = exact {
             cx.journal_with(args, &exact.places());
         }
     }
@@ -200,7 +285,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "5.0.0",
         summary: "Adds an entry to a stream, which it creates if need be.",
         complexity: "O(1), and O(N) in the number of entries that trimming removes",
-        syntax: "key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
+        syntax: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP <pid iid>] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
         run: Run::OnKeys(xadd),
     },
     CommandSpec {
@@ -212,7 +297,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "5.0.0",
         summary: "Removes the oldest entries of a stream.",
         complexity: "O(N) in the number of entries removed",
-        syntax: "key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]>",
+        syntax: "key <<MAXLEN | MINID> [= | ~] threshold [LIMIT count]> [KEEPREF | DELREF | ACKED]",
         run: Run::OnKeys(xtrim),
     },
     CommandSpec {

@@ -57,7 +57,7 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
             continue;
         };
         let deliveries = match pending {
-            Some(pending) if min_idle_ms > 0 && now_ms.saturating_sub(pending.delivered_ms) < min_idle_ms => continue,
+            Some(pending) if !pending.is_idle_for(min_idle_ms, now_ms) => continue,
             Some(pending) => pending.deliveries,
             None if options.force => 1,
             None => continue,
@@ -82,6 +82,10 @@ fn claim(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Command
     }
     if is_created {
         cx.notify(NotifyFlags::STREAM, "xgroup-createconsumer", &args[1]);
+    }
+    if replied > 0 && options.delivered_ms < now_ms && !is_replayed {
+        // XREADGROUP CLAIM may now take these entries sooner than it has reckoned.
+        cx.wake_waiters(key.bytes);
     }
     recorded.record(cx, &args[1], &args[2]);
     Ok(())
@@ -157,7 +161,7 @@ impl ClaimOptions {
 
     /// A delivery more, unless a number was given or only ids are wanted.
     fn deliveries(&self, before: i64) -> i64 {
-        let counted = before.wrapping_add(i64::from(!self.just_id));
+        let counted = before.saturating_add(i64::from(!self.just_id));
         self.retry_count.unwrap_or(counted)
     }
 }
@@ -191,8 +195,8 @@ fn claim_idle(cx: &mut DataContext<'_>, args: &Args<'_>, found: &mut bool) -> Co
             recorded.claim_of(id, group);
             group.acknowledge(id);
             deleted.push(id);
-        } else if options.min_idle_ms == 0 || now_ms.saturating_sub(pending.delivered_ms) >= options.min_idle_ms {
-            let deliveries = pending.deliveries.wrapping_add(i64::from(!options.just_id));
+        } else if pending.is_idle_for(options.min_idle_ms, now_ms) {
+            let deliveries = pending.deliveries.saturating_add(i64::from(!options.just_id));
             group.assign(id, Pending { delivered_ms: now_ms, deliveries, consumer });
             group.consumer_mut(consumer).active_ms = now_ms;
             recorded.claim_of(id, group);

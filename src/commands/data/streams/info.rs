@@ -11,13 +11,15 @@ use crate::resp::{Args, Reply};
 /// Entries of each list that FULL shows where no COUNT is given.
 const FULL_COUNT_DEFAULT: u64 = 10;
 
-/// XINFO STREAM key [FULL [COUNT count]].
+/// XINFO STREAM key [FULL [COUNT count]]. The fields of Redis 8 appear only if the stream uses what they describe,
+/// because some clients refuse a reply with fields that they do not know.
 fn stream(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    let now_ms = now_ms(cx);
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let stream = cx.keyspace.read_as::<Stream>(db, key)?.ok_or(CommandError::NoSuchKey)?;
     let count = full_count(args)?;
     let (log, reply) = (&stream.log, &mut cx.reply);
-    reply.map(if count.is_some() { 9 } else { 10 });
+    reply.map(if count.is_some() { 9 } else { 10 } + if log.idempotency().is_some() { 6 } else { 0 });
     field(reply, "length", log.len() as i64);
     // Redis counts the nodes of a radix tree here; ours is another tree, of which the root and the stream's nodes are told.
     field(reply, "radix-tree-keys", log.nodes_count() as i64);
@@ -26,6 +28,15 @@ fn stream(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     id_field(reply, "max-deleted-entry-id", log.max_deleted_id());
     field(reply, "entries-added", log.entries_added().cast_signed());
     id_field(reply, "recorded-first-entry-id", log.first_id());
+    if let Some(state) = log.idempotency() {
+        let (producers_count, ids_count) = state.tracked(now_ms);
+        field(reply, "idmp-duration", state.retention().duration_s.cast_signed());
+        field(reply, "idmp-maxsize", state.retention().ids_max.cast_signed());
+        field(reply, "pids-tracked", producers_count as i64);
+        field(reply, "iids-tracked", ids_count as i64);
+        field(reply, "iids-added", state.added_count.cast_signed());
+        field(reply, "iids-duplicates", state.duplicates_count.cast_signed());
+    }
     match count {
         None => short_form(reply, stream),
         Some(count) => full_form(reply, stream, count),
@@ -73,7 +84,8 @@ fn full_form(reply: &mut Reply<'_>, stream: &Stream, count: u64) {
 }
 
 fn full_group(reply: &mut Reply<'_>, log: &Log, name: &[u8], group: &Group, count: u64) {
-    reply.map(7);
+    let released_count = group.released().len();
+    reply.map(7 + usize::from(released_count > 0));
     bulk_field(reply, "name", name);
     id_field(reply, "last-delivered-id", group.last_id);
     reply.bulk(b"entries-read");
@@ -81,12 +93,15 @@ fn full_group(reply: &mut Reply<'_>, log: &Log, name: &[u8], group: &Group, coun
     reply.bulk(b"lag");
     reply_known(reply, group.lag(log));
     field(reply, "pel-count", group.pending().len() as i64);
+    if released_count > 0 {
+        field(reply, "nacked-count", released_count as i64);
+    }
     reply.bulk(b"pending");
     reply.array(group.pending().len().min(at_most(count)));
     for (id, pending) in group.pending().iter().take(at_most(count)) {
         reply.array(4);
         reply_id(reply, *id);
-        reply.bulk(group.consumer(pending.consumer).name());
+        reply.bulk(group.owner_name(pending));
         reply.integer(pending.delivered_ms);
         reply.integer(pending.deliveries);
     }

@@ -1,16 +1,20 @@
 //! Streams: a file for each of what one does with them. `append` adds, trims and deletes, `ranges` and `read` give entries out,
 //! `groups` has XGROUP, `pending` and `claim` work on what groups have not acknowledged, `info` has XINFO; `ids` and `trim`
-//! read arguments, `recorded` is what the journal is told of groups.
+//! read arguments, `recorded` is what the journal is told of groups. `references` removes entries with regard to
+//! groups, `release` has XNACK, and `idempotent` the commands about idempotent ids.
 
 pub mod append;
 pub mod claim;
 pub mod groups;
+pub mod idempotent;
 mod ids;
 pub mod info;
 pub mod pending;
 pub mod ranges;
 pub mod read;
 mod recorded;
+pub mod references;
+pub mod release;
 mod trim;
 
 use crate::engine::arguments::text;
@@ -34,6 +38,11 @@ fn reply_id(reply: &mut Reply<'_>, id: StreamId) {
 /// Id, and names and values in turn.
 fn reply_entry(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply.array(2);
+    reply_id_and_fields(reply, entry);
+}
+
+/// The two elements of an entry's array.
+fn reply_id_and_fields(reply: &mut Reply<'_>, entry: &Entry<'_>) {
     reply_id(reply, entry.id());
     let fields = entry.fields();
     reply.array(2 * fields.len());

@@ -130,14 +130,15 @@ impl<'a> Wanted<'a> {
         now_ms: i64,
     ) {
         let idle_ms = |pending: &Pending| now_ms.saturating_sub(pending.delivered_ms);
-        let entries = entries.filter(|(_, pending)| self.idle_ms == 0 || idle_ms(pending) >= self.idle_ms);
+        let entries = entries
+            .filter(|(_, pending)| self.idle_ms == 0 || pending.is_released() || idle_ms(pending) >= self.idle_ms);
         let array = reply.begin_array();
         let mut replied = 0;
         for (id, pending) in entries.take(usize::try_from(self.count).unwrap_or(usize::MAX)) {
             reply.array(4);
             reply_id(reply, id);
-            reply.bulk(group.consumer(pending.consumer).name());
-            reply.integer(idle_ms(pending).max(0));
+            reply.bulk(group.owner_name(pending));
+            reply.integer(if pending.is_released() { -1 } else { idle_ms(pending).max(0) });
             reply.integer(pending.deliveries);
             replied += 1;
         }

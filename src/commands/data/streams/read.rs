@@ -5,7 +5,8 @@
 
 use super::ids;
 use super::recorded::Recorded;
-use super::{at_most, no_group_to_read, now_ms, reply_entries, reply_entry, reply_id};
+use super::{at_most, no_group_to_read, now_ms, reply_entries, reply_entry, reply_id, reply_id_and_fields};
+use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::blocking::{Nothing, Timeout, Wait};
@@ -13,8 +14,12 @@ use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::keyspace::ValueKind;
-use crate::keyspace::stream::{self, ConsumerId, IdText, Log, Stream, StreamId};
+use crate::keyspace::stream::{self, ConsumerId, Entry, IdText, Log, Pending, Stream, StreamId};
 use crate::resp::{Args, ArgsBuf, Deferred, Reply, RespVersion};
+
+/// A consumer that waits with CLAIM looks at the pending entries again after its least idle time, but not sooner than
+/// this, unless it knows of an entry that is due earlier.
+const CLAIM_RETRY_MS_MIN: i64 = 1000;
 
 /// XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].
 fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -48,7 +53,8 @@ fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 /// XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]. An id asks
-/// for what the consumer has not acknowledged since, `>` for what no consumer got yet.
+/// for what the consumer has not acknowledged since, `>` for what no consumer got yet. With `CLAIM min-idle-time`, `>`
+/// first takes the pending entries that have been idle this long.
 fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut names = None;
     let request = Request::parse(args, Some(&mut names))?;
@@ -63,9 +69,11 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         group_after(after)?;
     }
     let mut answer = Answer::default();
+    let mut retry_ms = request.min_idle_ms.map(|min_idle_ms| min_idle_ms.max(CLAIM_RETRY_MS_MIN).cast_unsigned());
     for (name, after) in request.streams(args) {
         let after = group_after(after)?;
-        read_as_consumer(cx, &request, &mut answer, name, after, group, consumer)?;
+        let due_in_ms = read_as_consumer(cx, &request, &mut answer, name, after, group, consumer)?;
+        retry_ms = retry_ms.into_iter().chain(due_in_ms).min();
     }
     // As in Redis, of a consumer that got nothing nobody is told.
     cx.journal_nothing();
@@ -73,7 +81,7 @@ fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Ok(());
     }
     match request.block {
-        Some(timeout) => cx.wait(Wait { or_removed: true, ..request.wait(args, timeout, None) }),
+        Some(timeout) => cx.wait(Wait { or_removed: true, retry_ms, ..request.wait(args, timeout, None) }),
         None => {
             cx.reply.null_array();
             Ok(())
@@ -87,6 +95,8 @@ struct Request {
     count: u64,
     block: Option<Timeout>,
     no_ack: bool,
+    /// The argument of CLAIM.
+    min_idle_ms: Option<i64>,
     first_key: usize,
     keys_count: usize,
 }
@@ -97,7 +107,8 @@ impl Request {
         args: &Args<'a>,
         mut group: Option<&mut Option<(&'a [u8], &'a [u8])>>,
     ) -> Result<Request, CommandError> {
-        let mut request = Request { count: 0, block: None, no_ack: false, first_key: 0, keys_count: 0 };
+        let mut request =
+            Request { count: 0, block: None, no_ack: false, min_idle_ms: None, first_key: 0, keys_count: 0 };
         let mut at = 1;
         while let Some(option) = args.get(at) {
             let value = args.get(at + 1);
@@ -108,6 +119,11 @@ impl Request {
                 }
                 (Some(value), _) if is_word(option, "COUNT") => {
                     request.count = u64::try_from(integer(value)?).unwrap_or(0);
+                    at += 1;
+                }
+                (Some(value), _) if is_word(option, "CLAIM") => {
+                    group.as_ref().ok_or(ONLY_FOR_GROUPS[2].clone())?;
+                    request.min_idle_ms = Some(min_idle_ms(value)?);
                     at += 1;
                 }
                 (Some(_), _) if is_word(option, "STREAMS") => {
@@ -154,17 +170,27 @@ impl Request {
             kind: ValueKind::Stream,
             or_removed: false,
             timeout,
+            retry_ms: None,
             nothing: Nothing::NullArray,
             request,
         }
     }
 }
 
-/// What XREAD has not: GROUP and NOACK.
-const ONLY_FOR_GROUPS: [CommandError; 2] = [
+/// What XREAD has not: GROUP, NOACK and CLAIM.
+const ONLY_FOR_GROUPS: [CommandError; 3] = [
     CommandError::text_static("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead."),
     CommandError::text_static("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead."),
+    CommandError::text_static("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead."),
 ];
+
+fn min_idle_ms(argument: &[u8]) -> Result<i64, CommandError> {
+    match parse_i64(argument) {
+        Some(idle_ms @ 0..) => Ok(idle_ms),
+        Some(_) => Err(CommandError::text_static("ERR min-idle-time must be a positive integer")),
+        None => Err(CommandError::text_static("ERR min-idle-time is not an integer or out of range")),
+    }
+}
 
 fn unbalanced(is_group: bool) -> CommandError {
     CommandError::text_static(if is_group {
@@ -174,10 +200,11 @@ fn unbalanced(is_group: bool) -> CommandError {
     })
 }
 
-/// The id behind which XREAD reads; `$` is the last one that the stream has given.
+/// The id behind which XREAD reads; `$` is the last one that the stream has given, and `+` reads the last entry.
 fn read_after(after: &[u8], stream: Option<&Stream>) -> Result<StreamId, CommandError> {
     match text(after) {
         b"$" => Ok(stream.map_or(StreamId::MIN, |stream| stream.log.last_id())),
+        b"+" => Ok(stream.and_then(|stream| stream.log.last_live_id()?.previous()).unwrap_or(StreamId::MIN)),
         b">" => Err(CommandError::text_static(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
         )),
@@ -191,6 +218,11 @@ fn group_after(after: &[u8]) -> Result<Option<StreamId>, CommandError> {
         b"$" => Err(CommandError::text_static(
             "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
              by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty \
+             result set.",
+        )),
+        b"+" => Err(CommandError::text_static(
+            "ERR The + ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer \
+             by specifying a proper ID, or use the > ID to get new messages. The + ID would just return an empty \
              result set.",
         )),
         b">" => Ok(None),
@@ -248,7 +280,8 @@ impl Answer {
     }
 }
 
-/// One stream of XREADGROUP. The consumer is created even when there is nothing for it.
+/// One stream of XREADGROUP. The consumer is created even when there is nothing for it. Returns in how many
+/// milliseconds CLAIM could take a further entry, if that is known.
 fn read_as_consumer(
     cx: &mut DataContext<'_>,
     request: &Request,
@@ -257,24 +290,34 @@ fn read_as_consumer(
     after: Option<StreamId>,
     group_name: &[u8],
     consumer_name: &[u8],
-) -> CommandResult {
+) -> Result<Option<u64>, CommandError> {
     let journals = cx.journals();
     let now_ms = now_ms(cx);
     // Redis has looked the key up once more by now.
     cx.keyspace.stats.hits += 1;
     let (db, key) = (cx.db(), cx.key(name));
     let mut entry = cx.keyspace.write(db, key);
-    let Some(Stream { log, groups }) = entry.collection_mut::<Stream>()? else { return Ok(()) };
-    let Some(group) = groups.get_mut(group_name) else { return Ok(()) };
+    let Some(Stream { log, groups }) = entry.collection_mut::<Stream>()? else { return Ok(None) };
+    let Some(group) = groups.get_mut(group_name) else { return Ok(None) };
     let mut recorded = Recorded::new(journals);
     let (consumer, is_created) = group.consumer_or_new(consumer_name, now_ms);
     group.consumer_mut(consumer).seen_ms = now_ms;
-    let is_served = after.is_some() || has_more(log, group.last_id);
+    let (idle, due_in_ms) = match request.min_idle_ms.filter(|_| after.is_none()) {
+        Some(min_idle_ms) => idle_entries(log, group, min_idle_ms, request.count, now_ms),
+        None => (Vec::new(), None),
+    };
+    let is_served = after.is_some() || !idle.is_empty() || has_more(log, group.last_id);
     if is_served {
         answer.begin_stream(&mut cx.reply, name);
         match after {
             Some(after) => reply_own(&mut cx.reply, log, group, consumer, after, request.count, now_ms),
-            None => reply_new(&mut cx.reply, log, group, consumer, request, now_ms, &mut recorded),
+            None => {
+                let array = cx.reply.begin_array();
+                let mut delivery = Delivery { reply: &mut cx.reply, group, consumer, now_ms, recorded: &mut recorded };
+                idle.iter().for_each(|(entry, pending)| delivery.claim(entry, pending));
+                let new_count = delivery.deliver_new(log, request, at_most(request.count) - idle.len());
+                cx.reply.finish(array, idle.len() + new_count);
+            }
         }
     }
     entry.commit_aside(u64::from(is_created) + u64::from(is_served));
@@ -286,34 +329,80 @@ fn read_as_consumer(
         }
     }
     recorded.record(cx, name, group_name);
-    Ok(())
+    Ok(due_in_ms)
 }
 
-/// Entries behind the last one that the group was given; they wait for the consumer then, unless NOACK.
-fn reply_new(
-    reply: &mut Reply<'_>,
-    log: &Log,
+/// Returns the pending entries that CLAIM takes, at most `count` (0: all), and in how many milliseconds the next one is
+/// due. Entries that the stream no longer has stay pending.
+fn idle_entries<'a>(
+    log: &'a Log,
     group: &mut stream::Group,
-    consumer: ConsumerId,
-    request: &Request,
+    min_idle_ms: i64,
+    count: u64,
     now_ms: i64,
-    recorded: &mut Recorded,
-) {
-    let start = group.last_id.next().unwrap_or(StreamId::MAX);
-    let array = reply.begin_array();
-    let mut replied = 0;
-    for entry in log.range(start, StreamId::MAX).take(at_most(request.count)) {
-        group.advance(log, entry.id());
-        reply_entry(reply, &entry);
-        if !request.no_ack {
-            group.deliver(entry.id(), consumer, now_ms);
-            recorded.claim_of(entry.id(), group);
+) -> (Vec<(Entry<'a>, Pending)>, Option<u64>) {
+    let mut idle = Vec::new();
+    for (id, pending) in group.longest_idle_first() {
+        if idle.len() >= at_most(count) {
+            break;
         }
-        replied += 1;
+        if !pending.is_idle_for(min_idle_ms, now_ms) {
+            let due_in_ms = pending.delivered_ms.saturating_add(min_idle_ms).saturating_sub(now_ms);
+            return (idle, Some(due_in_ms.max(1).cast_unsigned()));
+        }
+        idle.extend(log.get(id).map(|entry| (entry, pending)));
     }
-    reply.finish(array, replied);
-    if replied > 0 {
-        recorded.place_of(group);
+    (idle, None)
+}
+
+/// Gives entries to one consumer, as elements of the reply.
+struct Delivery<'a, 'r> {
+    reply: &'a mut Reply<'r>,
+    group: &'a mut stream::Group,
+    consumer: ConsumerId,
+    now_ms: i64,
+    recorded: &'a mut Recorded,
+}
+
+impl Delivery<'_, '_> {
+    /// Moves a pending entry to the consumer. NOACK does not apply to it.
+    fn claim(&mut self, entry: &Entry<'_>, before: &Pending) {
+        self.reply_with_history(entry, self.now_ms.saturating_sub(before.delivered_ms).max(0), before.deliveries);
+        let deliveries = before.deliveries.saturating_add(1);
+        self.group.assign(entry.id(), Pending { delivered_ms: self.now_ms, deliveries, consumer: self.consumer });
+        self.group.consumer_mut(self.consumer).active_ms = self.now_ms;
+        self.recorded.claim_of(entry.id(), self.group);
+    }
+
+    /// Delivers up to `count` entries that the group has not read, and returns their number. They become pending, unless
+    /// NOACK is given.
+    fn deliver_new(&mut self, log: &Log, request: &Request, count: usize) -> usize {
+        let Some(start) = self.group.last_id.next() else { return 0 };
+        let mut replied = 0;
+        for entry in log.range(start, StreamId::MAX).take(count) {
+            self.group.advance(log, entry.id());
+            match request.min_idle_ms {
+                Some(_) => self.reply_with_history(&entry, 0, 0),
+                None => reply_entry(self.reply, &entry),
+            }
+            if !request.no_ack {
+                self.group.deliver(entry.id(), self.consumer, self.now_ms);
+                self.recorded.claim_of(entry.id(), self.group);
+            }
+            replied += 1;
+        }
+        if replied > 0 {
+            self.recorded.place_of(self.group);
+        }
+        replied
+    }
+
+    /// With CLAIM, each entry comes with its idle time and the number of its earlier deliveries.
+    fn reply_with_history(&mut self, entry: &Entry<'_>, idle_ms: i64, deliveries: i64) {
+        self.reply.array(4);
+        reply_id_and_fields(self.reply, entry);
+        self.reply.integer(idle_ms);
+        self.reply.integer(deliveries);
     }
 }
 
@@ -354,7 +443,7 @@ fn find_keys(args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError
     let mut at = 1;
     while let Some(option) = args.get(at) {
         match () {
-            _ if is_word(option, "BLOCK") || is_word(option, "COUNT") => at += 2,
+            _ if is_word(option, "BLOCK") || is_word(option, "COUNT") || is_word(option, "CLAIM") => at += 2,
             _ if is_word(option, "GROUP") => at += 3,
             _ if is_word(option, "NOACK") => at += 1,
             _ if is_word(option, "STREAMS") => {
@@ -392,7 +481,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         since: "5.0.0",
         summary: "Returns new entries of several streams to a consumer of a group, or those that it has not acknowledged.",
         complexity: "O(N) in the number of entries returned, for each stream",
-        syntax: "GROUP <group consumer> [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS <key [key ...] id [id ...]>",
+        syntax: "GROUP <group consumer> [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS <key [key ...] id [id ...]>",
         run: Run::OnKeys(xreadgroup),
     },
 ];

@@ -17,7 +17,8 @@ pub(super) struct Recorded {
 /// A pending entry.
 struct Claim {
     id: Vec<u8>,
-    consumer: Vec<u8>,
+    /// `None` for a released entry. It is recorded only when it is dropped because the stream no longer has it.
+    consumer: Option<Vec<u8>>,
     delivered_ms: i64,
     deliveries: i64,
     last_id: StreamId,
@@ -40,7 +41,7 @@ impl Recorded {
         let Some(claims) = &mut self.claims else { return };
         claims.push(Claim {
             id: id.to_vec(),
-            consumer: group.consumer(pending.consumer).name().to_vec(),
+            consumer: (!pending.is_released()).then(|| group.owner_name(pending).to_vec()),
             delivered_ms: pending.delivered_ms,
             deliveries: pending.deliveries,
             last_id: group.last_id,
@@ -77,12 +78,13 @@ impl Recorded {
 
 impl Claim {
     fn record(&self, cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) {
+        let Some(consumer) = &self.consumer else { return cx.journal_as(&[b"XACK", key, group, &self.id]) };
         let (mut time, mut count, mut last_id) = (Digits::new(), Digits::new(), IdText::new());
         cx.journal_as(&[
             b"XCLAIM",
             key,
             group,
-            &self.consumer,
+            consumer,
             b"0",
             &self.id,
             b"TIME",

@@ -1,6 +1,7 @@
 //! The options that XADD and XTRIM share: what to cut off, and how exactly.
 
 use super::ids::{self, AddedId};
+use super::references::Policy;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::error::CommandError;
 use crate::keyspace::stream::{IdText, Log, StreamId, Threshold, Trim};
@@ -30,6 +31,18 @@ pub(super) struct Options {
     pub id: Option<AddedId>,
     /// XADD only: where the id stands.
     pub id_at: usize,
+    /// KEEPREF, DELREF or ACKED.
+    pub policy: Option<Policy>,
+    /// XADD only.
+    pub idempotent: Option<Idempotent>,
+}
+
+/// Where the arguments of IDMP or IDMPAUTO stand.
+#[derive(Clone, Copy)]
+pub(super) struct Idempotent {
+    pub producer_at: usize,
+    /// `None` for IDMPAUTO.
+    pub id_at: Option<usize>,
 }
 
 impl Options {
@@ -45,7 +58,15 @@ impl Options {
         is_obeyed: bool,
     ) -> Result<Options, CommandError> {
         let mut reader = OptionsReader { args, at: 2, to: None, to_at: 0, whole_nodes: false, limit: None };
-        let mut options = Options { trim: None, threshold_at: 0, no_stream: false, id: None, id_at: args.len() };
+        let mut options = Options {
+            trim: None,
+            threshold_at: 0,
+            no_stream: false,
+            id: None,
+            id_at: args.len(),
+            policy: None,
+            idempotent: None,
+        };
         while let Some(option) = args.get(reader.at) {
             let has_more = reader.at + 1 < args.len();
             match () {
@@ -57,6 +78,17 @@ impl Options {
                 _ if has_more && is_word(option, "MINID") => reader.threshold(first_id)?,
                 _ if has_more && is_word(option, "LIMIT") => reader.limit()?,
                 _ if command == Command::Add && is_word(option, "NOMKSTREAM") => options.no_stream = true,
+                _ if options.policy.is_none()
+                    && let Some(policy) = Policy::parse(option) =>
+                {
+                    options.policy = Some(policy)
+                }
+                _ if command == Command::Add && has_more && is_word(option, "IDMPAUTO") => {
+                    options.idempotent = Some(reader.idempotent("IDMPAUTO", false, options.idempotent)?);
+                }
+                _ if command == Command::Add && reader.at + 2 < args.len() && is_word(option, "IDMP") => {
+                    options.idempotent = Some(reader.idempotent("IDMP", true, options.idempotent)?);
+                }
                 _ if command == Command::Add => {
                     options.id = Some(ids::added(option)?);
                     options.id_at = reader.at;
@@ -65,6 +97,12 @@ impl Options {
                 _ => return Err(CommandError::Syntax),
             }
             reader.at += 1;
+        }
+        // Redis 8 records the id that it has chosen.
+        if options.idempotent.is_some() && options.id.is_some() && !is_obeyed {
+            return Err(CommandError::text_static(
+                "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+            ));
         }
         options.trim = reader.trim(command, node_entries_max, is_obeyed)?;
         options.threshold_at = reader.to_at;
@@ -120,6 +158,29 @@ impl OptionsReader<'_, '_> {
         self.to = Some(read(&self.args[self.at])?);
         self.to_at = self.at;
         Ok(())
+    }
+
+    /// IDMP, which `has_id`, or IDMPAUTO. The caller has checked that their arguments are there.
+    fn idempotent(
+        &mut self,
+        name: &str,
+        has_id: bool,
+        earlier: Option<Idempotent>,
+    ) -> Result<Idempotent, CommandError> {
+        if earlier.is_some() {
+            return Err(CommandError::text_static("ERR syntax error, IDMP/IDMPAUTO specified multiple times"));
+        }
+        let mut next = |what: &str| {
+            self.at += 1;
+            match self.args[self.at].is_empty() {
+                true => {
+                    Err(CommandError::formatted(format!("ERR syntax error, {name} requires a non-empty {what} ID")))
+                }
+                false => Ok(self.at),
+            }
+        };
+        let producer_at = next("producer")?;
+        Ok(Idempotent { producer_at, id_at: has_id.then(|| next("idempotent")).transpose()? })
     }
 
     fn limit(&mut self) -> Result<(), CommandError> {

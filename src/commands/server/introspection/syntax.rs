@@ -64,7 +64,9 @@ impl Kind {
             | "end" | "end-slot" | "frequency" | "increment" | "index" | "index1" | "index2" | "len" | "limit"
             | "milliseconds" | "min" | "min-match-len" | "num-matches" | "numfields" | "numkeys" | "offset"
             | "port" | "protover" | "rank" | "samples" | "seconds" | "slot" | "start" | "start-slot" | "stop"
-            | "timeout" | "ttl" | "version" => Kind::Integer,
+            | "timeout" | "ttl" | "version" | "numids" | "numranges" | "idmp-duration" | "idmp-maxsize" => {
+                Kind::Integer
+            }
             _ => Kind::String,
         }
     }

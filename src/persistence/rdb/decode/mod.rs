@@ -103,7 +103,7 @@ fn collection(
         HASH_LISTPACK => loaded(hash_of(listpack(cursor)?, cursor, limits)?),
         SORTED_SET_LISTPACK => loaded(sorted_set_of(listpack(cursor)?, cursor, limits)?),
         SET_LISTPACK => loaded(set_of_listpack(listpack(cursor)?, cursor, limits)?),
-        STREAM | STREAM_2 | STREAM_3 => loaded(Some(stream::stream(kind, cursor)?)),
+        STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => loaded(Some(stream::stream(kind, cursor)?)),
         _ => return Err(cursor.error("the type of the value is not known")),
     })
 }

@@ -19,7 +19,7 @@ use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
 use crate::persistence::rdb::types::{
     HASH, HASH_METADATA, HASH_WITH_EXPIRIES, LIST_QUICKLIST_2, NODE_PACKED, NODE_PLAIN, SET, SORTED_SET_2, STREAM,
-    STREAM_2, STREAM_3,
+    STREAM_2, STREAM_3, STREAM_4, STREAM_5,
 };
 
 /// With fewer elements, or nodes of a list, a value is decoded at once.
@@ -54,7 +54,7 @@ impl Sliced {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA | SORTED_SET_2 => (ELEMENTS_MIN, 2),
             SET => (ELEMENTS_MIN, 1),
             LIST_QUICKLIST_2 => (NODES_MIN, 1),
-            STREAM | STREAM_2 | STREAM_3 => (NODES_MIN, 2),
+            STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => (NODES_MIN, 2),
             _ => return None,
         };
         let layout = Layout::read(kind, &mut cursor).ok()?;
@@ -72,7 +72,7 @@ impl Sliced {
                 Made::SortedSet(set)
             }
             LIST_QUICKLIST_2 => Made::List(List::large(limits.list_setting)),
-            STREAM | STREAM_2 | STREAM_3 => Made::Stream(kind, Stream::default()),
+            STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Made::Stream(kind, Stream::default()),
             _ => return None,
         };
         Some(Sliced { bytes, at, left, limits: *limits, made })

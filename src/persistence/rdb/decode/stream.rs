@@ -6,7 +6,8 @@ use crate::keyspace::listpack::Listpack;
 use crate::keyspace::stream::{Group, Groups, Log, Pending, Stream, StreamId};
 use crate::persistence::rdb::cursor::Cursor;
 use crate::persistence::rdb::error::RdbError;
-use crate::persistence::rdb::types::{ENTRIES_READ_UNKNOWN, STREAM, STREAM_3};
+use crate::persistence::rdb::stream_state;
+use crate::persistence::rdb::types::{ENTRIES_READ_UNKNOWN, STREAM, STREAM_2, STREAM_3, STREAM_4, STREAM_5};
 
 /// Bytes of an id where it is stored as such: milliseconds and sequence, big-endian, in the order of the ids.
 const ID_BYTES: usize = 16;
@@ -14,7 +15,7 @@ const ID_BYTES: usize = 16;
 /// What waits to be acknowledged in a group: when it was delivered, how often, and whether its consumer is known by now.
 type Waiting = BTreeMap<StreamId, (i64, i64, bool)>;
 
-/// A stream of any of the three types. One without entries is a value all the same.
+/// A stream of any type. One without entries is a value all the same.
 pub(super) fn stream(kind: u8, cursor: &mut Cursor<'_>) -> Result<Stream, RdbError> {
     let start = cursor.clone();
     let count = cursor.count(2)?;
@@ -27,7 +28,7 @@ pub(super) fn stream(kind: u8, cursor: &mut Cursor<'_>) -> Result<Stream, RdbErr
 
 pub(super) const NODE_DAMAGED: &str = "a node of a stream is damaged or there twice";
 
-/// What stands behind the nodes: counters and groups.
+/// What stands behind the nodes: counters, groups, and what `stream_state` describes.
 pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Result<(), RdbError> {
     counters(kind, cursor, &mut stream.log)?;
     for _ in 0..cursor.count(4)? {
@@ -35,6 +36,15 @@ pub(super) fn tail(kind: u8, cursor: &mut Cursor<'_>, stream: &mut Stream) -> Re
         let (name, group) = (cursor.string()?, group(kind, cursor, &stream.log)?);
         if !stream.groups.create(&name, group) {
             return Err(start.error("a consumer group is there twice"));
+        }
+    }
+    if kind == STREAM_2 {
+        stream_state::read_appended(cursor, stream)?;
+    } else if kind >= STREAM_4 {
+        // Redis 8 writes this part for every stream.
+        let state = stream_state::read_idempotency(cursor)?;
+        if !state.is_unused() {
+            stream.log.set_idempotency(state);
         }
     }
     Ok(())
@@ -100,6 +110,15 @@ fn group(kind: u8, cursor: &mut Cursor<'_>, log: &Log) -> Result<Group, RdbError
     for _ in 0..cursor.count(10)? {
         consumer(kind, cursor, &mut group, &mut waiting)?;
     }
+    if kind == STREAM_5 {
+        for id in stream_state::read_released(cursor)? {
+            let Some((_, deliveries, known @ false)) = waiting.get_mut(&id) else {
+                return Err(start.error("a released entry is not pending in its group, or has a consumer"));
+            };
+            *known = true;
+            group.release(id, *deliveries);
+        }
+    }
     if group.pending().len() != waiting.len() {
         return Err(start.error("an entry waits in a group for no consumer"));
     }
@@ -115,7 +134,7 @@ fn consumer(kind: u8, cursor: &mut Cursor<'_>, group: &mut Group, waiting: &mut 
         return Err(start.error("a consumer is there twice"));
     }
     // Before there was such a time, the time seen is the best guess.
-    group.consumer_mut(consumer).active_ms = if kind == STREAM_3 { cursor.millis()? } else { seen_ms };
+    group.consumer_mut(consumer).active_ms = if kind >= STREAM_3 { cursor.millis()? } else { seen_ms };
     for _ in 0..cursor.count(ID_BYTES)? {
         let id = id_of(&cursor.array()?);
         match waiting.get_mut(&id) {

@@ -1,0 +1,167 @@
+//! `check --for-replacement`: whether slotcore can take over from a running Redis or Valkey. Changes nothing.
+//!
+//! It looks at each node's version and modules, at the commands in its statistics, and at the type of every key of the
+//! primaries. The statistics do not tell which options a command had.
+
+use std::collections::BTreeMap;
+
+use super::Failure;
+use super::arguments::Settings;
+use super::client::{Client, HostPort, Trouble};
+use super::members::Cluster;
+use super::monitor::Info;
+use super::monitor::text::printable;
+use super::output::{Output, count};
+use super::reply::Reply;
+
+/// The newest releases whose files and replication stream are known, as major and minor version.
+const NEWEST_KNOWN: [(&str, (u64, u64)); 2] = [("Redis", (8, 8)), ("Valkey", (9, 1))];
+/// What TYPE answers for the values that a node can hold.
+const SUPPORTED_TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+/// Modules that are part of their server.
+const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
+const SCAN_COUNT: &str = "1000";
+
+/// The verdicts so far. Each is printed at once, because the look at the keys can take long.
+struct Report<'a> {
+    output: &'a mut Output,
+    errors_count: usize,
+}
+
+impl Report<'_> {
+    fn verdict(&mut self, is_ok: bool, message: &str) {
+        self.errors_count += usize::from(!is_ok);
+        self.output.line(&format!("[{}] {message}", if is_ok { "OK" } else { "ERR" }));
+    }
+}
+
+/// Prints the verdicts on a standalone server, or on all nodes of its cluster. `commands` are the names of slotcore's
+/// commands, with `|` before a subcommand.
+///
+/// # Errors
+/// A node does not answer or refuses a question, or a verdict is bad.
+pub fn check(entry: &HostPort, commands: &[&str], settings: &Settings, output: &mut Output) -> Result<(), Failure> {
+    let mut client = Client::connect(entry, &settings.credentials)?;
+    let (clients, missing) = if info(&mut client, "cluster")?.is_set("cluster_enabled") {
+        let Cluster { members, missing, .. } = Cluster::load(entry, settings, output)?;
+        (members.into_iter().map(|member| member.client).collect(), missing)
+    } else {
+        (vec![client], Vec::new())
+    };
+    let mut report = Report { output, errors_count: 0 };
+    for node in missing {
+        report.verdict(false, &format!("{} was not checked: {}", node.name(), node.why));
+    }
+    for mut client in clients {
+        check_node(&mut client, commands, &mut report)?;
+    }
+    match report.errors_count {
+        0 => {
+            report.verdict(true, "Nothing was found that slotcore cannot take over.");
+            Ok(())
+        }
+        number => {
+            Err(Failure::line(format!("{entry} cannot be replaced as it is: {}, see above", count(number, "error"))))
+        }
+    }
+}
+
+fn info(client: &mut Client, section: &str) -> Result<Info, Trouble> {
+    client.ask(&["INFO", section]).map(|reply| Info::parse(reply.bytes()))
+}
+
+fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -> Result<(), Trouble> {
+    let (name, facts) = (client.name().to_owned(), info(client, "all")?);
+    let (program, version) = facts.server();
+    let is_known = is_known(program, version);
+    let remark = if is_known { "." } else { ", whose formats this release of slotcore does not know" };
+    report.verdict(is_known, &format!("{name} runs {program} {}{remark}", printable(version.as_bytes())));
+
+    // A server that refuses MODULE shows its modules through their commands and types.
+    let modules = client.raw(&[b"MODULE", b"LIST"])?;
+    let modules = modules.items().iter().filter_map(|module| module.field("name")).map(|name| printable(name.bytes()));
+    for module in modules.filter(|module| !BUILT_IN_MODULES.contains(&module.as_str())) {
+        report.output.warning(&format!("{name} has loaded the module {module}; slotcore loads no modules"));
+    }
+
+    let lacking = facts.called_commands().filter(|(command, _)| !commands.contains(command));
+    let lacking: Vec<String> = lacking
+        .map(|(command, calls)| format!("{} ({calls})", printable(command.to_uppercase().replace('|', " ").as_bytes())))
+        .collect();
+    match lacking.is_empty() {
+        true => report.verdict(true, &format!("{name} has run only commands that slotcore has.")),
+        false => report.verdict(false, &format!("{name} has run commands that slotcore lacks: {}", lacking.join(", "))),
+    }
+
+    if !facts.is_replica() {
+        check_types(client, &facts, report)?;
+    }
+    Ok(())
+}
+
+fn is_known(program: &str, version: &str) -> bool {
+    let mut numbers = version.split('.').map(|number| number.parse::<u64>().ok());
+    let release = numbers.next().flatten().zip(numbers.next().flatten());
+    let is_covered =
+        |(known, newest): &(&str, (u64, u64))| *known == program && release.is_some_and(|own| own <= *newest);
+    program == "slotcore" || NEWEST_KNOWN.iter().any(is_covered)
+}
+
+/// Asks for the type of every key, and names one key of each type that is not supported.
+fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Result<(), Trouble> {
+    // For each type: the number of keys, and the first of them.
+    let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
+    for (db, _) in facts.databases() {
+        if db != 0 {
+            client.ask(&["SELECT", &db.to_string()])?;
+        }
+        let mut cursor = "0".to_owned();
+        loop {
+            let reply = client.ask(&["SCAN", &cursor, "COUNT", SCAN_COUNT])?;
+            let keys = reply.items().get(1).map_or(&[][..], Reply::items);
+            let questions: Vec<Vec<&[u8]>> = keys.iter().map(|key| vec![&b"TYPE"[..], key.bytes()]).collect();
+            for (key, kind) in keys.iter().zip(client.pipeline(&questions)?) {
+                let kind = client.accepted("TYPE", kind)?;
+                types.entry(printable(kind.bytes())).or_insert_with(|| (0, printable(key.bytes()))).0 += 1;
+            }
+            cursor = reply.items().first().map_or_else(|| "0".to_owned(), Reply::text);
+            if cursor == "0" {
+                break;
+            }
+        }
+    }
+    // These keys have gone since SCAN named them.
+    types.remove("none");
+    let (name, mut supported) = (client.name(), Vec::new());
+    for (kind, (keys_count, example)) in types {
+        if SUPPORTED_TYPES.contains(&kind.as_str()) {
+            supported.push(format!("{kind} ({keys_count})"));
+        } else {
+            let keys = count(keys_count, "key");
+            report.verdict(false, &format!("{name} has {keys} of the unsupported type {kind}, such as '{example}'"));
+        }
+    }
+    if !supported.is_empty() {
+        report.verdict(true, &format!("{name} has keys of these supported types: {}.", supported.join(", ")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_after_the_tested_ones_are_not_known() {
+        for (program, version, expected) in [
+            ("Redis", "6.2.14", true),
+            ("Redis", "8.8.3", true),
+            ("Redis", "8.10.0", false),
+            ("Valkey", "9.1.0", true),
+            ("Valkey", "10.0.0", false),
+            ("unknown", "", false),
+        ] {
+            assert_eq!(is_known(program, version), expected, "{program} {version}");
+        }
+    }
+}

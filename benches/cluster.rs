@@ -8,6 +8,7 @@ use criterion::{Criterion, criterion_group, criterion_main};
 use slotcore::base::clock::UnixMillis;
 use slotcore::base::random::Random;
 use slotcore::base::slot::{SLOTS_COUNT, Slot};
+use slotcore::cluster::announced::ClientKind;
 use slotcore::cluster::nodes_conf;
 use slotcore::cluster::replies::{Replies, Shown};
 use slotcore::cluster::settings::ClusterSettings;
@@ -43,7 +44,7 @@ fn topology(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("topology of 1000 nodes");
     let mut replies = Replies::default();
     for (kind, generation) in [("anew", None), ("kept", Some(1))] {
-        let shown = Shown { state: &state, own_offset: 1, generation, is_tls: false };
+        let shown = Shown { state: &state, own_offset: 1, generation, client: ClientKind::default() };
         let mut buffer = ReplyBuffer::new();
         let mut bench = |name: &str, write: &mut dyn FnMut(&mut Reply<'_>)| {
             group.bench_function(format!("{name}/{kind}"), |bench| {
@@ -56,7 +57,7 @@ fn topology(criterion: &mut Criterion) {
         };
         bench("slots", &mut |reply| replies.slots(black_box(&shown), reply));
         bench("shards", &mut |reply| replies.shards(black_box(&shown), reply));
-        bench("nodes", &mut |reply| reply.verbatim("txt", replies.nodes(black_box(&shown)).as_bytes()));
+        bench("nodes", &mut |reply| reply.verbatim("txt", replies.nodes(black_box(&shown), false).as_bytes()));
     }
     group.bench_function("view", |bench| bench.iter(|| black_box(&state).view()));
     group.finish();

@@ -98,7 +98,7 @@ impl ExpiringFields {
         plain: &PackedMap,
         cursor: u64,
         count: usize,
-        visit: &mut dyn FnMut(&[u8], &[u8], Option<UnixMillis>),
+        visit: &mut impl FnMut(&[u8], &[u8], Option<UnixMillis>),
     ) -> u64 {
         let is_larger = self.len() > plain.len();
         let (larger, smaller) = if is_larger { (&self.map, plain) } else { (plain, &self.map) };

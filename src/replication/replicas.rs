@@ -197,6 +197,8 @@ pub struct Replicas {
     pub must_be_asked: bool,
     /// This primary has started without its data, so a replica that synchronised would lose its own.
     pub are_refused: bool,
+    /// Fields have had expiries, so the log may have commands that a replica without a dialect has skipped.
+    pub has_sent_field_expiry: bool,
     /// Since when there has been none.
     pub none_since: Option<UnixMillis>,
     /// Counters of INFO.

@@ -118,6 +118,7 @@ impl Serving {
 
     /// Fields of hashes have expiries. Closes the links of the replicas that would lose them.
     pub fn close_replicas_without_field_expiry(&mut self, cx: &mut Context<'_>) {
+        cx.books.replicas.has_sent_field_expiry = true;
         for replica in cx.books.replicas.list.iter().filter(|replica| replica.facts.dialect.is_none()) {
             tracing::warn!("Disconnecting replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
             cx.actions.push(Action::Close(replica.client, Closing::Failed));
@@ -336,6 +337,9 @@ fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncReque
     let (second, second_end) = history.second();
     match (id, *place) {
         _ if id_text == b"?" || replica.facts.rdb_only => tracing::info!("Full resync requested by replica {name}"),
+        _ if replica.facts.dialect.is_none() && books.replicas.has_sent_field_expiry => {
+            tracing::info!("Full resync for replica {name}: it may have skipped commands for fields that expire");
+        }
         (Some(id), Some(place)) if history.knows(id, place) && log.reaches_back_to(place) => {
             tracing::info!(
                 "Partial resynchronization request from {name} accepted. Sending {} bytes of backlog starting from offset \

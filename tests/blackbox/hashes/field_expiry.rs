@@ -244,6 +244,18 @@ fn a_replica_of_redis_7_is_refused_while_fields_have_expiries() {
 }
 
 #[test]
+fn a_replica_of_redis_7_keeps_no_gap_from_commands_that_it_does_not_know() {
+    let (primary, replica) = pair(Kind::Slotcore, Kind::Redis, &[]);
+    let mut client = primary.connect();
+    client.must("HSETEX kept KEEPTTL FIELDS 1 a 1");
+    settle(&primary, &replica);
+    check(&mut replica.connect(), &[("HGET kept a", "'1'")]);
+    client.pipeline(&["MULTI", "SET other 1", "HSETEX h EX 5000 FIELDS 1 a 1", "HPERSIST h FIELDS 1 a", "EXEC"]);
+    let has_all = || replica.connect().line("EXISTS kept other h").to_string() == ":3";
+    assert!(holds_within(SYNC_LIMIT, has_all), "{}", replica.log());
+}
+
+#[test]
 fn migrate_finds_the_form_of_its_target_and_replicas_get_a_common_one() {
     for other in all_kinds("migrate_finds_the_form_of_its_target_and_replicas_get_a_common_one") {
         let ((ours, replica), theirs) = (pair(Kind::Slotcore, other, &[]), node(other, &[]));

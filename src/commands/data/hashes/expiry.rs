@@ -146,6 +146,7 @@ fn report_deleted(cx: &mut DataContext<'_>, name: &[u8], fields: &[&[u8]], is_em
 /// Records `head FIELDS count words`.
 pub(super) fn journal_fields(cx: &mut DataContext<'_>, head: &[&[u8]], count: usize, words: &[&[u8]]) {
     if cx.journals() {
+        cx.keyspace.note_use_of_field_expiry();
         cx.journal_as(&[head, &[&b"FIELDS"[..], Digits::new().format(count).as_bytes()][..], words].concat());
     }
 }
@@ -225,14 +226,17 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             };
         }
     });
+    let keeps_expiry = matches!(lifetime, Lifetime::Keep)
+        && entry.collection::<Hash>()?.is_some_and(|hash| fields().any(|field| hash.expiry(field).is_some()));
     let count = words.len() / 2;
     let is_emptied = entry.commit(count as u64);
     cx.notify(NotifyFlags::HASH, "hset", name);
     match lifetime {
         _ if deletes => report_deleted(cx, name, &fields().collect::<Vec<_>>(), is_emptied),
-        Lifetime::Keep => journal_fields(cx, &[b"HSETEX", name, b"KEEPTTL"], count, &words),
-        Lifetime::Persist if cx.journals() => cx.journal_as(&[&[&b"HSET"[..], name][..], &words[..]].concat()),
-        Lifetime::Persist => {}
+        // Replicas that do not know HSETEX stay connected as long as no field has an expiry.
+        Lifetime::Keep if keeps_expiry => journal_fields(cx, &[b"HSETEX", name, b"KEEPTTL"], count, &words),
+        Lifetime::Keep | Lifetime::Persist if cx.journals() => cx.journal_as(&[&[&b"HSET"[..], name][..], &words[..]].concat()),
+        Lifetime::Keep | Lifetime::Persist => {}
         Lifetime::Until(expiry) => {
             cx.notify(NotifyFlags::HASH, "hexpire", name);
             let mut time = Digits::new();

@@ -75,7 +75,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
-    if call.caller.is_import | call.caller.is_import_source {
+    if call.caller.is_import | core.config.import_mode {
         return run_for_other_server(core, call, output);
     }
     timed(core, call, 0, output, |cx| handle(cx, call));
@@ -95,13 +95,19 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
     }
 }
 
-/// Runs a command that comes from the source of a slot migration, or from a tool that copies another server.
+/// Runs a command that comes from the source of a slot migration, or while a tool copies another server (`import-mode`).
 #[cold]
 fn run_for_other_server(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
-    match call.caller.is_import {
-        true => run_import(core, call, output),
-        false => with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call))),
+    if call.caller.is_import {
+        return run_import(core, call, output);
     }
+    // Replicas and files would find an expired key that a write has only read. So the write removes it.
+    let now = core.keyspace.now();
+    if call.command.spec().flags.has(Flags::WRITE) && !core.replication.role.is_replica() {
+        core.keyspace.set_clock(now, false);
+    }
+    with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call)));
+    core.set_time_of_keys(now);
 }
 
 /// Lets `work` find expired keys if its caller is an import source, and the node a primary in `import-mode`.

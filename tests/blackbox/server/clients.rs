@@ -97,6 +97,17 @@ fn a_replica_redirects_clients_that_can_follow() {
 }
 
 #[test]
+fn in_import_mode_a_write_that_reads_an_expired_key_is_replayed_with_the_same_result() {
+    let mut server = crate::support::Server::slotcore(&["--import-mode", "yes", "--appendonly", "yes"]);
+    let expired = [("CLIENT IMPORT-SOURCE ON", "+OK"), ("SADD old x", ":1"), ("PEXPIREAT old 5", ":1")];
+    check(&mut server.connect(), &expired);
+    check(&mut server.connect(), &[("SADD live y", ":1"), ("SUNIONSTORE both old live", ":1")]);
+    server.restart();
+    assert!(holds_within(LIMIT, || server.connect().info_number("loading") == 0));
+    check(&mut server.connect(), &[("SMEMBERS both", "['y']")]);
+}
+
+#[test]
 fn in_import_mode_expired_keys_stay_for_the_import_source() {
     beside(Kind::Valkey, "in_import_mode_expired_keys_stay_for_the_import_source", &["--hz", "100"], |server| {
         let (source, other) = (&mut server.connect(), &mut server.connect());

@@ -235,7 +235,9 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         _ if deletes => report_deleted(cx, name, &fields().collect::<Vec<_>>(), is_emptied),
         // Replicas that do not know HSETEX stay connected as long as no field has an expiry.
         Lifetime::Keep if keeps_expiry => journal_fields(cx, &[b"HSETEX", name, b"KEEPTTL"], count, &words),
-        Lifetime::Keep | Lifetime::Persist if cx.journals() => cx.journal_as(&[&[&b"HSET"[..], name][..], &words[..]].concat()),
+        Lifetime::Keep | Lifetime::Persist if cx.journals() => {
+            cx.journal_as(&[&[&b"HSET"[..], name][..], &words[..]].concat())
+        }
         Lifetime::Keep | Lifetime::Persist => {}
         Lifetime::Until(expiry) => {
             cx.notify(NotifyFlags::HASH, "hexpire", name);

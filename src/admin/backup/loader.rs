@@ -359,6 +359,12 @@ impl Loader {
                 (Purpose::Repeatable, [_, key, expiry, payload, _]) if refusal.error.starts_with("BUSYKEY") => {
                     existing.push((key.as_slice(), expiry.as_slice(), payload.as_slice()));
                 }
+                // The entry has arrived. It is trimmed already, or the target remembers an older use of its id.
+                (_, [name, ..])
+                    if name.eq_ignore_ascii_case(b"XIDMPRECORD")
+                        && ["ERR No such message", "ERR IID already"]
+                            .iter()
+                            .any(|text| refusal.error.starts_with(text)) => {}
                 _ => return Err(describe(refusal)),
             }
         }

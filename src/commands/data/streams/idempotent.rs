@@ -86,8 +86,8 @@ fn xidmprecord(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::text_static("ERR No such message in stream"));
     }
     let state = log.idempotency_or_new(default);
-    // Time 0 also finds an id that has expired and is not removed yet.
-    match state.find(producer, idempotent_id, 0) {
+    // An id that had expired when this entry was added is free again.
+    match state.find(producer, idempotent_id, i64::try_from(id.ms).unwrap_or(i64::MAX)) {
         Some(known) if known == id => {}
         Some(_) if !is_replayed => {
             return Err(CommandError::text_static(

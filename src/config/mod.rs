@@ -327,7 +327,7 @@ mod tests {
         let mut seen = hashbrown::HashSet::new();
         for name in DIRECTIVES.iter().flat_map(Directive::names) {
             assert!(seen.insert(name), "{name} stands twice");
-            assert!(name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'-' | b'_')), "{name}");
+            assert!(name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_')), "{name}");
         }
         // 195 names that redis-server 7.2 shows, 7 hidden ones, and ours.
         assert_eq!(seen.len(), 195 + 7 + DIFFERENCES.len());

@@ -15,7 +15,8 @@ const MAY_NAME: &[(&str, &[&str])] = &[
     ("resp", &["base"]),
     ("keyspace", &["base", "config", "resp"]),
     ("persistence", &["base", "config", "resp", "keyspace"]),
-    ("replication", &["base", "config", "resp", "keyspace"]),
+    // A replica gets its snapshot in the dialect of RDB that it can load.
+    ("replication", &["base", "config", "resp", "keyspace", "persistence"]),
     ("cluster", &["base", "config", "resp", "keyspace"]),
     ("script", &["base", "resp"]),
     (

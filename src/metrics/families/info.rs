@@ -83,6 +83,7 @@ pub(super) const FAMILIES: &[Family] = &[
     counter("keyspace_hits_total", field("keyspace_hits"), "Reads that found their key."),
     counter("keyspace_misses_total", field("keyspace_misses"), "Reads that did not find their key."),
     counter("expired_keys_total", field("expired_keys"), "Keys removed because they had expired."),
+    counter("expired_fields_total", field("expired_fields"), "Fields of hashes removed because they had expired."),
     counter(
         "expire_cycle_seconds_total",
         milliseconds("expire_cycle_cpu_milliseconds"),
@@ -232,8 +233,9 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
         "used_memory_human used_memory_rss_human used_memory_peak_human total_system_memory_human maxmemory_human \
          used_memory_lua_human used_memory_vm_total_human used_memory_scripts_human allocator_allocated \
          allocator_active allocator_resident allocator_frag_ratio used_memory_lua used_memory_vm_eval \
-         mem_total_replication_buffers aof_buffer_length multiplexing_api",
+         mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active",
     ),
+    ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
     (
         "it follows from other metrics",
         "used_memory_peak_perc used_memory_dataset_perc used_memory_scripts allocator_frag_bytes \

@@ -184,7 +184,12 @@ impl Side {
         let has = |flag: &str| row.flags.iter().any(|own| own == flag);
         let mut verdicts = vec![verdict(&self.admin.cmd(&[&words("ACL DRYRUN u"), request].concat()).value)];
         let runs_at_once = ["multi", "exec", "discard", "watch", "quit", "reset"].contains(&row.name.as_str());
-        if !runs_at_once && !has("no_multi") && !["migrate", "debug", "bgsave", "failover"].contains(&row.name.as_str())
+        // The other servers refuse to load modules before they look at the user.
+        let is_protected = row.name.starts_with("module|");
+        if !runs_at_once
+            && !is_protected
+            && !has("no_multi")
+            && !["migrate", "debug", "bgsave", "failover"].contains(&row.name.as_str())
         {
             self.user.send(&[encode(&["MULTI"]), encode(request), encode(&["DISCARD"])].concat());
             let [_, queued, _] = [(); 3].map(|()| self.user.read());

@@ -135,7 +135,8 @@ fn fields_without_an_expiry_are_followed_and_others_are_refused() {
     check(&mut target.connect(), &[("HGETALL hash", "['field', '1.5']")]);
     Follower::start(&target, &source).ended().must(1, &["the key 'hash'", "expiries of hash fields"]);
     cluster(&["backup", &source.address(), &folder.path("")]).must(0, &["Saved 1 key"]);
-    cluster(&["restore", &target.address(), &folder.path(""), "--replace"]).must(1, &["'hash' (Hash, RDB type 22)"]);
+    cluster(&["restore", &target.address(), &folder.path(""), "--replace"]).must(0, &["Replaced: 1 key"]);
+    assert!(target.connect().must("HTTL hash FIELDS 1 field").items()[0].integer() > 0);
 }
 
 #[test]

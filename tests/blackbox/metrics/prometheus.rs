@@ -134,7 +134,8 @@ fn move_slots([first, second, _]: &[Watched; 3]) {
 }
 
 fn scrape_cluster([first, second, replica]: &[Watched; 3]) -> [Scrape; 3] {
-    let lag = format!("replica_lag_bytes{{replica=\"127.0.0.1:{}\"}}", replica.server.port);
+    // Not the lag: pings and acknowledgements both come each second, so every scrape may see one ping outstanding.
+    let online = format!("replica_online{{replica=\"127.0.0.1:{}\"}}", replica.server.port);
     [
         first.expect(&[
             ("cluster_ok", 1.0),
@@ -146,7 +147,7 @@ fn scrape_cluster([first, second, replica]: &[Watched; 3]) -> [Scrape; 3] {
             (r#"migration_slots{direction="out"}"#, 0.0),
             (r#"migration_moved_slots_total{direction="out"}"#, 10.0),
             ("migration_sent_keys_total", 1.0),
-            (&lag, 0.0),
+            (&online, 1.0),
         ]),
         second.expect(&[(r#"migration_moved_slots_total{direction="in"}"#, 10.0), (r#"db_keys{db="0"}"#, 1.0)]),
         replica.expect(&[("primary", 0.0), ("primary_link_up", 1.0), ("ready", 1.0), ("aof_enabled", 1.0)]),

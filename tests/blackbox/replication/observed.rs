@@ -24,10 +24,21 @@ fn fields(server: &Server) -> Vec<String> {
         "repl_backlog_active",
         "repl_backlog_size",
     ];
+    /// Redis 8 or Valkey 9 has added these.
+    const NEWER: &[&str] = &[
+        "replicas_waiting_psync",
+        "replicas_repl_buffer_",
+        "replica_full_sync_buffer_",
+        "master_link_up_since_seconds",
+        "master_current_sync_attempts",
+        "master_total_sync_attempts",
+        "total_disconnect_time_sec",
+    ];
     const NO_HISTORY: &str = "0000000000000000000000000000000000000000";
     let info = Info::of(server);
     let lines = info.replication().lines().skip(1).map(str::trim).filter(|line| !line.is_empty());
     lines
+        .filter(|line| !NEWER.iter().any(|name| line.starts_with(name)))
         .map(|line| {
             let (name, value) = line.split_once(':').expect("a name and a value");
             if SAME_VALUES.contains(&name) || value == NO_HISTORY || value == "-1" {

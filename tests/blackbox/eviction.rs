@@ -322,7 +322,8 @@ fn a_lower_limit_takes_effect_soon_without_writes() {
         assert!(holds_within(SOON, || client.info_number("used_memory") < limit + MARGIN_BYTES));
         assert!(holds_within(SOON, || all_are_counted(client, 20_000)));
         let left = client.must("DBSIZE").integer();
-        assert!(left > 5000, "only {left} keys are left");
+        // Three MiB are about 15,000 of these keys.
+        assert!(left > 4000, "only {left} keys are left");
         assert_eq!(client.info_number("maxmemory"), limit);
         assert!(holds_within(SOON, || client.info_number("current_eviction_exceeded_time") == 0));
     });

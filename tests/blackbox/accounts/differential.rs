@@ -249,7 +249,10 @@ fn compare_with(kind: Kind) {
             }
             // Servers differ in what they take for the databases of a request that makes no sense. It then fails anyway.
             let is_malformed = row.name == "swapdb" && request[1..].iter().any(|word| word.parse::<u8>().is_err());
-            if !is_malformed {
+            // Valkey checks no key of an MSETEX that has fewer pairs than it announces.
+            let lacks_pairs =
+                row.name == "msetex" && request[1].parse().is_ok_and(|pairs: usize| request.len() < 2 + 2 * pairs);
+            if !is_malformed && !lacks_pairs {
                 differences.push(format!("{request:?}: {own:?}, but {other:?}, for {:?}", &user[6..]));
             }
         }

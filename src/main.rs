@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use nix::unistd::{AccessFlags, eaccess};
 use slotcore::acl::DEFAULT_USER;
 use slotcore::admin;
+use slotcore::base::version::REDIS_VERSION;
 use slotcore::commands::FAMILIES;
 use slotcore::config::{
     Applies, Arguments, Environment, Loaded, Sources, check_ignored_passwords, load, process_variables,
@@ -45,8 +46,6 @@ Examples:
        slotcore /etc/redis/7000.conf --loglevel verbose -
 ";
 
-/// The Redis version whose commands and replies slotcore provides.
-const REDIS_VERSION: &str = "7.2.4";
 /// Redis programs whose names slotcore accepts, either as its own name or as its first argument.
 const REDIS_PROGRAMS: [&[u8]; 4] = [b"redis-server", b"redis-sentinel", b"redis-check-aof", b"redis-check-rdb"];
 const NO_SENTINEL: &str = "slotcore has no Sentinel mode. Use redis-sentinel of Redis: it can monitor slotcore nodes.";

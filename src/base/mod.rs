@@ -24,4 +24,5 @@ pub mod sparse;
 pub mod tally;
 pub mod text;
 pub mod user_data;
+pub mod version;
 pub mod words;

@@ -5,6 +5,7 @@
 
 use crate::acl::DEFAULT_USER;
 use crate::base::number::parse_i64;
+use crate::base::version::REDIS_VERSION;
 use crate::engine::accounts;
 use crate::engine::accounts::log::{Place, Reason};
 use crate::engine::client::{CloseReason, check_name};
@@ -18,9 +19,6 @@ use crate::resp::{Args, RespVersion};
 const ALWAYS: Flags =
     Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::FAST).and(Flags::NO_AUTH).and(Flags::ALLOW_BUSY);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE).and(Flags::FAST);
-
-/// The Redis version whose behaviour this node has.
-pub const REDIS_VERSION: &str = "7.2.4";
 
 const CONNECTION: CommandSpec = CommandSpec {
     name: "",

@@ -16,12 +16,10 @@ use super::native::until_nul;
 use super::words::Words;
 use super::{bits, json, msgpack, native, packing, values, watchdog};
 use crate::base::clock::thread_cpu_ns;
+use crate::base::version::{REDIS_VERSION, redis_version_number};
 use crate::resp::RespVersion;
 
-/// The version of Redis whose commands there are, as text and as a number.
-const REDIS_VERSION: &str = "7.2.4";
-const REDIS_VERSION_NUMBER: u32 = 0x0007_0204;
-/// The same for Valkey.
+/// The version of Valkey whose commands there are, as text and as a number.
 const VALKEY_VERSION: &str = "9.1.0";
 const VALKEY_VERSION_NUMBER: u32 = 0x0009_0100;
 
@@ -197,7 +195,7 @@ fn constants(lua: &Lua) -> mlua::Result<Table> {
         ("REPL_SLAVE", REPL_REPLICA),
         ("REPL_REPLICA", REPL_REPLICA),
         ("REPL_ALL", REPL_AOF | REPL_REPLICA),
-        ("REDIS_VERSION_NUM", i64::from(REDIS_VERSION_NUMBER)),
+        ("REDIS_VERSION_NUM", i64::from(redis_version_number())),
         ("VALKEY_VERSION_NUM", i64::from(VALKEY_VERSION_NUMBER)),
     ] {
         table.set(name, value)?;

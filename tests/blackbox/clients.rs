@@ -62,7 +62,7 @@ fn redis_cli_scans_pipes_and_watches() {
         keys.sort();
         assert_eq!(keys.len(), 111);
         assert_eq!(keys[0], "key:1");
-        assert!(cli(server, &["info", "server"], "").iter().any(|line| line.starts_with("redis_version:7.")));
+        assert!(cli(server, &["info", "server"], "").iter().any(|line| line.starts_with("redis_version:")));
     });
 }
 

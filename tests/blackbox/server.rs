@@ -177,7 +177,13 @@ fn info_of_slotcore_says_what_it_is() {
     }
     let server = Server::slotcore(&[]);
     let client = &mut server.connect();
-    assert_eq!(client.info("redis_version").as_deref(), Some("7.2.4"));
+    assert_eq!(client.info("redis_version").as_deref(), Some("8.8.0"));
+    for request in ["HELLO", "LOLWUT"] {
+        let reply = client.must(request).to_string();
+        assert!(reply.contains("8.8.0"), "{request}: {reply}");
+    }
+    check(client, &[("EVAL return(redis.REDIS_VERSION) 0", "'8.8.0'")]);
+    assert_eq!(client.must("EVAL return(redis.REDIS_VERSION_NUM) 0").integer(), 0x08_08_00);
     assert_eq!(client.info("server_name").as_deref(), Some("slotcore"));
     assert!(client.info("slotcore_version").is_some());
 }

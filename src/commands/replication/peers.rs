@@ -2,8 +2,8 @@
 
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
+use crate::base::version::REDIS_VERSION;
 use crate::base::words::split_words;
-use crate::commands::connection::REDIS_VERSION;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::blocking::{Nothing, Timeout, waits};
 use crate::engine::client::CloseReason;

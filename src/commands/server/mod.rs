@@ -11,6 +11,7 @@ pub mod modules;
 pub mod shutdown;
 
 use crate::base::clock::Clock;
+use crate::base::version::REDIS_VERSION;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -72,7 +73,7 @@ fn lolwut(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let (columns, rows) = (size(0, PICTURE.0, PICTURE_MAX.0), size(1, PICTURE.1, PICTURE_MAX.1));
     let cells: Vec<bool> = (0..columns).map(|_| cx.core.random.below(2) == 1).collect();
     let rule = RULES[cx.core.random.below(RULES.len() as u64) as usize];
-    let text = format!("{}\nRedis ver. 7.2.4\n", picture(cells, rule, rows));
+    let text = format!("{}\nRedis ver. {REDIS_VERSION}\n", picture(cells, rule, rows));
     cx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }

@@ -203,7 +203,7 @@ fn a_link_named_as_a_program_of_redis_is_that_program_or_an_error() {
     server.stop();
     for (name, word, succeeds, says) in [
         ("redis-sentinel", "sentinel.conf", false, "slotcore has no Sentinel mode"),
-        ("redis-server", "--version", true, "Redis server v=7.2.4 sha=00000000:0 malloc="),
+        ("redis-server", "--version", true, "Redis server v=8.8.0 sha=00000000:0 malloc="),
         ("slotcore", "--sentinel", false, "slotcore has no Sentinel mode"),
         ("/usr/bin/redis-check-rdb", "dump.rdb", true, "RDB file dump.rdb is OK"),
         ("redis-check-rdb", "output.log", false, "RDB file output.log is not sane"),

@@ -14,6 +14,7 @@ use Section::{
 
 use super::figures::{DatabaseFigures, Figures, human, ratio};
 use crate::base::clock::lru_clock;
+use crate::base::version::REDIS_VERSION;
 use crate::engine::host::CpuTime;
 use crate::engine::table::table;
 use crate::replication::upstream::{LinkState, UpstreamFigures};
@@ -179,7 +180,7 @@ const NO_SHARED_BUFFER: &str = "reply buffers have no fixed part that could shri
 
 /// All fields.
 pub const FIELDS: &[Field] = &[
-    always(Server, "redis_version", "7.2.4", "the version whose commands and replies this node has"),
+    always(Server, "redis_version", REDIS_VERSION, "the version whose commands this node has"),
     always(Server, "server_name", "slotcore", "ours"),
     always(Server, "slotcore_version", env!("CARGO_PKG_VERSION"), "ours"),
     always(Server, "redis_git_sha1", "00000000", "not a build of Redis"),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::slot::Slot;
+use crate::base::version::REDIS_VERSION;
 use crate::cluster::machine::SetSlot;
 use crate::cluster::migration::{End, Job};
 use crate::cluster::slot_changes::SlotChanges;
@@ -10,9 +11,6 @@ use crate::engine::core::Core;
 use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
-
-/// `redis-ver` in a file: whose formats these are, as in INFO.
-const REDIS_VERSION: &str = "7.2.4";
 
 /// What the header says of core 0 as it was at its cut. What changes until the other cores begin comes after the snapshot.
 #[derive(Default)]

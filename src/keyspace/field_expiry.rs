@@ -17,8 +17,6 @@ pub(super) const LAZY_FIELDS_MAX: usize = 32;
 const ACTIVE_FIELDS_MAX: usize = 256;
 /// A hash with fewer fields is never dumped in parts.
 const DUMPED_IN_PARTS_MIN: usize = 1024;
-/// Many ticks, so that core 0 sees what another core reports.
-const RECENT_USE_MS: i64 = 2000;
 
 impl Keyspace {
     /// Like [`Keyspace::read`], for the fields of a hash. Removes some of those that have expired, and hides the others.
@@ -49,17 +47,6 @@ impl Keyspace {
     /// The same for all databases.
     pub fn all_expiring_hashes(&self) -> u64 {
         self.databases.iter().map(|database| database.expiring_hashes()).sum()
-    }
-
-    /// Notes that a command about the expiry of fields goes to the replicas.
-    pub fn note_use_of_field_expiry(&mut self) {
-        self.field_expiry_used = Some(self.now);
-    }
-
-    /// Whether replicas must know the expiry of fields. An expiry may come and go between two calls, so a recent one
-    /// counts too.
-    pub fn uses_field_expiry(&self, now: UnixMillis) -> bool {
-        self.all_expiring_hashes() > 0 || self.field_expiry_used.is_some_and(|used| now.since(used) < RECENT_USE_MS)
     }
 
     /// Fields with an earlier expiry have expired.

@@ -191,8 +191,6 @@ pub struct Keyspace {
     eviction: EvictionPool,
     attention: Attention,
     expire_cursor: maintenance::ExpireCursor,
-    /// When a command about the expiry of fields was last recorded for replicas.
-    field_expiry_used: Option<UnixMillis>,
     compaction: compaction::Compaction,
     snapshot: Snapshot,
     touched: Option<Box<export::Touched>>,
@@ -222,7 +220,6 @@ impl Keyspace {
             eviction: EvictionPool::default(),
             attention: Attention::default(),
             expire_cursor: maintenance::ExpireCursor::default(),
-            field_expiry_used: None,
             compaction: compaction::Compaction::default(),
             snapshot: Snapshot::default(),
             touched: None,

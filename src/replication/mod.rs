@@ -5,7 +5,7 @@
 //! - `replicas`, `upstream`, `failover`: this node's replicas, its primary, and the state of FAILOVER
 //! - `history`: the names of what a node has written, by which a replica is recognised. `role`: when they change
 //! - `intake`: what several cores record, in one order
-//! - `log`: the last bytes of it, from which replicas read on
+//! - `log`: the last bytes of it, from which replicas read on. `screen`: what a replica must not get of them
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
@@ -20,5 +20,6 @@ pub mod machine;
 pub mod payload;
 pub mod replicas;
 mod role;
+pub mod screen;
 pub mod state;
 pub mod upstream;

@@ -4,6 +4,7 @@
 //! has it, and reads the log from then on; or it reads the log at once where that still has what it misses. What it has is a place in
 //! the history, which it tells each second.
 
+use super::screen::ReplicaKind;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
@@ -32,6 +33,8 @@ pub struct PeerFacts {
     pub node_id: Option<HexId>,
     /// The dialect in which it loads hashes with expiring fields. `None` if it has shown no sign of knowing them.
     pub dialect: Option<Dialect>,
+    /// Which commands it can apply.
+    pub kind: ReplicaKind,
 }
 
 impl PeerFacts {
@@ -95,6 +98,10 @@ pub struct Replica {
     pub asked: UnixMillis,
     /// Up to where it has been sent the log.
     pub place: u64,
+    /// Up to where the log has only commands that it can apply. A command begins there, unless `place` is further.
+    pub screened: u64,
+    /// The server log has said that commands are left out for it.
+    pub has_left_out: bool,
     /// Up to where it says that it has applied it, and has it on its disk. `None` until it has said so: its snapshot
     /// may not have arrived, even if that stands at place 0.
     pub acked: Option<u64>,
@@ -118,6 +125,8 @@ impl Replica {
             state: ReplicaState::WaitsForSnapshot,
             asked: now,
             place: 0,
+            screened: 0,
+            has_left_out: false,
             acked: None,
             acked_durable: None,
             heard: now,
@@ -186,6 +195,17 @@ pub struct ReplicaWait {
     pub told: Option<usize>,
 }
 
+/// The last command of the log at which a replica of some kind was disconnected, because it could not apply it.
+#[derive(Clone, Copy, Debug)]
+pub struct Gap {
+    pub kind: ReplicaKind,
+    pub command: &'static str,
+    /// The history, and the place behind the command. Such replicas cannot continue from an earlier place.
+    pub history: HexId,
+    pub end: u64,
+    pub found: UnixMillis,
+}
+
 /// Core 0's list of them, and who waits for them.
 #[derive(Default)]
 pub struct Replicas {
@@ -197,8 +217,8 @@ pub struct Replicas {
     pub must_be_asked: bool,
     /// This primary has started without its data, so a replica that synchronised would lose its own.
     pub are_refused: bool,
-    /// Fields have had expiries, so the log may have commands that a replica without a dialect has skipped.
-    pub has_sent_field_expiry: bool,
+    /// At most one for each kind of replica.
+    gaps: Vec<Gap>,
     /// Since when there has been none.
     pub none_since: Option<UnixMillis>,
     /// Counters of INFO.
@@ -213,6 +233,15 @@ impl Replicas {
         let first = self.in_state(ReplicaState::WaitsForSnapshot).next();
         self.snapshot_dialect = first.map_or(Dialect::default(), |first| first.facts.snapshot_dialect());
         self.snapshot_dialect
+    }
+
+    pub fn gap_of(&self, kind: ReplicaKind) -> Option<&Gap> {
+        self.gaps.iter().find(|gap| gap.kind == kind)
+    }
+
+    pub fn note_gap(&mut self, gap: Gap) {
+        self.gaps.retain(|other| other.kind != gap.kind);
+        self.gaps.push(gap);
     }
 
     pub fn get_mut(&mut self, client_id: u64) -> Option<&mut Replica> {

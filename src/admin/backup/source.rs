@@ -83,7 +83,7 @@ impl Link {
     ) -> Result<(Link, String), Trouble> {
         let mut client = Client::connect(node, credentials)?;
         // Old servers refuse options that they do not know, and PSYNC works without them.
-        client.raw(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+        client.raw(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"field-expiry"])?;
         // Valkey 9 otherwise uses an older format, and breaks the transfer off at a value that does not fit it.
         client.raw(&[b"REPLCONF", b"version", b"9.0.0"])?;
         if !follows {

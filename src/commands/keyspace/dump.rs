@@ -148,11 +148,11 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
 
 /// Records a RESTORE so that both Redis and Valkey can run it. A time to live is recorded as the time that it ends,
 /// `expiry`. A hash in the form of one of them is recorded without the expiries of its fields, which follow as commands.
-/// A stream in a form of Redis 8 is recorded in that of version 10.
+/// Any other value in a later form is recorded in that of version 10.
 #[cold]
 fn journal_restored(cx: &mut Context<'_>, args: &Args<'_>, expiry: Option<UnixMillis>) {
     let (mut portable, mut expiries) = (payload::with_older_version(&args[3]), Vec::<(Box<[u8]>, UnixMillis)>::new());
-    if (payload::is_hash_with_expiries(&args[3]) || payload::is_stream_of_redis_8(&args[3]))
+    if payload::has_later_type(&args[3])
         && let Some(entry) = cx.core.keyspace.entry_as_it_is(cx.db(), cx.key(&args[1]))
     {
         let mut encoder = Encoder::new(false).with_dialect(Dialect::Redis7);

@@ -14,6 +14,7 @@ use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys,
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::replication::replicas::{Having, ReplicaQuestion, SnapshotFilter, SyncRequest};
+use crate::replication::screen::ReplicaKind;
 use crate::resp::Args;
 
 /// Longest address that REPLCONF ip-address takes (NI_MAXHOST).
@@ -159,8 +160,11 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             b"capa" if is_word(value, "PSYNC2") => facts.psync2 = true,
             b"capa" if is_word(value, "SLOT-STATES") => facts.slot_states = true,
             // Only Redis 8 has the first of these, and only slotcore the second.
-            b"capa" if is_word(value, "RDB-CHANNEL-REPL") || is_word(value, "FIELD-EXPIRY") => {
-                facts.dialect = Some(Dialect::Redis8);
+            b"capa" if is_word(value, "RDB-CHANNEL-REPL") => {
+                (facts.dialect, facts.kind) = (Some(Dialect::Redis8), ReplicaKind::Redis8);
+            }
+            b"capa" if is_word(value, "FIELD-EXPIRY") => {
+                (facts.dialect, facts.kind) = (Some(Dialect::Redis8), ReplicaKind::Complete);
             }
             // Capabilities that we do not know are no concern of ours.
             b"capa" => {}
@@ -168,8 +172,10 @@ fn replconf(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
                 Some(id) => facts.node_id = Some(id),
                 None => break Err(CommandError::quoting("ERR Unknown node ", value, "")),
             },
-            // Valkey's replicas say it. So do those of slotcore, after their capabilities.
-            b"version" if !facts.slot_states && is_valkey_9(value) => facts.dialect = Some(Dialect::Valkey9),
+            // Valkey's replicas say it. So do those of slotcore and its import, after their capabilities.
+            b"version" if !facts.slot_states && facts.dialect.is_none() && is_valkey_9(value) => {
+                (facts.dialect, facts.kind) = (Some(Dialect::Valkey9), ReplicaKind::Valkey9);
+            }
             b"version" => {}
             b"rdb-only" => match parse_i64(value) {
                 Some(number @ 0..=1) => facts.rdb_only = number == 1,

@@ -9,8 +9,7 @@ use super::dialect::written_version;
 use super::encode::{Encoder, string_head};
 use super::parts::Parts;
 use super::types::{
-    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_4, STREAM_5, WRITTEN_VERSION,
-    form_name,
+    Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2, WRITTEN_VERSION, form_name,
 };
 use crate::keyspace::{LoadedValue, StringValue, Value};
 
@@ -48,11 +47,11 @@ pub fn seal(kind: u8, value: &[u8], format: Format, out: &mut Vec<u8>) {
 /// The last version that Redis and Valkey have in common.
 const COMMON_VERSION_MAX: u16 = 11;
 
-/// Returns a sound payload with an older version, if only Redis or only Valkey accepts its own, but both know its type.
+/// Returns a sound payload with an older version, if some replicas refuse its own, but all know its type.
 pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {
     let Sealed { body, format } = open(payload, true).ok()?;
     let (&kind, value) = body.split_first()?;
-    (format.version() > COMMON_VERSION_MAX && format.payload_version(kind) <= COMMON_VERSION_MAX).then(|| {
+    (format.version() > WRITTEN_VERSION && format.payload_version(kind) <= WRITTEN_VERSION).then(|| {
         let mut older = Vec::with_capacity(payload.len());
         seal(kind, value, format, &mut older);
         older
@@ -72,9 +71,9 @@ pub fn describe_unsupported(payload: &[u8]) -> Option<String> {
     super::unsupported::describe(kind, value)
 }
 
-/// Whether a payload has one of the types of Redis 8 for streams.
-pub fn is_stream_of_redis_8(payload: &[u8]) -> bool {
-    matches!(payload.first(), Some(&(STREAM_4 | STREAM_5)))
+/// Whether a payload has a type that version 10 lacks.
+pub fn has_later_type(payload: &[u8]) -> bool {
+    payload.first().is_some_and(|kind| *kind > STREAM_2)
 }
 
 /// The type and the value of a payload, without version and checksum.

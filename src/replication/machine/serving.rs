@@ -9,13 +9,19 @@ use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
-use crate::replication::log::Piece;
-use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::log::{Log, Piece};
+use crate::replication::replicas::{Gap, Replica, ReplicaState, SyncRequest};
+use crate::replication::screen::{Obstacle, ReplicaKind, screen};
 use crate::replication::state::{Hold, Replication, Role};
 use crate::resp::write_request;
 
 /// How much of the log a replica's connection holds at most. This is enough to keep its socket busy.
 const WINDOW_BYTES: usize = 256 << 10;
+
+/// How long a replica without field expiry is refused after a command that it lacked. That command may have set the
+/// first expiry, which the cores report only at their next tick. The replica would drop its data for a snapshot that it
+/// cannot load.
+const PAUSE_AFTER_GAP_MS: i64 = 2000;
 
 /// Why a replica is refused that has shown no sign of knowing the expiry of fields.
 pub const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
@@ -37,6 +43,9 @@ pub trait Outputs {
 
     /// Appends a piece of the log to the output of a replica.
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
+
+    /// Closes the connection of a replica that cannot apply the next command.
+    fn close(&mut self, replica: ClientRef);
 
     /// So many bytes wait for this replica, in its connection and in the log.
     fn note_waiting(&mut self, replica: &Replica, bytes: u64);
@@ -74,6 +83,13 @@ impl Serving {
         }
         if cx.books.role() == (Role::Replica { is_linked: false }) {
             return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while not connected with my master\r\n"));
+        }
+        if let Some(gap) = cx.books.replicas.gap_of(replica.facts.kind)
+            && gap.kind == ReplicaKind::Redis7
+            && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.unix().since(gap.found))
+        {
+            let line = format!("-NOMASTERLINK Can't SYNC right after {}, which this replica lacks\r\n", gap.command);
+            return cx.actions.push(answer(&line));
         }
         tracing::info!("Replica {} asks for synchronization", replica.name());
         replica.is_old = *request == SyncRequest::Sync;
@@ -118,7 +134,6 @@ impl Serving {
 
     /// Fields of hashes have expiries. Closes the links of the replicas that would lose them.
     pub fn close_replicas_without_field_expiry(&mut self, cx: &mut Context<'_>) {
-        cx.books.replicas.has_sent_field_expiry = true;
         for replica in cx.books.replicas.list.iter().filter(|replica| replica.facts.dialect.is_none()) {
             tracing::warn!("Disconnecting replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
             cx.actions.push(Action::Close(replica.client, Closing::Failed));
@@ -297,24 +312,70 @@ impl Serving {
 
 /// A turn ends: gives the replicas what is new in the log, as far as they take it. The log must have everything that
 /// core 0 has recorded. It keeps `backlog_bytes` beyond what they need.
-pub fn feed(books: &mut Replication, backlog_bytes: u64, outputs: &mut impl Outputs) {
+pub fn feed(books: &mut Replication, backlog_bytes: u64, now: UnixMillis, outputs: &mut impl Outputs) {
     if books.replicas.must_be_asked {
         let is_wanted = books.leaves_by.is_some() || books.failover.is_some() || books.replicas.is_awaited();
         books.replicas.must_be_asked = is_wanted && !say(books, &[b"REPLCONF", b"GETACK", b"*"]);
     }
-    let Replication { log, replicas, .. } = books;
+    let Replication { log, replicas, history, upstream, .. } = books;
+    let mut gaps = Vec::new();
     for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
         let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
         if replica.state == ReplicaState::Online {
-            while let Some(piece) = log.piece_at(replica.place, WINDOW_BYTES.saturating_sub(unsent_bytes)) {
-                replica.place += piece.len() as u64;
-                unsent_bytes += piece.len();
-                outputs.push(replica.client, piece);
+            let (begin, kind) = (replica.place, replica.facts.kind);
+            let until = log.end().min(begin + WINDOW_BYTES.saturating_sub(unsent_bytes) as u64);
+            if !kind.needs_screening(upstream.is_some()) {
+                replica.screened = log.end();
+                send(log, replica, until, outputs);
+            } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
+                gaps.push(Gap { kind, command, history: history.id, end, found: now });
             }
+            unsent_bytes += (replica.place - begin) as usize;
         }
         outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
     }
+    gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
     log.trim(backlog_bytes, replicas.least_place());
+}
+
+/// Gives a replica the log up to the place `until`.
+fn send(log: &Log, replica: &mut Replica, until: u64, outputs: &mut impl Outputs) {
+    while let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize) {
+        replica.place += piece.len() as u64;
+        outputs.push(replica.client, piece);
+    }
+}
+
+/// Like `send`, without the commands that the replica lacks. If it needs a snapshot because of one, closes its link and
+/// returns the name of that command and the place behind it.
+fn send_screened(
+    log: &Log,
+    replica: &mut Replica,
+    until: u64,
+    outputs: &mut impl Outputs,
+) -> Option<(&'static str, u64)> {
+    while replica.place < until {
+        let (place, obstacle) = screen(log, replica.facts.kind, replica.screened.max(replica.place), until);
+        replica.screened = place;
+        send(log, replica, place.min(until), outputs);
+        match obstacle? {
+            Obstacle::LeftOut { name, stand_in } => {
+                if !std::mem::replace(&mut replica.has_left_out, true) {
+                    let replica = replica.name();
+                    tracing::warn!("Replica {replica} cannot hold what {name} changes. Such commands are left out.");
+                }
+                replica.place += stand_in.len() as u64;
+                outputs.push(replica.client, Piece::Borrowed(&stand_in));
+            }
+            Obstacle::NeedsSnapshot { name, end } => {
+                let client = replica.name();
+                tracing::warn!("Disconnecting replica {client}: it cannot apply {name}, and needs a full resync.");
+                outputs.close(replica.client);
+                return Some((name, end));
+            }
+        }
+    }
+    None
 }
 
 /// Appends a command of this node to the log. Returns false if the log must not grow: a replica's log is its primary's,
@@ -335,10 +396,11 @@ fn place_to_continue(books: &Replication, replica: &Replica, request: &SyncReque
     let (name, asked) = (replica.name(), place.map_or(-1, |place| place as i64 + 1));
     let (history, log) = (&books.history, &books.log);
     let (second, second_end) = history.second();
+    let gap = books.replicas.gap_of(replica.facts.kind);
     match (id, *place) {
         _ if id_text == b"?" || replica.facts.rdb_only => tracing::info!("Full resync requested by replica {name}"),
-        _ if replica.facts.dialect.is_none() && books.replicas.has_sent_field_expiry => {
-            tracing::info!("Full resync for replica {name}: it may have skipped commands for fields that expire");
+        (_, Some(place)) if gap.is_some_and(|gap| gap.history == history.id && place < gap.end) => {
+            tracing::info!("Full resync for replica {name}: the backlog has a command that it cannot apply");
         }
         (Some(id), Some(place)) if history.knows(id, place) && log.reaches_back_to(place) => {
             tracing::info!(

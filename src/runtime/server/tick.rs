@@ -34,7 +34,7 @@ impl CoreServer {
         let own_bytes = self.core.allocated_bytes();
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
-        self.core.ledger.offer_expiring_fields(self.core.keyspace.uses_field_expiry(self.core.clock.unix()));
+        self.core.ledger.offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
         features::begin_tick(self);
         self.waits.end_all(|until| until == Until::NextTick);
         if self.core.paused_tick {

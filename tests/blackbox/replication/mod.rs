@@ -20,6 +20,7 @@ mod leave;
 mod load;
 pub mod nodes;
 mod observed;
+mod older;
 mod own_files;
 mod pairs;
 mod promotion;

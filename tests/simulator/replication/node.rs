@@ -221,7 +221,7 @@ impl Node {
         if world.random.below(3) == 0 {
             self.tick(world);
         }
-        machine::feed(&mut self.books, self.config.repl_backlog_size, &mut Wires(&mut world.links));
+        machine::feed(&mut self.books, self.config.repl_backlog_size, world.clock().unix(), &mut Wires(&mut world.links));
     }
 
     fn tick(&mut self, world: &mut Surroundings) {
@@ -551,6 +551,10 @@ impl Outputs for Wires<'_> {
 
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
         self.0[replica.id as usize].down.send(&piece);
+    }
+
+    fn close(&mut self, _: ClientRef) {
+        panic!("the simulated replicas know all commands");
     }
 
     fn note_waiting(&mut self, _: &Replica, _: u64) {}

@@ -146,7 +146,6 @@ fn report_deleted(cx: &mut DataContext<'_>, name: &[u8], fields: &[&[u8]], is_em
 /// Records `head FIELDS count words`.
 pub(super) fn journal_fields(cx: &mut DataContext<'_>, head: &[&[u8]], count: usize, words: &[&[u8]]) {
     if cx.journals() {
-        cx.keyspace.note_use_of_field_expiry();
         cx.journal_as(&[head, &[&b"FIELDS"[..], Digits::new().format(count).as_bytes()][..], words].concat());
     }
 }

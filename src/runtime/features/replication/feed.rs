@@ -116,9 +116,14 @@ fn send_to_replicas_now(host: &mut impl Host) {
         now: clock.unix(),
         ahead_bytes,
         overrun: Vec::new(),
+        unfit: Vec::new(),
     };
-    machine::feed(&mut node.replication, config.repl_backlog_size, &mut outputs);
-    for index in outputs.into_overrun() {
+    machine::feed(&mut node.replication, config.repl_backlog_size, clock.unix(), &mut outputs);
+    let (overrun, unfit) = outputs.into_closed();
+    for index in unfit.into_iter().filter(|index| !overrun.contains(index)) {
+        host.close(index, CloseReason::Killed);
+    }
+    for index in overrun {
         let client = &host.core().clients[index as usize];
         tracing::warn!("Client id={} addr={} closed for overcoming of output buffer limits.", client.id, client.peer);
         host.core_mut().stats.client_output_limit_disconnections += 1;
@@ -135,11 +140,13 @@ struct ReplicaOutputs<'a, C> {
     ahead_bytes: u64,
     /// The replicas that have exceeded the limit.
     overrun: Vec<u32>,
+    /// The replicas that cannot apply their next command.
+    unfit: Vec<u32>,
 }
 
 impl<C> ReplicaOutputs<'_, C> {
-    fn into_overrun(self) -> Vec<u32> {
-        self.overrun
+    fn into_closed(self) -> (Vec<u32>, Vec<u32>) {
+        (self.overrun, self.unfit)
     }
 }
 
@@ -154,6 +161,10 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
             Piece::Borrowed(bytes) => self.connections.write(replica.index, bytes),
             Piece::Shared(block) => self.connections.write_shared(replica.index, block.into_bytes()),
         }
+    }
+
+    fn close(&mut self, replica: ClientRef) {
+        self.unfit.push(replica.index);
     }
 
     fn note_waiting(&mut self, replica: &Replica, bytes: u64) {

@@ -19,6 +19,7 @@ use crate::persistence::snapshots::saving::SaveFor;
 use crate::replication::machine::NEEDS_FIELD_EXPIRY;
 use crate::replication::machine::{Delivery, LogMark, hand_over};
 use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
+use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Condition, Event, emit};
 use crate::runtime::features::replies::error_reply;
@@ -75,6 +76,7 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
     let is_tool = replica.facts.rdb_only || *request == SyncRequest::Sync;
     if is_tool || replica.facts.dialect.is_none() && core.config.rdb_dialect == RdbDialect::Redis {
         replica.facts.dialect = Some(Dialect::of(&core.config));
+        replica.facts.kind = if is_tool { ReplicaKind::Complete } else { ReplicaKind::Redis74 };
     }
     if replica.facts.dialect.is_none() && core.ledger.has_expiring_fields() {
         tracing::warn!("Refusing replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());

@@ -4,10 +4,11 @@
 //! has just extended. So, as on a replica, only the source's DEL removes an expired key. Each expiry is moved far ahead
 //! by a constant, which keeps its value in the key itself, and is moved back at the end. No table of keys is needed.
 //!
-//! The expiries of hash fields cannot lie that far ahead, and are part of serialized values. They are refused.
+//! The expiries of hash fields cannot lie that far ahead, and are part of serialized values. `fields` suspends them.
 
 use std::ops::Range;
 
+use super::fields;
 use super::loader::{Loader, count_keys};
 use super::pipeline::{Pipeline, Purpose};
 use crate::admin::Failure;
@@ -20,28 +21,6 @@ const FAR_MS: i64 = 1 << 50;
 const SHIFT_MS: i64 = 4_000_000_000_000_000_000;
 const SUSPENDED: Range<i64> = SHIFT_MS..SHIFT_MS + FAR_MS;
 const SCAN_COUNT: &[u8] = b"2000";
-/// Why a hash whose fields expire is refused.
-pub const FIELDS_EXPIRE: &str = "--follow cannot suspend the expiries of hash fields; import without it";
-
-/// Whether values of this RDB type are hashes whose fields expire. Valkey has type 22, and Redis has all four.
-pub fn has_field_expiries(kind: u8) -> bool {
-    (22..=25).contains(&kind)
-}
-
-/// Whether a command of the source gives a hash field an expiry. `name` is in upper case.
-pub fn sets_field_expiry(name: &[u8], words: &[Vec<u8>]) -> bool {
-    match (name, words) {
-        (b"HEXPIRE" | b"HPEXPIRE" | b"HEXPIREAT" | b"HPEXPIREAT", _) => true,
-        (b"HSETEX" | b"HGETEX", [_, _, rest @ ..]) => {
-            let mut options = rest.iter().map(|word| word.to_ascii_uppercase()).take_while(|word| word != b"FIELDS");
-            options.any(|option| matches!(option.as_slice(), b"EX" | b"PX" | b"EXAT" | b"PXAT"))
-        }
-        (b"RESTORE" | b"RESTORE-ASKING", [_, _, _, payload, ..]) => {
-            payload.first().is_some_and(|kind| has_field_expiries(*kind))
-        }
-        _ => false,
-    }
-}
 
 /// The time that stands for the expiry `at_ms` while it is suspended. Both are milliseconds since the unix epoch.
 pub fn suspended(at_ms: i64) -> i64 {
@@ -104,7 +83,7 @@ pub fn suspend_in(name: &[u8], words: &mut Vec<Vec<u8>>, now_ms: i64) {
     }
 }
 
-/// Gives every key of the target whose expiry is suspended its real expiry.
+/// Gives every key and hash field of the target whose expiry is suspended its real expiry.
 ///
 /// # Errors
 /// A primary is gone or refuses.
@@ -124,7 +103,7 @@ pub fn resume_all(loader: &mut Loader) -> Result<(), Failure> {
                     pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, real.as_bytes()])?;
                 }
             }
-            Ok(())
+            if count.has_expiring_fields { fields::resume(pipeline, keys) } else { Ok(()) }
         })?;
     }
     loader.settle()

@@ -11,7 +11,7 @@ use super::libraries::Libraries;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
 use super::values::{Decoder, append_command, for_each_element};
-use super::{CHUNK_BYTES, expiries, keys};
+use super::{CHUNK_BYTES, expiries, fields, keys};
 use crate::admin::Failure;
 use crate::admin::arguments::copy::LoadOptions;
 use crate::admin::client::HostPort;
@@ -57,7 +57,9 @@ pub struct Tally {
 #[derive(Clone, Default)]
 pub struct KeyCount {
     pub total: u64,
+    /// At least the keys that may go by themselves: those with an expiry, and hashes whose fields expire.
     pub with_expiry: u64,
+    pub has_expiring_fields: bool,
     /// The databases that have keys.
     pub databases: BTreeSet<u64>,
     /// How many keys each primary has evicted since its start.
@@ -92,7 +94,7 @@ pub struct Loader {
     /// A larger payload is sent in pieces.
     payload_bytes_max: usize,
     payload: Vec<u8>,
-    decoder: Decoder,
+    pub decoder: Decoder,
 }
 
 impl Loader {
@@ -318,31 +320,29 @@ impl Loader {
             self.tally.stray += 1;
             return Ok(());
         }
-        if self.suspends_expiries && expiries::has_field_expiries(record.kind) {
-            let (key, why) = (printable(&record.key), expiries::FIELDS_EXPIRE);
-            return Err(Failure::line(format!("the key '{key}' cannot be copied: {why}")));
-        }
-        let expiry_ms = match record.expiry.map(|expiry| expiry.get()) {
-            None => 0,
-            Some(at_ms) if self.suspends_expiries => expiries::suspended(at_ms),
-            Some(at_ms) if at_ms <= self.now_ms => {
+        self.payload.clear();
+        payload::seal(record.kind, record.value, format, &mut self.payload);
+        let mut expiry_ms = record.expiry.map(|expiry| expiry.get());
+        if self.suspends_expiries {
+            expiry_ms = expiry_ms.map(expiries::suspended);
+            fields::suspend_in_payload(&mut self.payload, &self.decoder).map_err(|why| {
+                Failure::line(format!("the key '{}' cannot be copied: {why}", printable(&record.key)))
+            })?;
+        } else if let Some(end_ms) = expiry_ms.into_iter().chain(fields::end_ms(&self.payload, &self.decoder)).min() {
+            if end_ms <= self.now_ms {
                 self.tally.expired += 1;
                 return Ok(());
             }
-            Some(at_ms) => {
-                if at_ms / 1000 - self.now_ms / 1000 < EXPIRY_HORIZON_S {
-                    *self.expiring.entry(at_ms / 1000).or_default() += 1;
-                }
-                at_ms
+            if end_ms / 1000 - self.now_ms / 1000 < EXPIRY_HORIZON_S {
+                *self.expiring.entry(end_ms / 1000).or_default() += 1;
             }
-        };
+        }
+        let expiry_ms = expiry_ms.unwrap_or(0);
         self.select(db)?;
         self.tally.sent += 1;
         let counts = &mut self.slot_keys[slot.index()];
         counts.in_this_file += 1;
         counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
-        self.payload.clear();
-        payload::seal(record.kind, record.value, format, &mut self.payload);
         if self.payload.len() + record.key.len() > self.payload_bytes_max {
             let payload = std::mem::take(&mut self.payload);
             return self.load_in_pieces(&record.key, &payload, expiry_ms);
@@ -399,12 +399,19 @@ impl Loader {
                     continue;
                 }
             };
-            if expiries::resumed(found_ms) != expiries::resumed(wanted_ms)
-                || !self.decoder.are_equal(payload, dump.bytes())
-            {
+            let has_expiring_fields = payload::is_hash_with_expiries(payload);
+            let is_equal = match has_expiring_fields {
+                true => fields::are_equal([payload, dump.bytes()], self.now_ms + CLOCK_MARGIN_S * 1000, &self.decoder),
+                false => self.decoder.are_equal(payload, dump.bytes()),
+            };
+            if expiries::resumed(found_ms) != expiries::resumed(wanted_ms) || !is_equal {
                 return Err(conflict("key", key));
             }
-            if found_ms != wanted_ms {
+            if has_expiring_fields {
+                // Only one side may have its fields suspended.
+                let words: [&[u8]; 6] = [b"RESTORE", key, expiry, payload, b"ABSTTL", b"REPLACE"];
+                self.pipeline.push(key_slot(key), Purpose::Repeatable, &words)?;
+            } else if found_ms != wanted_ms {
                 self.pipeline.push(key_slot(key), Purpose::Repeatable, &[b"PEXPIREAT", key, expiry])?;
             }
             self.tally.equal += 1;
@@ -495,7 +502,9 @@ pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
             return Err(Failure::line(format!("{node} refuses INFO: {}", reply.text())));
         }
         let info = Info::parse(reply.bytes());
-        count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry());
+        let hashes = info.hashes_with_expiries();
+        count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry()).saturating_add(hashes);
+        count.has_expiring_fields |= hashes > 0;
         count.evicted.insert(node, info.number("evicted_keys").unwrap_or(0));
         for (db, keys) in info.databases() {
             count.total = count.total.saturating_add(keys);
@@ -526,7 +535,7 @@ fn describe(refusal: &Refusal) -> Failure {
     let Refusal { node, error, .. } = refusal;
     let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
     let request = match (refusal.purpose, refusal.words.as_slice()) {
-        (Purpose::Repeatable, [_, key, _, payload, ..]) => {
+        (Purpose::Repeatable, [name, key, _, payload, ..]) if name == b"RESTORE" => {
             format!("the key '{}' ({})", printable(key), type_name(payload))
         }
         (_, words) => format!("'{}'", show_command(words)),

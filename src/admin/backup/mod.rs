@@ -15,11 +15,13 @@
 //! | `libraries` | libraries of functions into the target |
 //! | `history` | whether the target has lost writes in a restart or a failover |
 //! | `values` | the two cases in which a value is decoded |
+//! | `fields` | hashes whose fields expire |
 //! | `manifest` | the files of a backup folder |
 //! | `save`, `restore`, `import` | the three subcommands |
 //! | `follow`, `writes`, `expiries` | `import --follow`: its lag and end, the source's writes, suspended expiries |
 
 mod expiries;
+mod fields;
 mod follow;
 mod history;
 mod import;

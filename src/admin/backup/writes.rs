@@ -6,7 +6,7 @@ use std::collections::HashMap;
 
 use super::loader::{Loader, count_keys, show_command};
 use super::pipeline::{Pipeline, Purpose};
-use super::{expiries, streams};
+use super::{expiries, fields, streams};
 use crate::admin::Failure;
 use crate::admin::reply::Reply;
 use crate::base::number::parse_u64;
@@ -48,6 +48,10 @@ impl Applier {
     pub fn apply(&mut self, mut words: Vec<Vec<u8>>, origin: &mut Origin, loader: &mut Loader) -> Result<(), Failure> {
         let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
         match name.as_slice() {
+            b"CLUSTER" if words.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"FLUSHSLOT")) => {
+                let slots = origin.slots.common(&flushed_slot(&words)?);
+                flush_all(&slots, loader)?;
+            }
             // These change no data. The link hands a transaction over only when it is complete.
             b"PING" | b"REPLCONF" | b"CLUSTER" | b"PUBLISH" | b"SPUBLISH" | b"MULTI" | b"EXEC" => return Ok(()),
             b"SELECT" => {
@@ -57,11 +61,7 @@ impl Applier {
             }
             b"FUNCTION" => loader.libraries.apply(&words, &mut loader.pipeline)?,
             b"SCRIPT" => broadcast_script(&words, &mut loader.pipeline)?,
-            b"FLUSHALL" => {
-                for db in count_keys(&mut loader.pipeline)?.databases {
-                    flush(db, origin, loader)?;
-                }
-            }
+            b"FLUSHALL" => flush_all(&origin.slots, loader)?,
             _ if loader.options.only_db.is_some() && crosses_databases(&name, &words) => {
                 return Err(cannot(&words, "it concerns two databases, and --cluster-db copies one"));
             }
@@ -74,7 +74,7 @@ impl Applier {
                             self.forward(&request, origin, &mut loader.pipeline)?;
                         }
                     }
-                    b"FLUSHDB" => flush(db, origin, loader)?,
+                    b"FLUSHDB" => flush(db, &origin.slots, loader)?,
                     b"DEL" | b"UNLINK" => self.split(b"UNLINK", 1, &words, origin, &mut loader.pipeline)?,
                     // MSETNX is in the stream only if it has set its keys.
                     b"MSET" | b"MSETNX" => self.split(b"SET", 2, &words, origin, &mut loader.pipeline)?,
@@ -87,10 +87,9 @@ impl Applier {
                         words[0] = b"HSET".to_vec();
                         self.forward(&words, origin, &mut loader.pipeline)?;
                     }
-                    _ if expiries::sets_field_expiry(&name, &words) => {
-                        return Err(cannot(&words, expiries::FIELDS_EXPIRE));
-                    }
                     _ => {
+                        fields::suspend_in(&name, &mut words, loader.now_ms(), &loader.decoder)
+                            .map_err(|why| cannot(&words, why))?;
                         expiries::suspend_in(&name, &mut words, loader.now_ms());
                         self.forward(&words, origin, &mut loader.pipeline)?;
                     }
@@ -191,11 +190,24 @@ impl Applier {
     }
 }
 
-/// Deletes the keys of the origin's slots from one database of the target. Those of other shards stay.
-fn flush(db: u64, origin: &Origin, loader: &mut Loader) -> Result<(), Failure> {
+/// The slot of `CLUSTER FLUSHSLOT slot`, as a set.
+fn flushed_slot(words: &[Vec<u8>]) -> Result<SlotSet, Failure> {
+    let slot = words.get(2).and_then(|word| Slot::all().nth(usize::try_from(parse_u64(word)?).ok()?));
+    let mut slots = SlotSet::default();
+    slots.insert(slot.ok_or_else(|| cannot(words, "it names no slot"))?);
+    Ok(slots)
+}
+
+/// Deletes the keys of these slots from all databases of the target.
+fn flush_all(slots: &SlotSet, loader: &mut Loader) -> Result<(), Failure> {
+    count_keys(&mut loader.pipeline)?.databases.into_iter().try_for_each(|db| flush(db, slots, loader))
+}
+
+/// Deletes the keys of these slots from one database of the target.
+fn flush(db: u64, slots: &SlotSet, loader: &mut Loader) -> Result<(), Failure> {
     loader.select(db)?;
     expiries::scan(&mut loader.pipeline, |pipeline, keys| {
-        let mut own = keys.iter().map(Reply::bytes).filter(|key| origin.slots.contains(key_slot(key)));
+        let mut own = keys.iter().map(Reply::bytes).filter(|key| slots.contains(key_slot(key)));
         own.try_for_each(|key| pipeline.push(key_slot(key), Purpose::Repeatable, &[b"UNLINK", key]))
     })
 }

@@ -102,6 +102,12 @@ impl Info {
         self.numbered("db").into_iter().fold(0, |sum, (_, line)| sum.saturating_add(count(line, "expires")))
     }
 
+    /// How many hashes have fields that expire. Redis and Valkey each have a name for it, and slotcore has both.
+    pub fn hashes_with_expiries(&self) -> u64 {
+        let hashes = |line| count(line, "subexpiry").max(count(line, "keys_with_volatile_items"));
+        self.numbered("db").into_iter().fold(0, |sum, (_, line)| sum.saturating_add(hashes(line)))
+    }
+
     /// Returns the counters. They include all PINGs but the `own_pings` that the monitor has sent.
     pub fn counters(&self, own_pings: u64) -> Counters {
         let number = |name| self.number(name).unwrap_or(0);

@@ -122,21 +122,91 @@ fn a_write_across_slots_stops_the_import_and_expiries_are_restored() {
     Follower::start(&target[0], &source).ended().must(1, &["1 key that the source does not have"]);
 }
 
-/// Redis 8 sends HINCRBYFLOAT as this HSETEX. Valkey 9 sends a field's expiry only to a replica that has told its version.
-#[test]
-fn fields_without_an_expiry_are_followed_and_others_are_refused() {
-    if !Kind::Valkey.is_there("fields_without_an_expiry_are_followed_and_others_are_refused") {
-        return;
+fn assert_equal_fields(source: &Server, target: &Server) {
+    assert_eq!(source.connect().must("DBSIZE"), target.connect().must("DBSIZE"));
+    for key in source.connect().must("KEYS *").items().iter().map(Value::text) {
+        for line in [format!("HMGET {key} a b c"), format!("HPEXPIRETIME {key} FIELDS 3 a b c")] {
+            assert_eq!(target.connect().must(&line), source.connect().must(&line), "{line}");
+        }
     }
-    let (source, target, folder) = (standalone(Kind::Valkey, &[]), standalone(Kind::Slotcore, &[]), Folder::new());
+}
+
+#[test]
+fn the_expiries_of_fields_are_suspended_and_restored() {
+    for kind in [Kind::Slotcore].into_iter().chain(Kind::newer_peers("the_expiries_of_fields_are_suspended")) {
+        let (source, target) = (standalone(kind, &[]), standalone(Kind::Slotcore, &[]));
+        write(from_ref(&source), &["HSET old a 1 b 2 c 3", "HEXPIRE old 5000 FIELDS 2 a b"]);
+        // The first import is killed, and leaves the expiries suspended.
+        drop(Follower::in_step(&target, &source));
+        let (follower, mut client) = (Follower::in_step(&target, &source), source.connect());
+        let payload = client.must("DUMP old");
+        assert!(!client.cmd(&[&b"RESTORE"[..], b"copy", b"0", payload.bytes()]).value.is_error());
+        let lines = [
+            "HSETEX new EX 6000 FIELDS 2 a 1 b 2",
+            "HINCRBYFLOAT new a 0.5",
+            "HGETEX old EX 7000 FIELDS 1 c",
+            "HPEXPIRE old 8000000 GT FIELDS 1 a",
+            "HPERSIST old FIELDS 1 b",
+            "HSETEX short PX 1 FIELDS 1 a 1",
+            "HSETEX last EX 5000 FIELDS 1 a 1",
+        ];
+        write(from_ref(&source), &lines);
+        wait_for("the writes arrive", || target.connect().must("EXISTS last").integer() == 1);
+        for key in ["old", "copy", "new", "last"] {
+            let seconds = target.connect().must(&format!("HTTL {key} FIELDS 1 a")).items()[0].integer();
+            assert!(seconds > 1 << 32, "{kind:?}: {key} has {seconds}");
+        }
+        wait_for("the field expires", || client.must("DBSIZE").integer() == 4);
+        follower.finish();
+        assert_equal_fields(&source, &target);
+    }
+}
+
+#[test]
+fn a_restore_keeps_the_expiries_of_fields_and_skips_hashes_that_have_expired() {
+    for kind in [Kind::Slotcore].into_iter().chain(Kind::newer_peers("a_restore_keeps_the_expiries_of_fields")) {
+        let (source, target, folder) = (standalone(kind, &[]), standalone(Kind::Slotcore, &[]), Folder::new());
+        let lines = [
+            "HSETEX kept EX 5000 FIELDS 2 a 1 b 2",
+            "HSET kept c 3",
+            "HPEXPIRE kept 1500 FIELDS 1 b",
+            "HSETEX gone PX 1500 FIELDS 1 a 1",
+        ];
+        write(from_ref(&source), &lines);
+        cluster(&["backup", &source.address(), &folder.path("")]).must(0, &[]);
+        wait_for("the hash expires", || source.connect().must("DBSIZE").integer() == 1);
+        for text in ["Copied 1 key", "Already there with the same contents: 1 key"] {
+            cluster(&["restore", &target.address(), &folder.path("")]).must(0, &[text]);
+        }
+        assert_equal_fields(&source, &target);
+    }
+}
+
+#[test]
+fn a_flush_of_one_slot_is_followed() {
+    let kinds = [Kind::Slotcore, Kind::Valkey];
+    for kind in kinds.into_iter().filter(|kind| kind.is_slotcore() || kind.is_there("a_flush_of_one_slot_is_followed"))
+    {
+        let source = standalone(kind, &["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+        let (target, mut client) = (standalone(Kind::Slotcore, &[]), source.connect());
+        client.must("CLUSTER ADDSLOTSRANGE 0 16383");
+        wait_for("the cluster is up", || client.must("CLUSTER INFO").text().contains("cluster_state:ok"));
+        write(from_ref(&source), &["SET {a}1 1", "SET {a}2 2", "SET b 3"]);
+        let follower = Follower::in_step(&target, &source);
+        let flush = format!("CLUSTER FLUSHSLOT {}", client.must("CLUSTER KEYSLOT a").integer());
+        write(from_ref(&source), &["SET {a}3 3", &flush, "SET {a}4 4"]);
+        follower.finish();
+        assert_eq!(contents(from_ref(&target)).into_keys().collect::<Vec<_>>(), [&b"b"[..], b"{a}4"]);
+    }
+}
+
+#[test]
+fn the_state_of_streams_is_followed() {
+    let (source, target) = (standalone(Kind::Slotcore, &[]), standalone(Kind::Slotcore, &[]));
     let follower = Follower::in_step(&target, &source);
-    write(from_ref(&source), &["HSETEX hash KEEPTTL FIELDS 1 field 1.5", "HEXPIRE hash 5000 FIELDS 1 field"]);
-    follower.ended().must(1, &["'HPEXPIREAT hash'", "expiries of hash fields"]);
-    check(&mut target.connect(), &[("HGETALL hash", "['field', '1.5']")]);
-    Follower::start(&target, &source).ended().must(1, &["the key 'hash'", "expiries of hash fields"]);
-    cluster(&["backup", &source.address(), &folder.path("")]).must(0, &["Saved 1 key"]);
-    cluster(&["restore", &target.address(), &folder.path(""), "--replace"]).must(0, &["Replaced: 1 key"]);
-    assert!(target.connect().must("HTTL hash FIELDS 1 field").items()[0].integer() > 0);
+    write(from_ref(&source), &["XADD s 1-1 a 1", "XCFGSET s IDMP-MAXSIZE 7"]);
+    follower.finish();
+    assert!(target.connect().must("XINFO STREAM s").to_string().contains("'idmp-maxsize', :7"));
 }
 
 #[test]

@@ -221,7 +221,12 @@ impl Node {
         if world.random.below(3) == 0 {
             self.tick(world);
         }
-        machine::feed(&mut self.books, self.config.repl_backlog_size, world.clock().unix(), &mut Wires(&mut world.links));
+        machine::feed(
+            &mut self.books,
+            self.config.repl_backlog_size,
+            world.clock().unix(),
+            &mut Wires(&mut world.links),
+        );
     }
 
     fn tick(&mut self, world: &mut Surroundings) {

@@ -77,7 +77,8 @@ fn hello_switches_the_protocol_and_says_who_answers() {
             assert_eq!(hello.field("role").expect("role").text(), "master");
             assert!(hello.field("id").expect("id").integer() > 0);
             assert!(hello.field("modules").expect("modules").items().is_empty());
-            assert!(hello.field("version").expect("version").text().starts_with('7'));
+            let reported = format!("redis_version:{}\r\n", hello.field("version").expect("version").text());
+            assert!(client.must("INFO server").text().contains(&reported), "INFO lacks {reported}");
         }
         assert!(matches!(client.must("HELLO"), Value::Map(_)), "HELLO without a version keeps the protocol");
     });

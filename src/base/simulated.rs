@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::random::Random;
 
@@ -18,6 +19,19 @@ thread_local! {
     static NOW_NS: Cell<u64> = const { Cell::new(0) };
     static READING_NS: Cell<u64> = const { Cell::new(0) };
     static ENTROPY: RefCell<Option<Random>> = const { RefCell::new(None) };
+}
+
+static IS_COUNTER_AVOIDED: AtomicBool = AtomicBool::new(false);
+
+/// Makes all clocks that this process creates from now on read the system's clock, and not the processor's time stamp
+/// counter. For a simulation that replaces the system calls, which cannot replace an instruction.
+pub fn avoid_time_stamp_counter() {
+    IS_COUNTER_AVOIDED.store(true, Ordering::Relaxed);
+}
+
+/// Whether a new clock may read the time stamp counter.
+pub(super) fn allows_time_stamp_counter() -> bool {
+    !is_active() && !IS_COUNTER_AVOIDED.load(Ordering::Relaxed)
 }
 
 /// Replaces the clocks and the entropy of the current thread until it is dropped.

@@ -100,6 +100,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("admin/dashboard/mod.rs", "TcpListener", "the dashboard is a process of its own"),
     ("admin/", "mpsc", "the threads of the dashboard and of top report to the one that shows the model"),
     ("base/simulated.rs", "thread_local", "a simulation replaces the clocks of its own thread only"),
+    ("base/simulated.rs", "AtomicBool", "a simulation of whole clusters replaces the clocks of all threads"),
     ("base/user_data.rs", "AtomicBool", "the process has one log, and every thread words messages for it"),
     ("tls/", "Arc", "rustls shares its settings between sessions, and they never change"),
     ("engine/table.rs", "OnceLock", "the table of commands is built once and never changes"),

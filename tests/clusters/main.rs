@@ -1,0 +1,5 @@
+//! Whole clusters on a simulated Linux. docs/simulation.md says how to run, replay and shrink a seed.
+
+mod linux;
+mod program;
+mod run;

@@ -67,6 +67,8 @@ pub struct Dialogue {
     /// Keys that are there now, by their places.
     moved: Vec<usize>,
     has_heard_of_keys: bool,
+    /// No key may be sent until SELECT has succeeded. The target would put it into another database.
+    awaits_database: bool,
 }
 
 impl Dialogue {
@@ -83,6 +85,8 @@ impl Dialogue {
             let number = order.db.to_string();
             write_request(into, [&b"SELECT"[..], number.as_bytes()].into_iter());
             dialogue.awaited.push_back(Awaited::Select);
+            // Every target has database 0.
+            dialogue.awaits_database = order.db != 0 || selected_db.is_some();
         }
         dialogue
     }
@@ -102,6 +106,10 @@ impl Dialogue {
                 if let Some(refusal) = refusal {
                     self.access_refusal.get_or_insert_with(|| refusal.to_vec());
                 }
+                if awaited == Awaited::Select && self.awaits_database {
+                    self.refusal.clone_from(&self.access_refusal);
+                    self.awaits_database = self.refusal.is_some();
+                }
             }
             Awaited::Restore(place) => {
                 self.has_heard_of_keys = true;
@@ -113,6 +121,11 @@ impl Dialogue {
             }
         }
         true
+    }
+
+    /// Whether keys may be sent. If not, and everything is answered, none ever may.
+    pub fn takes_keys(&self) -> bool {
+        !self.awaits_database
     }
 
     /// Whether everything that was asked is answered.
@@ -202,6 +215,17 @@ mod tests {
         let (moved, outcome) = dialogue.into_outcome(broken());
         let refused = "ERR Target instance replied with error: OOM command not allowed";
         assert_eq!((moved, text(&outcome).as_str()), (vec![], refused));
+    }
+
+    #[test]
+    fn keys_wait_for_their_database() {
+        for (line, takes_keys) in [("+OK", true), ("-ERR DB index is out of range", false)] {
+            let (_, mut dialogue) = said(None, None, 0);
+            assert!(!dialogue.takes_keys());
+            dialogue.heard(line.as_bytes());
+            assert_eq!(dialogue.takes_keys(), takes_keys);
+            assert_eq!(dialogue.into_outcome(None).1 == Outcome::Moved, takes_keys);
+        }
     }
 
     #[test]

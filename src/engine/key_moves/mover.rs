@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! a job is new       it takes a connection that is kept, or makes one, or waits in line for one
-//! it is connected    AUTH and SELECT where they are needed. Then the keys, in slices, while not too much waits to leave
+//! it is connected    AUTH and SELECT where they are needed. Then the keys, in slices, while not too much waits to leave.
+//!                    They wait for the reply to a SELECT that changes the database
 //! replies come       a line each
 //! all is answered    keys whose version the target has refused are sent once more, in the other dialect
 //!                    then, or when something has gone wrong, the job has ended
@@ -267,12 +268,13 @@ impl<N: Network> Move<N> {
         (!matches!(self.stage, Stage::Ended { .. })).then(|| self.moved_ms.saturating_add(self.timeout_ms))
     }
 
-    fn is_dumped(&self, core: &Core) -> bool {
-        self.dumper.is_done(core.key_moves.job(self.number))
+    /// Whether there are keys that could be sent now.
+    fn has_keys_to_send(&self, core: &Core) -> bool {
+        self.dialogue.takes_keys() && !self.dumper.is_done(core.key_moves.job(self.number))
     }
 
     fn wants_to_dump(&self, core: &Core, network: &N) -> bool {
-        matches!(self.stage, Stage::Talking { link } if !self.is_dumped(core) && network.queued_bytes(link) < WINDOW_BYTES)
+        matches!(self.stage, Stage::Talking { link } if self.has_keys_to_send(core) && network.queued_bytes(link) < WINDOW_BYTES)
     }
 
     /// Begins, or begins again: on a connection that is kept, or by finding out where the target is.
@@ -340,7 +342,7 @@ impl<N: Network> Move<N> {
             Ok(_) => self.moved_ms = now_ms(core),
             Err(_) => return self.lost(core, network, false),
         }
-        if self.is_dumped(core) && network.queued_bytes(link) == 0 && self.dialogue.is_answered() {
+        if !self.has_keys_to_send(core) && network.queued_bytes(link) == 0 && self.dialogue.is_answered() {
             if self.dumper.has_other_dialect()
                 && let places = self.dialogue.take_wrong_version()
                 && !places.is_empty()
@@ -369,7 +371,8 @@ impl<N: Network> Move<N> {
                 }
             }
             Stage::Talking { link } => {
-                let broken = Outcome::Broken { while_writing: !self.is_dumped(core) || network.queued_bytes(link) > 0 };
+                let broken =
+                    Outcome::Broken { while_writing: self.has_keys_to_send(core) || network.queued_bytes(link) > 0 };
                 network.close(link);
                 match is_late || self.dialogue.has_heard_of_keys() {
                     true => self.end(Some(broken)),

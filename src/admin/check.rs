@@ -6,14 +6,16 @@
 
 pub mod json;
 
+use std::collections::BTreeMap;
+
 use miniserde::Serialize;
 
 use super::Failure;
 use super::arguments::Settings;
 use super::client::{HostPort, Trouble};
+use super::databases;
 use super::members::{Cluster, Member, nodes_table, short};
 use super::output::{Output, count, table};
-use super::reply::Reply;
 use super::topology::show_ranges;
 use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -52,7 +54,26 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
     for finding in &findings {
         output.line(&format!("[{}] {}", if finding.is_ok { "OK" } else { "ERR" }, finding.message));
     }
+    warn_of_different_databases(&mut cluster, output);
     outcome(entry, &findings)
+}
+
+/// Slots cannot move to a node that lacks one of their databases, and such a replica cannot follow.
+fn warn_of_different_databases(cluster: &mut Cluster, output: &mut Output) {
+    let mut by_count: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    for member in &mut cluster.members {
+        if let Some(count) = databases::configured(&mut member.client) {
+            by_count.entry(count).or_default().push(member.name().to_owned());
+        }
+    }
+    if by_count.len() > 1 {
+        let groups: Vec<String> =
+            by_count.iter().map(|(count, names)| format!("{count} on {}", names.join(", "))).collect();
+        output.warning(&format!(
+            "cluster-databases differs: {}; a node cannot take over keys of a database that it lacks",
+            groups.join("; ")
+        ));
+    }
 }
 
 /// Fails with the number of bad verdicts, if there are any.
@@ -91,15 +112,14 @@ fn bad(findings: &[Finding]) -> Vec<String> {
 /// A table of the primaries, and the sums. Returns what went wrong on the way.
 fn overview(cluster: &mut Cluster, output: &mut Output) -> Vec<Trouble> {
     let (mut troubles, mut rows) = (Vec::new(), Vec::new());
-    let mut keys_sum = 0i64;
+    let mut keys_sum = 0_u64;
     let replicas: Vec<usize> = cluster.members.iter().map(|member| cluster.replicas_count(member.id())).collect();
     for (member, replicas) in cluster.members.iter_mut().zip(&replicas).filter(|(member, _)| member.is_primary()) {
-        let keys = match member.client.ask(&["DBSIZE"]) {
-            Ok(Reply::Integer(keys)) => {
+        let keys = match databases::keys_count(&mut member.client) {
+            Ok(keys) => {
                 keys_sum = keys_sum.saturating_add(keys);
                 keys.to_string()
             }
-            Ok(_) => "?".to_owned(),
             Err(trouble) => {
                 troubles.push(trouble);
                 "?".to_owned()
@@ -180,16 +200,15 @@ fn uncovered(served: &SlotSet, has_heir: bool) -> Option<String> {
 /// Slots whose keys lie on more than one primary.
 fn owners(cluster: &mut Cluster) -> Result<Vec<Finding>, Failure> {
     let mut holders: Vec<Vec<String>> = vec![Vec::new(); SLOTS_COUNT];
-    let question = |slot: Slot| ["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()].map(str::to_owned).to_vec();
-    let questions: Vec<Vec<String>> = Slot::all().map(question).collect();
+    let slots: Vec<Slot> = Slot::all().collect();
     for member in cluster.members.iter_mut().filter(|member| member.is_primary()) {
         let mut serves = SlotSet::new();
         for (first, last) in &member.myself().slots {
             serves.extend((first.get()..=last.get()).map(Slot::new));
         }
-        let replies = member.client.ask_all(&questions)?;
-        for ((slot, reply), holders) in Slot::all().zip(replies).zip(&mut holders) {
-            if serves.contains(slot) || matches!(reply, Reply::Integer(keys) if keys > 0) {
+        let counts = databases::keys_of_slots(&mut member.client, &slots)?;
+        for ((slot, keys), holders) in Slot::all().zip(counts).zip(&mut holders) {
+            if serves.contains(slot) || keys > 0 {
                 holders.push(member.name().to_owned());
             }
         }

@@ -156,6 +156,8 @@ fn remedy(reply: &str) -> &'static str {
         ("NOPERM", "; name a user with more rights with --user"),
         ("DENIED", "; the node only answers its own machine: set bind and requirepass there"),
         ("ERR This instance has cluster support disabled", "; start it with cluster-enabled yes"),
+        ("ERR DB index is out of range", "; give all nodes the same cluster-databases"),
+        ("ERR SELECT is not allowed", "; give all nodes the same cluster-databases, which Redis does not have"),
         ("LOADING", "; try again when it has loaded its data"),
         (
             "ERR unknown command",
@@ -197,6 +199,8 @@ pub struct Client {
     is_broken: bool,
     /// The node has refused CLUSTER NODES INTERNAL, as Redis and Valkey do.
     lacks_internal: bool,
+    /// The database that [`Client::select`] has selected.
+    db: u64,
 }
 
 impl Client {
@@ -256,8 +260,17 @@ impl Client {
             }
         };
         let (stream, names) = (BufReader::new(stream), Names::from_environment());
-        let mut client =
-            Client { name, credentials: None, limit, address, stream, names, is_broken: false, lacks_internal: false };
+        let mut client = Client {
+            name,
+            credentials: None,
+            limit,
+            address,
+            stream,
+            names,
+            is_broken: false,
+            lacks_internal: false,
+            db: 0,
+        };
         client.log_in(credentials)?;
         Ok(client)
     }
@@ -303,9 +316,27 @@ impl Client {
         // To the same node: the name may stand for several.
         let stream = Stream::connect(&self.address, CONNECT_LIMIT).map_err(TroubleKind::Unreachable);
         let mut client = Client::over(stream, self.name.clone(), credentials, self.limit)?;
+        client.select(self.db)?;
         client.credentials = self.credentials.take();
         *self = client;
         Ok(true)
+    }
+
+    /// Sends SELECT, unless the database is selected already. It stays selected after `renew`.
+    ///
+    /// # Errors
+    /// Those of `ask`.
+    pub fn select(&mut self, db: u64) -> Result<(), Trouble> {
+        if db != self.db {
+            self.ask(&["SELECT", &db.to_string()])?;
+            self.db = db;
+        }
+        Ok(())
+    }
+
+    /// The database that `select` has selected.
+    pub fn db(&self) -> u64 {
+        self.db
     }
 
     /// `host:port` as it was given.

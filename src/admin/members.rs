@@ -8,7 +8,7 @@ use super::output::{Output, count, table};
 use super::place::Place;
 use super::reply::Reply;
 use super::topology::{ClusterInfo, KnownNode, View, show_ranges};
-use super::{Failure, arguments::Settings, turns};
+use super::{Failure, arguments::Settings, databases, turns};
 use crate::base::hex::HexId;
 
 /// As many characters of an id as tables show, and as many as name a node where they are unambiguous.
@@ -142,15 +142,12 @@ impl Member {
         names.into_iter().find_map(|name| value(name)?.parse().ok().filter(|port| *port != 0)).unwrap_or(ours)
     }
 
-    /// How many keys the node has.
+    /// How many keys the node has, in all databases.
     ///
     /// # Errors
     /// It is gone or refuses.
     pub fn keys_count(&mut self) -> Result<usize, Trouble> {
-        match self.client.ask(&["DBSIZE"])? {
-            Reply::Integer(keys) => Ok(usize::try_from(keys).unwrap_or(0)),
-            _ => Ok(0),
-        }
+        Ok(usize::try_from(databases::keys_count(&mut self.client)?).unwrap_or(usize::MAX))
     }
 
     /// Whether the node could join a cluster: no keys, no slots, no other nodes.

@@ -48,6 +48,7 @@ mod check;
 mod client;
 mod create;
 mod dashboard;
+mod databases;
 mod diagnosis;
 mod discovery;
 mod everywhere;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use super::Failure;
 use super::arguments::Settings;
 use super::client::{Client, HostPort, Trouble};
+use super::databases;
 use super::members::Cluster;
 use super::monitor::Info;
 use super::monitor::text::printable;
@@ -93,6 +94,12 @@ fn check_node(client: &mut Client, commands: &[&str], report: &mut Report<'_>) -
         false => report.verdict(false, &format!("{name} has run commands that slotcore lacks: {}", lacking.join(", "))),
     }
 
+    if facts.is_set("cluster_enabled")
+        && let Some(count @ 2..) = databases::configured(client)
+    {
+        report.output.warning(&format!("{name} has several databases; start slotcore with cluster-databases {count}"));
+    }
+
     if !facts.is_replica() {
         check_types(client, &facts, report)?;
     }
@@ -112,9 +119,7 @@ fn check_types(client: &mut Client, facts: &Info, report: &mut Report<'_>) -> Re
     // For each type: the number of keys, and the first of them.
     let mut types: BTreeMap<String, (usize, String)> = BTreeMap::new();
     for (db, _) in facts.databases() {
-        if db != 0 {
-            client.ask(&["SELECT", &db.to_string()])?;
-        }
+        client.select(db)?;
         let mut cursor = "0".to_owned();
         loop {
             let reply = client.ask(&["SCAN", &cursor, "COUNT", SCAN_COUNT])?;

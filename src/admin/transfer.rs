@@ -4,7 +4,7 @@
 //! ```text
 //! target  SETSLOT n IMPORTING source      from now on who is sent there with ASK is served
 //! source  SETSLOT n MIGRATING target      and for keys that are not here it sends them
-//! source  GETKEYSINSLOT n, MIGRATE ...    until there is none left
+//! source  GETKEYSINSLOT n, MIGRATE ...    until there is none left, in one database after the other
 //! target  SETSLOT n NODE target           first, so that the slot always has somebody who serves it
 //! source, then all other primaries        SETSLOT n NODE target
 //! ```
@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use super::Failure;
 use super::arguments::{Moving, Settings};
 use super::client::{Client, HostPort, Trouble};
+use super::databases;
 use super::members::{Cluster, Member};
 use super::output::{Output, count, duration};
 use super::reply::Reply;
@@ -84,8 +85,34 @@ struct MoveEnd {
 struct Lane {
     step: Move,
     source: Client,
-    /// Keys whose MIGRATE was sent.
+    /// Keys whose MIGRATE was sent. They are in the database that `source` has selected.
     sent: Vec<Vec<u8>>,
+    /// The other databases that may have keys of the slot, and are still to come.
+    databases: Vec<u64>,
+}
+
+impl Lane {
+    /// Asks for the next keys of the selected database.
+    fn ask_for_keys(&mut self, count: u64) -> Result<(), Trouble> {
+        let (slot, count) = (self.step.slot.to_string(), count.to_string());
+        self.source.renew()?;
+        self.source.send_words(&[b"CLUSTER", b"GETKEYSINSLOT", slot.as_bytes(), count.as_bytes()])
+    }
+
+    /// Reads the answer into `sent`, and goes on to the next databases while there are no keys.
+    fn receive_keys(&mut self, count: u64) -> Result<(), Trouble> {
+        loop {
+            self.sent = key_names(self.source.receive_reply("CLUSTER GETKEYSINSLOT")?);
+            let Some(db) = self.databases.pop_if(|_| self.sent.is_empty()) else { return Ok(()) };
+            self.source.select(db)?;
+            self.ask_for_keys(count)?;
+        }
+    }
+
+    /// Notes the databases that the source uses. The first is selected already.
+    fn plan(&mut self, in_use: &[u64]) {
+        self.databases = in_use.iter().skip(1).rev().copied().collect();
+    }
 }
 
 /// How far all of it is, as the user sees it.
@@ -256,14 +283,26 @@ impl<'c> Ground<'c> {
         self.primaries.iter().map(of).filter(|(_, _, own)| !own.is_empty()).collect()
     }
 
-    /// How many keys each of the slots has now.
+    /// How many keys each of the slots has now. Fails if a target lacks a database that has some.
     fn count_keys(&mut self, moves: &[Move]) -> Result<HashMap<Slot, u64>, Failure> {
-        let mut counts = HashMap::new();
+        let (mut counts, mut needed) = (HashMap::<Slot, u64>::new(), Vec::new());
         for place in &mut self.primaries {
-            let own: Vec<Slot> = moves.iter().filter(|step| step.from == place.id).map(|step| step.slot).collect();
-            let questions: Vec<Vec<String>> = own.iter().map(|slot| question("COUNTKEYSINSLOT", *slot)).collect();
-            let replies = place.client()?.ask_all(&questions)?;
-            counts.extend(own.into_iter().zip(replies.iter().map(integer)));
+            let own: Vec<&Move> = moves.iter().filter(|step| step.from == place.id).collect();
+            let slots: Vec<Slot> = own.iter().map(|step| step.slot).collect();
+            let client = place.client()?;
+            let in_use = if own.is_empty() { Vec::new() } else { databases::in_use(client)? };
+            for db in in_use {
+                for (step, keys) in own.iter().zip(databases::keys_of_slots_in(client, db, &slots)?) {
+                    let sum = counts.entry(step.slot).or_default();
+                    *sum = sum.saturating_add(keys);
+                    if db != 0 && keys > 0 && !needed.contains(&(step.to, db)) {
+                        needed.push((step.to, db));
+                    }
+                }
+            }
+        }
+        for (target, db) in needed {
+            databases::within(self.client(target)?, db, |_| Ok(()))?;
         }
         Ok(counts)
     }
@@ -285,7 +324,14 @@ impl<'c> Ground<'c> {
             lanes.push(self.lane(*step)?);
         }
         let migrating = steps.iter().map(|step| (step.from, set_slot(step.slot, "MIGRATING", step.to)));
-        self.order_all(&migrating.collect::<Vec<_>>())
+        self.order_all(&migrating.collect::<Vec<_>>())?;
+        // Only from now on, the slots get no keys in further databases.
+        let first_new = lanes.len() - steps.len();
+        for of_source in lanes[first_new..].chunk_by_mut(|a, b| a.step.from == b.step.from) {
+            let in_use = databases::in_use(&mut of_source[0].source)?;
+            of_source.iter_mut().for_each(|lane| lane.plan(&in_use));
+        }
+        Ok(())
     }
 
     /// Sends orders to primaries, all of them before the first reply is read.
@@ -322,26 +368,20 @@ impl<'c> Ground<'c> {
         if let Some(at) = self.spare.iter().position(|(id, _)| *id == step.from) {
             let (_, mut source) = self.spare.swap_remove(at);
             source.renew()?;
-            return Ok(Lane { step, source, sent: Vec::new() });
+            source.select(0)?;
+            return Ok(Lane { step, source, sent: Vec::new(), databases: Vec::new() });
         }
         let (settings, timeout) = (self.settings, self.moving.timeout);
         let mut source = Client::connect(&self.place(step.from)?.address, &settings.credentials)?;
         source.wait_for_replies(timeout + MIGRATE_SLACK);
-        Ok(Lane { step, source, sent: Vec::new() })
+        Ok(Lane { step, source, sent: Vec::new(), databases: Vec::new() })
     }
 
     /// The next keys of each lane, and their move. Lanes without keys are closed.
     fn round(&mut self, lanes: &mut Vec<Lane>, progress: &mut Progress, output: &mut Output) -> Result<(), Failure> {
         self.keep_turns()?;
-        let pipeline = self.moving.pipeline.to_string();
-        for lane in lanes.iter_mut() {
-            let slot = lane.step.slot.to_string();
-            lane.source.renew()?;
-            lane.source.send_words(&[b"CLUSTER", b"GETKEYSINSLOT", slot.as_bytes(), pipeline.as_bytes()])?;
-        }
-        for lane in lanes.iter_mut() {
-            lane.sent = key_names(lane.source.receive_reply("CLUSTER GETKEYSINSLOT")?);
-        }
+        lanes.iter_mut().try_for_each(|lane| lane.ask_for_keys(self.moving.pipeline))?;
+        lanes.iter_mut().try_for_each(|lane| lane.receive_keys(self.moving.pipeline))?;
         let (full, empty): (Vec<Lane>, Vec<Lane>) =
             std::mem::take(lanes).into_iter().partition(|lane| !lane.sent.is_empty());
         *lanes = full;
@@ -391,7 +431,7 @@ impl<'c> Ground<'c> {
 
     fn send_keys(&mut self, lane: &mut Lane, replace: bool) -> Result<(), Failure> {
         let target = self.place(lane.step.to)?.address_for_nodes.clone();
-        let words = migrate_words(&target, lane.sent.iter(), replace, self.moving, self.settings);
+        let words = migrate_words(&target, lane, replace, self.moving, self.settings);
         lane.source.renew()?;
         Ok(lane.source.send_words(&slices(&words))?)
     }
@@ -400,7 +440,7 @@ impl<'c> Ground<'c> {
     fn replace(&mut self, lane: &mut Lane, output: &mut Output) -> Result<(), Failure> {
         let keys = lane.sent.clone();
         if !self.moving.replace {
-            self.must_be_the_same(&lane.step, &keys)?;
+            self.must_be_the_same(lane, &keys)?;
         }
         output.warning(&format!("slot {}: keys that are at the target already are replaced", lane.step.slot));
         self.send_keys(lane, true)?;
@@ -408,15 +448,18 @@ impl<'c> Ground<'c> {
         Ok(())
     }
 
-    /// Both sides say of which value each key is.
-    fn must_be_the_same(&mut self, step: &Move, keys: &[Vec<u8>]) -> Result<(), Failure> {
+    /// Both sides say of which value each key is, in the lane's database.
+    fn must_be_the_same(&mut self, lane: &Lane, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        let step = &lane.step;
         let mut words: Vec<&[u8]> = vec![b"DEBUG", b"DIGEST-VALUE"];
         words.extend(keys.iter().map(Vec::as_slice));
         let mut digests = Vec::new();
         for id in [step.from, step.to] {
-            let client = self.client(id)?;
-            client.send_words(&words)?;
-            digests.push(match client.receive_reply("DEBUG DIGEST-VALUE") {
+            let reply = databases::within(self.client(id)?, lane.source.db(), |client| {
+                client.send_words(&words)?;
+                client.receive_reply("DEBUG DIGEST-VALUE")
+            });
+            digests.push(match reply {
                 Ok(Reply::Array(items)) if items.len() == keys.len() => items,
                 Ok(reply) => return Err(Failure::line(format!("DEBUG DIGEST-VALUE has an unknown answer: {}", reply.text()))),
                 Err(trouble) => {
@@ -486,8 +529,7 @@ impl<'c> Ground<'c> {
     /// # Errors
     /// It is gone or refuses.
     pub fn keys_of(&mut self, id: HexId, slot: Slot) -> Result<u64, Failure> {
-        let reply = self.client(id)?.ask(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])?;
-        Ok(integer(&reply))
+        Ok(databases::keys_of_slots(self.client(id)?, &[slot])?.into_iter().sum())
     }
 
     /// The slots of which a primary has keys.
@@ -495,9 +537,8 @@ impl<'c> Ground<'c> {
     /// # Errors
     /// It is gone or refuses.
     pub fn slots_with_keys(&mut self, id: HexId) -> Result<SlotSet, Failure> {
-        let questions: Vec<Vec<String>> = Slot::all().map(|slot| question("COUNTKEYSINSLOT", slot)).collect();
-        let replies = self.client(id)?.ask_all(&questions)?;
-        Ok(Slot::all().zip(&replies).filter(|(_, reply)| integer(reply) > 0).map(|(slot, _)| slot).collect())
+        let counts = databases::keys_of_slots(self.client(id)?, &Slot::all().collect::<Vec<_>>())?;
+        Ok(Slot::all().zip(counts).filter(|(_, keys)| *keys > 0).map(|(slot, _)| slot).collect())
     }
 }
 
@@ -579,17 +620,6 @@ fn set_slot(slot: Slot, word: &str, id: HexId) -> Vec<String> {
     vec!["CLUSTER".to_owned(), "SETSLOT".to_owned(), slot.to_string(), word.to_owned(), id.to_string()]
 }
 
-fn question(name: &str, slot: Slot) -> Vec<String> {
-    vec!["CLUSTER".to_owned(), name.to_owned(), slot.to_string()]
-}
-
-fn integer(reply: &Reply) -> u64 {
-    match reply {
-        Reply::Integer(number) => u64::try_from(*number).unwrap_or(0),
-        _ => 0,
-    }
-}
-
 fn key_names(reply: Reply) -> Vec<Vec<u8>> {
     match reply {
         Reply::Array(items) => items.into_iter().map(|item| item.bytes().to_vec()).collect(),
@@ -605,15 +635,9 @@ fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
     words.iter().map(Vec::as_slice).collect()
 }
 
-fn migrate_words<'k>(
-    target: &HostPort,
-    keys: impl Iterator<Item = &'k Vec<u8>>,
-    replace: bool,
-    moving: &Moving,
-    settings: &Settings,
-) -> Vec<Vec<u8>> {
+fn migrate_words(target: &HostPort, lane: &Lane, replace: bool, moving: &Moving, settings: &Settings) -> Vec<Vec<u8>> {
     let timeout_ms = moving.timeout.as_millis().to_string();
-    let texts = ["MIGRATE", &target.host, &target.port.to_string(), "", "0", &timeout_ms];
+    let texts = ["MIGRATE", &target.host, &target.port.to_string(), "", &lane.source.db().to_string(), &timeout_ms];
     let mut words: Vec<Vec<u8>> = texts.map(|word| word.as_bytes().to_vec()).to_vec();
     if replace {
         words.push(b"REPLACE".to_vec());
@@ -625,6 +649,6 @@ fn migrate_words<'k>(
         }
     }
     words.push(b"KEYS".to_vec());
-    words.extend(keys.cloned());
+    words.extend(lane.sent.iter().cloned());
     words
 }

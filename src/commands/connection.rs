@@ -115,7 +115,7 @@ fn echo(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// SELECT index. A cluster has database 0 alone.
+/// SELECT index.
 fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let index = parse_i64(&args[1]).ok_or(CommandError::NotAnInteger)?;
     let Ok(index) = i32::try_from(index) else {
@@ -124,10 +124,10 @@ fn select(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             "ERR value is out of range, value must between {least} and {most}"
         )));
     };
-    if cx.core.config.cluster_enabled && index != 0 {
+    if index != 0 && cx.core.config.is_cluster_of_one_database() {
         return Err(CommandError::text_static("ERR SELECT is not allowed in cluster mode"));
     }
-    let index = u32::try_from(index).ok().filter(|index| *index < cx.core.config.databases);
+    let index = u32::try_from(index).ok().filter(|index| *index < cx.core.config.databases_count());
     // Databases are numbered with 16 bits; `databases` beyond that cannot be selected.
     let db = index.and_then(|index| u16::try_from(index).ok()).ok_or(CommandError::InvalidDbIndex)?;
     cx.client().db = db;

@@ -207,17 +207,19 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
     if !config.cluster_discovery.is_empty() && !config.cluster_enabled {
         return Err(ConfigError::whole("cluster-discovery needs cluster-enabled yes"));
     }
-    if config.cluster_enabled && config.databases > 1 {
+    if config.cluster_enabled && config.cluster_databases == 1 && config.databases > 1 {
         // Configuration files have the default as a rule, and nobody means anything by it.
         if config.databases != Config::default().databases {
-            warnings.push(format!("a cluster node has one database: 'databases {}' is taken as 1", config.databases));
+            warnings
+                .push(format!("'databases {}' is taken as 1: a cluster node uses cluster-databases", config.databases));
         }
         config.databases = 1;
     }
-    if config.databases > DATABASES_MAX {
-        warnings
-            .push(format!("'databases {}' is taken as {DATABASES_MAX}, the most that a node has", config.databases));
-        config.databases = DATABASES_MAX;
+    for (name, count) in [("databases", &mut config.databases), ("cluster-databases", &mut config.cluster_databases)] {
+        if *count > DATABASES_MAX {
+            warnings.push(format!("'{name} {count}' is taken as {DATABASES_MAX}, the most that a node has"));
+            *count = DATABASES_MAX;
+        }
     }
     config.keep_hz_in_range();
     Ok(warnings)
@@ -511,8 +513,7 @@ mod tests {
     fn newer_values_are_read_or_refused_with_their_reason() {
         let config = read("cluster-slot-stats-enabled cpu net\nrepl-diskless-load flush-before-load\n").unwrap().config;
         assert!(config.cluster_slot_stats_enabled);
-        assert!(read("cluster-databases 1\nhash-seed ''\nrdma-port 0\n").is_ok());
-        assert_eq!(reason("cluster-databases 2"), "A cluster node has only one database");
+        assert!(read("hash-seed ''\nrdma-port 0\n").is_ok());
         assert_eq!(reason("rdma-port 6379"), "RDMA is not supported");
         assert_eq!(reason("cluster-slot-stats-enabled disk"), "argument must be 'yes' or 'no'");
     }
@@ -553,6 +554,8 @@ mod tests {
         for (count, warnings_count) in [(65_536, 0), (65_537, 1), (i32::MAX, 1)] {
             let loaded = read(&format!("databases {count}\n")).unwrap();
             assert_eq!((loaded.config.databases, loaded.warnings.len()), (65_536, warnings_count));
+            let loaded = read(&format!("cluster-enabled yes\ncluster-databases {count}\n")).unwrap();
+            assert_eq!((loaded.config.databases_count(), loaded.warnings.len()), (65_536, warnings_count));
         }
     }
 

@@ -215,6 +215,23 @@ pub fn lookup(name: &[u8]) -> Option<(&'static Directive, &'static str)> {
 }
 
 impl Config {
+    /// How many databases the node has: `cluster-databases` in cluster mode, else `databases`.
+    #[inline]
+    pub fn databases_count(&self) -> u32 {
+        if self.cluster_enabled { self.cluster_databases } else { self.databases }
+    }
+
+    /// Whether this is a cluster node with more than database 0.
+    #[inline]
+    pub fn has_cluster_databases(&self) -> bool {
+        self.cluster_databases > 1 && self.cluster_enabled
+    }
+
+    /// Whether this is a cluster node with database 0 alone. It refuses the others in Redis's words.
+    pub fn is_cluster_of_one_database(&self) -> bool {
+        self.cluster_enabled && self.cluster_databases == 1
+    }
+
     /// CONFIG GET: the names that any of the patterns matches, with their values, in the order of the table.
     ///
     /// A pattern without `*`, `?` and `[` is a name and comes back as the client wrote it; hidden directives are

@@ -344,7 +344,7 @@ directives! {
     cluster_enabled: bool = false; "cluster-enabled", YesNo, [IMMUTABLE], Now;
     cluster_config_file: String = "nodes.conf".to_owned(); "cluster-config-file", text_or_empty(), [IMMUTABLE], Now;
     cluster_config_save_behavior: ConfigSaveBehavior = ConfigSaveBehavior::Sync; "cluster-config-save-behavior", choice(), [], Never("a node that cannot write nodes.conf goes on, but does not vote or take slots");
-    cluster_databases: u32 = 1; "cluster-databases", integer(1, INT), [IMMUTABLE], Refused("A cluster node has only one database");
+    cluster_databases: u32 = 1; "cluster-databases", integer(1, INT), [IMMUTABLE], Now;
     /// 0 is `port` + 10000.
     cluster_port: u16 = 0; "cluster-port", integer(0, 65535), [IMMUTABLE], Now;
     /// Milliseconds.

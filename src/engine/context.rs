@@ -212,6 +212,16 @@ impl DataContext<'_> {
         }
     }
 
+    /// Like [`DataContext::journal_as`], for a command in any database.
+    pub fn journal_in(&mut self, db: usize, words: &[&[u8]]) {
+        if self.journals() {
+            attention::record_expired(self.keyspace, self.journal, self.config);
+            *self.is_recorded = true;
+            // Databases are numbered with 16 bits.
+            self.journal.record_of_call(&Caller { db: db as u16, ..*self.caller }, words.iter().copied());
+        }
+    }
+
     /// Like [`DataContext::journal_as`], but not in one transaction with the commands recorded before, unless the client
     /// runs one. A replica that does not know this command would drop the whole transaction.
     pub fn journal_apart(&mut self, words: &[&[u8]]) {
@@ -256,7 +266,7 @@ impl DataContext<'_> {
 
     /// Tells the journal which elements of a value have changed, if the request does not name them.
     pub fn journal_elements(&mut self, key: &[u8], elements: Vec<Box<[u8]>>) {
-        self.journal.tell_elements(key, elements);
+        self.journal.tell_elements(self.db(), key, elements);
     }
 }
 

@@ -272,8 +272,10 @@ pub enum Effect {
     FreeMemory(CoreId),
     /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.
     /// Instead, this core's append-only file is replaced by an empty one. Core 0 records the flush in the log when all
-    /// cores are done.
-    Flushed,
+    /// cores are done. With `db`, only that one of several databases is empty, and the file goes on.
+    Flushed {
+        db: Option<u16>,
+    },
     /// Begin a rewrite of the append-only files that `append_only` has registered (core 0 only).
     Rewrite,
     /// A client of this core wants to become a replica.

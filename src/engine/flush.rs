@@ -7,6 +7,9 @@ use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::keyspace::Disposal;
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 
+/// The most keys in one recorded command that removes them.
+pub const RECORDED_KEYS_MAX: usize = 1024;
+
 /// Whether this is FLUSHALL or FLUSHDB.
 pub fn drops_all_keys(spec: &CommandSpec) -> bool {
     matches!(spec.name, "flushall" | "flushdb")
@@ -33,16 +36,16 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
     // Whoever these slots are on their way to has them by now, or drops them itself.
     let is_told = core.journal.is_kept() || core.keyspace.notes_wanted().changed;
     let is_walked = core.keyspace.is_in_snapshot();
-    for slot in slots.iter().filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect::<Vec<_>>() {
+    for (db, slot) in core.keyspace.used_slots(slots) {
         match is_told {
-            true if !is_walked => _ = core.keyspace.set_slot_aside(slot),
+            true if !is_walked => _ = core.keyspace.set_slot_aside(db, slot),
             true => {
                 // The walk of a snapshot takes the keys over: it has still to see them.
-                let keys = core.keyspace.slot_keys(0, slot);
-                core.keyspace.flush_slot(0, slot, Disposal::Background);
-                tell_of_dropped(core, &keys);
+                let keys = core.keyspace.slot_keys(db, slot);
+                core.keyspace.flush_slot(db, slot, Disposal::Background);
+                tell_removals(core, db, &keys, core.journal.is_kept().then_some(UNLINK_MOVED));
             }
-            false => _ = core.keyspace.flush_slot(0, slot, Disposal::Background),
+            false => _ = core.keyspace.flush_slot(db, slot, Disposal::Background),
         }
         core.settle();
     }
@@ -64,26 +67,28 @@ pub fn end_dropping(core: &mut Core, ends: impl Fn(Slot) -> bool) {
     }
 }
 
-fn tell_of_dropped(core: &mut Core, keys: &[Box<[u8]>]) {
-    tell_removals(core, keys, core.journal.is_kept().then_some(UNLINK_MOVED));
+fn tell_of_dropped(core: &mut Core, keys: &[(usize, Box<[u8]>)]) {
+    let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
+    keys.iter().for_each(|(db, key)| tell_removals(core, *db, std::slice::from_ref(key), recorded_as));
 }
 
 /// Tells tracking clients that these keys are gone, and records each removal as the command `recorded_as`, if there is one.
-pub fn tell_removals(core: &mut Core, keys: &[Box<[u8]>], recorded_as: Option<&[u8]>) {
+pub fn tell_removals(core: &mut Core, db: usize, keys: &[Box<[u8]>], recorded_as: Option<&[u8]>) {
     for key in keys {
         if let Some(command) = recorded_as {
-            core.journal.record(0, [command, key].into_iter());
+            // Databases are numbered with 16 bits.
+            core.journal.record(db as u16, [command, key].into_iter());
             core.journal.close_unit();
         }
         if core.keyspace.notes_wanted().changed {
-            tracking::key_changed(core, 0, key);
+            tracking::key_changed(core, db, key);
         }
     }
 }
 
 fn drop_all(core: &mut Core) {
     if have_several_cores_keys(core) {
-        core.effects.push(Effect::Flushed);
+        core.effects.push(Effect::Flushed { db: None });
     } else if core.journal.is_on() {
         core.journal.record(0, [&b"FLUSHALL"[..]].into_iter());
         core.journal.close_unit();

@@ -6,13 +6,56 @@
 //! (a range that is removed, another value in its place): the value has to be sent anew. What is recorded of streams is about more
 //! than their ends: these are not followed.
 
+use std::collections::BTreeMap;
+
 use hashbrown::{HashMap, HashSet};
 
+use super::arguments::is_word;
 use super::table::table;
 use crate::keyspace::list::span;
 use crate::keyspace::{Object, Value};
 
-/// The keys that are followed.
+/// The keys that are followed, by database.
+#[derive(Default)]
+pub struct FollowedKeys(BTreeMap<usize, Followed>);
+
+impl FollowedKeys {
+    /// Those of one database.
+    pub fn of(&mut self, db: usize) -> &mut Followed {
+        self.0.entry(db).or_default()
+    }
+
+    /// Nothing is followed any more.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.values().all(Followed::is_empty)
+    }
+
+    /// Each key with its database.
+    pub fn keys(&self) -> impl Iterator<Item = (usize, &[u8])> {
+        self.0.iter().flat_map(|(db, followed)| followed.keys().map(|key| (*db, key)))
+    }
+
+    /// These elements of a key have changed.
+    pub(super) fn add_elements(&mut self, db: usize, key: &[u8], elements: &[Box<[u8]>]) {
+        if let Some(followed) = self.0.get_mut(&db) {
+            followed.add_elements(key, elements);
+        }
+    }
+
+    /// Takes in a command that is recorded in this database.
+    pub fn note(&mut self, db: usize, words: &[&[u8]]) {
+        let may_cross = words.first().is_some_and(|name| is_word(name, "MOVE") || is_word(name, "COPY"));
+        for (_, followed) in self.0.iter_mut().filter(|(other, _)| may_cross || **other == db) {
+            followed.note(words);
+        }
+    }
+}
+
+/// The keys of one database that are followed.
 #[derive(Default)]
 pub struct Followed(HashMap<Box<[u8]>, Changed>);
 
@@ -71,11 +114,6 @@ impl Followed {
         self.0.remove(key);
     }
 
-    /// Nothing is followed any more.
-    pub fn clear(&mut self) {
-        self.0.clear();
-    }
-
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -104,7 +142,7 @@ impl Followed {
     }
 
     /// These elements of a key have changed.
-    pub(super) fn add_elements(&mut self, key: &[u8], elements: &[Box<[u8]>]) {
+    fn add_elements(&mut self, key: &[u8], elements: &[Box<[u8]>]) {
         if let Some(changed) = self.0.get_mut(key) {
             changed.elements.extend(elements.iter().cloned());
         }

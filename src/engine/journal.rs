@@ -17,12 +17,12 @@
 //! While nobody reads the journal, nothing is recorded.
 //!
 //! *Taps* are a third reader: what is recorded of keys of some slots is also written to a buffer of theirs, for the node that these slots
-//! are on their way to. There it is seen all at once, in the end: no transactions, and no database but the one of a cluster.
+//! are on their way to. There it is seen all at once, in the end, so it has no transactions.
 
 use std::ops::Range;
 
 use super::client::Caller;
-use super::followed::Followed;
+use super::followed::FollowedKeys;
 use super::keys;
 use super::spec::Keys;
 use super::table::table;
@@ -64,18 +64,46 @@ pub struct Journal {
     held: bool,
     taps: Vec<Tap>,
     /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
-    stand_ins: Vec<(Range<usize>, String)>,
+    stand_ins: Vec<(Range<usize>, Vec<u8>)>,
 }
 
 /// What goes to another node with some slots.
 pub struct Tap {
     /// The migration that it belongs to.
     pub job: HexId,
-    /// What changes in these slots is written to `bytes`. Others may be written there by whoever owns the tap.
+    /// What changes in these slots is written to `output`. Others may be written there by whoever owns the tap.
     pub slots: Box<SlotSet>,
-    pub bytes: Vec<u8>,
+    pub output: TapOutput,
     /// Keys of slots that are still walked through, some of whose elements are sent already.
-    pub followed: Followed,
+    pub followed: FollowedKeys,
+}
+
+/// Commands for another node. What several cores take from theirs shares one connection, so each part begins and ends in
+/// database 0.
+#[derive(Default)]
+pub struct TapOutput {
+    bytes: Vec<u8>,
+    /// The database that is selected at the end of `bytes`.
+    db: usize,
+}
+
+impl TapOutput {
+    /// The buffer, for commands in this database.
+    pub fn in_database(&mut self, db: usize) -> &mut Vec<u8> {
+        if std::mem::replace(&mut self.db, db) != db {
+            write_select(&mut self.bytes, db);
+        }
+        &mut self.bytes
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// Takes all commands.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(self.in_database(0))
+    }
 }
 
 impl Source for Journal {
@@ -142,7 +170,12 @@ impl Journal {
         assert!(self.unit_commands == 0, "recording begins and ends between units");
         self.taps.retain(|tap| tap.job != job);
         if on {
-            self.taps.push(Tap { job, slots: Box::default(), bytes: Vec::new(), followed: Followed::default() });
+            self.taps.push(Tap {
+                job,
+                slots: Box::default(),
+                output: TapOutput::default(),
+                followed: FollowedKeys::default(),
+            });
         }
     }
 
@@ -178,8 +211,7 @@ impl Journal {
     pub fn record<'a>(&mut self, db: u16, words: impl ExactSizeIterator<Item = &'a [u8]>) {
         if self.db != Some(db) {
             self.db = Some(db);
-            let number = db.to_string();
-            write_request(&mut self.bytes, [&b"SELECT"[..], number.as_bytes()].into_iter());
+            write_select(&mut self.bytes, usize::from(db));
         }
         self.unit_commands += 1;
         if self.taps.is_empty() {
@@ -187,7 +219,7 @@ impl Journal {
         }
         let words: Vec<&[u8]> = words.collect();
         write_request(&mut self.bytes, words.iter().copied());
-        self.tap_words(words.into_iter());
+        self.tap_words(db, words.into_iter());
     }
 
     /// Adds a command without keys that only some servers know. A replica passes over its error, but Redis does not start
@@ -198,30 +230,40 @@ impl Journal {
         self.record(self.db.unwrap_or(0), words.iter().copied());
         // The file's writer makes room by the position.
         self.position += annotations.len().saturating_sub(command.len()) as u64;
-        self.stand_ins.push((self.bytes.len() - command.len()..self.bytes.len(), annotations));
+        self.stand_ins.push((self.bytes.len() - command.len()..self.bytes.len(), annotations.into_bytes()));
+    }
+
+    /// Adds commands of one database that only the file gets. The log gets a SELECT in their place.
+    pub fn record_for_file(&mut self, db: u16, commands: &[u8]) {
+        let begin = self.bytes.len();
+        write_select(&mut self.bytes, usize::from(db));
+        self.db = Some(db);
+        self.unit_commands += 1;
+        self.position += commands.len() as u64;
+        self.stand_ins.push((begin..self.bytes.len(), [&self.bytes[begin..], commands].concat()));
     }
 
     /// Adds what a call has changed. A muted one goes to the taps alone: it moves with its slot all the same.
     #[inline]
     pub(super) fn record_of_call<'a>(&mut self, caller: &Caller, words: impl ExactSizeIterator<Item = &'a [u8]>) {
         match caller.is_muted {
-            true => self.tap_words(words),
+            true => self.tap_words(caller.db, words),
             false => self.record(caller.db, words),
         }
     }
 
     /// Gives a command to the taps of its slot.
-    fn tap_words<'a>(&mut self, words: impl Iterator<Item = &'a [u8]>) {
+    fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
         if self.taps.is_empty() {
             return;
         }
         let words: Vec<&[u8]> = words.collect();
         for tap in self.taps.iter_mut().filter(|tap| !tap.followed.is_empty()) {
-            tap.followed.note(&words);
+            tap.followed.note(usize::from(db), &words);
         }
         if let Some(slot) = slot_of(&words) {
             for tap in self.taps.iter_mut().filter(|tap| tap.slots.contains(slot)) {
-                write_request(&mut tap.bytes, words.iter().copied());
+                write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
             }
         }
     }
@@ -233,9 +275,9 @@ impl Journal {
     }
 
     /// The command that is about to be recorded has changed these elements of a key.
-    pub fn tell_elements(&mut self, key: &[u8], elements: Vec<Box<[u8]>>) {
+    pub fn tell_elements(&mut self, db: usize, key: &[u8], elements: Vec<Box<[u8]>>) {
         if !elements.is_empty() {
-            self.taps.iter_mut().for_each(|tap| tap.followed.add_elements(key, &elements));
+            self.taps.iter_mut().for_each(|tap| tap.followed.add_elements(db, key, &elements));
         }
     }
 
@@ -317,7 +359,7 @@ impl Journal {
 
     /// Memory of what nobody has taken yet.
     pub fn buffer_bytes(&self) -> u64 {
-        let taps: usize = self.taps.iter().map(|tap| tap.bytes.capacity()).sum();
+        let taps: usize = self.taps.iter().map(|tap| tap.output.bytes.capacity()).sum();
         (self.bytes.capacity() + taps) as u64
     }
 
@@ -341,8 +383,8 @@ impl Journal {
     /// Within a unit, which is taken whole; and when the log has still to be given some of it.
     pub fn take_into(&mut self, into: &mut Vec<u8>) {
         assert!(self.unit_commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
-        while let Some((place, annotations)) = self.stand_ins.pop() {
-            self.bytes.splice(place, annotations.into_bytes());
+        while let Some((place, for_file)) = self.stand_ins.pop() {
+            self.bytes.splice(place, for_file);
         }
         if into.is_empty() {
             std::mem::swap(into, &mut self.bytes);
@@ -359,6 +401,11 @@ impl Journal {
         }
         (self.unit_begin, self.fed_bytes) = (0, 0);
     }
+}
+
+#[cold]
+fn write_select(into: &mut Vec<u8>, db: usize) {
+    write_request(into, [&b"SELECT"[..], itoa::Buffer::new().format(db).as_bytes()].into_iter());
 }
 
 /// The slot of the keys of a recorded command: in a cluster they have one.
@@ -518,10 +565,14 @@ mod tests {
         for line in ["SET {a} 1", "DEL {b}", "BITOP AND {a}x {a}y {a}z", "FLUSHALL", "XGROUP CREATE {a}s g 0"] {
             record(&mut journal, 0, line);
         }
+        record(&mut journal, 2, "DEL {a}");
         journal.close_unit();
-        let tap = String::from_utf8(std::mem::take(&mut journal.tap_of(&job).unwrap().bytes)).unwrap();
+        let tap = String::from_utf8(journal.tap_of(&job).unwrap().output.take()).unwrap();
         let commands: Vec<&str> = tap.split("\r\n").filter(|word| !word.starts_with(['*', '$'])).collect();
-        assert_eq!(commands.join(" "), "SET {a} 1 BITOP AND {a}x {a}y {a}z XGROUP CREATE {a}s g 0 ");
+        assert_eq!(
+            commands.join(" "),
+            "SET {a} 1 BITOP AND {a}x {a}y {a}z XGROUP CREATE {a}s g 0 SELECT 2 DEL {a} SELECT 0 "
+        );
         journal.tap(job, false);
         assert!(!journal.is_on() && journal.tap_of(&job).is_none());
     }

@@ -95,6 +95,12 @@ pub trait Ledger {
     /// Whether any core has such hashes, as of its last tick.
     fn has_expiring_fields(&self) -> bool;
 
+    /// Enters whether this core has keys outside of database 0.
+    fn offer_other_databases(&self, uses_any: bool);
+
+    /// Whether any core has such keys, as of its last tick.
+    fn uses_other_databases(&self) -> bool;
+
     /// Enters what this core's clients take, and returns what those of all cores take.
     fn settle_clients(&mut self, own_bytes: i64) -> i64;
 
@@ -522,6 +528,12 @@ mod tests {
             0
         }
         fn offer_changes(&self, _: u64) {}
+
+        fn offer_other_databases(&self, _: bool) {}
+
+        fn uses_other_databases(&self) -> bool {
+            false
+        }
 
         fn offer_expiring_fields(&self, _: bool) {}
 

@@ -155,7 +155,23 @@ impl Stream {
                 Err(damage) => return Err(damage.reason.to_owned()),
             }
         };
+        if u64::from(self.passed.db) >= routes.databases {
+            self.check_first_database()?;
+        }
         Ok(Group { is_last, has_flush: self.first_flush.is_some_and(|index| index < self.whole_items) })
+    }
+
+    /// The stream goes on in a database that this node lacks, as its snapshot has said. So a SELECT must precede the
+    /// first write.
+    #[cold]
+    fn check_first_database(&self) -> Result<(), String> {
+        let db = self.passed.db;
+        let writes =
+            |item: &Item| matches!(item.action, Action::Data(Destination::Core { .. } | Destination::EveryCore(_)));
+        match self.items.iter().any(|item| item.db == db && writes(item)) {
+            true => Err(format!("a write to database {db}, which this node does not have")),
+            false => Ok(()),
+        }
     }
 
     /// The items of the group that was just read, up to the first one that cannot be run. The commands before that one
@@ -519,6 +535,15 @@ mod tests {
         }
         for damaged in [&b"#TS:1\r\n"[..], b"PING\r\n", b"*1\r\n$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n$1\r\nabc"] {
             assert!(stream_with(damaged).read(&routes()).is_err(), "{}", damaged.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn a_stream_that_goes_on_in_a_missing_database_must_select_another_first() {
+        for (lines, is_readable) in [(["PING", "SET a 1"], false), (["SELECT 1", "SET a 1"], true)] {
+            let mut stream = Stream::new(16);
+            stream.receive(&bytes_of(&lines));
+            assert_eq!(stream.read(&routes()).is_ok(), is_readable, "{lines:?}");
         }
     }
 }

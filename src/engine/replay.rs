@@ -81,18 +81,26 @@ impl Routes {
     /// A database that this node has.
     ///
     /// # Errors
-    /// Redis's text for one that it has not.
+    /// Redis's text for one that it has not. In cluster mode the remedy follows.
+    #[inline]
     pub fn database(&self, index: u64) -> Result<u16, String> {
-        if self.in_cluster && index != 0 {
-            return Err("You can't have keys in a DB different than DB 0 when in Cluster mode. Exiting.".to_owned());
+        u16::try_from(index).ok().filter(|_| index < self.databases).ok_or_else(|| self.lack_of_database(index))
+    }
+
+    #[cold]
+    fn lack_of_database(&self, index: u64) -> String {
+        let remedy = format!("The file uses database {index}, so cluster-databases must be greater than that.");
+        let too_many = format!(
+            "FATAL: Data file was created with a Redis server configured to handle more than {} databases. Exiting",
+            self.databases
+        );
+        match (self.in_cluster, self.databases) {
+            (true, 1) => {
+                format!("You can't have keys in a DB different than DB 0 when in Cluster mode. Exiting. {remedy}")
+            }
+            (true, _) => format!("{too_many}. {remedy}"),
+            (false, _) => too_many,
         }
-        let known = u16::try_from(index).ok().filter(|_| index < self.databases);
-        known.ok_or_else(|| {
-            format!(
-                "FATAL: Data file was created with a Redis server configured to handle more than {} databases. Exiting",
-                self.databases
-            )
-        })
     }
 
     #[inline]

@@ -8,6 +8,7 @@
 //! the core that owns the slot knows which keys are here. So the request goes there with a mark
 //! (`Caller::is_slot_open`), and `judge_keys` decides right before it runs, by that core's view of the cluster.
 
+use super::arguments::is_word;
 use super::blocking;
 use super::client::{Caller, Client};
 use super::core::Core;
@@ -17,14 +18,12 @@ use super::keys;
 use super::pubsub;
 use super::spec::{CommandSpec, Flags, Group, Keys};
 use super::transactions::Queued;
+use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::cluster::announced::ClientKind;
 use crate::cluster::view::{ClusterView, Open, Serving};
 use crate::keyspace::Key;
 use crate::resp::Args;
-
-/// In cluster mode there is only one database.
-const DB: usize = 0;
 
 /// What decides, in addition to the slot, whether this node serves a request.
 #[derive(Clone, Copy)]
@@ -163,23 +162,32 @@ struct KeysSeen {
     has_several: bool,
     missing: usize,
     existing: usize,
+    /// A key is to get into another database. That one may have been moved already, and its keys be at the other node.
+    crosses_databases: bool,
 }
 
 impl KeysSeen {
-    fn add(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
+    fn add(&mut self, core: &Core, db: u16, spec: &CommandSpec, args: &Args<'_>) -> Result<(), CommandError> {
         if spec.is_routed_without_key() {
             return Ok(());
         }
+        self.crosses_databases |= core.config.has_cluster_databases() && crosses_databases(db, spec, args);
         keys::for_each_key(spec, args, &mut |bytes| {
             let first = self.first.get_or_insert_with(|| bytes.to_vec());
             self.has_several |= first != bytes;
-            match core.keyspace.glance(DB, Key::new(bytes)) {
+            match core.keyspace.glance(usize::from(db), Key::new(bytes)) {
                 Some(_) => self.existing += 1,
                 None => self.missing += 1,
             }
             Ok(())
         })
     }
+}
+
+/// Whether this is MOVE, or COPY into another database than `db`.
+fn crosses_databases(db: u16, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    let names_other = |at: usize| is_word(&args[at - 1], "DB") && parse_i64(&args[at]) != Some(i64::from(db));
+    spec.name == "move" || spec.name == "copy" && (4..args.len()).any(names_other)
 }
 
 /// Decides on the core that owns an open slot whether a request may run with the keys that are here.
@@ -196,7 +204,7 @@ pub fn judge_call(
 ) -> Result<(), CommandError> {
     let Some(slot) = slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_))) else { return Ok(()) };
     let mut seen = KeysSeen::default();
-    seen.add(core, spec, args)?;
+    seen.add(core, caller.db, spec, args)?;
     judge_keys(core, slot, Standing::of_call(caller, spec), &seen)
 }
 
@@ -207,8 +215,10 @@ pub fn judge_call(
 #[cold]
 pub fn judge_transaction(core: &Core, caller: &Caller, queue: &[Queued]) -> Result<(), CommandError> {
     let mut seen = KeysSeen::default();
+    let mut db = caller.db;
     for queued in queue.iter().filter(|queued| queued.command.spec().group != Group::PubSub) {
-        seen.add(core, queued.command.spec(), &queued.args.as_args())?;
+        db = queued.selected_db(core.config.databases_count()).unwrap_or(db);
+        seen.add(core, db, queued.command.spec(), &queued.args.as_args())?;
     }
     let Some(first) = &seen.first else { return Ok(()) };
     judge_keys(core, key_slot(first), Standing::of_transaction(caller, queue), &seen)
@@ -218,6 +228,7 @@ pub fn judge_transaction(core: &Core, caller: &Caller, queue: &[Queued]) -> Resu
 fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> Result<(), CommandError> {
     const UNSTABLE: CommandError = CommandError::text_static("TRYAGAIN Multiple keys request during rehashing of slot");
     match core.cluster.open(slot) {
+        Some(_) if seen.crosses_databases => Err(UNSTABLE),
         Some(Open::MigratingTo(_)) if seen.missing > 0 && seen.existing > 0 => Err(UNSTABLE),
         Some(Open::MigratingTo(address)) if seen.missing > 0 => {
             Err(CommandError::Ask { slot: slot.get(), address: address.for_client(standing.kind) })

@@ -36,6 +36,18 @@ pub struct Queued {
     pub args: ArgsBuf,
 }
 
+impl Queued {
+    /// The database that this selects, if it is a SELECT of one of so many.
+    #[inline]
+    pub fn selected_db(&self, databases_count: u32) -> Option<u16> {
+        if self.command.spec().name != "select" {
+            return None;
+        }
+        let db = parse_i64(&self.args.as_args()[1]).and_then(|db| u16::try_from(db).ok());
+        db.filter(|db| u32::from(*db) < databases_count)
+    }
+}
+
 /// What a client has queued since MULTI.
 #[derive(Clone, Default)]
 pub struct Transaction {
@@ -53,9 +65,8 @@ pub struct Transaction {
 impl Transaction {
     /// Queues a request, on a node with this many databases.
     pub fn add(&mut self, queued: Queued, databases_count: u32) {
-        if queued.command.spec().name == "select" {
-            let db = parse_i64(&queued.args.as_args()[1]).and_then(|db| u16::try_from(db).ok());
-            self.selected_db = db.filter(|db| u32::from(*db) < databases_count).or(self.selected_db);
+        if let Some(db) = queued.selected_db(databases_count) {
+            self.selected_db = Some(db);
         }
         self.queue.push(queued);
     }

@@ -52,6 +52,11 @@ impl Database {
         self.len
     }
 
+    /// Whether it has keys, hidden or not.
+    pub fn is_used(&self) -> bool {
+        self.len + self.hidden_len > 0
+    }
+
     pub fn volatile_len(&self) -> u64 {
         self.volatile_len
     }
@@ -195,15 +200,11 @@ impl Database {
             words.get(slot / GROUP_SLOTS).is_some_and(|word| word >> (slot % GROUP_SLOTS) & 1 == 1)
         };
         let old = std::mem::take(&mut self.hidden);
-        let changed: Vec<usize> = (0..SLOTS_COUNT).filter(|slot| is_in(&old, *slot) != is_in(&wanted, *slot)).collect();
+        let held = std::iter::successors(self.next_held(0), |slot| self.next_held(slot + 1));
+        let changed: Vec<usize> = held.filter(|slot| is_in(&old, *slot) != is_in(&wanted, *slot)).collect();
         // Each table goes out as what it was and comes in as what it is.
         self.hidden = old;
-        let mut tables: Vec<(usize, SlotTable)> = Vec::new();
-        for slot in changed {
-            if self.table(slot).is_some_and(|table| !table.is_empty()) {
-                tables.push((slot, self.edit(slot, std::mem::take)));
-            }
-        }
+        let tables: Vec<_> = changed.into_iter().map(|slot| (slot, self.edit(slot, std::mem::take))).collect();
         self.hidden_occupied.resize(wanted.len(), 0);
         self.hidden = wanted;
         for (slot, table) in tables {
@@ -238,7 +239,7 @@ impl Database {
     /// A low database makes room for its next key at once. Else that key could cost half a megabyte, which matters where
     /// memory is limited.
     pub fn take_tables(&mut self) -> Vec<(usize, Vec<SlotTable>)> {
-        if self.len + self.hidden_len == 0 {
+        if !self.is_used() {
             return Vec::new();
         }
         let mut fresh = Database { cut_number: self.cut_number, few_max: self.few_max, ..Database::default() };

@@ -20,8 +20,9 @@ pub(super) struct DroppedSlots {
     bytes: u64,
 }
 
-/// The keys of a slot.
+/// The keys of a slot in one database.
 struct Leaver {
+    db: usize,
     slot: Slot,
     table: SlotTable,
     /// Of one entry, on average.
@@ -36,30 +37,30 @@ impl DroppedSlots {
 }
 
 impl Keyspace {
-    /// Takes all keys of a slot of database 0 out; how many there are.
+    /// Takes all keys of a slot out of a database; how many there are.
     ///
     /// # Panics
     /// While a snapshot is under way: it may have still to see them.
-    pub fn set_slot_aside(&mut self, slot: Slot) -> u64 {
+    pub fn set_slot_aside(&mut self, db: usize, slot: Slot) -> u64 {
         assert!(!self.is_in_snapshot(), "a snapshot has still to see the keys");
-        self.note_marked(0, Some(slot));
-        let table = self.databases[0].edit(slot.index(), std::mem::take);
+        self.note_marked(db, Some(slot));
+        let table = self.databases[db].edit(slot.index(), std::mem::take);
         let removed = table.len();
         self.stats.dirty += removed;
         if let Some(entry_bytes) = estimate_bytes(std::slice::from_ref(&table)).checked_div(removed) {
             self.dropped.bytes += entry_bytes * removed;
-            self.dropped.slots.push_back(Leaver { slot, table, entry_bytes });
+            self.dropped.slots.push_back(Leaver { db, slot, table, entry_bytes });
         }
         removed
     }
 
-    /// Slots with names that are still to be told, in their order. One that was set aside twice comes twice.
+    /// Slots with names that are still to be told, in their order. One comes as often as it was set aside.
     pub fn leaving_slots(&self) -> impl Iterator<Item = Slot> + '_ {
         self.dropped.slots.iter().map(|leaver| leaver.slot)
     }
 
-    /// The names of up to `max` of the keys that have been set aside: of this slot, or of the first. Empty when that has no more.
-    pub fn take_dropped(&mut self, slot: Option<Slot>, max: usize) -> Vec<Box<[u8]>> {
+    /// The databases and names of up to `max` of the keys that have been set aside: of this slot, or of the first. Empty when that has no more.
+    pub fn take_dropped(&mut self, slot: Option<Slot>, max: usize) -> Vec<(usize, Box<[u8]>)> {
         let mut names = Vec::new();
         let of_slot = |leaver: &Leaver| slot.is_none_or(|slot| slot == leaver.slot);
         while names.len() < max
@@ -69,7 +70,7 @@ impl Keyspace {
             match leaver.table.pop() {
                 Some(entry) => {
                     self.dropped.bytes -= leaver.entry_bytes;
-                    names.push(entry.borrow().key().into());
+                    names.push((leaver.db, entry.borrow().key().into()));
                     self.garbage.dispose_entry(entry, Disposal::Background);
                 }
                 None => _ = self.dropped.slots.remove(at),
@@ -105,7 +106,7 @@ mod tests {
     #[test]
     fn all_go_at_once_and_each_is_told_once() {
         let (mut keyspace, slot) = with_keys(1000);
-        assert_eq!(keyspace.set_slot_aside(slot), 1000);
+        assert_eq!(keyspace.set_slot_aside(0, slot), 1000);
         assert_eq!((keyspace.len(0), keyspace.slot_len(0, slot)), (1, 0));
         check(&keyspace);
         let mut names = Vec::new();
@@ -120,7 +121,7 @@ mod tests {
         names.sort();
         names.dedup();
         assert_eq!((names.len(), waste_bytes), (1000, 0));
-        assert_eq!(keyspace.set_slot_aside(slot), 0);
+        assert_eq!(keyspace.set_slot_aside(0, slot), 0);
         assert!(keyspace.leaving_slots().next().is_none());
     }
 
@@ -128,12 +129,12 @@ mod tests {
     fn one_slot_can_be_told_before_the_others_and_a_flush_ends_all() {
         let (mut keyspace, slot) = with_keys(10);
         let other = Key::new(b"other").slot;
-        keyspace.set_slot_aside(slot);
-        keyspace.set_slot_aside(other);
-        assert_eq!(keyspace.take_dropped(Some(other), usize::MAX), [b"other".as_slice().into()]);
+        keyspace.set_slot_aside(0, slot);
+        keyspace.set_slot_aside(0, other);
+        assert_eq!(keyspace.take_dropped(Some(other), usize::MAX), [(0, b"other".as_slice().into())]);
         assert_eq!(keyspace.leaving_slots().collect::<Vec<_>>(), [slot]);
         keyspace.flush(None, Disposal::Background);
         assert_eq!(keyspace.lazyfree_pending(), 10);
-        assert_eq!(keyspace.take_dropped(None, usize::MAX), Vec::<Box<[u8]>>::new());
+        assert!(keyspace.take_dropped(None, usize::MAX).is_empty());
     }
 }

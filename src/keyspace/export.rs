@@ -7,6 +7,8 @@
 //! The place of a walk is one in the order of hashes, as for SCAN: a key that is there throughout is visited, and one that is not
 //! is touched. Called by the runtime's part of `cluster::migration`.
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashSet;
 
 use super::scan::scan_table;
@@ -26,7 +28,8 @@ impl SlotPlace {
 /// Keys of one slot that have changed.
 pub(super) struct Touched {
     slot: Slot,
-    keys: HashSet<Box<[u8]>>,
+    /// By database.
+    keys: BTreeMap<usize, HashSet<Box<[u8]>>>,
 }
 
 impl Keyspace {
@@ -43,31 +46,25 @@ impl Keyspace {
 
     /// From now on keys of this slot that change are noted, and of no other.
     pub fn note_touched_of(&mut self, slot: Option<Slot>) {
-        self.touched = slot.map(|slot| Box::new(Touched { slot, keys: HashSet::new() }));
+        self.touched = slot.map(|slot| Box::new(Touched { slot, keys: BTreeMap::new() }));
     }
 
-    /// The keys that were noted since the last call.
-    pub fn take_touched(&mut self) -> Vec<Box<[u8]>> {
-        self.touched.as_mut().map_or(Vec::new(), |touched| touched.keys.drain().collect())
-    }
-
-    /// How many there are.
-    pub fn touched_count(&self) -> usize {
-        self.touched.as_ref().map_or(0, |touched| touched.keys.len())
+    /// The keys that were noted since the last call, by database in ascending order.
+    pub fn take_touched(&mut self) -> Vec<(usize, Vec<Box<[u8]>>)> {
+        let by_database = self.touched.as_mut().map(|touched| std::mem::take(&mut touched.keys)).unwrap_or_default();
+        by_database.into_iter().map(|(db, keys)| (db, keys.into_iter().collect())).collect()
     }
 
     /// Whether this key is one of them.
-    pub fn is_touched(&self, key: &[u8]) -> bool {
-        self.touched.as_ref().is_some_and(|touched| touched.keys.contains(key))
+    pub fn is_touched(&self, db: usize, key: &[u8]) -> bool {
+        self.touched.as_ref().and_then(|touched| touched.keys.get(&db)).is_some_and(|keys| keys.contains(key))
     }
 
     /// Notes a key of the slot, which has changed, or has to be sent again all the same.
     #[cold]
-    pub fn note_touched(&mut self, key: Key<'_>) {
-        if let Some(touched) = self.touched.as_mut().filter(|touched| touched.slot == key.slot)
-            && !touched.keys.contains(key.bytes)
-        {
-            touched.keys.insert(key.bytes.into());
+    pub fn note_touched(&mut self, db: usize, key: Key<'_>) {
+        if let Some(touched) = self.touched.as_mut().filter(|touched| touched.slot == key.slot) {
+            touched.keys.entry(db).or_default().get_or_insert_with(key.bytes, |bytes| bytes.into());
         }
     }
 
@@ -149,8 +146,8 @@ mod tests {
             round += 1;
         }
         assert!(round > 50);
-        let touched: HashSet<Vec<u8>> = keyspace.take_touched().into_iter().map(Vec::from).collect();
-        assert!(!touched.contains(&b"elsewhere"[..]) && keyspace.touched_count() == 0);
+        let touched: HashSet<Vec<u8>> = keyspace.take_touched().remove(0).1.into_iter().map(Vec::from).collect();
+        assert!(!touched.contains(&b"elsewhere"[..]) && keyspace.take_touched().is_empty());
         let mut missing = 0;
         keyspace.walk_slot(0, slot, SlotPlace::BEGIN, usize::MAX, &mut |entry| {
             missing += usize::from(!seen.contains(entry.key) && !touched.contains(entry.key));

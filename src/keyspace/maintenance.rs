@@ -187,7 +187,8 @@ impl Keyspace {
                 }
             }
         }
-        if db.is_none_or(|db| db == 0) {
+        // With several databases, files learn of a flush of one key by key. So they still need the names that are left.
+        if db.is_none() || self.databases.len() == 1 {
             self.forget_leavers(disposal);
         }
         self.stats.dirty += removed;

@@ -76,7 +76,7 @@ use table::{EntryPlace, KeyHash, tag_of};
 
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
-use crate::base::slot::{Slot, key_slot};
+use crate::base::slot::{Slot, SlotSet, key_slot};
 
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
@@ -115,7 +115,7 @@ impl<'a> Key<'a> {
 /// The arguments of [`Keyspace::new`].
 #[derive(Clone, Copy, Debug)]
 pub struct KeyspaceOptions {
-    /// The directive `databases`. Always 1 in cluster mode.
+    /// The directive `databases`, or `cluster-databases` in cluster mode.
     pub databases: usize,
     /// Random and secret. The same on all cores of the node, because slots move between cores.
     pub hash_seeds: [u64; 4],
@@ -254,6 +254,24 @@ impl Keyspace {
     /// The number of databases.
     pub fn databases(&self) -> usize {
         self.databases.len()
+    }
+
+    /// The databases that have keys on this core, hidden ones included, in ascending order. Work on many slots asks this
+    /// first, because there may be thousands of empty databases.
+    pub fn used_databases(&self) -> Vec<usize> {
+        (0..self.databases.len()).filter(|db| self.databases[*db].is_used()).collect()
+    }
+
+    /// Whether a database other than 0 has keys on this core.
+    pub fn uses_other_databases(&self) -> bool {
+        self.databases.iter().skip(1).any(Database::is_used)
+    }
+
+    /// Those of `slots` that have keys, each with the database that has them. A slot comes once for each database.
+    pub fn used_slots(&self, slots: &SlotSet) -> Vec<(usize, Slot)> {
+        let of_database =
+            |db| slots.iter().filter(move |slot| self.slot_len(db, *slot) > 0).map(move |slot| (db, slot));
+        self.used_databases().into_iter().flat_map(of_database).collect()
     }
 
     /// Reads a value. Removes the key if it has expired, counts a hit or a miss, and updates the access time unless
@@ -481,6 +499,11 @@ impl Keyspace {
         self.databases[db].len()
     }
 
+    /// Like [`Keyspace::len`], for all databases together.
+    pub fn total_len(&self) -> u64 {
+        self.databases.iter().map(Database::len).sum()
+    }
+
     pub fn is_empty(&self, db: usize) -> bool {
         self.len(db) == 0
     }
@@ -590,7 +613,7 @@ impl Keyspace {
     fn changed(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
         if self.touched.is_some() {
-            self.note_touched(key);
+            self.note_touched(db, key);
         }
         if self.attention.notes_changes() {
             let hash = self.mark_of(db, key.bytes);
@@ -600,10 +623,10 @@ impl Keyspace {
 
     /// Like [`Keyspace::changed`], for a change that neither WATCH nor waiting clients see: to the consumer groups of a
     /// stream.
-    fn changed_aside(&mut self, key: Key<'_>, dirty: u64) {
+    fn changed_aside(&mut self, db: usize, key: Key<'_>, dirty: u64) {
         self.stats.dirty += dirty;
         if self.touched.is_some() {
-            self.note_touched(key);
+            self.note_touched(db, key);
         }
     }
 }

@@ -38,13 +38,9 @@ impl Keyspace {
     pub fn take_slots(&mut self, slots: &SlotSet) -> MovedTables {
         assert!(self.has_walked(slots), "a slot stays until the walk has been through it");
         let mut moved = Vec::new();
-        for (db, database) in self.databases.iter_mut().enumerate() {
-            for slot in slots.iter() {
-                if database.table(slot.index()).is_some_and(|table| !table.is_empty()) {
-                    let table = database.edit(slot.index(), std::mem::take);
-                    moved.push(MovedTable { db, slot, table });
-                }
-            }
+        for (db, slot) in self.used_slots(slots) {
+            let table = self.databases[db].edit(slot.index(), std::mem::take);
+            moved.push(MovedTable { db, slot, table });
         }
         let take =
             |readers: &mut Readers| slots.iter().filter_map(|slot| Some((slot, readers.take_slot(slot)?))).collect();
@@ -80,7 +76,7 @@ mod tests {
 
     fn keyspace() -> Keyspace {
         let access = AccessPolicy::Lru;
-        let mut keyspace = Keyspace::new(KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, 4], access });
+        let mut keyspace = Keyspace::new(KeyspaceOptions { databases: 3, hash_seeds: [1, 2, 3, 4], access });
         keyspace.set_clock(UnixMillis(1_700_000_000_000), false);
         keyspace
     }
@@ -149,7 +145,7 @@ mod tests {
             for (name, owner) in names.iter().zip(owner) {
                 for number in 0..random.below(400) {
                     let key = format!("{{{name}}}{number}");
-                    set(&mut cores[owner], &key, "1");
+                    cores[owner].write(number as usize % 3, Key::new(key.as_bytes())).set_string(b"1");
                     expected.push(format!("{key}=1").into_bytes());
                 }
             }
@@ -161,7 +157,7 @@ mod tests {
                 cores[index].snapshot_slice(1 + random.below(2000) as usize);
                 let slot = random.below(7) as usize;
                 let key = format!("{{{}}}{}", names[slot], random.below(500));
-                set(&mut cores[owner[slot]], &key, "2");
+                cores[owner[slot]].write(random.below(3) as usize, Key::new(key.as_bytes())).set_string(b"2");
                 let at = *wanted.get_or_insert(random.below(7) as usize);
                 let moving = slots(&[names[at]]);
                 let from = owner[at];

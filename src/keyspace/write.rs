@@ -254,7 +254,7 @@ impl<'a> Entry<'a> {
     pub fn commit_aside(&mut self, changes: u64) {
         if changes > 0 && self.place.is_some() {
             self.counted = true;
-            self.keyspace.changed_aside(self.key, changes);
+            self.keyspace.changed_aside(self.db, self.key, changes);
         }
     }
 

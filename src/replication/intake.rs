@@ -11,13 +11,23 @@
 //! Cores may pass the two in different orders. A flush that came behind the cut for any of them is said behind the place of the cut; from
 //! then on, what comes from any core stands behind it. What the snapshot has of a core that had flushed before is wiped out by that,
 //! and written again by what follows, all of which that core has sent since its flush.
+//!
+//! A flush of one of several databases is ordered in the same way. All cores pass it at the barrier, so on the same side of a cut.
 
 use std::collections::VecDeque;
 
 use super::log::{Log, Piece};
+use crate::resp::write_request;
 
-/// What stands for a flush.
-const FLUSH: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
+/// What stands for a flush of all databases, or of one.
+fn flush_command(db: Option<u16>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    if let Some(db) = db {
+        write_request(&mut bytes, [&b"SELECT"[..], db.to_string().as_bytes()].into_iter());
+    }
+    write_request(&mut bytes, [if db.is_some() { &b"FLUSHDB"[..] } else { b"FLUSHALL" }].into_iter());
+    bytes
+}
 
 /// Bytes that have come and are not in the log.
 pub struct Intake {
@@ -33,6 +43,8 @@ pub struct Intake {
 
 #[derive(Default)]
 struct Flush {
+    /// What the log gets for it.
+    command: Vec<u8>,
     /// What came behind it, each with the last cut that its core had passed.
     held: VecDeque<(u64, Vec<u8>)>,
     /// Memory of that.
@@ -116,12 +128,12 @@ impl Intake {
         self.passed.fill(0);
     }
 
-    /// A core has flushed. `is_said`: the log tells of it.
-    pub fn pass_flush(&mut self, log: &mut Log, core: usize, is_said: bool) {
+    /// A core has flushed the database `db`, or all. `is_said`: the log tells of it.
+    pub fn pass_flush(&mut self, log: &mut Log, core: usize, db: Option<u16>, is_said: bool) {
         let at = self.passed[core];
         self.passed[core] += 1;
         if at == self.flushes.len() {
-            self.flushes.push_back(Flush::default());
+            self.flushes.push_back(Flush { command: flush_command(db), ..Flush::default() });
         }
         let flush = &mut self.flushes[at];
         flush.last_cut = flush.last_cut.max(self.last_cut[core]);
@@ -131,7 +143,7 @@ impl Intake {
         let Some(flush) = self.flushes.pop_front() else { return };
         self.passed.iter_mut().for_each(|passed| *passed -= 1);
         if is_said {
-            self.append(log, flush.last_cut, FLUSH);
+            self.append(log, flush.last_cut, &flush.command);
             if let Some(cut) = self.cut.as_mut().filter(|cut| cut.number == flush.last_cut) {
                 cut.takes_all = true;
             }
@@ -145,7 +157,8 @@ impl Intake {
     pub fn held_bytes(&self) -> u64 {
         let held = self.flushes.iter().flat_map(|flush| flush.held.iter().map(|(_, bytes)| bytes.len()));
         let cut = self.cut.as_ref().map_or(0, |cut| cut.held.len());
-        (held.sum::<usize>() + cut + self.flushes.len() * FLUSH.len()) as u64
+        let commands = self.flushes.iter().map(|flush| flush.command.len());
+        (held.chain(commands).sum::<usize>() + cut) as u64
     }
 
     /// Memory of what is kept apart.
@@ -161,6 +174,7 @@ mod tests {
     use crate::base::random::Random;
 
     const CORES: usize = 3;
+    const FLUSH: &[u8] = b"*1\r\n$8\r\nFLUSHALL\r\n";
 
     /// Cores that write, flush and are cut in turns of their own. A write is the core's number and a value.
     struct Model {
@@ -181,7 +195,7 @@ mod tests {
             match self.orders[core].pop_front() {
                 Some(true) => {
                     self.data[core].clear();
-                    self.intake.pass_flush(&mut self.log, core, true);
+                    self.intake.pass_flush(&mut self.log, core, None, true);
                 }
                 Some(false) => {
                     self.at_cut[core] = Some(self.data[core].clone());

@@ -35,6 +35,8 @@ pub struct PeerFacts {
     pub dialect: Option<Dialect>,
     /// Which commands it can apply.
     pub kind: ReplicaKind,
+    /// This cluster node has several databases, and a node of the replica's kind has only database 0.
+    pub lacks_databases: bool,
 }
 
 impl PeerFacts {

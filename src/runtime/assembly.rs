@@ -226,7 +226,7 @@ fn new_node(
 
 fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Random) -> Core {
     let config = setup.config.clone();
-    let databases = if config.cluster_enabled { 1 } else { config.databases as usize };
+    let databases = config.databases_count() as usize;
     let access = crate::engine::settings::access_policy(&config);
     let mut core = Core {
         id,

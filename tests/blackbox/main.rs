@@ -18,6 +18,7 @@ mod bitmaps;
 mod blocking;
 mod clients;
 mod cluster;
+mod cluster_databases;
 mod cluster_one_node;
 mod command_sweep;
 mod connection;

@@ -209,8 +209,7 @@ impl Pipeline {
         if let Some((node, error)) = replies.iter().find(|(_, reply)| matches!(reply, Reply::Error(_))) {
             return Err(Failure::line(format!(
                 "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only \
-                 database N, \
-                 into database 0",
+                 database N, into database 0; or raise the target's databases or cluster-databases",
                 error.text()
             )));
         }

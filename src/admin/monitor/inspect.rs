@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 
 use miniserde::Serialize;
 
+use super::info::Info;
 use super::moves::count_keys;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
@@ -93,7 +94,8 @@ fn counted_heat(client: &mut Client) -> Result<SlotHeat, Trouble> {
     // A refusal shows here, and not as a map without slots.
     client.ask(&["CLUSTER", "COUNTKEYSINSLOT", "0"])?;
     let mut keys = vec![None; SLOTS_COUNT];
-    slots.clone().zip(count_keys(client, slots)?).for_each(|(slot, count)| keys[slot.index()] = count);
+    let info = Info::parse(client.raw(&[b"INFO", b"keyspace"])?.bytes());
+    slots.clone().zip(count_keys(client, &info, slots)?).for_each(|(slot, count)| keys[slot.index()] = count);
     Ok(SlotHeat { keys, cpu_us: Vec::new() })
 }
 

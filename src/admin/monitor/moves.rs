@@ -6,6 +6,7 @@ use super::info::Info;
 use super::model::{Move, Range};
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
+use crate::admin::databases;
 use crate::admin::reply::Reply;
 use crate::admin::topology::KnownNode;
 use crate::base::slot::{Slot, SlotSet};
@@ -60,7 +61,7 @@ impl MoveReader {
         let migrating = myself.migrating.iter().map(|entry| open(entry, false));
         let mut open: Vec<_> = migrating.chain(myself.importing.iter().map(|entry| open(entry, true))).collect();
         if open.len() <= COUNTED_SLOTS_MAX {
-            let counts = count_keys(client, open.iter().map(|open| open.slot))?;
+            let counts = count_keys(client, info, open.iter().map(|open| open.slot))?;
             open.iter_mut().zip(counts).for_each(|(open, keys)| open.keys = keys);
         }
         Ok(NodeMoves { open, exports: self.read_exports(client, info, &own)? })
@@ -83,9 +84,9 @@ impl MoveReader {
             let (name, slots) = (text(["name", "id"]), parse_ranges(text(["slot_ranges", "slots"])));
             let keys_total = match known.remove(name) {
                 Some(total) => total,
-                None => {
-                    count_keys(client, slots.iter())?.into_iter().try_fold(0_u64, |sum, keys| sum.checked_add(keys?))
-                }
+                None => count_keys(client, info, slots.iter())?
+                    .into_iter()
+                    .try_fold(0_u64, |sum, keys| sum.checked_add(keys?)),
             };
             self.totals.insert(name.to_vec(), keys_total);
             exports.push(Move {
@@ -114,13 +115,28 @@ fn jobs_command(info: &Info) -> Option<&'static [&'static [u8]]> {
     }
 }
 
-/// Returns the number of keys in each of `slots`; `None` where the node refuses to say.
+/// Returns the number of keys in each of `slots`, in all databases that `info` names; `None` where the node refuses to say.
 ///
 /// # Errors
 /// No reply came.
-pub fn count_keys(client: &mut Client, slots: impl Iterator<Item = Slot>) -> Result<Vec<Option<u64>>, Trouble> {
+pub fn count_keys(
+    client: &mut Client,
+    info: &Info,
+    slots: impl Iterator<Item = Slot>,
+) -> Result<Vec<Option<u64>>, Trouble> {
     let request = |slot: Slot| vec![b"CLUSTER".to_vec(), b"COUNTKEYSINSLOT".to_vec(), slot.to_string().into_bytes()];
-    Ok(client.pipeline(&slots.map(request).collect::<Vec<_>>())?.iter().map(Reply::count).collect())
+    let requests: Vec<_> = slots.map(request).collect();
+    let mut sums: Vec<_> = client.pipeline(&requests)?.iter().map(Reply::count).collect();
+    for (db, _) in info.databases().into_iter().filter(|(db, _)| *db != 0 && !requests.is_empty()) {
+        let replies = match databases::within(client, db, |client| client.pipeline(&requests)) {
+            Err(refusal) if refusal.reply().is_some() => return Ok(vec![None; requests.len()]),
+            replies => replies?,
+        };
+        for (sum, reply) in sums.iter_mut().zip(replies) {
+            *sum = sum.zip(reply.count()).map(|(sum, keys)| sum.saturating_add(keys));
+        }
+    }
+    Ok(sums)
 }
 
 /// Reads ranges such as `0-5 9-9`, with blanks or commas between them.

@@ -4,8 +4,9 @@
 //! files. Clients have been using the owner's keys meanwhile. So if both nodes have a key, the owner's value stays,
 //! unless `--cluster-replace` is given.
 
-use super::{Ground, Lane, is_busy, key_names};
+use super::{Ground, Lane, is_busy};
 use crate::admin::Failure;
+use crate::admin::databases;
 use crate::admin::output::{Output, count};
 use crate::admin::reply::Reply;
 use crate::admin::shares::Move;
@@ -17,10 +18,13 @@ impl Ground<'_> {
     /// As `move_slots`, or the user does not agree that copies are deleted.
     pub fn move_keys(&mut self, step: Move, output: &mut Output) -> Result<u64, Failure> {
         let mut lane = self.lane(step)?;
-        let (slot, pipeline) = (step.slot.to_string(), self.moving.pipeline.to_string());
+        let in_use = databases::in_use(&mut lane.source)?;
+        lane.plan(&in_use);
+        let slot = step.slot;
         let (mut moved_count, mut deleted_count) = (0, 0);
         loop {
-            lane.sent = key_names(lane.source.ask(&["CLUSTER", "GETKEYSINSLOT", &slot, &pipeline])?);
+            lane.ask_for_keys(self.moving.pipeline)?;
+            lane.receive_keys(self.moving.pipeline)?;
             if lane.sent.is_empty() {
                 break;
             }
@@ -49,9 +53,10 @@ impl Ground<'_> {
         if self.moving.replace {
             return Ok(0);
         }
-        let owner = self.client(lane.step.to)?;
-        lane.sent.iter().try_for_each(|key| owner.send_words(&[b"EXISTS", key]))?;
-        let replies: Vec<_> = lane.sent.iter().map(|_| owner.receive_reply("EXISTS")).collect();
+        let replies: Vec<_> = databases::within(self.client(lane.step.to)?, lane.source.db(), |owner| {
+            lane.sent.iter().try_for_each(|key| owner.send_words(&[b"EXISTS", key]))?;
+            Ok(lane.sent.iter().map(|_| owner.receive_reply("EXISTS")).collect())
+        })?;
         let (mut copies, mut others) = (Vec::new(), Vec::new());
         for (key, reply) in std::mem::take(&mut lane.sent).into_iter().zip(replies) {
             // After an error, MIGRATE finds out: it overwrites nothing.
@@ -61,7 +66,7 @@ impl Ground<'_> {
         if copies.is_empty() {
             return Ok(0);
         }
-        self.confirm_deletion(&lane.step, &copies, output)?;
+        self.confirm_deletion(lane, &copies, output)?;
         let words: Vec<&[u8]> = std::iter::once(&b"DEL"[..]).chain(copies.iter().map(Vec::as_slice)).collect();
         lane.source.renew()?;
         lane.source.ask(&["ASKING"])?;
@@ -71,11 +76,12 @@ impl Ground<'_> {
     }
 
     /// Asks the user, once for all slots, unless the values are known to be equal.
-    fn confirm_deletion(&mut self, step: &Move, copies: &[Vec<u8>], output: &mut Output) -> Result<(), Failure> {
+    fn confirm_deletion(&mut self, lane: &Lane, copies: &[Vec<u8>], output: &mut Output) -> Result<(), Failure> {
         if self.deletes_copies {
             return Ok(());
         }
-        let Err(difference) = self.must_be_the_same(step, copies) else { return Ok(()) };
+        let Err(difference) = self.must_be_the_same(lane, copies) else { return Ok(()) };
+        let step = &lane.step;
         let [from, to] = [step.from, step.to].map(|id| self.name_of(id));
         self.deletes_copies = output.ask(&format!(
             "{from} has keys of slot {} that its owner {to} has too. Keep the owners' values, here and in other slots?",

@@ -180,8 +180,8 @@ fn find_report(reply: &Reply, operation: &str, batch: &Batch) -> Option<Report> 
         is_it.then(|| Report {
             state: text("state").into_bytes(),
             message: text("message"),
-            sent_keys: field("sent_keys").map(super::integer),
-            sent_bytes: field("sent_bytes").map_or(0, super::integer),
+            sent_keys: field("sent_keys").and_then(Reply::count),
+            sent_bytes: field("sent_bytes").and_then(Reply::count).unwrap_or(0),
         })
     })
 }

@@ -7,14 +7,12 @@ use crate::config::NotifyFlags;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::flush::RECORDED_KEYS_MAX;
 use crate::engine::spec::CommandResult;
 use crate::keyspace::{Disposal, Key};
 use crate::resp::Args;
 
-/// The most keys in one recorded command.
-const RECORDED_KEYS_MAX: usize = 1024;
-
-/// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]: removes the keys of a slot, with a `del` event for each.
+/// CLUSTER FLUSHSLOT slot [ASYNC | SYNC]: removes the keys of a slot from all databases, with a `del` event for each.
 pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let is_replayed = cx.core.obeys();
     if !is_replayed {
@@ -35,18 +33,19 @@ pub fn flush_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         return Err(CommandError::formatted(format!("ERR the slot {slot} is being migrated to this node")));
     }
     let (disposal, command) = if in_background { (Disposal::Background, "UNLINK") } else { (Disposal::Now, "DEL") };
-    let db = cx.db();
     let mut cx = cx.data();
-    let mut keys = cx.keyspace.slot_keys(db, slot);
-    keys.retain(|bytes| cx.keyspace.remove(db, Key { bytes, slot }, disposal));
-    for key in &keys {
-        cx.notify(NotifyFlags::GENERIC, "del", key);
-    }
     cx.journal_nothing();
-    if cx.journals() {
-        for some in keys.chunks(RECORDED_KEYS_MAX) {
-            let words = [command.as_bytes()].into_iter().chain(some.iter().map(|key| &key[..]));
-            cx.journal_as(&words.collect::<Vec<_>>());
+    for db in cx.keyspace.used_databases() {
+        let mut keys = cx.keyspace.slot_keys(db, slot);
+        keys.retain(|bytes| cx.keyspace.remove(db, Key { bytes, slot }, disposal));
+        for key in &keys {
+            cx.notify_in(db, NotifyFlags::GENERIC, "del", key);
+        }
+        if cx.journals() {
+            for some in keys.chunks(RECORDED_KEYS_MAX) {
+                let words = [command.as_bytes()].into_iter().chain(some.iter().map(|key| &key[..]));
+                cx.journal_in(db, &words.collect::<Vec<_>>());
+            }
         }
     }
     cx.reply.ok();

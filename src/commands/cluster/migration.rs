@@ -458,8 +458,17 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let Some(MigrationEnd::Import { slots, .. }) = core.clients[index as usize].migration.as_deref() else {
         return refusal(refused("ERR only CLUSTER SYNCSLOTS comes from a target"));
     };
-    if matches!(spec.name, "ping" | "select") {
+    if spec.name == "ping" {
         return run(Place::Connection, None);
+    }
+    if spec.name == "select" {
+        // Here, because the next commands wait for nothing, and must not run in another database.
+        let db = parse_i64(&args[1]).and_then(|db| u16::try_from(db).ok());
+        let Some(db) = db.filter(|db| u32::from(*db) < core.config.databases_count()) else {
+            return refusal(CommandError::InvalidDbIndex);
+        };
+        core.clients[index as usize].db = db;
+        return Verdict::Dropped;
     }
     if core.replication.role.is_replica() {
         // The role has changed in this turn, and the job hears of it next. The new primary would never remove these keys.

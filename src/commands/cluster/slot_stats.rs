@@ -149,8 +149,9 @@ pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Co
     let core = &*cx.core;
     let query = Query::parse(args, shows_all(core))?;
     let own = query.slots().filter(|slot| core.owners.owner(*slot) == core.id && core.cluster.is_of_own_shard(*slot));
+    let databases = core.keyspace.used_databases();
     let stats = own.map(|slot| {
-        let keys = core.keyspace.slot_len(0, slot);
+        let keys = databases.iter().map(|db| core.keyspace.slot_len(*db, slot)).sum();
         SlotStats { slot, keys, cost: core.slot_usage.of(slot) }
     });
     Ok(Part::new(stats.collect::<Vec<_>>()))

@@ -88,7 +88,7 @@ fn refusal(refusal: SlotRefusal) -> CommandError {
 pub fn close_all(core: &mut Core, args: &Args<'_>) {
     // With keys, or other words, it is refused, which clients need not notice.
     let is_known = args.len() == 2 || args.len() == 3 && (is_word(&args[2], "HARD") || is_word(&args[2], "SOFT"));
-    if is_known && core.keyspace.is_empty(0) {
+    if is_known && core.keyspace.total_len() == 0 {
         close(core, true);
     }
 }
@@ -105,9 +105,9 @@ fn close(core: &mut Core, is_closed: bool) {
     }
 }
 
-/// One core's number of keys.
+/// One core's number of keys, in all databases.
 pub fn count_keys(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Part::new(cx.core.keyspace.len(0)))
+    Ok(Part::new(cx.core.keyspace.total_len()))
 }
 
 /// The keys of all cores.
@@ -161,18 +161,21 @@ pub fn open_slot(core: &mut Core, args: &Args<'_>) {
     core.take_step(step);
 }
 
-/// The owner's number of keys in the slot that the first argument names. Those that have expired go first: whoever moves keys is not shown
+/// The owner's number of keys in the slot that the first argument names, in all databases. Those that have expired go first: whoever moves keys is not shown
 /// them.
 pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let slot = parse_i64(&args[2]).and_then(Slot::checked);
     let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.id);
-    if let Some(slot) = own {
-        for key in cx.core.keyspace.expired_in_slot(0, slot) {
-            cx.core.keyspace.peek(0, Key::new(&key));
+    let Some(slot) = own else { return Ok(Part::new(0_u64)) };
+    let mut keys_count = 0;
+    for db in cx.core.keyspace.used_databases() {
+        for key in cx.core.keyspace.expired_in_slot(db, slot) {
+            cx.core.keyspace.peek(db, Key::new(&key));
         }
-        cx.core.settle();
+        keys_count += cx.core.keyspace.slot_len(db, slot);
     }
-    Ok(Part::new(own.map_or(0, |slot| cx.core.keyspace.slot_len(0, slot))))
+    cx.core.settle();
+    Ok(Part::new(keys_count))
 }
 
 /// CLUSTER SETSLOT slot (IMPORTING | MIGRATING | NODE) node-id, or STABLE, with an optional TIMEOUT.
@@ -266,16 +269,16 @@ fn set_slot_refusal(refusal: SetSlotRefusal, args: &Args<'_>) -> CommandError {
     }
 }
 
-/// CLUSTER COUNTKEYSINSLOT slot.
+/// CLUSTER COUNTKEYSINSLOT slot, in the selected database.
 pub fn count_keys_in_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     needs_cluster(cx)?;
     let number = parse_i64(&args[2]).ok_or(CommandError::NotAnInteger)?;
     let slot = Slot::checked(number).ok_or(CommandError::text_static("ERR Invalid slot"))?;
-    cx.reply.integer(cx.core.keyspace.slot_len(0, slot) as i64);
+    cx.reply.integer(cx.core.keyspace.slot_len(cx.db(), slot) as i64);
     Ok(())
 }
 
-/// CLUSTER GETKEYSINSLOT slot count.
+/// CLUSTER GETKEYSINSLOT slot count, in the selected database.
 pub fn get_keys_in_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     needs_cluster(cx)?;
     let number = parse_i64(&args[2]).ok_or(CommandError::NotAnInteger)?;
@@ -284,9 +287,9 @@ pub fn get_keys_in_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult 
     let (Some(slot), Ok(limit)) = (Slot::checked(number), usize::try_from(limit)) else {
         return Err(invalid);
     };
-    let list = cx.reply.begin_array();
+    let (db, list) = (cx.db(), cx.reply.begin_array());
     let mut count = 0;
-    cx.core.keyspace.for_each_in_slot(0, slot, limit, &mut |key, _| {
+    cx.core.keyspace.for_each_in_slot(db, slot, limit, &mut |key, _| {
         cx.reply.bulk(key);
         count += 1;
     });

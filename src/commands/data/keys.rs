@@ -120,9 +120,6 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
             return Err(CommandError::Syntax);
         }
     }
-    if cx.config.cluster_enabled && (cx.db(), target_db) != (0, 0) {
-        return Err(CommandError::text_static("ERR Copying to another database is not allowed in cluster mode"));
-    }
     let db = cx.db();
     let (from, to) = (cx.key(&args[1]), cx.key(&args[2]));
     if db == target_db && from.bytes == to.bytes {
@@ -141,7 +138,7 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// MOVE key db: 0 when the key is not there, or there already.
 fn move_to(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.config.cluster_enabled {
+    if cx.config.is_cluster_of_one_database() {
         return Err(CommandError::text_static("ERR MOVE is not allowed in cluster mode"));
     }
     let db = cx.db();

@@ -1,18 +1,19 @@
 //! FLUSHDB and FLUSHALL: every core drops what it has.
 
 use crate::base::core_id::CoreId;
-use crate::base::slot::Slot;
+use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::migration::Event;
 use crate::commands::cluster::migration;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::flush::{have_several_cores_keys, tell_removals};
+use crate::engine::flush::{RECORDED_KEYS_MAX, have_several_cores_keys, tell_removals};
+use crate::engine::journal::JournalReader;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
 use crate::keyspace::Disposal;
-use crate::resp::Args;
+use crate::resp::{Args, write_request};
 
 /// FLUSHDB [ASYNC | SYNC].
 fn flushdb_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
@@ -42,10 +43,10 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
     let in_background = in_background(args)?.unwrap_or(cx.core.config.lazyfree_lazy_user_flush);
     let disposal = if in_background { Disposal::Background } else { Disposal::Now };
     if cx.caller.is_on_core_port && cx.core.facts.cores_count > 1 {
-        flush_own_slots(cx.core, disposal);
+        flush_own_slots(cx.core, db, disposal);
         return Ok(Part::done());
     }
-    record_flush(cx, args);
+    record_flush(cx, args, db);
     end_migrations(cx.core);
     tracking::flushed(cx.core);
     let removed = cx.core.keyspace.flush(db, disposal);
@@ -61,20 +62,17 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
 /// Drops the keys of this core alone. No word of Redis says that of some slots, so replicas, files, a node that slots are on their
 /// way to and whoever has copies are told of each key. What has come from another node and is shown to nobody yet stays: it is not
 /// of this node's slots.
-fn flush_own_slots(core: &mut Core, disposal: Disposal) {
-    let hidden = core.migration.hidden.clone();
-    let is_shown = |slot: &Slot| hidden.as_ref().is_none_or(|hidden| !hidden.contains(*slot));
+fn flush_own_slots(core: &mut Core, db: Option<usize>, disposal: Disposal) {
+    let mut shown = SlotSet::full();
+    core.migration.hidden.iter().flat_map(|hidden| hidden.iter()).for_each(|slot| _ = shown.remove(slot));
     let is_recorded = core.journal.is_on();
     let command: &[u8] = if disposal == Disposal::Background { b"UNLINK" } else { b"DEL" };
     let is_told = is_recorded || core.keyspace.notes_wanted().changed;
-    for slot in Slot::all().filter(is_shown) {
-        if core.keyspace.slot_len(0, slot) == 0 {
-            continue;
-        }
-        let keys = if is_told { core.keyspace.slot_keys(0, slot) } else { Vec::new() };
-        core.keyspace.flush_slot(0, slot, disposal);
+    for (db, slot) in core.keyspace.used_slots(&shown).into_iter().filter(|(used, _)| db.is_none_or(|db| db == *used)) {
+        let keys = if is_told { core.keyspace.slot_keys(db, slot) } else { Vec::new() };
+        core.keyspace.flush_slot(db, slot, disposal);
         core.settle();
-        tell_removals(core, &keys, is_recorded.then_some(command));
+        tell_removals(core, db, &keys, is_recorded.then_some(command));
     }
     if disposal == Disposal::Now {
         core.effects.push(Effect::PurgeMemory);
@@ -92,14 +90,33 @@ fn end_migrations(core: &mut Core) {
 /// which has all keys outside of cluster mode, so that the record stands among those of its commands where the flush took
 /// place. Where several cores have keys it must not stand in the file of one, where it would remove what a reader has read from the
 /// others': there each core goes on to a new file, and core 0 tells the log when all have flushed.
-fn record_flush(cx: &mut Context<'_>, args: &Args<'_>) {
+fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
     if have_several_cores_keys(cx.core) {
         // What is loaded is recorded already.
         if !cx.core.journal.is_suspended() {
-            cx.core.effects.push(Effect::Flushed);
+            let db = db.filter(|_| cx.core.config.has_cluster_databases()).map(|_| cx.caller.db);
+            db.inspect(|db| record_keys_for_file(cx.core, *db));
+            cx.core.effects.push(Effect::Flushed { db });
         }
     } else if cx.core.id == CoreId::FIRST {
         cx.data().journal_with(args, &[]);
+    }
+}
+
+/// A flush of one of several databases cannot replace this core's file. So the file gets the keys by name.
+fn record_keys_for_file(core: &mut Core, db: u16) {
+    if !core.journal.is_for(JournalReader::File) {
+        return;
+    }
+    let mut commands = Vec::new();
+    for slot in Slot::all() {
+        for some in core.keyspace.slot_keys(usize::from(db), slot).chunks(RECORDED_KEYS_MAX) {
+            let words: Vec<&[u8]> = [&b"UNLINK"[..]].into_iter().chain(some.iter().map(|key| &key[..])).collect();
+            write_request(&mut commands, words.into_iter());
+        }
+    }
+    if !commands.is_empty() {
+        core.journal.record_for_file(db, &commands);
     }
 }
 

@@ -7,7 +7,7 @@ use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
-/// SWAPDB index1 index2. Only core 0 has keys where there are several databases.
+/// SWAPDB index1 index2. Without cluster mode, only core 0 has keys.
 fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.cluster.enabled {
         return Err(CommandError::text_static("ERR SWAPDB is not allowed in cluster mode"));

@@ -50,13 +50,11 @@ fn trim_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     }
     let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
     let is_told = recorded_as.is_some() || core.keyspace.notes_wanted().changed;
-    for slot in slots.iter() {
-        if core.keyspace.slot_len(0, slot) > 0 {
-            let keys = if is_told { core.keyspace.slot_keys(0, slot) } else { Vec::new() };
-            core.keyspace.flush_slot(0, slot, Disposal::Background);
-            core.settle();
-            tell_removals(core, &keys, recorded_as);
-        }
+    for (db, slot) in core.keyspace.used_slots(&slots) {
+        let keys = if is_told { core.keyspace.slot_keys(db, slot) } else { Vec::new() };
+        core.keyspace.flush_slot(db, slot, Disposal::Background);
+        core.settle();
+        tell_removals(core, db, &keys, recorded_as);
     }
     cx.data().journal_nothing();
     Ok(Part::done())

@@ -29,7 +29,7 @@ pub struct Request<'a> {
 impl<'a> Request<'a> {
     #[inline]
     pub fn new(command: CommandId, args: Args<'a>, db: u16, config: &Config) -> Request<'a> {
-        Request { command, args, db, databases_count: config.databases }
+        Request { command, args, db, databases_count: config.databases_count() }
     }
 }
 

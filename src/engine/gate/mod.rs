@@ -106,7 +106,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     if !transaction.failed {
                         let flags = core.scripting.flags_of(command.spec(), args);
                         let queued = Queued { command: *command, flags, slot: *slot, args: ArgsBuf::from(args) };
-                        transaction.add(queued, core.config.databases);
+                        transaction.add(queued, core.config.databases_count());
                     }
                     Verdict::Queued
                 }

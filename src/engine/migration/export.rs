@@ -71,7 +71,7 @@ impl Exports {
     /// the changes of one slot at a time.
     pub fn step(&mut self, core: &mut Core) -> bool {
         let Some(export) = self.exports.iter_mut().find(|export| export.walks()) else { return false };
-        let untaken_bytes = core.journal.tap_of(&export.job).map_or(0, |tap| tap.bytes.len());
+        let untaken_bytes = core.journal.tap_of(&export.job).map_or(0, |tap| tap.output.len_bytes());
         let has_room = export.unsent_bytes + untaken_bytes < WINDOW_BYTES;
         if has_room {
             export.step(core);
@@ -85,8 +85,8 @@ impl Exports {
         for export in &mut self.exports {
             let job = export.job;
             let Some(tap) = core.journal.tap_of(&job) else { continue };
-            if !tap.bytes.is_empty() {
-                let mut bytes = std::mem::take(&mut tap.bytes);
+            if tap.output.len_bytes() > 0 {
+                let mut bytes = tap.output.take();
                 // They may wait for long.
                 bytes.shrink_to_fit();
                 export.unsent_bytes += bytes.len();
@@ -134,11 +134,11 @@ impl Export {
             return;
         };
         if self.walk.is_none() {
-            self.walk = self.slots.pop_front().map(SlotWalk::new);
+            self.walk = self.slots.pop_front().map(|slot| SlotWalk::new(slot, &core.keyspace));
             core.keyspace.note_touched_of(self.walk.as_ref().map(|walk| walk.slot));
         }
         let Some(walk) = &mut self.walk else { return };
-        let (writer, followed, out) = (&mut self.writer, &mut tap.followed, &mut tap.bytes);
+        let (writer, followed, out) = (&mut self.writer, &mut tap.followed, &mut tap.output);
         let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, followed, writer, out });
         self.keys += std::mem::take(&mut walk.keys);
         if !goes_on {

@@ -1,7 +1,7 @@
 //! The walk through a slot that is on its way to another node.
 //!
 //! A slot is walked through while writes go on; the keys that change meanwhile are sent again, in rounds that get shorter, the
-//! last of them between two requests. From then on the slot is *through*: what is recorded of it follows.
+//! last of them between two requests. Each round goes through the databases, one after the other. From then on the slot is *through*: what is recorded of it follows.
 //!
 //! A large value goes in pieces. What changes of it from its first piece on is sent besides (`engine::followed`), until the slot is
 //! through. A stream that changes before its last piece begins anew in the next round, and so does another value when something is done to
@@ -12,7 +12,8 @@ use std::collections::VecDeque;
 use hashbrown::HashMap;
 
 use crate::base::slot::Slot;
-use crate::engine::followed::{Followed, ListEnd};
+use crate::engine::followed::{Followed, FollowedKeys, ListEnd};
+use crate::engine::journal::TapOutput;
 use crate::keyspace::{Key, Keyspace, Object, SlotPlace, Value};
 use crate::persistence::aof::format::{Piece, ValueWriter};
 
@@ -23,16 +24,26 @@ const LAST_ROUND_KEYS: usize = 16;
 /// Rounds that are spent on keys that change.
 const ROUNDS_MAX: u32 = 8;
 
+/// What a round has to do in one database.
+enum Task {
+    /// All keys of the slot.
+    Walk,
+    SendAgain(Vec<Box<[u8]>>),
+}
+
 pub(super) struct SlotWalk {
     pub slot: Slot,
-    /// Where it goes on; none once it has been through.
+    /// The database that the walk is in, and what follows in this round.
+    db: usize,
+    later: VecDeque<(usize, Task)>,
+    /// Where it goes on in that database; none once it has been through.
     place: Option<SlotPlace>,
-    /// Large values that have still to go, and the one that is going.
+    /// Large values of that database that have still to go, and the one that is going.
     large: VecDeque<Box<[u8]>>,
     going: Option<(Box<[u8]>, Piece)>,
-    /// Those that are followed and have gone.
-    gone: HashMap<Box<[u8]>, Piece>,
-    /// Keys to be sent again, in this round.
+    /// Those of any database that are followed and have gone.
+    gone: HashMap<(usize, Box<[u8]>), Piece>,
+    /// Keys of that database to be sent again, in this round.
     again: VecDeque<Box<[u8]>>,
     round: u32,
     /// Keys that the walk has come by and nobody has been told of.
@@ -42,15 +53,18 @@ pub(super) struct SlotWalk {
 /// What a walk works with for a step.
 pub(super) struct Means<'a> {
     pub keyspace: &'a mut Keyspace,
-    pub followed: &'a mut Followed,
+    pub followed: &'a mut FollowedKeys,
     pub writer: &'a mut ValueWriter,
-    pub out: &'a mut Vec<u8>,
+    pub out: &'a mut TapOutput,
 }
 
 impl SlotWalk {
-    pub fn new(slot: Slot) -> SlotWalk {
+    /// Begins with the databases in which the slot has keys now. Keys that come later are touched.
+    pub fn new(slot: Slot, keyspace: &Keyspace) -> SlotWalk {
+        let used = (0..keyspace.databases()).filter(|db| keyspace.slot_len(*db, slot) > 0);
+        let later = used.map(|db| (db, Task::Walk)).collect();
         let (large, going, gone, again) = Default::default();
-        SlotWalk { slot, place: Some(SlotPlace::BEGIN), large, going, gone, again, round: 0, keys: 0 }
+        SlotWalk { slot, db: 0, later, place: None, large, going, gone, again, round: 0, keys: 0 }
     }
 
     /// Goes on a little. False when the slot is through.
@@ -58,7 +72,7 @@ impl SlotWalk {
         if let Some((key, mut piece)) = self.going.take() {
             match self.go_on(&key, &mut piece, means) {
                 true => self.going = Some((key, piece)),
-                false if means.followed.contains(&key) => _ = self.gone.insert(key, piece),
+                false if means.followed.of(self.db).contains(&key) => _ = self.gone.insert((self.db, key), piece),
                 false => {}
             }
         } else if let Some(place) = self.place {
@@ -67,8 +81,14 @@ impl SlotWalk {
             self.begin_large(key, means);
         } else if let Some(key) = self.again.pop_front() {
             // One that has changed once more comes in the next round.
-            if !means.keyspace.is_touched(&key) {
+            if !means.keyspace.is_touched(self.db, &key) {
                 self.send_again(key, means);
+            }
+        } else if let Some((db, task)) = self.later.pop_front() {
+            self.db = db;
+            match task {
+                Task::Walk => self.place = Some(SlotPlace::BEGIN),
+                Task::SendAgain(keys) => self.again = keys.into(),
             }
         } else {
             return self.next_round(means);
@@ -83,22 +103,19 @@ impl SlotWalk {
     /// The next piece of a large value, and what has changed since the last. False when it was the last, or the value has to be sent
     /// anew.
     fn go_on(&self, key: &[u8], piece: &mut Piece, means: &mut Means<'_>) -> bool {
-        if means.followed.contains(key) {
+        let is_valid = match means.followed.of(self.db).contains(key) {
             // Its expiry goes with the last piece.
-            return self.send_changes(key, piece, false, means)
-                && means
-                    .keyspace
-                    .entry_as_it_is(0, self.key(key))
-                    .is_some_and(|entry| means.writer.go_on(&entry, piece, means.out));
-        }
-        let entry = means.keyspace.entry_as_it_is(0, self.key(key)).filter(|_| !means.keyspace.is_touched(key));
-        entry.is_some_and(|entry| means.writer.go_on(&entry, piece, means.out))
+            true => self.send_changes(self.db, key, piece, false, means),
+            false => !means.keyspace.is_touched(self.db, key),
+        };
+        let entry = means.keyspace.entry_as_it_is(self.db, self.key(key)).filter(|_| is_valid);
+        entry.is_some_and(|entry| means.writer.go_on(&entry, piece, means.out.in_database(self.db)))
     }
 
     fn walk_on(&mut self, place: SlotPlace, means: &mut Means<'_>) -> Option<SlotPlace> {
         let (large, keys) = (&mut self.large, &mut self.keys);
-        let (writer, out) = (&mut *means.writer, &mut *means.out);
-        means.keyspace.walk_slot(0, self.slot, place, STEP_ENTRIES, &mut |entry| {
+        let (writer, out) = (&mut *means.writer, means.out.in_database(self.db));
+        means.keyspace.walk_slot(self.db, self.slot, place, STEP_ENTRIES, &mut |entry| {
             *keys += 1;
             match ValueWriter::is_large(entry.value) {
                 true => large.push_back(entry.key.into()),
@@ -108,77 +125,80 @@ impl SlotWalk {
     }
 
     fn begin_large(&mut self, key: Box<[u8]>, means: &mut Means<'_>) {
-        let entry = means.keyspace.entry_as_it_is(0, self.key(&key));
+        let entry = means.keyspace.entry_as_it_is(self.db, self.key(&key));
         match entry.filter(|entry| Followed::is_possible(entry.value)) {
-            Some(entry) => means.followed.begin(&key, entry.value),
+            Some(entry) => means.followed.of(self.db).begin(&key, entry.value),
             // It is sent in a later round.
-            None if means.keyspace.is_touched(&key) => return,
+            None if means.keyspace.is_touched(self.db, &key) => return,
             None => {}
         }
-        let piece = ValueWriter::begin(&key, means.out);
+        let piece = ValueWriter::begin(&key, means.out.in_database(self.db));
         self.going = Some((key, piece));
     }
 
     /// Sends what has changed of a value that is followed, and perhaps its expiry. False when that does not do: it is not followed any more,
     /// and sent in a later round.
-    fn send_changes(&self, key: &[u8], piece: &mut Piece, with_expiry: bool, means: &mut Means<'_>) -> bool {
-        let entry = means.keyspace.entry_as_it_is(0, self.key(key));
-        let changes = means.followed.take(key, entry.as_ref().map(|entry| entry.value));
+    fn send_changes(&self, db: usize, key: &[u8], piece: &mut Piece, with_expiry: bool, means: &mut Means<'_>) -> bool {
+        let entry = means.keyspace.entry_as_it_is(db, self.key(key));
+        let changes = means.followed.of(db).take(key, entry.as_ref().map(|entry| entry.value));
         let (Some(entry), Some(changes)) = (entry, changes) else {
-            means.followed.end(key);
-            means.keyspace.note_touched(self.key(key));
+            means.followed.of(db).end(key);
+            means.keyspace.note_touched(db, self.key(key));
             return false;
         };
-        means.writer.elements(&entry, &changes.elements, means.out);
-        changes.ends.iter().for_each(|end| send_end(key, end, piece, means.out));
+        let out = means.out.in_database(db);
+        means.writer.elements(&entry, &changes.elements, out);
+        changes.ends.iter().for_each(|end| send_end(key, end, piece, out));
         // Whatever has changed: a value that was emptied and filled again has lost its expiry without a word about it.
         if with_expiry && !changes.is_empty() {
-            ValueWriter::expiry(&entry, means.out);
+            ValueWriter::expiry(&entry, out);
         }
         true
     }
 
     /// What has been put to the end of a list that had gone.
-    fn send_end_of_list(&self, key: &[u8], piece: &mut Piece, means: &mut Means<'_>) {
-        let Some(entry) = means.keyspace.entry_as_it_is(0, self.key(key)) else { return };
+    fn send_end_of_list(&self, db: usize, key: &[u8], piece: &mut Piece, means: &mut Means<'_>) {
+        let Some(entry) = means.keyspace.entry_as_it_is(db, self.key(key)) else { return };
         let Value::Object(Object::List(list)) = entry.value else { return };
         while piece.sent() < list.len() {
-            means.writer.go_on(&entry, piece, means.out);
+            means.writer.go_on(&entry, piece, means.out.in_database(db));
         }
     }
 
     /// All has been sent once more: is what has changed since little enough to be sent at once? False when it was, and nothing is left.
     fn next_round(&mut self, means: &mut Means<'_>) -> bool {
         self.round += 1;
-        let followed: Vec<Box<[u8]>> = means.followed.keys().map(Box::from).collect();
-        for key in followed {
-            let Some(mut piece) = self.gone.remove(&key) else { continue };
-            if self.send_changes(&key, &mut piece, true, means) {
-                self.send_end_of_list(&key, &mut piece, means);
-                self.gone.insert(key, piece);
+        let followed: Vec<(usize, Box<[u8]>)> = means.followed.keys().map(|(db, key)| (db, key.into())).collect();
+        for name in followed {
+            let Some(mut piece) = self.gone.remove(&name) else { continue };
+            if self.send_changes(name.0, &name.1, &mut piece, true, means) {
+                self.send_end_of_list(name.0, &name.1, &mut piece, means);
+                self.gone.insert(name, piece);
             }
         }
         let mut again = means.keyspace.take_touched();
-        again.retain(|key| !means.followed.contains(key));
-        let is_small = |key: &[u8]| {
-            let entry = means.keyspace.entry_as_it_is(0, self.key(key));
+        again.iter_mut().for_each(|(db, keys)| keys.retain(|key| !means.followed.of(*db).contains(key)));
+        let all = || again.iter().flat_map(|(db, keys)| keys.iter().map(|key| (*db, key)));
+        let is_small = |db: usize, key: &[u8]| {
+            let entry = means.keyspace.entry_as_it_is(db, self.key(key));
             entry.is_none_or(|entry| !ValueWriter::is_large(entry.value))
         };
         let is_last =
-            self.round > ROUNDS_MAX || again.len() <= LAST_ROUND_KEYS && again.iter().all(|key| is_small(key));
+            self.round > ROUNDS_MAX || all().count() <= LAST_ROUND_KEYS && all().all(|(db, key)| is_small(db, key));
         if !is_last {
-            self.again = again.into();
+            self.later = again.into_iter().map(|(db, keys)| (db, Task::SendAgain(keys))).collect();
             return true;
         }
         // Nothing changes before this is done.
-        for key in again {
-            match means.keyspace.entry_as_it_is(0, self.key(&key)) {
-                None => ValueWriter::removal(&key, means.out),
+        for (db, key) in all() {
+            let out = means.out.in_database(db);
+            match means.keyspace.entry_as_it_is(db, self.key(key)) {
+                None => ValueWriter::removal(key, out),
                 Some(entry) if ValueWriter::is_large(entry.value) => {
-                    let mut piece = ValueWriter::begin(&key, means.out);
-                    while means.writer.go_on(&entry, &mut piece, means.out) {}
+                    let mut piece = ValueWriter::begin(key, out);
+                    while means.writer.go_on(&entry, &mut piece, out) {}
                 }
-                Some(entry) => means.writer.whole(&entry, means.out),
+                Some(entry) => means.writer.whole(&entry, out),
             }
         }
         means.followed.clear();
@@ -186,10 +206,10 @@ impl SlotWalk {
     }
 
     fn send_again(&mut self, key: Box<[u8]>, means: &mut Means<'_>) {
-        match means.keyspace.entry_as_it_is(0, self.key(&key)) {
-            None => ValueWriter::removal(&key, means.out),
+        match means.keyspace.entry_as_it_is(self.db, self.key(&key)) {
+            None => ValueWriter::removal(&key, means.out.in_database(self.db)),
             Some(entry) if ValueWriter::is_large(entry.value) => self.large.push_back(key),
-            Some(entry) => means.writer.whole(&entry, means.out),
+            Some(entry) => means.writer.whole(&entry, means.out.in_database(self.db)),
         }
     }
 }
@@ -235,7 +255,7 @@ mod tests {
 
     fn keyspace() -> Keyspace {
         let access = AccessPolicy::Lru;
-        Keyspace::new(KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, 4], access })
+        Keyspace::new(KeyspaceOptions { databases: 3, hash_seeds: [1, 2, 3, 4], access })
     }
 
     fn key() -> Key<'static> {
@@ -256,8 +276,8 @@ mod tests {
         edit(keyspace, |hash| _ = hash.remove(field.as_bytes()));
     }
 
-    fn note(followed: &mut Followed, line: &str) {
-        followed.note(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    fn note(followed: &mut FollowedKeys, line: &str) {
+        followed.note(0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     }
 
     /// The commands in the order in which they were written.
@@ -294,22 +314,22 @@ mod tests {
     }
 
     /// Walks through the slot, and does something to the hash after each step.
-    fn walked(mut change: impl FnMut(&mut Keyspace, &mut Followed)) -> (Vec<usize>, Vec<u8>, Keyspace) {
+    fn walked(mut change: impl FnMut(&mut Keyspace, &mut FollowedKeys)) -> (Vec<usize>, Vec<u8>, Keyspace) {
         let mut keyspace = keyspace();
         (0..FIELDS).for_each(|number| set_field(&mut keyspace, &format!("f{number}"), "old"));
         keyspace.note_touched_of(Some(key().slot));
         let (mut followed, mut writer, mut out, mut steps) =
-            (Followed::default(), ValueWriter::default(), Vec::new(), Vec::new());
-        let mut walk = SlotWalk::new(key().slot);
+            (FollowedKeys::default(), ValueWriter::default(), TapOutput::default(), Vec::new());
+        let mut walk = SlotWalk::new(key().slot, &keyspace);
         loop {
-            let before = out.len();
+            let before = out.len_bytes();
             let mut means =
                 Means { keyspace: &mut keyspace, followed: &mut followed, writer: &mut writer, out: &mut out };
             let goes_on = walk.step(&mut means);
-            steps.push(out.len() - before);
+            steps.push(out.len_bytes() - before);
             if !goes_on {
                 assert!(followed.is_empty());
-                return (steps, out, keyspace);
+                return (steps, out.take(), keyspace);
             }
             change(&mut keyspace, &mut followed);
         }
@@ -338,6 +358,33 @@ mod tests {
         let entry = keyspace.entry_as_it_is(0, key()).expect("it is there");
         while ValueWriter::default().go_on(&entry, &mut piece, &mut whole) {}
         assert!(out.len() < whole.len() * 2, "{} bytes of {}", out.len(), whole.len());
+    }
+
+    #[test]
+    fn a_large_value_that_replaces_another_from_another_database_is_sent_anew() {
+        let mut steps_count = 0;
+        let (_, out, keyspace) = walked(|keyspace, followed| {
+            steps_count += 1;
+            if steps_count == 5 {
+                let mut entry = keyspace.write(2, key());
+                let hash = entry.collection_or_new::<Hash>().expect("a hash");
+                (0..FIELDS).for_each(|number| _ = hash.set(format!("other{number}").as_bytes(), b"new", LIMITS));
+                entry.commit(1);
+                let copy = keyspace.copy(2, key()).expect("it is there");
+                keyspace.put(0, key(), copy);
+                followed.note(2, &["COPY", KEY, KEY, "DB", "0", "REPLACE"].map(str::as_bytes));
+            }
+        });
+        let mut by_database: [Vec<u8>; 3] = Default::default();
+        let mut db = 0;
+        for words in commands(&out) {
+            match words[0] {
+                "SELECT" => db = words[1].parse().expect("a number"),
+                _ => crate::resp::write_request(&mut by_database[db], words.iter().map(|word| word.as_bytes())),
+            }
+        }
+        assert_eq!((db, is(&keyspace).len() as u64), (0, FIELDS));
+        assert!(by_database.map(|bytes| replayed(&bytes)) == [is(&keyspace), BTreeMap::new(), is(&keyspace)]);
     }
 
     /// The list that the commands make.
@@ -377,16 +424,17 @@ mod tests {
             };
             change(&mut keyspace, &mut |list| model.iter().for_each(|element| push(list, End::Back, element)));
             keyspace.note_touched_of(Some(key.slot));
-            let (mut followed, mut writer, mut out) = (Followed::default(), ValueWriter::default(), Vec::new());
-            let (mut walk, mut steps) = (SlotWalk::new(key.slot), Vec::new());
+            let (mut followed, mut writer, mut out) =
+                (FollowedKeys::default(), ValueWriter::default(), TapOutput::default());
+            let (mut walk, mut steps) = (SlotWalk::new(key.slot, &keyspace), Vec::new());
             // Mostly taken from, or mostly put to, at either end.
             let shares = [random.below(10), random.below(10), random.below(10), random.below(10)];
             loop {
-                let before = out.len();
+                let before = out.len_bytes();
                 let mut means =
                     Means { keyspace: &mut keyspace, followed: &mut followed, writer: &mut writer, out: &mut out };
                 let goes_on = walk.step(&mut means);
-                steps.push(out.len() - before);
+                steps.push(out.len_bytes() - before);
                 if !goes_on {
                     break;
                 }
@@ -414,7 +462,7 @@ mod tests {
                     model.truncate(model.len() - count);
                 }
             }
-            assert!(replayed_list(&out) == model, "seed {seed}");
+            assert!(replayed_list(&out.take()) == model, "seed {seed}");
             let most = steps.iter().max().expect("a step");
             assert!(*most <= 2 * STEP_BYTES_MAX, "seed {seed}: {most}");
         }
@@ -428,8 +476,9 @@ mod tests {
         assert!(entry.set_expiry(Some(UnixMillis(1 << 40))));
         entry.commit(1);
         keyspace.note_touched_of(Some(key().slot));
-        let (mut followed, mut writer, mut out) = (Followed::default(), ValueWriter::default(), Vec::new());
-        let mut walk = SlotWalk::new(key().slot);
+        let (mut followed, mut writer, mut out) =
+            (FollowedKeys::default(), ValueWriter::default(), TapOutput::default());
+        let mut walk = SlotWalk::new(key().slot, &keyspace);
         let mut has_gone = false;
         loop {
             let mut means =
@@ -439,7 +488,7 @@ mod tests {
             }
             if !has_gone && !walk.gone.is_empty() {
                 has_gone = true;
-                assert_eq!(commands(&out).last().expect("a command")[0], "PEXPIREAT");
+                assert_eq!(commands(out.in_database(0)).last().expect("a command")[0], "PEXPIREAT");
                 keyspace.remove(0, key(), Disposal::Now);
                 (0..FIELDS).for_each(|number| note(&mut followed, &format!("HDEL {KEY} f{number}")));
                 (0..300).for_each(|number| {
@@ -448,7 +497,7 @@ mod tests {
                 });
             }
         }
-        assert!(has_gone && commands(&out).last().expect("a command")[0] == "PERSIST");
+        assert!(has_gone && commands(out.in_database(0)).last().expect("a command")[0] == "PERSIST");
     }
 
     #[test]

@@ -251,7 +251,7 @@ impl Run {
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
         let placed = gate::place(core, spec, args, Standing::of_request(client, spec)).and_then(|placed| {
             if placed.is_slot_open && !core.obeys() {
-                routing::judge_call(core, &self.caller, placed.slot, spec, args)?;
+                routing::judge_call(core, &Caller { db: client.db, ..self.caller }, placed.slot, spec, args)?;
             }
             Ok(placed)
         });

@@ -100,17 +100,21 @@ struct Walk {
     large: LargeEntries,
     /// Tables that were flushed before the walk came to them.
     flushed: FlushedTables,
-    /// Slots of the first database that are walked through out of turn, with where in the hash space of the first of them that
+    /// The number of the last database.
+    last_db: usize,
+    /// Slots that are walked through out of turn, with the database and the place in the hash space where the first of them
     /// goes on; and those that have been.
     urgent: VecDeque<Slot>,
+    urgent_db: usize,
     urgent_hash: u64,
     walked: SlotSet,
 }
 
 impl Walk {
-    /// Whether nothing of a slot of the first database is still to be seen.
+    /// Whether nothing of a slot is still to be seen, in any database.
     fn has_passed(&self, slot: Slot) -> bool {
-        !self.large.is_open_in(slot) && (self.db > 0 || self.slot > slot.index() || self.walked.contains(slot))
+        !self.large.is_open_in(slot)
+            && ((self.db, self.slot) > (self.last_db, slot.index()) || self.walked.contains(slot))
     }
 
     /// Goes on with what was flushed. False when nothing is left of it.
@@ -226,7 +230,9 @@ impl Keyspace {
             hash: 0,
             large: LargeEntries::default(),
             flushed: FlushedTables::default(),
+            last_db: self.databases.len().saturating_sub(1),
             urgent: VecDeque::new(),
+            urgent_db: 0,
             urgent_hash: 0,
             walked: SlotSet::new(),
         };
@@ -292,7 +298,7 @@ impl Keyspace {
         true
     }
 
-    /// Has the walk of a snapshot under way go through these slots of the first database before others; whether it has been through
+    /// Has the walk of a snapshot under way go through these slots before others; whether it has been through
     /// all of them, or there is none.
     pub fn walk_first(&mut self, slots: &SlotSet) -> bool {
         if self.has_walked(slots) {
@@ -308,28 +314,25 @@ impl Keyspace {
         false
     }
 
-    /// Whether no snapshot under way has still to see an entry of these slots of the first database.
+    /// Whether no snapshot under way has still to see an entry of these slots.
     pub fn has_walked(&self, slots: &SlotSet) -> bool {
         self.snapshot.walk.as_ref().is_none_or(|walk| slots.iter().all(|slot| walk.has_passed(slot)))
     }
 
-    /// Goes on in one bucket of a slot that is walked through out of turn.
+    /// Goes on in one bucket of a slot that is walked through out of turn. Slots move only in cluster mode, where
+    /// databases are never swapped.
     fn urgent_step(&mut self, walk: &mut Walk, slot: Slot, left: &mut usize) {
-        let in_turn = (walk.db, walk.slot, walk.hash);
-        (walk.db, walk.slot, walk.hash) = (0, slot.index(), walk.urgent_hash);
-        let has_keys = self.databases.iter().any(|database| {
-            database.cut_number == 0 && database.table(slot.index()).is_some_and(|table| !table.is_empty())
-        });
-        if has_keys {
-            self.bucket_step(walk, slot.index(), left);
-        }
-        let is_through = !has_keys || walk.slot != slot.index();
-        walk.urgent_hash = if is_through { 0 } else { walk.hash };
-        (walk.db, walk.slot, walk.hash) = in_turn;
-        if is_through {
+        let Some(db) = (walk.urgent_db..self.databases.len()).find(|db| self.slot_len(*db, slot) > 0) else {
+            (walk.urgent_db, walk.urgent_hash) = (0, 0);
             walk.urgent.pop_front();
             walk.walked.insert(slot);
-        }
+            return;
+        };
+        let in_turn = (walk.db, walk.slot, walk.hash);
+        (walk.db, walk.slot, walk.hash) = (db, slot.index(), if db == walk.urgent_db { walk.urgent_hash } else { 0 });
+        self.bucket_step(walk, slot.index(), left);
+        (walk.urgent_db, walk.urgent_hash) = if walk.slot == slot.index() { (db, walk.hash) } else { (db + 1, 0) };
+        (walk.db, walk.slot, walk.hash) = in_turn;
     }
 
     /// Goes on in one bucket. False when all databases are done.

@@ -18,9 +18,9 @@ use crate::resp::write_request;
 /// How much of the log a replica's connection holds at most. This is enough to keep its socket busy.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// How long a replica without field expiry is refused after a command that it lacked. That command may have set the
-/// first expiry, which the cores report only at their next tick. The replica would drop its data for a snapshot that it
-/// cannot load.
+/// How long a replica without field expiry or without databases is refused after a command that it lacked. That command
+/// may have set the first expiry or written the first such key, which the cores report only at their next tick. The replica
+/// would drop its data for a snapshot that it cannot load.
 const PAUSE_AFTER_GAP_MS: i64 = 2000;
 
 /// Why a replica is refused that has shown no sign of knowing the expiry of fields.
@@ -85,7 +85,7 @@ impl Serving {
             return cx.actions.push(answer("-NOMASTERLINK Can't SYNC while not connected with my master\r\n"));
         }
         if let Some(gap) = cx.books.replicas.gap_of(replica.facts.kind)
-            && gap.kind == ReplicaKind::Redis7
+            && (gap.kind == ReplicaKind::Redis7 || replica.facts.lacks_databases)
             && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.unix().since(gap.found))
         {
             let line = format!("-NOMASTERLINK Can't SYNC right after {}, which this replica lacks\r\n", gap.command);
@@ -324,7 +324,7 @@ pub fn feed(books: &mut Replication, backlog_bytes: u64, now: UnixMillis, output
         if replica.state == ReplicaState::Online {
             let (begin, kind) = (replica.place, replica.facts.kind);
             let until = log.end().min(begin + WINDOW_BYTES.saturating_sub(unsent_bytes) as u64);
-            if !kind.needs_screening(upstream.is_some()) {
+            if !kind.needs_screening(upstream.is_some()) && !replica.facts.lacks_databases {
                 replica.screened = log.end();
                 send(log, replica, until, outputs);
             } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
@@ -355,7 +355,8 @@ fn send_screened(
     outputs: &mut impl Outputs,
 ) -> Option<(&'static str, u64)> {
     while replica.place < until {
-        let (place, obstacle) = screen(log, replica.facts.kind, replica.screened.max(replica.place), until);
+        let (place, obstacle) =
+            screen(log, replica.facts.kind, replica.facts.lacks_databases, replica.screened.max(replica.place), until);
         replica.screened = place;
         send(log, replica, place.min(until), outputs);
         match obstacle? {

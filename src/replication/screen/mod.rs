@@ -26,13 +26,14 @@ pub enum Obstacle {
 }
 
 /// Screens the commands that begin in `from..until`. A command must begin at `from`. Returns the place up to which a
-/// replica of this kind may get the log, and the obstacle at that place, if there is one.
-pub fn screen(log: &Log, kind: ReplicaKind, from: u64, until: u64) -> (u64, Option<Obstacle>) {
+/// replica of this kind may get the log, and the obstacle at that place, if there is one. With
+/// `lacks_databases`, the replica has only database 0.
+pub fn screen(log: &Log, kind: ReplicaKind, lacks_databases: bool, from: u64, until: u64) -> (u64, Option<Obstacle>) {
     let (mut reader, mut place) = (Reader::new(log, from), from);
     while place < until
         && let Some(command) = reader.next_command()
     {
-        if let Some((name, remedy)) = rules::find(kind, &command) {
+        if let Some((name, remedy)) = rules::find(kind, lacks_databases, &command) {
             let stand_in = (remedy == Remedy::LeaveOut).then(|| ping_of_length((command.end - place) as usize));
             let obstacle = match stand_in.flatten() {
                 Some(stand_in) => Obstacle::LeftOut { name, stand_in },
@@ -103,13 +104,32 @@ mod tests {
             let mut log = Log::default();
             log.keep();
             log.append(&request(line));
-            let found = [Redis7, Redis74, Valkey9, Redis8, Complete].map(|kind| match screen(&log, kind, 0, 1) {
-                (place, None) if place == log.end() => '+',
-                (0, Some(Obstacle::LeftOut { .. })) => '-',
-                (0, Some(Obstacle::NeedsSnapshot { .. })) => '!',
-                other => panic!("{line}: {other:?}"),
-            });
+            let found =
+                [Redis7, Redis74, Valkey9, Redis8, Complete].map(|kind| match screen(&log, kind, false, 0, 1) {
+                    (place, None) if place == log.end() => '+',
+                    (0, Some(Obstacle::LeftOut { .. })) => '-',
+                    (0, Some(Obstacle::NeedsSnapshot { .. })) => '!',
+                    other => panic!("{line}: {other:?}"),
+                });
             assert_eq!(String::from_iter(found), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_replica_without_databases_gets_nothing_about_them() {
+        for (line, is_sent) in [
+            ("SELECT 0", true),
+            ("SELECT 1", false),
+            ("move k 1", false),
+            ("COPY db DB REPLACE", true),
+            ("COPY a b DB 0", true),
+            ("COPY a b REPLACE db 2", false),
+        ] {
+            let mut log = Log::default();
+            log.keep();
+            log.append(&request(line));
+            assert_eq!(screen(&log, Redis8, true, 0, 1).1.is_none(), is_sent, "{line}");
+            assert_eq!(screen(&log, Redis8, false, 0, 1).1, None, "{line}");
         }
     }
 
@@ -122,7 +142,7 @@ mod tests {
             let mut log = Log::default();
             log.keep();
             [&before[..], &unknown].concat().chunks(100).for_each(|bytes| log.append(bytes));
-            let (place, obstacle) = screen(&log, Redis7, 0, u64::MAX);
+            let (place, obstacle) = screen(&log, Redis7, false, 0, u64::MAX);
             assert_eq!(place, before.len() as u64);
             assert!(matches!(obstacle, Some(Obstacle::LeftOut { name: "XNACK", .. })));
         }

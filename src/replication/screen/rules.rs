@@ -23,6 +23,11 @@ impl ReplicaKind {
     pub fn needs_screening(self, is_relayed: bool) -> bool {
         self != ReplicaKind::Complete && (self != Redis8 || is_relayed)
     }
+
+    /// Whether this kind can have several databases in cluster mode.
+    pub fn has_cluster_databases(self) -> bool {
+        matches!(self, Valkey9 | ReplicaKind::Complete)
+    }
 }
 
 /// What is done for a replica that lacks a command.
@@ -79,10 +84,23 @@ const RULES: &[Rule] = &[
     options(&["CLUSTER"], &[Valkey9], |command| command.word(1).is_one_of(&["FLUSHSLOT"])),
 ];
 
+/// For a replica that has only database 0. After a SELECT that has failed, it would apply the next writes there.
+const DATABASE_RULES: &[Rule] = &[
+    options(&["SELECT"], &[], |command| !command.word(1).is_one_of(&["0"])),
+    commands(&["MOVE"], &[]),
+    options(&["COPY"], &[], names_other_database),
+];
+
 /// Returns the name of the command and the remedy, if a replica of this kind lacks it.
-pub fn find(kind: ReplicaKind, command: &Command<'_>) -> Option<(&'static str, Remedy)> {
+pub fn find(kind: ReplicaKind, lacks_databases: bool, command: &Command<'_>) -> Option<(&'static str, Remedy)> {
+    let of_databases = || lacks_databases.then(|| find_in(DATABASE_RULES, kind, command))?;
+    find_in(RULES, kind, command).or_else(of_databases)
+}
+
+#[inline]
+fn find_in(rules: &[Rule], kind: ReplicaKind, command: &Command<'_>) -> Option<(&'static str, Remedy)> {
     let name = command.word(0);
-    RULES.iter().find_map(|rule| {
+    rules.iter().find_map(|rule| {
         let name = rule.names.iter().find(|known| known.as_bytes() == name.bytes())?;
         let is_known = kind == ReplicaKind::Complete || rule.known_by.contains(&kind);
         (!is_known && (rule.applies)(command)).then_some((*name, rule.remedy))
@@ -91,6 +109,12 @@ pub fn find(kind: ReplicaKind, command: &Command<'_>) -> Option<(&'static str, R
 
 fn has_option(command: &Command<'_>, first: usize, options: &[&str]) -> bool {
     command.words_from(first).any(|word| word.is_one_of(options))
+}
+
+/// COPY with a database other than 0.
+fn names_other_database(command: &Command<'_>) -> bool {
+    let mut pairs = command.words_from(3).zip(command.words_from(4));
+    pairs.any(|(option, value)| option.is_one_of(&["DB"]) && !value.is_one_of(&["0"]))
 }
 
 /// HSETEX with NX or XX.

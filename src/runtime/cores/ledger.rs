@@ -38,6 +38,7 @@ struct CoreLine {
     /// Changes since its start.
     changes: AtomicU64,
     has_expiring_fields: AtomicBool,
+    uses_other_databases: AtomicBool,
 }
 
 impl NodeLedger {
@@ -171,6 +172,14 @@ impl Ledger for CoreLedger {
 
     fn has_expiring_fields(&self) -> bool {
         self.node.cores.iter().any(|line| line.has_expiring_fields.load(Ordering::Relaxed))
+    }
+
+    fn offer_other_databases(&self, uses_any: bool) {
+        self.line(self.id).uses_other_databases.store(uses_any, Ordering::Relaxed);
+    }
+
+    fn uses_other_databases(&self) -> bool {
+        self.node.cores.iter().any(|line| line.uses_other_databases.load(Ordering::Relaxed))
     }
 
     fn settle_clients(&mut self, own_bytes: i64) -> i64 {

@@ -93,7 +93,7 @@ impl CoreServer {
             Effect::CancelSave => snapshots::cancel_background(self),
             Effect::Reload(_) => unreachable!("taken up where its reply is held back"),
             Effect::FreeMemory(core) => self.mesh.send(core, Message::FreeMemory),
-            Effect::Flushed => replication::feed::core_flushed(self),
+            Effect::Flushed { db } => replication::feed::core_flushed(self, db),
             Effect::Rewrite => manager::begin_rewrite(self),
             Effect::Sync { client, request } => {
                 // The client's later requests wait for the answer to PSYNC.

@@ -115,8 +115,9 @@ impl CoreServer {
             share.counted_bytes = grown_bytes.max(0);
         }
         // The files and the replicas must learn of a flush before anything else is recorded.
-        if self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed)).next().is_some() {
-            replication::feed::core_flushed(self);
+        let flushed = self.core.effects.extract_if(.., |effect| matches!(effect, Effect::Flushed { .. })).next();
+        if let Some(Effect::Flushed { db }) = flushed {
+            replication::feed::core_flushed(self, db);
         }
         share
     }

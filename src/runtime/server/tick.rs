@@ -35,6 +35,9 @@ impl CoreServer {
         self.core.ledger.note_peak(own_bytes);
         self.core.ledger.offer_changes(self.core.keyspace.stats.dirty);
         self.core.ledger.offer_expiring_fields(self.core.keyspace.all_expiring_hashes() > 0);
+        if self.core.config.has_cluster_databases() {
+            self.core.ledger.offer_other_databases(self.core.keyspace.uses_other_databases());
+        }
         features::begin_tick(self);
         self.waits.end_all(|until| until == Until::NextTick);
         if self.core.paused_tick {

@@ -45,7 +45,8 @@ impl Prepared {
     ) -> Prepared {
         let shared = Arc::new(Shared::new(plan.total_bytes, config.key_load_delay));
         let (dealer, inboxes) = parcel::connect(cores_count, &shared, wakers);
-        let routes = Routes { owners, in_cluster: config.cluster_enabled, databases: u64::from(config.databases) };
+        let routes =
+            Routes { owners, in_cluster: config.cluster_enabled, databases: u64::from(config.databases_count()) };
         let settings = ReaderSettings { checksum: config.rdbchecksum, takes_truncated: config.aof_load_truncated };
         let source = plan.source;
         // A replica leaves it to its primary to say what has expired.

@@ -22,7 +22,7 @@ use super::host::Pending;
 use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
+use crate::base::slot::SlotSet;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
@@ -219,7 +219,7 @@ fn tell_of_journal(host: &mut impl Host, number: u64) {
 }
 
 fn slots_with_keys(core: &Core) -> SlotSet {
-    (0..SLOTS_COUNT as u16).map(Slot::new).filter(|slot| core.keyspace.slot_len(0, *slot) > 0).collect()
+    core.keyspace.used_slots(&SlotSet::full()).into_iter().map(|(_, slot)| slot).collect()
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------

@@ -178,6 +178,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
         tracing::warn!("Slot migration: '{name}' from the other node is refused: {reason}");
         let why = match error {
             CommandError::OutOfMemory => "Ran out of memory (OOM) during slot import",
+            CommandError::InvalidDbIndex => "The source uses a database that the target lacks. Check cluster-databases",
             _ => "Failed to process command during slot migration. Check logs for more information",
         };
         host.close(index, CloseReason::Killed);

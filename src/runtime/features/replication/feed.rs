@@ -40,6 +40,10 @@ fn flush_journal_now(host: &mut impl Host) {
             ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(blocks));
         }
     }
+    // What other cores put in between may select other databases.
+    if host.core().config.has_cluster_databases() && host.core().facts.cores_count > 1 {
+        host.core_mut().journal.restart();
+    }
 }
 
 /// Gives the log bytes that are in no journal, behind what this core has changed before.
@@ -59,18 +63,18 @@ pub fn keep_from_start(host: &mut impl Host) {
     core.set_journal(JournalReader::Log, true);
 }
 
-/// This core has removed all its keys, and other cores have keys too.
-pub fn core_flushed(host: &mut impl Host) {
+/// This core has removed all its keys, or those of the database `db`, and other cores have keys too.
+pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
     // It may have been within a transaction of the primary.
     host.core_mut().journal.break_unit();
-    if host.core().journal.is_for(JournalReader::File) {
+    if db.is_none() && host.core().journal.is_for(JournalReader::File) {
         writer::switch_file(host, SwitchKind::Flush);
     }
     flush_journal(host);
     // The primary's stream has its flushes already.
     if !host.core().replication.role.is_replica() {
         let term = host.core().replication.term;
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term });
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::FlushPassed { term, db });
     }
 }
 
@@ -82,11 +86,11 @@ pub(super) fn fed(host: &mut impl Host, from: CoreId, blocks: Vec<Uncounted>) {
     }
 }
 
-pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64) {
+pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64, db: Option<u16>) {
     let books = &mut host.core_mut().node().replication;
     if books.term == term {
         let is_said = books.feeds_log();
-        return books.intake.pass_flush(&mut books.log, core.index(), is_said);
+        return books.intake.pass_flush(&mut books.log, core.index(), db, is_said);
     }
     // This node has changed its role since, so no log has the flush.
     stream::apply_now(host);

@@ -40,6 +40,8 @@ pub enum ReplicationMessage {
     Feed(Vec<Uncounted>),
     /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
     FlushPassed {
+        /// The database, unless it has flushed all.
+        db: Option<u16>,
         term: u64,
     },
     /// The receiver sends what it has recorded, and then `LogMarked`.
@@ -97,7 +99,7 @@ impl Feature for ReplicationDriver {
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
             ReplicationMessage::Feed(blocks) => feed::fed(host, from, blocks),
-            ReplicationMessage::FlushPassed { term } => feed::flush_passed(host, from, term),
+            ReplicationMessage::FlushPassed { term, db } => feed::flush_passed(host, from, term, db),
             ReplicationMessage::MarkLog(mark) => {
                 feed::flush_journal(host);
                 Self::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark));

@@ -164,7 +164,7 @@ pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
         in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
         checksum: config.rdbchecksum,
         limits: LoadLimits::of(config),
-        databases: if config.cluster_enabled { 1 } else { u64::from(config.databases) },
+        databases: u64::from(config.databases_count()),
     };
     match PrimaryAttempt::begin(settings, host.waker()) {
         Ok(attempt) => state_mut(host).link.attempt = Some(attempt),

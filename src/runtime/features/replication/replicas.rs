@@ -31,6 +31,9 @@ use crate::runtime::features::tls::encryption;
 use crate::runtime::features::{Driver, Host, retired};
 use crate::runtime::net::connection::Connection;
 
+/// Why a replica is refused that has only database 0 in cluster mode.
+const NEEDS_DATABASES: &str = "databases other than 0 have keys here, so a replica must be Valkey 9 or slotcore";
+
 /// So many replicas have what a client had written when its wait of this number began.
 pub struct Count {
     client_id: u64,
@@ -78,10 +81,13 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
         replica.facts.dialect = Some(Dialect::of(&core.config));
         replica.facts.kind = if is_tool { ReplicaKind::Complete } else { ReplicaKind::Redis74 };
     }
-    if replica.facts.dialect.is_none() && core.ledger.has_expiring_fields() {
-        tracing::warn!("Refusing replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
+    replica.facts.lacks_databases = core.config.has_cluster_databases() && !replica.facts.kind.has_cluster_databases();
+    let lacks_fields = replica.facts.dialect.is_none() && core.ledger.has_expiring_fields();
+    let lacks_keys = replica.facts.lacks_databases && core.ledger.uses_other_databases();
+    if let Some(need) = lacks_fields.then_some(NEEDS_FIELD_EXPIRY).or(lacks_keys.then_some(NEEDS_DATABASES)) {
+        tracing::warn!("Refusing replica {}: {need}", replica.name());
         // After any other code than this one, Redis would try again with SYNC.
-        let error = CommandError::formatted(format!("NOMASTERLINK Can't SYNC: {NEEDS_FIELD_EXPIRY}"));
+        let error = CommandError::formatted(format!("NOMASTERLINK Can't SYNC: {need}"));
         return host.answer(target, error_reply(&error));
     }
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {

@@ -109,7 +109,7 @@ fn dealer(host: &mut impl Host) -> &mut Dealer {
 /// A stream begins, or goes on.
 pub(super) fn begin(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
-    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases));
+    let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;

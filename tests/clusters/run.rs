@@ -61,6 +61,8 @@ impl Simulation {
             // To purge, the allocator would read the virtual clock, at moments that the seed does not decide.
             .env("MIMALLOC_PURGE_DELAY", "-1")
             .env("TZ", "UTC0")
+            // A stack would push the events out of the end of the log, and take longer than the run.
+            .env("RUST_BACKTRACE", std::env::var("SLOTCORE_SIM_BACKTRACE").unwrap_or("0".to_owned()))
             .stdin(Stdio::null())
             .stdout(writer.try_clone().unwrap())
             .stderr(writer)

@@ -63,7 +63,7 @@ impl Kernel {
         };
         match self.descriptions[id].take_if(is_last).map(|description| description.object) {
             Some(Object::Socket(socket)) => self.close_socket(socket),
-            Some(Object::File(file)) => self.hosts[self.processes[process].host].files.unlock(file.inode, id),
+            Some(Object::File(_)) => self.hosts[self.processes[process].host].files.unlock(id),
             _ => {}
         }
         Ok(())

@@ -73,15 +73,18 @@ pub struct File {
     durable: Vec<u8>,
     /// With their serial numbers.
     unsynced: VecDeque<(u64, Change)>,
-    /// The description that holds its `flock`.
-    lock: Option<usize>,
     /// A file of `memfd_create`, which the faults of the disk do not concern.
     is_in_memory: bool,
 }
 
 pub enum Inode {
     File(File),
-    Folder { entries: Entries, durable: Entries, parent: usize, lock: Option<usize> },
+    Folder { entries: Entries, durable: Entries, parent: usize },
+}
+
+struct Lock {
+    inode: usize,
+    is_exclusive: bool,
 }
 
 pub struct FileSystem {
@@ -91,12 +94,20 @@ pub struct FileSystem {
     pub serial: u64,
     /// Changes of names that are not durable, with their serial numbers. Each reaches the disk whole or not at all.
     journal: VecDeque<(u64, Vec<Naming>)>,
+    /// By the description that holds them.
+    locks: BTreeMap<usize, Lock>,
 }
 
 impl FileSystem {
     /// A file system with one durable folder in its root.
     pub fn with_folder(name: &[u8]) -> FileSystem {
-        let mut files = FileSystem { disk: Disk::default(), inodes: Vec::new(), serial: 0, journal: VecDeque::new() };
+        let mut files = FileSystem {
+            disk: Disk::default(),
+            inodes: Vec::new(),
+            serial: 0,
+            journal: VecDeque::new(),
+            locks: BTreeMap::new(),
+        };
         files.inodes.push(empty_folder(ROOT));
         files.create_folder(ROOT, name).expect("a new name");
         files.sync_all();
@@ -281,25 +292,25 @@ impl FileSystem {
         }
     }
 
-    /// Takes the exclusive `flock` of an inode for a description, without waiting.
-    pub fn lock(&mut self, inode: usize, description: usize) -> Result<()> {
-        if *self.lock_of(inode).get_or_insert(description) == description { Ok(()) } else { Err(Errno::EWOULDBLOCK) }
+    /// Takes a `flock` of an inode for a description, without waiting.
+    pub fn lock(&mut self, inode: usize, description: usize, is_exclusive: bool) -> Result<()> {
+        self.unlock(description);
+        if self.locks.values().any(|lock| lock.inode == inode && (lock.is_exclusive || is_exclusive)) {
+            return Err(Errno::EWOULDBLOCK);
+        }
+        self.locks.insert(description, Lock { inode, is_exclusive });
+        Ok(())
     }
 
-    /// Releases the `flock` of an inode if this description holds it.
-    pub fn unlock(&mut self, inode: usize, description: usize) {
-        self.lock_of(inode).take_if(|holder| *holder == description);
+    /// Releases the `flock` of a description, if it has one.
+    pub fn unlock(&mut self, description: usize) {
+        self.locks.remove(&description);
     }
 
     /// How many names an inode has.
     pub fn names_count(&self, inode: usize) -> usize {
         let folders = (0..self.inodes.len()).filter_map(|folder| self.entries(folder).ok());
         folders.flat_map(Entries::values).filter(|named| **named == inode).count()
-    }
-
-    fn lock_of(&mut self, inode: usize) -> &mut Option<usize> {
-        let (Inode::File(File { lock, .. }) | Inode::Folder { lock, .. }) = &mut self.inodes[inode];
-        lock
     }
 
     fn free_if_unnamed(&mut self, inode: usize) {
@@ -339,7 +350,7 @@ impl FileSystem {
 }
 
 fn empty_folder(parent: usize) -> Inode {
-    Inode::Folder { entries: Entries::new(), durable: Entries::new(), parent, lock: None }
+    Inode::Folder { entries: Entries::new(), durable: Entries::new(), parent }
 }
 
 fn set_name(entries: &mut Entries, name: Vec<u8>, inode: Option<usize>) {

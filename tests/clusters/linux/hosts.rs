@@ -29,6 +29,7 @@ pub struct HostState {
     pub bound_sockets: Vec<usize>,
     /// The port of the last outgoing connection.
     pub last_port: u16,
+    pub sent_bytes: u64,
 }
 
 impl Host {
@@ -44,6 +45,7 @@ impl Host {
                 links: BTreeMap::new(),
                 bound_sockets: Vec::new(),
                 last_port: 0,
+                sent_bytes: 0,
             });
             Host(kernel.hosts.len() - 1)
         })
@@ -61,6 +63,11 @@ impl Host {
     /// Gives the host another address. Connections of the old one go silent.
     pub fn set_ip(self, ip: Ipv4Addr) {
         self.with(|host| host.ip = ip);
+    }
+
+    /// The bytes that its processes have sent, without the headers of TCP and IP.
+    pub fn sent_bytes(self) -> u64 {
+        self.with(|host| host.sent_bytes)
     }
 
     /// Turns the power on and starts a process in the folder `/`. `main` returns the exit code.

@@ -203,6 +203,7 @@ impl Kernel {
         let data = |part: &[u8]| (!part.is_empty()).then(|| Segment::Data(part.to_vec()));
         let segments = [data(first), if is_cut { Some(Segment::Cut) } else { data(second) }];
         segments.into_iter().flatten().for_each(|segment| self.transmit(id, segment));
+        self.host().sent_bytes += taken.len() as u64;
         Ok(taken.len())
     }
 

@@ -74,11 +74,11 @@ replace! {
         status(kernel::with(|kernel| kernel.description_id(descriptor)).and_then(|description| {
             on_inode(descriptor, |files, inode| {
                 if operation == libc::LOCK_UN {
-                    files.unlock(inode, description);
+                    files.unlock(description);
                     return Ok(());
                 }
-                assert_eq!(operation, libc::LOCK_EX | libc::LOCK_NB, "other locks are not simulated");
-                files.lock(inode, description)
+                assert!(operation & libc::LOCK_NB != 0, "a lock that waits is not simulated");
+                files.lock(inode, description, operation & libc::LOCK_EX != 0)
             })
         }))
     }

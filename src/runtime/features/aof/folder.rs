@@ -205,6 +205,9 @@ impl Folder {
     /// # Errors
     /// One line for the operator.
     pub fn begin(&mut self, writers: usize, loaded: &Loaded) -> Result<Vec<AppendFile>, String> {
+        self.sync_loaded().map_err(|error| {
+            format!("Can't sync the append-only files in {}: {}", self.path.display(), reason(&error))
+        })?;
         self.delete_history();
         remove(self.take_remains());
         self.trim(loaded)?;
@@ -248,6 +251,20 @@ impl Folder {
         Ok(files)
     }
 
+    /// Makes the loaded files and their names durable. The last process may have been killed before its fsyncs, and
+    /// clients are about to read these data and to build on them.
+    fn sync_loaded(&self) -> io::Result<()> {
+        for entry in &self.manifest.increments {
+            File::open(self.path_of(entry))?.sync_all()?;
+        }
+        folder::sync_open(self.lock.folder())?;
+        match folder::sync(self.path.parent().unwrap_or(&self.path)) {
+            // A node that may not read `dir` has not created the folder in it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            result => result,
+        }
+    }
+
     /// The files that are there already. A manifest that another server has written becomes our own.
     fn go_on_in(&mut self, entries: &[FileEntry]) -> io::Result<Vec<AppendFile>> {
         if self.manifest.writers != Some(entries.len()) {
@@ -259,10 +276,6 @@ impl Folder {
 
     /// New incremental files, and a base without keys where there is nothing at all.
     fn begin_anew(&mut self, writers: usize) -> io::Result<Vec<AppendFile>> {
-        // Who wrote to the old files may have died before the disk had all that was read now: behind the new ones nothing may be missing.
-        for entry in &self.manifest.increments {
-            File::open(self.path_of(entry))?.sync_all()?;
-        }
         let is_new = self.manifest.base.is_none() && self.manifest.increments.is_empty();
         let cores: Vec<CoreId> = (0..writers).map(CoreId::new).collect();
         self.attempt(|folder| {

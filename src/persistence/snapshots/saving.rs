@@ -261,6 +261,11 @@ impl Saving {
         if std::mem::take(&mut self.scheduled) {
             return true;
         }
+        // No save point may be reached as long as writes are refused.
+        if self.refuses_writes(config) {
+            tracing::info!("Writes are refused until a snapshot succeeds. Saving...");
+            return true;
+        }
         if self.slots_left_s.take_if(|left_s| now_s - *left_s >= AFTER_SLOTS_LEFT_S).is_some() {
             tracing::info!("Slots have left this node. Saving...");
             return true;
@@ -352,8 +357,9 @@ mod tests {
         saving.end(SaveFor::Background, Some(false), 10);
         assert!(saving.refuses_writes(&config));
         assert!(!saving.is_due(&config, 15, 1, false));
-        assert!(saving.is_due(&config, 16, 1, false));
+        assert!(saving.is_due(&config, 16, 0, false));
         config.stop_writes_on_bgsave_error = false;
+        assert!(!saving.is_due(&config, 16, 0, false));
         assert!(!saving.refuses_writes(&config));
     }
 

@@ -453,6 +453,10 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     let run = |place, slot| Verdict::Run { command, place, slot, is_slot_open: false };
     let refusal = |error| Verdict::Refused { error, command: Some(command) };
     if spec.name == "cluster|syncslots" {
+        // Valkey 9.1.0 goes on in database 0 without a SELECT, whichever its snapshot has selected last.
+        if is_word(&args[2], "SNAPSHOT-EOF") {
+            core.clients[index as usize].db = 0;
+        }
         return run(Place::Every, None);
     }
     let Some(MigrationEnd::Import { slots, .. }) = core.clients[index as usize].migration.as_deref() else {

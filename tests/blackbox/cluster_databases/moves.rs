@@ -53,6 +53,20 @@ fn slots_move_as_a_whole_while_keys_change_their_databases() {
 }
 
 #[test]
+fn what_valkey_writes_to_database_0_during_its_snapshot_arrives_there() {
+    if !Kind::Valkey.is_there("what_valkey_writes_to_database_0_during_its_snapshot_arrives_there") {
+        return;
+    }
+    let [target, source] = pair(start(Kind::Slotcore, &[]), start(Kind::Valkey, &["--rdb-key-save-delay", "500000"]));
+    in_database(&source, 2).must("MSET a 1 {a}b 2 {a}c 3 {a}d 4");
+    begin_move(&source, &target, SLOT, SLOT);
+    assert!(holds_within(LIMIT, || last_job(&source, "state") == "snapshotting"));
+    source.connect().must("SET {a}new 1");
+    assert!(holds_within(LIMIT, || last_job(&target, "state") == "success"));
+    assert_eq!(sizes(&target), [1, 0, 4, 0]);
+}
+
+#[test]
 fn a_target_that_lacks_a_database_gets_no_key() {
     let [target, source] = pair(start(Kind::Slotcore, &["--cluster-databases", "2"]), start(Kind::Slotcore, &[]));
     let mut client = in_database(&source, 3);

@@ -1,0 +1,57 @@
+//! The files of one node, through kills, losses of power and a full disk.
+
+use std::thread;
+use std::time::Duration;
+
+use slotcore::base::random::Random;
+
+use crate::cluster::{Node, wait_until};
+use crate::linux::Disk;
+use crate::run::simulate;
+
+const OPTIONS: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --cores 2";
+
+/// A killed node leaves writes and names that are not on the disk yet. The next one must not build on them unsynced.
+#[test]
+fn what_a_restarted_node_shows_survives_a_loss_of_power() {
+    simulate(4, |seed| {
+        let mut random = Random::new(seed);
+        let node = Node::new(0, &format!("{OPTIONS} --appendonly yes --appendfsync always --save \"\""));
+        node.host.set_disk(Disk { sync_delay_max: Duration::from_millis(20), ..Disk::default() });
+        let mut shown = 0;
+        let restart_and_read = |shown: &mut i64| {
+            node.start();
+            node.wait_until_up();
+            let value = node.ask("LLEN list").integer();
+            assert!(value >= *shown, "a client has seen {shown} elements, and now there are {value}");
+            *shown = value;
+        };
+        for _ in 0..12 {
+            restart_and_read(&mut shown);
+            let mut client = node.client();
+            client.send(&[["BGREWRITEAOF", "RPUSH list a"][random.next_u32() as usize % 2]]).unwrap();
+            thread::sleep(Duration::from_millis(random.next_u64() % 80).div_f64(f64::from(1 + random.next_u32() % 4)));
+            node.kill();
+            restart_and_read(&mut shown);
+            if random.next_u32().is_multiple_of(2) {
+                shown = node.ask("RPUSH list b").integer();
+            }
+            node.lose_power();
+        }
+    });
+}
+
+/// While writes are refused, no save point can be reached.
+#[test]
+fn writes_are_accepted_again_when_the_disk_has_room_for_a_snapshot() {
+    simulate(1, |_| {
+        let node = Node::new(0, &format!("{OPTIONS} --save \"3600 100\""));
+        node.start();
+        node.wait_until_up();
+        node.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() });
+        node.ask("BGSAVE");
+        wait_until("writes are refused", || node.ask("SET key value").to_string().starts_with("-MISCONF"));
+        node.host.set_disk(Disk::default());
+        wait_until("writes are accepted", || node.ask("SET key value") == "+OK");
+    });
+}

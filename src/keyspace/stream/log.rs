@@ -116,18 +116,19 @@ impl Log {
         self.idempotency = Some(Box::new(state));
     }
 
-    /// Nodes with their ids, in order: what a dump writes.
+    /// The nodes that a dump writes, with their ids, in order.
+    ///
+    /// Trimming by id can leave the first node with deleted entries only. It is left out, because Redis 8 refuses it.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = (StreamId, &Listpack)> {
-        self.nodes.iter().map(|(id, node)| (id, node.listpack()))
+        let is_first_empty = self.nodes.iter().next().is_some_and(|(_, node)| node.live() == 0);
+        self.nodes.iter().skip(usize::from(is_first_empty)).map(|(id, node)| (id, node.listpack()))
     }
 
-    /// The node behind the one with this id, with its own; the first one behind none.
+    /// The one of [`Log::nodes`] that follows the node with this id, or the first one.
     pub fn node_after(&self, id: Option<StreamId>) -> Option<(StreamId, &Listpack)> {
-        let place = match id {
-            Some(id) => self.nodes.next(self.nodes.at_or_before(id)?),
-            None => self.nodes.first(),
-        };
-        self.nodes.get(place?).map(|(id, node)| (id, node.listpack()))
+        let Some(id) = id else { return self.nodes().next() };
+        let place = self.nodes.next(self.nodes.at_or_before(id)?)?;
+        self.nodes.get(place).map(|(id, node)| (id, node.listpack()))
     }
 
     /// Takes over nodes from outside, each under its own id; last id and counters are the caller's to set (`set_ids`).
@@ -143,12 +144,15 @@ impl Log {
         Ok(log)
     }
 
-    /// As `from_nodes`, one node at a time. `nodes_taken` follows the last.
+    /// As `from_nodes`, one node at a time. `nodes_taken` follows the last. A node with deleted entries only is dropped.
     ///
     /// # Errors
     /// `Damaged`: the listpack is no node, or there is one of this id.
     pub fn take_node(&mut self, id: StreamId, listpack: Listpack) -> Result<(), Damaged> {
         let (id, node) = Node::from_listpack(listpack)?.with_id_before_entries(id);
+        if node.live() == 0 {
+            return Ok(());
+        }
         self.length = self.length.checked_add(node.live()).ok_or(Damaged)?;
         if self.nodes.insert(id, node) { Ok(()) } else { Err(Damaged) }
     }

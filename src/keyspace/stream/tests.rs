@@ -163,7 +163,7 @@ fn emptied() -> Log {
     [5, 9].into_iter().for_each(|ms| append(&mut log, id(ms, 0), &["f", "v"], UNLIMITED));
     log.delete([id(9, 0)].into_iter());
     log.trim(&Trim { to: Threshold::Id(id(7, 0)), whole_nodes: false, limit: 0 });
-    assert_eq!((log.len(), log.nodes_count()), (0, 1));
+    assert_eq!((log.len(), log.nodes_count(), log.nodes().len()), (0, 1, 0));
     log
 }
 
@@ -181,7 +181,10 @@ fn entries_are_found_and_trimmed_after_the_last_id_was_set_back() {
 
 #[test]
 fn a_stored_node_with_entries_before_its_id_is_loaded_whole() {
-    let mut node = Node::from_listpack(emptied().nodes().next().unwrap().1.clone()).unwrap();
+    let mut log = Log::default();
+    append(&mut log, id(5, 0), &["f", "v"], UNLIMITED);
+    let mut node = Node::from_listpack(log.nodes().next().unwrap().1.clone()).unwrap();
+    node.delete_front(id(5, 0), |_, _| true);
     node.append(id(5, 0), id(3, 1), [&b"f"[..], b"same"].into_iter());
     node.append(id(5, 0), id(4, 0), [&b"g"[..], b"own", b"h", b"7"].into_iter());
     let log = Log::from_nodes([(id(5, 0), node.listpack().clone())]).unwrap();
@@ -334,7 +337,7 @@ proptest! {
             prop_assert_eq!(log.range_back(StreamId::MIN, *id).count(), index + 1);
         }
         for (_, listpack) in log.nodes() {
-            prop_assert!(Node::from_listpack(listpack.clone()).is_ok());
+            prop_assert!(Node::from_listpack(listpack.clone()).is_ok_and(|node| node.live() > 0));
         }
     }
 

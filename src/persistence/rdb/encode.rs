@@ -261,7 +261,7 @@ impl Encoder {
     }
 
     fn stream(&mut self, stream: &Stream, form: StreamForm, out: &mut Vec<u8>) {
-        put_length(stream.log.nodes_count() as u64, out);
+        put_length(stream.log.nodes().len() as u64, out);
         stream.log.nodes().for_each(|(id, listpack)| self.stream_node(id, listpack, out));
         put_stream_counters(stream, out);
         self.stream_groups(stream, form, GroupsPlace::default(), usize::MAX, out);

@@ -51,8 +51,8 @@ fn parts_count(value: Value<'_>) -> Option<u64> {
         Value::Object(Object::Set(set)) if matches!(set.form(), SetForm::Large(_)) => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::SortedSet(set)) if set.listpack().is_none() => (set.len(), ELEMENTS_MIN),
         Value::Object(Object::List(list)) => (list.parts_len(), NODES_MIN),
-        Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => (stream.log.nodes_count(), 0),
-        Value::Object(Object::Stream(stream)) => (stream.log.nodes_count(), NODES_MIN),
+        Value::Object(Object::Stream(stream)) if pending_count(stream) >= ELEMENTS_MIN => (stream.log.nodes().len(), 0),
+        Value::Object(Object::Stream(stream)) => (stream.log.nodes().len(), NODES_MIN),
         _ => return None,
     };
     (count >= min).then_some(count as u64)

@@ -208,3 +208,22 @@ fn redis_7_follows_the_new_commands_and_loads_their_snapshots() {
         &[("XLEN s", ":4"), ("XPENDING s h", "[:1, '5-0', '5-0', [['slotcore-released', '1']]]")],
     );
 }
+
+#[test]
+fn redis_8_follows_streams_that_trimming_has_emptied() {
+    if !Kind::Redis8.is_there("redis_8_follows_streams_that_trimming_has_emptied") {
+        return;
+    }
+    let primary = Server::slotcore(&[QUICK_SYNC, &["--stream-node-max-entries", "2"]].concat());
+    let mut client = primary.connect();
+    // The first node of the stream keeps two deleted entries.
+    client.pipeline(&["XADD s 1 a 1", "XADD s 3 a 3", "XADD s 4 a 4", "XDEL s 3", "XTRIM s MINID 2"]);
+    let replicas = [Kind::Redis8, Kind::Slotcore].map(|kind| replica_of(kind, &primary));
+    let id = client.must("XADD t IDMP p one MAXLEN 0 * a 1");
+    for replica in &replicas {
+        catch_up(replica, &primary);
+        let mut client = replica.connect();
+        check(&mut client, &[("XRANGE s - +", "[['4-0', ['a', '4']]]"), ("XLEN t", ":0"), ("REPLICAOF NO ONE", "+OK")]);
+        assert_eq!(client.must("XADD t IDMP p one * a 1"), id);
+    }
+}

@@ -112,6 +112,8 @@ fn add_with_redis_8_options(
     }
     let policy = options.policy.unwrap_or(Policy::Keep);
     let removals = options.trim.map(|trim| Removals::of_trim(stream, &trim, policy)).unwrap_or_default();
+    // Redis refuses XIDMPRECORD for an entry that is gone. So a trim that takes the new entry is recorded last.
+    let trims_last = idempotent.is_some() && stream.log.get(id).is_none();
     reply_id(&mut cx.reply, id);
     entry.commit(1);
     cx.notify(NotifyFlags::STREAM, "xadd", &args[1]);
@@ -122,15 +124,23 @@ fn add_with_redis_8_options(
         let (mut text, length) = (IdText::new(), removals.length_after_trim.map(|length| length.to_string()));
         let id = id.format(&mut text);
         let mut request: Vec<&[u8]> = vec![b"XADD", &args[1]];
-        if let Some(length) = &length {
+        if let Some(length) = length.as_ref().filter(|_| !trims_last) {
             request.extend([&b"MAXLEN"[..], length.as_bytes()]);
         }
         request.push(id);
         request.extend(args.iter().skip(options.id_at + 1));
         cx.journal_as(&request);
-        removals.record(cx, &args[1]);
+        if !trims_last {
+            removals.record(cx, &args[1]);
+        }
         if let Some((producer, idempotent_id)) = &idempotent {
             cx.journal_apart(&[b"XIDMPRECORD", &args[1], producer, idempotent_id, id]);
+        }
+        if trims_last {
+            if let Some(length) = &length {
+                cx.journal_as(&[b"XTRIM", &args[1], b"MAXLEN", length.as_bytes()]);
+            }
+            removals.record(cx, &args[1]);
         }
     }
     Ok(())

@@ -70,6 +70,11 @@ impl History {
         self.id == *id || self.second.is_some_and(|(second, end)| second == *id && place <= end)
     }
 
+    /// Whether the bytes at `place` are from before the last change of the id, so that another server has written them.
+    pub fn is_inherited(&self, place: u64) -> bool {
+        self.second.is_some_and(|(_, end)| place < end)
+    }
+
     /// `master_replid2` and `second_repl_offset`.
     pub fn second(&self) -> (HexId, i64) {
         match self.second {

@@ -324,7 +324,8 @@ pub fn feed(books: &mut Replication, backlog_bytes: u64, now: UnixMillis, output
         if replica.state == ReplicaState::Online {
             let (begin, kind) = (replica.place, replica.facts.kind);
             let until = log.end().min(begin + WINDOW_BYTES.saturating_sub(unsent_bytes) as u64);
-            if !kind.needs_screening(upstream.is_some()) && !replica.facts.lacks_databases {
+            let is_relayed = upstream.is_some() || history.is_inherited(begin);
+            if !kind.needs_screening(is_relayed) && !replica.facts.lacks_databases {
                 replica.screened = log.end();
                 send(log, replica, until, outputs);
             } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {

@@ -19,7 +19,8 @@ pub enum ReplicaKind {
 }
 
 impl ReplicaKind {
-    /// Whether the log may have commands that this kind lacks. `is_relayed` is true if the log has a primary's stream.
+    /// Whether the log may have commands that this kind lacks. `is_relayed` is true if the replica is about to read what
+    /// a present or former primary of this node has written.
     pub fn needs_screening(self, is_relayed: bool) -> bool {
         self != ReplicaKind::Complete && (self != Redis8 || is_relayed)
     }

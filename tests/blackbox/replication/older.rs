@@ -63,6 +63,29 @@ fn a_chained_replica_takes_a_snapshot_in_place_of_a_command_that_it_lacks() {
 }
 
 #[test]
+fn what_a_former_primary_has_left_in_the_backlog_is_screened_too() {
+    if Kind::newer_peers("what_a_former_primary_has_left_in_the_backlog_is_screened_too").len() < 2 {
+        return;
+    }
+    let ((primary, heir), last) = (pair(Kind::Valkey, Kind::Slotcore, &[]), node(Kind::Redis8, &[]));
+    follow(&last, heir.port);
+    settle(&primary, &last);
+    // The replica cannot log in again until the promotion is over.
+    last.connect().must("CONFIG SET masterauth wrong");
+    last.connect().must("CLIENT KILL TYPE master");
+    // Redis cannot read a payload of Valkey.
+    primary.connect().must("SET a 1");
+    let payload = primary.connect().must("DUMP a");
+    assert!(!primary.connect().cmd(&[&b"RESTORE"[..], b"b", b"0", payload.bytes()]).is_error());
+    settle(&primary, &heir);
+    follow_nobody(&heir);
+    last.connect().must(r#"CONFIG SET masterauth """#);
+    settle(&heir, &last);
+    check(&mut last.connect(), &[("MGET a b", "['1', '1']")]);
+    assert!(heir.log().contains("cannot apply RESTORE"), "{}", heir.log());
+}
+
+#[test]
 fn restored_values_of_newer_servers_reach_redis_7() {
     for kind in Kind::newer_peers("restored_values_of_newer_servers_reach_redis_7") {
         let ((primary, replica), source) = (pair(Kind::Slotcore, Kind::Redis, &[]), node(kind, &[]));

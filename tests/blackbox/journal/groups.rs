@@ -3,7 +3,7 @@
 //! `SLOTCORE_DIFF_SEED` repeats a run.
 
 use super::APPENDING;
-use crate::replication::nodes::{follow, node, settle, wait_until_up};
+use crate::replication::nodes::{follow, node, pair, settle, wait_until_up};
 use crate::support::random::Random;
 use crate::support::{Client, Kind, Server, check, fresh_seed, number_from_env};
 
@@ -66,6 +66,19 @@ fn groups_count_as_those_of_valkey() {
         for (at, (our, their)) in ours.iter().zip(&theirs).enumerate() {
             assert_eq!(our.to_string(), their.to_string(), "after {:#?}", &lines[..=at]);
         }
+    }
+}
+
+#[test]
+fn a_count_above_the_added_entries_is_lowered_also_on_replicas() {
+    let (primary, replica) = pair(Kind::Slotcore, Kind::Redis, &[]);
+    let lines = ["XADD s 1 f v", "XGROUP CREATE s a 0 ENTRIESREAD 7", "XGROUP CREATE s b 0", "XADD s 2 f v"];
+    lines.iter().chain(&["XGROUP SETID s b 1 ENTRIESREAD 7"]).for_each(|line| _ = primary.connect().must(line));
+    settle(&primary, &replica);
+    for server in [&primary, &replica] {
+        let groups = server.connect().must("XINFO GROUPS s");
+        let counts = groups.items().iter().map(|group| group.field("entries-read").expect("a count").integer());
+        assert_eq!(counts.collect::<Vec<_>>(), [1, 2], "{:?}", server.kind);
     }
 }
 

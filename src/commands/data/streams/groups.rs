@@ -20,6 +20,10 @@ const NO_KEY: CommandError = CommandError::text_static(
 struct Options {
     make_stream: bool,
     entries_read: Option<i64>,
+    /// The index of the argument that has set `entries_read`.
+    count_at: usize,
+    /// Whether `entries_read` is less than that argument.
+    is_lowered: bool,
 }
 
 impl Options {
@@ -39,6 +43,7 @@ impl Options {
                         }
                     };
                     at += 1;
+                    options.count_at = at;
                 }
                 _ => return Err(unknown_form(args, "XGROUP")),
             }
@@ -46,11 +51,26 @@ impl Options {
         }
         Ok(options)
     }
+
+    /// A group cannot have read more entries than its stream has ever had, so a client's count is lowered as in Redis 8.
+    /// A replayed count stays, because Valkey and Redis 7 keep theirs.
+    fn limit_count(&mut self, entries_added: u64, is_replayed: bool) {
+        if !is_replayed && self.entries_read.is_some_and(|count| count.cast_unsigned() > entries_added) {
+            (self.entries_read, self.is_lowered) = (Some(entries_added.cast_signed()), true);
+        }
+    }
+
+    /// Records the request with the lowered count, if there is one.
+    fn record(&self, cx: &mut DataContext<'_>, args: &Args<'_>) {
+        if let Some(count) = self.entries_read.filter(|_| self.is_lowered) {
+            cx.journal_with(args, &[(self.count_at, itoa::Buffer::new().format(count).as_bytes())]);
+        }
+    }
 }
 
 /// XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD count].
 fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let options = Options::parse(args, true)?;
+    let (mut options, is_replayed) = (Options::parse(args, true)?, cx.obeys());
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
     let stream = entry.collection::<Stream>()?;
@@ -67,6 +87,7 @@ fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     if stream.is_some_and(|stream| stream.groups.get(&args[3]).is_some()) {
         return Err(CommandError::text_static("BUSYGROUP Consumer Group name already exists"));
     }
+    options.limit_count(stream.map_or(0, |stream| stream.log.entries_added()), is_replayed);
     let group = Group::new(last_id, options.entries_read);
     let is_new = !entry.exists();
     entry.collection_or_new::<Stream>()?.groups.create(&args[3], group);
@@ -75,6 +96,7 @@ fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     } else {
         entry.commit_aside(1);
     }
+    options.record(cx, args);
     cx.reply.ok();
     cx.notify(NotifyFlags::STREAM, "xgroup-create", &args[2]);
     Ok(())
@@ -82,7 +104,7 @@ fn create(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// XGROUP SETID key group id | $ [ENTRIESREAD count].
 fn setid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let options = Options::parse(args, false)?;
+    let (mut options, is_replayed) = (Options::parse(args, false)?, cx.obeys());
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
     let Stream { log, groups } = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?;
@@ -94,8 +116,10 @@ fn setid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         b"$" => log.last_id(),
         _ => ids::any(&args[4], 0)?,
     };
+    options.limit_count(log.entries_added(), is_replayed);
     group.entries_read = options.entries_read;
     entry.commit_aside(1);
+    options.record(cx, args);
     cx.reply.ok();
     cx.notify(NotifyFlags::STREAM, "xgroup-setid", &args[2]);
     Ok(())

@@ -41,9 +41,8 @@ impl Options {
             match args.get(at + 1) {
                 _ if is_word(option, "FORCE") => force = true,
                 Some(count) if is_word(option, "IDS") => {
-                    let count =
-                        parse_i64(count).and_then(|count| usize::try_from(count).ok()).filter(|count| *count > 0);
-                    let count = count.ok_or(refuse("ERR numids must be a positive integer"))?;
+                    let count = parse_i64(count).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+                    let count = count.ok_or(refuse("ERR numids must be a positive integer"))? as usize;
                     if count > args.len() - at - 2 {
                         return Err(refuse("ERR number of IDs doesn't match numids"));
                     }

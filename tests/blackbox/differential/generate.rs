@@ -21,6 +21,8 @@ pub enum Compare {
     Hello,
     /// Streams: times of pending entries and consumers differ.
     StreamTimes,
+    /// XREADGROUP with CLAIM: idle times differ, and with them the order of entries.
+    Claimed,
 }
 
 #[derive(Clone, Debug)]
@@ -316,7 +318,7 @@ pub struct Generator {
     /// While a transaction is made, its tag is that of all requests.
     tag_is_held: bool,
     /// Where the ids of streams have got to.
-    stream_ms: u64,
+    pub stream_ms: u64,
 }
 
 impl Generator {

@@ -239,6 +239,9 @@ fn run(peer: Kind, cluster: bool, commands_default: u64) {
     };
     let mut generator = Generator::new(seed, cluster);
     generator.families = newer::families(peer);
+    if peer == Kind::Redis8 {
+        generator.stream_ms = streams::AHEAD_MS;
+    }
     let mut run = Run {
         seed,
         cluster,
@@ -539,6 +542,10 @@ fn same(ours: &Value, theirs: &Value, compare: Compare) -> bool {
             (Value::Integer(our), Value::Integer(their)) => {
                 *our >= 0 && *their >= 0 && our.abs_diff(*their) <= margin.unsigned_abs()
             }
+            (Value::Array(ours), Value::Array(theirs)) => {
+                ours.len() == theirs.len()
+                    && ours.iter().zip(theirs).all(|(our, their)| our == their || same(our, their, compare))
+            }
             _ => false,
         },
         Compare::AnyOrder => {
@@ -546,6 +553,7 @@ fn same(ours: &Value, theirs: &Value, compare: Compare) -> bool {
         }
         Compare::SameType => std::mem::discriminant(ours) == std::mem::discriminant(theirs),
         Compare::StreamTimes => streams::without_times(ours) == streams::without_times(theirs),
+        Compare::Claimed => sorted(&streams::without_times(ours)) == sorted(&streams::without_times(theirs)),
         Compare::Hello => without_identity(ours) == without_identity(theirs),
     }
 }

@@ -1,12 +1,12 @@
 //! The commands and options that Redis 8 and Valkey 9 have added, beside the server that has them.
 //!
-//! They are mixed with the older commands of strings and bitmaps. `SLOTCORE_DIFF_COMMANDS` (default 6000 here) is the
-//! number of requests for each peer.
+//! They are mixed with the older commands of strings, bitmaps, hashes and streams. `SLOTCORE_DIFF_COMMANDS` (default 6000
+//! here) is the number of requests for each peer.
 
 use super::bits::BITS;
-use super::generate::Compare::{AnyOrder, Exact};
+use super::generate::Compare::{AnyOrder, Claimed, Close, Exact};
 use super::generate::{Row, STRINGS};
-use super::run;
+use super::{hashes, run, streams};
 use crate::support::{Kind, Value};
 
 const COMMANDS_DEFAULT: u64 = 6000;
@@ -30,7 +30,12 @@ const FIELDS: &[Row] = &[
     (3, "HEXPIREAT <hash> {33177117420|33177117425|1} {NX|XX|GT|LT} FIELDS 1 <field>", Exact),
     (1, "{HEXPIRE|HPEXPIRE} <hash> 0 FIELDS 1 <field>", Exact),
     (6, "{HEXPIRETIME|HPEXPIRETIME|HPERSIST|HGETDEL|HGETEX} <hash> FIELDS 2 <field> <field>", Exact),
-    (1, "{HTTL|HPTTL} <hash> FIELDS 1 missing", Exact),
+    // Only this field gets times that count from each server's now.
+    (1, "HSETEX <hash> {EX <rel_s>|PX <rel_ms>} FIELDS 1 relative <val>", Exact),
+    (1, "HGETEX <hash> {EX <rel_s>|PX <rel_ms>} FIELDS 1 relative", Exact),
+    (1, "{HEXPIRE <hash> <rel_s>|HPEXPIRE <hash> <rel_ms>} {NX|XX} FIELDS 1 relative", Exact),
+    (2, "HTTL <hash> FIELDS 2 relative <field>", Close(3)),
+    (2, "HPTTL <hash> FIELDS 2 relative <field>", Close(3000)),
     (2, "HGETEX <hash> {PERSIST|PXAT 33177117420000|EXAT 1} FIELDS 2 <field> <field>", Exact),
     (2, "HSETEX <hash> {FNX|FXX} {KEEPTTL|PXAT 33177117425000} FIELDS 2 <field> <val> <field> <val>", Exact),
     (3, "HSETEX <hash> {KEEPTTL|EXAT 33177117420|PXAT 1} FIELDS 1 <field> <val>", Exact),
@@ -52,7 +57,27 @@ const OF_REDIS: &[Row] = &[
     (3, "{ZUNIONSTORE|ZINTERSTORE} <zset> 2 <zset> <zset> [WEIGHTS <at> 0.5] AGGREGATE COUNT", Exact),
 ];
 
+const STREAMS_OF_REDIS: &[Row] = &[
+    (6, "XADD <stream> {IDMP <producer> <producer>|IDMPAUTO <producer>} * f {1|2|3}", Exact),
+    (1, "XADD <stream> [NOMKSTREAM|MAXLEN <few>] IDMPAUTO <producer> {*|*|<new_id>} <entry>", Exact),
+    (3, "XADD <stream> {KEEPREF|DELREF|ACKED} {MAXLEN <few>|MINID <id>|MAXLEN ~ <few>} <new_id> <entry>", Exact),
+    (4, "XTRIM <stream> {MAXLEN <few>|MINID <id>|MAXLEN ~ <few> LIMIT <few>} [KEEPREF|DELREF|ACKED]", Exact),
+    (5, "XDELEX <stream> [KEEPREF|DELREF|ACKED] IDS {3|3|3|3|<few>} <id> <id> <id>", Exact),
+    (8, "XACKDEL <stream> <group> [KEEPREF|DELREF|ACKED] IDS {3|3|3|3|<few>} <id> <id> <id>", Exact),
+    (8, "XNACK <stream> <group> {SILENT|FAIL|FATAL} IDS 3 <id> <id> <id> [FORCE|RETRYCOUNT <deliveries>]", Exact),
+    (2, "XCFGSET <stream> [IDMP-MAXSIZE <few>|IDMP-DURATION 500|IDMP-DURATION 86401]", Exact),
+    (2, "XIDMPRECORD <stream> <producer> <producer> <id>", Exact),
+    // Valkey finds nothing if the stream's last id has no entry.
+    (2, "XREAD [COUNT <few>] STREAMS <stream> <stream> <max> {<max>|<after>}", Exact),
+    // Without COUNT: which entries are the oldest depends on the milliseconds of each server.
+    (4, "XREADGROUP GROUP <group> <consumer> CLAIM <idle> [NOACK] STREAMS <stream> {>|>|>|<after>}", Claimed),
+    (6, "XGROUP CREATE <stream> <group> 0", Exact),
+    (6, "XREADGROUP GROUP <group> <consumer> STREAMS <stream> >", Exact),
+    (20, "XADD <stream> <new_id> <entry>", Exact),
+];
+
 const OF_VALKEY: &[Row] = &[
+    (1, "CLUSTER FLUSHSLOT <slot> [SYNC|ASYNC]", Exact),
     (6, "DELIFEQ <key> {a|12|<val>}", Exact),
     (4, "BITCOUNT <key> <range_end>", Exact),
     (4, "ZSCAN <zset> 0 NOSCORES COUNT 1000 [MATCH m*|NOSCORES|NOVALUES]", AnyOrder),
@@ -71,8 +96,20 @@ const KNOWN: &[(&str, &str, &str, &str)] = &[
     ("MSETEX", "-ERR ", "-CROSSSLOT ", "the servers find other keys if the count is wrong"),
     ("MSETEX", "-CROSSSLOT ", "-ERR ", "the servers find other keys if the count is wrong"),
     ("GEOSEARCH GEOSEARCHSTORE", "-ERR exactly one of BYRADIUS, ", "-ERR exactly one of BY", "we give Redis's text"),
+    ("HSCAN", "-ERR invalid cursor", "", "as in Redis 7.2, an empty cursor counts as 0"),
+    ("XREAD", "-ERR Unbalanced 'xread' ", "-ERR Unbalanced 'xread' ", "we give Redis's text, which names `+`"),
     ("OBJECT", "'", "'", "each server has its own limits for encodings"),
-    ("XINFO", "[", "[", "the tests of streams compare this"),
+];
+
+/// Fields of XINFO STREAM that we leave out while they have these values, as docs/streams.md says.
+const UNUSED_STATE: &[(&str, i64)] = &[
+    ("idmp-duration", 100),
+    ("idmp-maxsize", 100),
+    ("pids-tracked", 0),
+    ("iids-tracked", 0),
+    ("iids-added", 0),
+    ("iids-duplicates", 0),
+    ("nacked-count", 0),
 ];
 
 #[test]
@@ -95,8 +132,23 @@ fn compare_with(peer: Kind, test: &str) {
 /// The families of requests for a peer, each as often as it should be drawn. Empty for Redis 7.
 pub fn families(peer: Kind) -> &'static [&'static [Row]] {
     match peer {
-        Kind::Redis8 => &[STRINGS, BITS, FIELDS, OF_BOTH, OF_BOTH, OF_REDIS, OF_REDIS, OF_REDIS],
-        Kind::Valkey => &[STRINGS, BITS, FIELDS, OF_BOTH, OF_BOTH, OF_VALKEY, OF_VALKEY],
+        Kind::Redis8 => &[
+            STRINGS,
+            BITS,
+            hashes::ROWS,
+            streams::ROWS,
+            FIELDS,
+            FIELDS,
+            OF_BOTH,
+            OF_REDIS,
+            OF_REDIS,
+            STREAMS_OF_REDIS,
+            STREAMS_OF_REDIS,
+            STREAMS_OF_REDIS,
+        ],
+        Kind::Valkey => {
+            &[STRINGS, BITS, hashes::ROWS, streams::ROWS, FIELDS, FIELDS, OF_BOTH, OF_BOTH, OF_VALKEY, OF_VALKEY]
+        }
         Kind::Redis | Kind::Slotcore => &[],
     }
 }
@@ -136,10 +188,27 @@ pub fn is_comparable(peer: Kind, cluster: bool, args: &[Vec<u8>]) -> bool {
 }
 
 pub fn is_known(peer: Kind, args: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
+    if peer == Kind::Redis8 && args[0].eq_ignore_ascii_case(b"XINFO") {
+        let [ours, theirs] = [ours, theirs].map(|reply| without_unused_state(&streams::without_times(reply)));
+        return ours == theirs;
+    }
     let (ours, theirs) = (ours.to_string(), theirs.to_string());
     let is_command = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     peer != Kind::Redis
         && KNOWN.iter().any(|(commands, their_start, our_start, _)| {
             commands.split(' ').any(is_command) && theirs.starts_with(their_start) && ours.starts_with(our_start)
         })
+}
+
+/// XINFO's reply without [`UNUSED_STATE`], and without the greatest deleted id: only here does `ACKED` raise it.
+fn without_unused_state(reply: &Value) -> Value {
+    let Value::Array(items) = reply else { return reply.clone() };
+    let is_unused = |pair: &[Value]| match pair {
+        [Value::Bulk(name), _] if name == b"max-deleted-entry-id" => true,
+        [Value::Bulk(name), Value::Integer(value)] => {
+            UNUSED_STATE.iter().any(|unused| (unused.0.as_bytes(), unused.1) == (name, *value))
+        }
+        _ => false,
+    };
+    Value::Array(items.chunks(2).filter(|pair| !is_unused(pair)).flatten().map(without_unused_state).collect())
 }

@@ -51,6 +51,9 @@ pub const ROWS: &[Row] = &[
     (1, "COPY <stream> <stream> REPLACE", Exact),
 ];
 
+/// Where ids begin beside Redis 8. It is far ahead, so `*` gives the same id on both servers, and no idempotent id expires.
+pub const AHEAD_MS: u64 = 33_000_000_000_000;
+
 const EDGE_IDS: &[&str] = &[
     "0",
     "0-0",
@@ -108,6 +111,7 @@ pub fn words(token: &str, random: &mut Random, last_ms: &mut u64) -> Option<Vec<
         "<idle>" => random.pick(&["0", "0", "0", "100000000", "-1", "x"]).to_owned(),
         "<group>" => format!("g{}", random.below(2)),
         "<consumer>" => random.pick(&["ann", "bob", "c\r\n", ""]).to_owned(),
+        "<producer>" => random.pick(&["one", "one", "two", "three", "p\r\n", ""]).to_owned(),
         "<entry>" => return Some(entry(random)),
         _ => return None,
     };
@@ -134,9 +138,15 @@ fn entry(random: &mut Random) -> Vec<Vec<u8>> {
     }
 }
 
-/// What is sent before a request: 7.0 creates the consumer of these only when there is something for it.
+/// What is sent before a request. 7.0 creates a consumer only when there is something for it, and `*` must not take its
+/// id from the clock.
 pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
     let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
+    if is(b"XADD") && args.iter().any(|arg| arg.starts_with(b"IDMP")) {
+        let id = AHEAD_MS.to_string();
+        let words: [&[u8]; 5] = [b"XADD", &args[1], id.as_bytes(), b"f", b"first"];
+        return vec![Request { args: words.map(<[u8]>::to_vec).to_vec(), compare: Compare::Exact }];
+    }
     let (keys, names) = if is(b"XREADGROUP") {
         let first = args.iter().position(|arg| arg == b"STREAMS").map_or(args.len(), |streams| streams + 1);
         (&args[first..first + (args.len() - first) / 2], &args[2..4])
@@ -157,13 +167,13 @@ pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
 const OWN_FIELDS: &[&[u8]] =
     &[b"idle", b"inactive", b"seen-time", b"active-time", b"radix-tree-nodes", b"entries-read", b"lag"];
 
-/// The reply without times: those under a name, and those in the rows of pending entries.
+/// The reply without times: those under a name, and those in the rows of pending or claimed entries.
 pub fn without_times(value: &Value) -> Value {
     let is_own = |name: &Value| matches!(name, Value::Bulk(name) if OWN_FIELDS.contains(&name.as_slice()));
     match value {
         Value::Array(items) => match items.as_slice() {
-            [Value::Bulk(id), Value::Bulk(consumer), Value::Integer(_), deliveries] => {
-                Value::Array(vec![Value::Bulk(id.clone()), Value::Bulk(consumer.clone()), deliveries.clone()])
+            [id @ Value::Bulk(_), consumer_or_fields, Value::Integer(_), deliveries] => {
+                Value::Array(vec![id.clone(), consumer_or_fields.clone(), deliveries.clone()])
             }
             [Value::Bulk(id), Value::Integer(_), deliveries @ Value::Integer(_)] => {
                 Value::Array(vec![Value::Bulk(id.clone()), deliveries.clone()])

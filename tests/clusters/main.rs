@@ -8,3 +8,4 @@ mod large;
 mod linux;
 mod program;
 mod run;
+mod seeds;

@@ -14,7 +14,7 @@ const START_UNIX_NS: i64 = 1_893_456_000 * 1_000_000_000;
 
 /// A simulated machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Host(usize);
+pub struct Host(pub(super) usize);
 
 pub struct HostState {
     pub name: String,

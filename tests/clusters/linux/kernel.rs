@@ -13,7 +13,7 @@ use slotcore::runtime::process::allocator;
 use super::descriptors::Description;
 use super::hosts::{Host, HostState};
 use super::network::Socket;
-use super::processes::ProcessState;
+use super::processes::{OutputLine, ProcessState};
 use super::scheduler::{self, Scheduler};
 
 /// The result of a system call.
@@ -28,6 +28,7 @@ pub struct Kernel {
     /// `None` once the last descriptor is closed.
     pub descriptions: Vec<Option<Description>>,
     pub sockets: Vec<Socket>,
+    pub output_lines: Vec<OutputLine>,
 }
 
 /// Nobody waits for this lock, because one thread runs at a time.
@@ -44,8 +45,8 @@ thread_local! {
 pub fn boot(seed: u64, main: impl FnOnce() + Send + 'static) -> ! {
     let mut random = Dice(Random::new(seed));
     let scheduler = Scheduler::new(&mut random);
-    let (hosts, processes, descriptions, sockets) = Default::default();
-    *KERNEL.lock().unwrap() = Some(Kernel { random, scheduler, hosts, processes, descriptions, sockets });
+    let (hosts, processes, descriptions, sockets, output_lines) = Default::default();
+    *KERNEL.lock().unwrap() = Some(Kernel { random, scheduler, hosts, processes, descriptions, sockets, output_lines });
     Host::new("test", Ipv4Addr::new(10, 0, 0, 1)).spawn("test", || {
         main();
         // SAFETY: ends the process; the log has no buffer.

@@ -27,7 +27,7 @@ pub use disk::Disk;
 pub use hosts::Host;
 pub use kernel::boot;
 pub use network::Link;
-pub use processes::{Exit, Process};
+pub use processes::{Exit, OutputLine, Process};
 
 /// Writes one line to the log of the run, behind the time, the host and the name of the thread.
 pub fn note(text: impl Display) {
@@ -39,6 +39,11 @@ pub fn note(text: impl Display) {
 /// virtual CPU, so a run with many nodes needs a short time.
 pub fn set_reading_time(duration: Duration) {
     kernel::with(|kernel| kernel.scheduler.reading_ns = duration.as_nanos() as u64);
+}
+
+/// The lines that all processes have written so far, without the first `skipped_count`.
+pub fn output_lines(skipped_count: usize) -> Vec<OutputLine> {
+    kernel::with(|kernel| kernel.output_lines[skipped_count..].to_vec())
 }
 
 /// The virtual time since the start. It is the same on all hosts, and no two readings are equal.

@@ -5,6 +5,7 @@ use std::os::fd::RawFd;
 use std::time::Duration;
 
 use super::disk;
+use super::hosts::Host;
 use super::kernel::{self, Kernel};
 use super::scheduler::{self, Wait};
 
@@ -42,6 +43,14 @@ pub struct ProcessState {
     output: Vec<u8>,
     /// The part of `output` that is in the log of the run.
     logged_bytes: usize,
+}
+
+/// A line that a process has written to its standard output or error.
+#[derive(Clone)]
+pub struct OutputLine {
+    pub at: Duration,
+    pub host: Host,
+    pub text: String,
 }
 
 impl Process {
@@ -159,7 +168,11 @@ impl Kernel {
         let Some(end) = unlogged.iter().rposition(|byte| *byte == b'\n') else { return };
         let text = String::from_utf8_lossy(&unlogged[..end]).into_owned();
         process.logged_bytes += end + 1;
-        text.lines().for_each(|line| self.log(without_log_header(line)));
+        let (host, at) = (Host(process.host), Duration::from_nanos(self.scheduler.now_ns()));
+        for line in text.lines().map(without_log_header) {
+            self.log(line);
+            self.output_lines.push(OutputLine { at, host, text: line.to_owned() });
+        }
     }
 }
 

@@ -1,0 +1,327 @@
+//! What an administrator does, with `slotcore cluster` and with commands. Faults may let each operation fail.
+//! [`tidy_up`] then does what the manual says.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::clients::SLOTS;
+use super::history::{Backup, IncidentKind};
+use super::plan::{Action, Persistence, spread};
+use super::random::Random;
+use super::stage::Stage;
+use crate::cluster::{Client, Member, Node, PORT, Value, finish_tool, start_tool};
+use crate::linux;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const REPLY_LIMIT: Duration = Duration::from_secs(3);
+const MOVE_OPTIONS: &str = "--cluster-yes --cluster-timeout 1000";
+const NODES_MAX: usize = 8;
+
+pub const OPERATIONS: &[Action] = &[
+    Action { name: "failover", run: |stage, random| fail_over(stage, random, "") },
+    Action { name: "failover", run: |stage, random| fail_over(stage, random, "") },
+    Action { name: "force", run: |stage, random| fail_over(stage, random, "FORCE") },
+    Action { name: "takeover", run: |stage, random| fail_over(stage, random, "TAKEOVER") },
+    Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
+    Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
+    Action { name: "move-keys", run: |stage, random| rearrange(stage, random, move_keys) },
+    Action { name: "reshard", run: |stage, random| rearrange(stage, random, reshard) },
+    Action { name: "reshard-keys", run: |stage, random| rearrange(stage, random, reshard_key_by_key) },
+    Action { name: "rebalance", run: |stage, random| rearrange(stage, random, rebalance) },
+    Action { name: "add-node", run: |stage, random| rearrange(stage, random, add_node) },
+    Action { name: "del-node", run: |stage, random| rearrange(stage, random, remove_node) },
+    Action { name: "replicate", run: replicate },
+    Action { name: "rewrite", run: rewrite },
+    Action { name: "save", run: save },
+    Action { name: "backup", run: back_up },
+    Action { name: "active-cores", run: spread_and_gather },
+    Action { name: "drop-links", run: drop_links },
+];
+
+/// A node, and what it says of itself.
+type Role = (Node, Member);
+
+/// Sends a command, and logs it with its reply. `None` if that is an error, or does not come.
+fn order(node: &Node, command: &str) -> Option<Value> {
+    linux::note(format_args!("to {node}: {command}"));
+    let reply = Client::connect(node.address(), REPLY_LIMIT).and_then(|mut client| client.try_ask(command));
+    match &reply {
+        Ok(reply) => linux::note(format_args!("from {node}: {reply}")),
+        Err(error) => linux::note(format_args!("from {node}: {error}")),
+    }
+    reply.ok().filter(|reply| !reply.is_error())
+}
+
+/// Runs `slotcore cluster`, where a fault can kill it.
+fn run_tool(stage: &Stage, command: &str) -> Result<String, String> {
+    let process = start_tool(command);
+    stage.state().tool = Some(process);
+    finish_tool(process)
+}
+
+fn pick(roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Option<Role> {
+    let fitting: Vec<&Role> = roles.iter().filter(|role| fits(role)).collect();
+    (!fitting.is_empty()).then(|| fitting[random.index(fitting.len())].clone())
+}
+
+/// Turns the focus to these nodes and the others of their shards.
+fn focus_on(stage: &Stage, roles: &[Role], members: &[&Member]) {
+    let shard = |member: &Member| member.primary_id.clone().unwrap_or_else(|| member.id.clone());
+    let concerned = roles.iter().filter(|(_, other)| members.iter().any(|member| shard(member) == shard(other)));
+    stage.state().focus = concerned.map(|(node, _)| node.clone()).collect();
+}
+
+// ---- roles ----------------------------------------------------------------------------------------------------------
+
+fn fail_over(stage: &Stage, random: &mut Random, option: &str) {
+    let roles = stage.cluster.roles();
+    if let Some((replica, member)) = pick(&roles, random, |(_, member)| !member.is_primary()) {
+        focus_on(stage, &roles, &[&member]);
+        order(&replica, &format!("CLUSTER FAILOVER {option}"));
+    }
+}
+
+/// Gives a replica to another primary.
+fn replicate(stage: &Stage, random: &mut Random) {
+    let roles = stage.cluster.roles();
+    let Some((replica, member)) = pick(&roles, random, |(_, member)| !member.is_primary()) else { return };
+    let is_other = |(_, other): &Role| other.slots_count() > 0 && Some(&other.id) != member.primary_id.as_ref();
+    let Some((primary, other)) = pick(&roles, random, is_other) else { return };
+    stage.state().focus = vec![replica.clone(), primary];
+    order(&replica, &format!("CLUSTER REPLICATE {}", other.id));
+}
+
+// ---- slots ----------------------------------------------------------------------------------------------------------
+
+/// Runs `step` unless another one that moves slots or changes the members is under way.
+fn rearrange(stage: &Stage, random: &mut Random, step: fn(&Stage, &mut Random) -> Option<()>) {
+    if !std::mem::replace(&mut stage.state().is_rearranging, true) {
+        step(stage, random);
+        stage.state().is_rearranging = false;
+    }
+}
+
+/// A slot with keys that is not open, its primary, and another primary.
+fn pick_move(stage: &Stage, random: &mut Random) -> Option<(u16, Role, Role)> {
+    let (roles, slot) = (stage.cluster.roles(), SLOTS[random.index(SLOTS.len())]);
+    if roles.iter().any(|(_, member)| member.open_slots.contains(&slot)) {
+        fix(stage, &roles[0].0).ok();
+        return None;
+    }
+    let source = pick(&roles, random, |(_, member)| member.has_slot(slot))?;
+    let target =
+        pick(&roles, random, |(node, member)| member.is_primary() && !member.has_slot(slot) && is_member(stage, node))?;
+    focus_on(stage, &roles, &[&source.1, &target.1]);
+    Some((slot, source, target))
+}
+
+fn is_member(stage: &Stage, node: &Node) -> bool {
+    !stage.state().half_members.contains(node)
+}
+
+/// Moves one slot, or all of a node, with `CLUSTER MIGRATESLOTS` or `CLUSTER MIGRATION`. Sometimes it cancels that.
+fn migrate(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (slot, (source, from), (target, to)) = pick_move(stage, random)?;
+    let ranges = if random.chance(15) { from.slots } else { vec![slot..=slot] };
+    let ranges: Vec<String> = ranges.iter().map(|range| format!("{} {}", range.start(), range.end())).collect();
+    let (ranges, began) = (ranges.join(" "), linux::now());
+    match random.chance(25) {
+        true => order(&target, &format!("CLUSTER MIGRATION IMPORT {ranges}")),
+        false => order(&source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {}", to.id)),
+    };
+    if random.chance(15) {
+        sleep(spread(random, MILLISECOND / 10, 20 * MILLISECOND));
+        order(&source, "CLUSTER CANCELSLOTMIGRATIONS");
+    }
+    wait_for_migrations(stage);
+    stage.record(began, IncidentKind::Migration);
+    Some(())
+}
+
+/// Waits until every node answers, and none takes part in a migration.
+fn wait_for_migrations(stage: &Stage) {
+    let is_over =
+        |job: &Value| ["success", "failed", "cancelled"].contains(&job.field("state").unwrap().text().as_str());
+    let is_idle = |node: &Node| {
+        let jobs = node.try_ask("CLUSTER GETSLOTMIGRATIONS").ok().filter(|reply| !reply.is_error());
+        !node.is_running() || jobs.is_some_and(|jobs| jobs.items().iter().all(is_over))
+    };
+    sleep(20 * MILLISECOND);
+    crate::cluster::wait_until("all migrations end", || stage.cluster.nodes().iter().all(is_idle));
+}
+
+fn reshard(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (_, (source, from), (_, to)) = pick_move(stage, random)?;
+    let count = from.slots_count().min(1 + random.index(400));
+    let slots = format!("--cluster-from {} --cluster-to {} --cluster-slots {count}", from.id, to.id);
+    migrate_with_tool(stage, &format!("reshard {} {slots}", source.address()))
+}
+
+/// Evens the slots out, or takes all from one primary.
+fn rebalance(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (_, (source, from), _) = pick_move(stage, random)?;
+    let weight = if random.chance(50) { format!("--cluster-weight {}=0", from.id) } else { String::new() };
+    migrate_with_tool(stage, &format!("rebalance {} --cluster-use-empty-masters {weight}", source.address()))
+}
+
+fn migrate_with_tool(stage: &Stage, command: &str) -> Option<()> {
+    let began = linux::now();
+    let result = run_tool(stage, &format!("{command} {MOVE_OPTIONS}"));
+    wait_for_migrations(stage);
+    stage.record(began, IncidentKind::Migration);
+    result.ok().map(drop)
+}
+
+fn reshard_key_by_key(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (_, (source, from), (_, to)) = pick_move(stage, random)?;
+    // The tool takes the lowest slots.
+    let slots: Vec<u16> = from.slots.iter().cloned().flatten().take(1 + random.index(4)).collect();
+    let what = format!("--cluster-from {} --cluster-to {} --cluster-slots {}", from.id, to.id, slots.len());
+    let began = linux::now();
+    let result = run_tool(stage, &format!("reshard {} {what} --cluster-key-by-key {MOVE_OPTIONS}", source.address()));
+    stage.record(began, IncidentKind::KeyMove { slots, is_interrupted: result.is_err() });
+    Some(())
+}
+
+/// The steps of the cluster specification, slowly, so that clients meet the open slot.
+fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (slot, (source, from), (target, to)) = pick_move(stage, random)?;
+    let (began, pause) = (linux::now(), spread(random, MILLISECOND, 100 * MILLISECOND));
+    let mut steps = || {
+        order(&target, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id))?;
+        order(&source, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id))?;
+        loop {
+            sleep(pause);
+            let keys = order(&source, &format!("CLUSTER GETKEYSINSLOT {slot} {}", 1 + random.below(8)))?;
+            let keys: Vec<String> = keys.items().iter().map(Value::text).collect();
+            if keys.is_empty() {
+                break;
+            }
+            order(&source, &format!("MIGRATE {} {PORT} \"\" 0 1000 KEYS {}", target.host.ip(), keys.join(" ")))?;
+        }
+        order(&target, &format!("CLUSTER SETSLOT {slot} NODE {}", to.id))?;
+        order(&source, &format!("CLUSTER SETSLOT {slot} NODE {}", to.id))
+    };
+    let is_interrupted = steps().is_none();
+    stage.record(began, IncidentKind::KeyMove { slots: vec![slot], is_interrupted });
+    Some(())
+}
+
+/// `slotcore cluster fix`. Where two nodes have different copies of a key, it keeps the one that clients have seen.
+fn fix(stage: &Stage, entry: &Node) -> Result<String, String> {
+    let slots = stage.cluster.roles().into_iter().flat_map(|(_, member)| member.open_slots).collect();
+    let (began, command) = (linux::now(), format!("fix {} {MOVE_OPTIONS}", entry.address()));
+    let result = match run_tool(stage, &command) {
+        Err(output) if output.contains("--cluster-replace") => run_tool(stage, &format!("{command} --cluster-replace")),
+        result => result,
+    };
+    stage.record(began, IncidentKind::KeyMove { slots, is_interrupted: true });
+    result
+}
+
+// ---- members --------------------------------------------------------------------------------------------------------
+
+fn add_node(stage: &Stage, random: &mut Random) -> Option<()> {
+    let roles = stage.cluster.roles();
+    let (entry, _) = pick(&roles, random, |(_, member)| member.slots_count() > 0)?;
+    let node = (stage.cluster.nodes().len() < NODES_MAX).then(|| stage.cluster.start_node())?;
+    stage.state().half_members.push(node.clone());
+    stage.state().focus = vec![node.clone()];
+    sleep(50 * MILLISECOND);
+    let role = if random.chance(60) { "--cluster-replica" } else { "" };
+    run_tool(stage, &format!("add-node {} {} {role} --cluster-wait 4", node.address(), entry.address())).ok()?;
+    stage.state().half_members.retain(|other| *other != node);
+    Some(())
+}
+
+fn remove_node(stage: &Stage, random: &mut Random) -> Option<()> {
+    let roles = stage.cluster.roles();
+    let (node, member) = pick(&roles, random, |(node, member)| member.slots_count() == 0 && is_member(stage, node))?;
+    let (entry, _) = pick(&roles, random, |(_, member)| member.slots_count() > 0)?;
+    stage.state().half_members.push(node.clone());
+    run_tool(stage, &format!("del-node {} {}", entry.address(), member.id)).ok()?;
+    node.retire();
+    Some(())
+}
+
+/// After the faults: ends the nodes that have not joined or have left, and removes the ids that no node has any more.
+///
+/// # Errors
+/// A node does not answer yet.
+pub fn settle_members(stage: &Stage) -> Result<(), String> {
+    let half_members = stage.state().half_members.clone();
+    if half_members.is_empty() {
+        return Ok(());
+    }
+    let view = |node: &Node| node.view().ok_or_else(|| format!("{node} does not answer"));
+    for node in half_members.iter().filter(|node| !node.is_retired()) {
+        let members = view(node)?;
+        let myself = members.iter().find(|member| member.has_flag("myself")).expect("a node knows itself");
+        if myself.slots_count() == 0 && members.iter().all(|member| member.primary_id.as_ref() != Some(&myself.id)) {
+            node.retire();
+        }
+    }
+    let nodes = stage.cluster.nodes();
+    let views = nodes.iter().map(view).collect::<Result<Vec<_>, _>>()?;
+    let is_alive = |id: &str| views.iter().flatten().any(|member| member.id == id && member.has_flag("myself"));
+    for (node, view) in nodes.iter().zip(&views) {
+        for member in view.iter().filter(|member| !is_alive(&member.id) && !member.has_flag("handshake")) {
+            order(node, &format!("CLUSTER FORGET {}", member.id));
+        }
+    }
+    Ok(())
+}
+
+/// In a settled cluster: finishes the moves that were interrupted.
+///
+/// # Panics
+/// `fix` fails, or `check` does afterwards.
+pub fn tidy_up(stage: &Stage) {
+    let roles = stage.cluster.roles();
+    if roles.iter().any(|(_, member)| member.is_primary() && !member.open_slots.is_empty()) {
+        fix(stage, &roles[0].0).unwrap_or_else(|output| panic!("fix has failed:\n{output}"));
+        stage.cluster.wait_until_settled();
+    }
+    let check = format!("check {}", roles[0].0.address());
+    run_tool(stage, &check).unwrap_or_else(|output| panic!("check has failed:\n{output}"));
+}
+
+// ---- files and cores ------------------------------------------------------------------------------------------------
+
+fn rewrite(stage: &Stage, random: &mut Random) {
+    if stage.plan.persistence().is_append_only() {
+        order(&stage.pick_node(random), "BGREWRITEAOF");
+    }
+}
+
+fn save(stage: &Stage, random: &mut Random) {
+    // A snapshot would turn off the protection against an empty primary, which such seeds check.
+    if stage.plan.persistence() != Persistence::None {
+        order(&stage.pick_node(random), random.pick(&["SAVE", "BGSAVE"]));
+    }
+}
+
+fn back_up(stage: &Stage, random: &mut Random) {
+    let (entry, began) = (stage.pick_node(random), linux::now());
+    let folder = format!("/data/backup-{}", began.as_nanos());
+    if is_member(stage, &entry) && run_tool(stage, &format!("backup {} {folder}", entry.address())).is_ok() {
+        stage.history().backups.push(Backup { folder, began, ended: linux::now() });
+    }
+}
+
+/// Changes the active cores of some nodes a few times, and the homes of slots.
+fn spread_and_gather(stage: &Stage, random: &mut Random) {
+    for _ in 0..1 + random.below(8) {
+        let (node, core) = (stage.pick_node(random), random.below(stage.plan.cores_count()));
+        match random.below(4) {
+            0 => order(&node, &format!("DEBUG SLOT-CORE {} {core}", SLOTS[random.index(SLOTS.len())])),
+            1 => order(&node, &format!("CONFIG SET active-cores {}", random.pick(&["auto", "all"]))),
+            _ => order(&node, &format!("CONFIG SET active-cores {}", core + 1)),
+        };
+        sleep(spread(random, MILLISECOND, 300 * MILLISECOND));
+    }
+}
+
+fn drop_links(stage: &Stage, random: &mut Random) {
+    order(&stage.pick_node(random), &format!("CLIENT KILL TYPE {}", random.pick(&["replica", "master", "normal"])));
+}

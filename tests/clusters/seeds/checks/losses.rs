@@ -1,0 +1,232 @@
+//! Every write that was acknowledged, or that a read has shown, is still there, unless the manual says that it can be
+//! lost (docs/persistence.md, "What a crash can lose").
+//!
+//! An excuse must fit: it lies between the last sight of the write and the first sight without it, it concerns a node
+//! that had the slot, and `WAIT` or `WAITAOF` has not ruled it out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::super::clients::Ledger;
+use super::super::history::{Ending, Exchange, Incident, IncidentKind};
+use super::super::plan::Persistence;
+use super::super::roles::Takeover;
+use super::{Story, appends, is_answered, reads, taken};
+
+/// "The last second", with the tick that starts the fsync. "Up to two if the disk is slow."
+const UNSYNCED: Duration = Duration::from_millis(1100);
+const UNSYNCED_ON_SLOW_DISK: Duration = Duration::from_millis(2100);
+/// How long the effects of a fault may last, such as a broken link to a replica.
+const AFTER_EFFECTS: Duration = Duration::from_secs(5);
+
+/// A write that was there, and has gone.
+struct Loss<'s> {
+    story: &'s Story<'s>,
+    /// The first and the last exchange that have shown the write. The first one is the write, if it was acknowledged.
+    first_sight: &'s Exchange,
+    last_sight: &'s Exchange,
+    is_acknowledged: bool,
+    /// The first exchange that shows it missing.
+    miss: &'s Exchange,
+}
+
+/// Returns whether an element was lost with an excuse.
+///
+/// # Panics
+/// One was lost without.
+pub fn check(story: &Story<'_>) -> bool {
+    let mut sights: BTreeMap<(Ledger, u64), Vec<&Exchange>> = BTreeMap::new();
+    for exchange in story.exchanges.iter().filter(|exchange| is_answered(exchange) && exchange.node.is_some()) {
+        let appended = appends(exchange).map(|(ledger, element, _)| (ledger, element));
+        let read = reads(exchange).flat_map(|(ledger, elements)| elements.into_iter().map(move |one| (ledger, one)));
+        for (ledger, element) in appended.chain(read).filter(|(ledger, element)| !story.is_kept(*ledger, *element)) {
+            sights.entry((ledger, element)).or_default().push(exchange);
+        }
+    }
+    for (&(ledger, element), sights) in &sights {
+        let write = sights.iter().copied().find(|one| appends(one).any(|(own, it, _)| (own, it) == (ledger, element)));
+        let length = write.and_then(|write| appends(write).find(|(own, ..)| *own == ledger)?.2);
+        let lacks_it = |exchange: &Exchange| {
+            let is_shorter = |(own, _, new_length)| {
+                own == ledger && Option::zip(new_length, length).is_some_and(|(new, old)| new <= old)
+            };
+            reads(exchange).any(|(own, elements)| own == ledger && !elements.contains(&element))
+                || appends(exchange).any(is_shorter)
+        };
+        // A node that has lost the slot lacks the write without having lost it. So each miss may be the one.
+        let first_sight = write.unwrap_or(sights[0]);
+        let misses =
+            story.exchanges.iter().filter(|one| one.node.is_some() && one.began > first_sight.ended && lacks_it(one));
+        let miss = misses.copied().find(|miss| !super::order::may_be_stale(story, miss, first_sight));
+        let miss = miss.unwrap_or(story.exchanges[story.exchanges.len() - 1]);
+        let last_sight = sights.iter().rfind(|sight| sight.ended < miss.began).copied().unwrap_or(first_sight);
+        let loss = Loss { story, first_sight, last_sight, is_acknowledged: write.is_some(), miss };
+        loss.must_have_excuse(&format!("{element} of {ledger:?}"));
+    }
+    !sights.is_empty()
+}
+
+/// No element of the queue is given to two consumers, unless the first take was lost with an excuse.
+pub fn check_queue(story: &Story<'_>) {
+    let mut takes: BTreeMap<u64, &Exchange> = BTreeMap::new();
+    for (element, second) in story.exchanges.iter().filter_map(|exchange| Some((taken(exchange)?, *exchange))) {
+        if let Some(first) = takes.insert(element, second) {
+            let loss = |sight, miss| Loss { story, first_sight: sight, last_sight: sight, is_acknowledged: true, miss };
+            // A primary that was replaced may take it last.
+            if !loss(second, story.exchanges[story.exchanges.len() - 1]).has_excuse() || first.node == second.node {
+                loss(first, second).must_have_excuse(&format!("the take of {element}"));
+            }
+        }
+    }
+}
+
+impl Loss<'_> {
+    fn must_have_excuse(&self, what: &str) {
+        assert!(
+            self.has_excuse(),
+            "a write is lost: {what} in slot {}\nfirst seen at {}\nlast seen at {}\nmissing at {}\n{:?}",
+            self.story.slot,
+            self.first_sight,
+            self.last_sight,
+            self.miss,
+            self.story.roles.takeovers,
+        );
+    }
+
+    fn has_excuse(&self) -> bool {
+        let crash_excuses = |incident: &Incident| match incident.kind {
+            IncidentKind::Restart(node, ending) => self.crash_excuses(incident, node, ending),
+            _ => false,
+        };
+        self.story.roles.takeovers.iter().any(|takeover| self.takeover_excuses(takeover))
+            || self.incidents_meanwhile().any(crash_excuses)
+    }
+
+    fn incidents_meanwhile(&self) -> impl Iterator<Item = &Incident> {
+        self.story.incidents.iter().filter(|incident| incident.overlaps(self.last_sight.began, self.miss.ended))
+    }
+
+    /// Whether `node` may have had the slot between the last sight and the miss.
+    fn may_have_held(&self, node: usize) -> bool {
+        let span = self.last_sight.began..=self.miss.ended;
+        let served = self.story.exchanges.iter().filter(|one| is_answered(one) && span.contains(&one.ended));
+        let mut holders: BTreeSet<usize> = served.filter_map(|exchange| exchange.node).collect();
+        for takeover in self.story.roles.takeovers.iter().filter(|takeover| span.contains(&takeover.at)) {
+            if takeover.from.is_none_or(|from| holders.contains(&from)) {
+                holders.insert(takeover.to);
+            }
+        }
+        holders.contains(&node) || self.incidents_meanwhile().any(|incident| self.story.is_move(incident))
+    }
+
+    /// "If a replica takes over, its data count. Writes that the replica had not yet received are lost."
+    fn takeover_excuses(&self, takeover: &Takeover) -> bool {
+        let seen_on = self.last_sight.node.expect("backups are no sights");
+        let concerns_it = if takeover.at > self.last_sight.began {
+            takeover.at < self.miss.ended && self.may_have_held(takeover.to)
+        } else {
+            // The node had been replaced, and did not know it yet.
+            (takeover.from == Some(seen_on) || Some(takeover.to) == self.miss.node)
+                && takeover.to != seen_on
+                && !self.story.roles.has_taken_over(seen_on, takeover.at, self.last_sight.ended)
+        };
+        !takeover.is_orderly && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
+    }
+
+    /// The exchanges whose `WAIT` or `WAITAOF` also covers the write: itself, and later writes to the slot on its node.
+    fn confirmations(&self) -> impl Iterator<Item = &Exchange> {
+        let (write, last_sight) = (self.first_sight, self.last_sight);
+        self.story.exchanges.iter().copied().filter(move |other| {
+            let is_later = other.began > write.ended && other.ended <= last_sight.ended;
+            let is_write = appends(other).next().is_some();
+            other.node == write.node && is_answered(other) && is_write && (is_later || std::ptr::eq(*other, write))
+        })
+    }
+
+    /// Whether `WAIT` has confirmed that `replica` got the write, and it has had no reason to lose it until `at`.
+    fn is_on_replica(&self, replica: usize, at: Duration) -> bool {
+        let Story { roles, incidents, plan, .. } = self.story;
+        self.confirmations().any(|confirmation| {
+            let primary = confirmation.node.expect("backups confirm nothing");
+            let replicas = roles.replicas_of(primary, confirmation.ended);
+            let has_crashed = |incident: &Incident| match incident.kind {
+                // A replica acknowledges a write before its fsync, and can exit with a write that its disk has refused.
+                IncidentKind::Restart(node, ending) if node == replica => {
+                    ending == Ending::PowerLoss
+                        || !plan.persistence().survives(ending)
+                        || self.had_failing_disk(node, at)
+                }
+                _ => false,
+            };
+            let mut since = incidents.iter().filter(|incident| incident.overlaps(confirmation.began, at));
+            replicas.contains(&replica)
+                && confirmation.replicas_count >= replicas.len()
+                && confirmation.ended < at
+                && roles.primary_of(replica, at - Duration::from_nanos(1)) == Some(primary)
+                && !roles.has_synchronised(replica, confirmation.ended, at)
+                && !since.any(has_crashed)
+        })
+    }
+
+    fn had_failing_disk(&self, node: usize, before: Duration) -> bool {
+        self.had(&IncidentKind::FailingDisk(node), self.first_sight.began.saturating_sub(UNSYNCED), before)
+    }
+
+    fn had(&self, kind: &IncidentKind, began: Duration, ended: Duration) -> bool {
+        self.story.incidents.iter().any(|incident| incident.kind == *kind && incident.overlaps(began, ended))
+    }
+
+    /// A primary has restarted with what its files had, and has remained the primary.
+    fn crash_excuses(&self, crash: &Incident, node: usize, ending: Ending) -> bool {
+        let Story { roles, plan, .. } = self.story;
+        let is_replaced = roles.takeovers.iter().any(|takeover| {
+            takeover.from == Some(node)
+                && (crash.began..self.miss.began).contains(&takeover.at)
+                && (takeover.at < crash.ended || !takeover.is_orderly)
+                && !roles.has_synchronised(takeover.to, crash.ended, takeover.at)
+        });
+        if !self.may_have_held(node) || is_replaced && self.miss.node != Some(node) {
+            return false;
+        }
+        let is_synced = self.first_sight.node == Some(node) && self.confirmations().any(|one| one.is_on_disk);
+        match plan.persistence() {
+            Persistence::None => !self.is_protected_from_empty_primary(crash, node),
+            Persistence::Snapshots => ending != Ending::Stop,
+            Persistence::FsyncAlways => false,
+            _ if is_synced => false,
+            // "The writes at the moment when the disk fails."
+            _ if self.had_failing_disk(node, crash.began) => true,
+            // "Reads can show a write whose reply still waits."
+            _ if ending != Ending::PowerLoss => ending == Ending::Kill && !self.is_acknowledged,
+            Persistence::FsyncNo => true,
+            Persistence::FsyncEverySecond => {
+                let since = crash.began.saturating_sub(UNSYNCED_ON_SLOW_DISK);
+                let is_slow = self.had(&IncidentKind::SlowDisk(node), since, crash.began);
+                let unsynced = if is_slow { UNSYNCED_ON_SLOW_DISK } else { UNSYNCED };
+                !self.is_acknowledged || self.may_have_arrived(node, crash.began.saturating_sub(unsynced), crash.began)
+            }
+        }
+    }
+
+    /// Whether the write may have come to `node` in this time: from its client, from a primary, or with its slot.
+    fn may_have_arrived(&self, node: usize, after: Duration, before: Duration) -> bool {
+        let mut moves = self.story.incidents.iter().filter(|incident| self.story.is_move(incident));
+        self.first_sight.ended > after
+            || self.story.roles.has_taken_over(node, after, before)
+            || moves.any(|incident| incident.overlaps(after, before))
+    }
+
+    /// A primary that restarts without any key lets its replica take over (docs/replication.md), unless that one does
+    /// not answer or is not elected. That needs a second fault.
+    fn is_protected_from_empty_primary(&self, crash: &Incident, node: usize) -> bool {
+        let Story { roles, incidents, plan, .. } = self.story;
+        let since = crash.began.saturating_sub(AFTER_EFFECTS);
+        let meanwhile = || incidents.iter().filter(|incident| incident.overlaps(since, self.miss.ended));
+        let is_disturbance =
+            |incident: &&Incident| matches!(incident.kind, IncidentKind::Fault | IncidentKind::Restart(..));
+        // The crash itself is recorded as both.
+        meanwhile().filter(is_disturbance).count() == 2
+            && !plan.has("no-failover")
+            && roles.replicas_of(node, crash.began).into_iter().any(|replica| self.is_on_replica(replica, crash.ended))
+    }
+}

@@ -1,0 +1,80 @@
+//! The ledgers are linearizable, and transactions are whole: one order explains all replies and respects real time.
+//!
+//! Two things are taken out of the history first: the writes that `losses` has excused, with the reads that saw them,
+//! and reads on a node that has just lost the slot (docs/cluster.md, "Fail over").
+
+#[path = "../../../blackbox/history/checker.rs"]
+#[allow(dead_code, reason = "no seed flushes")]
+mod checker;
+
+use checker::{Outcome, Step, Transaction};
+
+use super::super::clients::Ledger;
+use super::super::history::{Answer, Exchange, IncidentKind};
+use super::{Story, appends, is_answered, reads};
+
+/// With `is_torn`, each ledger is checked by itself.
+pub fn check(story: &Story<'_>, is_torn: bool) {
+    let parts: Vec<&[Ledger]> = if is_torn { Ledger::ALL.chunks(1).collect() } else { vec![&Ledger::ALL] };
+    // An empty queue is deleted, so in a torn slot it can come back.
+    for ledgers in parts.into_iter().filter(|ledgers| *ledgers != [Ledger::Queue]) {
+        let history: Vec<Transaction> =
+            story.exchanges.iter().filter_map(|one| transaction(story, one, ledgers)).collect();
+        let last =
+            Ledger::ALL.map(|ledger| if ledgers.contains(&ledger) { story.last[&ledger].clone() } else { Vec::new() });
+        if let Err(why) = checker::check(&history, &last) {
+            panic!("no order explains the history: slot {}, with the lists {:?}\n{why}", story.slot, Ledger::ALL);
+        }
+    }
+}
+
+/// What `exchange` has done with `ledgers`. `None` if it is taken out of the history.
+fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Option<Transaction> {
+    let appended: Vec<_> = appends(exchange).filter(|(ledger, ..)| ledgers.contains(ledger)).collect();
+    let read: Vec<_> = reads(exchange).filter(|(ledger, _)| ledgers.contains(ledger)).collect();
+    let is_taken_out = if appended.is_empty() {
+        let saw_lost =
+            |(ledger, elements): &(Ledger, Vec<u64>)| elements.iter().any(|one| !story.is_kept(*ledger, *one));
+        let is_stale = |(ledger, elements): &(Ledger, Vec<u64>)| {
+            let next = story.last[ledger].get(elements.len()).map(|element| (*ledger, *element));
+            let writer =
+                story.exchanges.iter().find(|one| appends(one).any(|(own, element, _)| Some((own, element)) == next));
+            writer.is_some_and(|writer| may_be_stale(story, exchange, writer))
+        };
+        read.is_empty() || read.iter().any(saw_lost) || read.iter().any(is_stale)
+    } else {
+        appended.iter().all(|(ledger, element, _)| !story.is_kept(*ledger, *element))
+    };
+    let appended =
+        appended.into_iter().map(|(ledger, element, length)| Step::Appended { list: ledger as usize, element, length });
+    let read = read.into_iter().map(|(ledger, elements)| Step::Read { list: ledger as usize, elements });
+    let nanoseconds = |time: std::time::Duration| u64::try_from(time.as_nanos()).expect("a short run");
+    (!is_taken_out).then(|| Transaction {
+        node: exchange.node.unwrap_or(usize::MAX),
+        began_ns: nanoseconds(exchange.began),
+        ended_ns: nanoseconds(exchange.ended),
+        outcome: match exchange.answer {
+            Answer::Replies(_) => Outcome::Ran,
+            Answer::Refused(_) => Outcome::Refused,
+            Answer::Unknown => Outcome::Unknown,
+        },
+        steps: appended.chain(read).collect(),
+    })
+}
+
+/// Whether `read` may miss `write`, because its node had lost the slot to another one and had not heard of that.
+pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> bool {
+    let was_replaced = story.roles.takeovers.iter().any(|takeover| {
+        let is_back = read.node.is_some_and(|node| story.roles.has_taken_over(node, takeover.at, read.began));
+        takeover.at < write.ended && (read.node.is_none() || takeover.from == read.node) && !is_back
+    });
+    let has_migrated = story.incidents.iter().any(|incident| {
+        incident.kind == IncidentKind::Migration && incident.began < write.ended && read.began < incident.ended
+    });
+    let has_slot_again = story.exchanges.iter().any(|other| {
+        let is_kept_write =
+            is_answered(other) && appends(other).any(|(ledger, element, _)| story.is_kept(ledger, element));
+        other.node == read.node && other.began > write.ended && other.ended < read.began && is_kept_write
+    });
+    read.node != write.node && appends(read).next().is_none() && (was_replaced || has_migrated) && !has_slot_again
+}

@@ -1,0 +1,109 @@
+//! What has happened in one life: what clients were answered, and what was done to the nodes. All times are those of
+//! `linux::now`.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::clients::Request;
+use crate::cluster::Value;
+
+#[derive(Default)]
+pub struct History {
+    pub exchanges: Vec<Exchange>,
+    pub incidents: Vec<Incident>,
+    pub backups: Vec<Backup>,
+}
+
+/// The last attempt at a request. Attempts that were redirected are not kept.
+#[derive(Clone, Debug)]
+pub struct Exchange {
+    pub request: Request,
+    /// The index of the node that was asked. `None` for what was read from a backup.
+    pub node: Option<usize>,
+    pub began: Duration,
+    pub ended: Duration,
+    pub answer: Answer,
+    /// What `WAIT` or `WAITAOF` has confirmed afterwards.
+    pub replicas_count: usize,
+    pub is_on_disk: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// One reply for each call of the request.
+    Replies(Vec<Value>),
+    /// An error, which says that nothing has run.
+    Refused(String),
+    /// No reply has come. The request may have run, or may still run.
+    Unknown,
+}
+
+#[derive(Clone, Debug)]
+pub struct Incident {
+    pub began: Duration,
+    pub ended: Duration,
+    pub kind: IncidentKind,
+}
+
+impl Incident {
+    pub fn overlaps(&self, began: Duration, ended: Duration) -> bool {
+        self.began <= ended && began <= self.ended
+    }
+}
+
+/// Nodes are given by their indexes.
+#[derive(Clone, Debug, PartialEq)]
+pub enum IncidentKind {
+    /// Any fault. Some are also recorded as one of the other kinds.
+    Fault,
+    /// The node's process has ended, and was started again at the end of the incident.
+    Restart(usize, Ending),
+    SlowDisk(usize),
+    /// Writes or fsyncs could fail.
+    FailingDisk(usize),
+    /// Any slots may have moved as a whole.
+    Migration,
+    /// Keys of these slots may have moved one by one.
+    KeyMove {
+        slots: Vec<u16>,
+        is_interrupted: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Stop,
+    Kill,
+    PowerLoss,
+}
+
+/// A run of `slotcore cluster backup` that has succeeded.
+#[derive(Clone)]
+pub struct Backup {
+    pub folder: String,
+    pub began: Duration,
+    pub ended: Duration,
+}
+
+/// One line for the log. Long replies are cut.
+impl fmt::Display for Exchange {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let commands: Vec<&str> = self.request.calls.iter().map(|call| call.command.as_str()).collect();
+        match self.node {
+            Some(node) => write!(out, "node-{node}")?,
+            None => write!(out, "a backup")?,
+        }
+        write!(out, ", sent at {:.6}: {} -> ", self.began.as_secs_f64(), commands.join("; "))?;
+        match &self.answer {
+            Answer::Replies(replies) => {
+                replies.iter().try_for_each(|reply| write!(out, "{:.600} ", reply.to_string()))?
+            }
+            Answer::Refused(error) => write!(out, "-{error} ")?,
+            Answer::Unknown => write!(out, "no reply ")?,
+        }
+        if self.replicas_count > 0 || self.is_on_disk {
+            write!(out, "(on {} replicas, on disk: {})", self.replicas_count, self.is_on_disk)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,132 @@
+//! Random lives of a cluster of 3+3 nodes: clients, an administrator and faults, and then the checks. See
+//! docs/simulation.md.
+//!
+//! ```text
+//! cargo test --test clusters seeds::random                                the fixed seeds
+//! SLOTCORE_SIM_FIRST=5000 SLOTCORE_SIM_SEEDS=1000 cargo test ...          other seeds
+//! SLOTCORE_SIM_SEED=17 SLOTCORE_SIM_DROP=kill-2,streams cargo test ...    one seed without some parts, and its log
+//! SLOTCORE_SIM_SEED=17 SLOTCORE_SIM_SHRINK=1 cargo test ...               finds the parts that can be dropped
+//! ```
+
+mod administrator;
+mod checks;
+mod clients;
+mod faults;
+mod history;
+mod plan;
+#[path = "../../blackbox/support/random.rs"]
+#[allow(dead_code, reason = "the black-box tests use the rest")]
+mod random;
+mod roles;
+mod shrink;
+mod stage;
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use plan::Plan;
+use stage::{Phase, Stage};
+
+use crate::linux;
+use crate::run::{Outcome, Simulation};
+
+const FIRST_FIXED_SEED: u64 = 14;
+const FIXED_SEEDS_COUNT: u64 = 9;
+/// How long the clients go on after the last event.
+const AFTERMATH: Duration = Duration::from_millis(300);
+
+/// One life. `dropped` has the names of the parts of the plan that are left out, with commas between them.
+fn live(seed: u64, dropped: &str) {
+    let plan = Plan::draw(seed, dropped);
+    linux::note(format_args!("the plan: {}", plan.part_names().join(" ")));
+    let stage = Arc::new(Stage::new(plan));
+    let baseline = checks::Baseline::measure(&stage);
+    let clients: Vec<_> = stage.plan.clients.iter().map(|name| clients::start(&stage, name)).collect();
+    thread::scope(|scope| {
+        for event in &stage.plan.events {
+            thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || stage.play(event)).unwrap();
+        }
+    });
+    thread::sleep(AFTERMATH);
+    stage.enter(Phase::Recovery);
+    checks::recover(&stage);
+    stage.enter(Phase::Recovered);
+    for client in clients {
+        client.wait(Duration::MAX);
+    }
+    checks::check_outcome(&stage, &baseline);
+}
+
+fn number_from_env(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+}
+
+fn replay_command(seed: u64, dropped: &str) -> String {
+    let drop = if dropped.is_empty() { String::new() } else { format!(" SLOTCORE_SIM_DROP={dropped}") };
+    format!("SLOTCORE_SIM_SEED={seed}{drop} cargo test --test clusters seeds::random -- --nocapture")
+}
+
+/// The first line of the message with which a run has failed.
+fn reason(outcome: &Outcome) -> &str {
+    let Some((_, report)) = outcome.log.split_once("panicked at ") else {
+        return outcome.log.lines().last().unwrap_or_default();
+    };
+    // The place comes first. A node's log has the message on the same line, with its line breaks escaped.
+    let message = report.split_once([' ', '\n']).map_or(report, |(_, message)| message);
+    message.lines().next().and_then(|line| line.split("\\n").next()).unwrap_or_default()
+}
+
+/// Runs the seeds on all CPUs, and returns one line for each that fails. Each line is also printed at once.
+fn run_seeds(simulation: &Simulation, seeds: Range<u64>) -> Vec<String> {
+    let (seeds, failures) = (Mutex::new(seeds), Mutex::new(Vec::new()));
+    let work = || {
+        for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
+            let outcome = simulation.run(seed, "");
+            if !outcome.is_passed {
+                let line = format!("{}  # {:.200}", replay_command(seed, ""), reason(&outcome));
+                println!("{line}");
+                failures.lock().unwrap().push(line);
+            }
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    failures.into_inner().unwrap()
+}
+
+#[test]
+fn random() {
+    let simulation = Simulation::new(live);
+    if let Some(seed) = number_from_env("SLOTCORE_SIM_SEED") {
+        let mut dropped = std::env::var("SLOTCORE_SIM_DROP").unwrap_or_default();
+        if std::env::var_os("SLOTCORE_SIM_SHRINK").is_some() {
+            dropped = shrink::shrink(&simulation, seed, &dropped);
+        }
+        let outcome = simulation.run(seed, &dropped);
+        println!("{}", outcome.log);
+        assert!(outcome.is_passed, "{}\n{}", reason(&outcome), replay_command(seed, &dropped));
+        return;
+    }
+    let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(FIRST_FIXED_SEED);
+    let count = number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(FIXED_SEEDS_COUNT);
+    let failures = run_seeds(&simulation, first..first + count);
+    assert!(failures.is_empty(), "{} of {count} seeds have failed:\n{}", failures.len(), failures.join("\n"));
+}
+
+#[test]
+fn the_same_seed_gives_the_same_log() {
+    let simulation = Simulation::new(live);
+    let cores_count = |seed: &u64| Plan::draw(*seed, "").cores_count();
+    for cores in [1, 2, 4] {
+        let seed = (0..).find(|seed| cores_count(seed) == cores).expect("some seed has so many cores");
+        let (first, second) = (simulation.run(seed, "").log, simulation.run(seed, "").log);
+        assert!(first.contains("Ready to accept connections"), "the nodes have not run:\n{first}");
+        assert_eq!(first.lines().zip(second.lines()).find(|(one, other)| one != other), None, "seed {seed}");
+        assert_eq!(first.len(), second.len(), "seed {seed}");
+    }
+}

@@ -1,0 +1,206 @@
+//! What a seed turns on: settings, families of commands, clients, and events with their times.
+//!
+//! Each seed takes only some of each, so that rare combinations get their turn ("swarm testing"). Every part has a name
+//! by which it can be dropped, and draws from a random stream of that name, so that the other parts stay as they were.
+
+use std::time::Duration;
+
+use super::administrator::OPERATIONS;
+use super::clients::family_names;
+use super::faults::FAULTS;
+use super::history::Ending;
+use super::random::Random;
+use super::stage::Stage;
+
+/// The events begin within this time.
+const EVENTS_SPAN_MS: u64 = 6000;
+
+/// Rows of settings that exclude each other: the chance in percent that one of a row is taken, then names and options.
+const SETTINGS: &[(u64, &[(&str, &str)])] = &[
+    (67, &[("2-cores", "--cores 2"), ("4-cores", "--cores 4")]),
+    (
+        85,
+        &[
+            ("snapshots", "--save \"2 1\""),
+            ("fsync-no", "--appendonly yes --appendfsync no"),
+            ("fsync-everysec", "--appendonly yes --appendfsync everysec"),
+            ("fsync-always", "--appendonly yes --appendfsync always"),
+            ("fsync-always", "--appendonly yes --appendfsync always"),
+        ],
+    ),
+    (
+        70,
+        &[("all-cores", "--active-cores all"), ("all-cores", "--active-cores all"), ("core-ports", "--core-ports yes")],
+    ),
+    (30, &[("long-timeout", "--cluster-node-timeout 2000")]),
+    (30, &[("diskless-load", "--repl-diskless-load swapdb")]),
+    (20, &[("sync-delay", "--repl-diskless-sync-delay 1")]),
+    (40, &[("small-backlog", "--repl-backlog-size 16kb")]),
+    (30, &[("frequent-rewrites", "--auto-aof-rewrite-min-size 4kb --auto-aof-rewrite-percentage 20")]),
+    (50, &[("partial-coverage", "--cluster-require-full-coverage no")]),
+    (15, &[("no-failover", "--cluster-replica-no-failover yes")]),
+    (30, &[("always-valid", "--cluster-replica-validity-factor 0")]),
+    (50, &[("handover", "--shutdown-on-sigterm failover")]),
+    (30, &[("replica-ignores-disk", "--replica-ignore-disk-write-errors yes")]),
+    (30, &[("lazy-free", "--lazyfree-lazy-user-del yes --lazyfree-lazy-expire yes --replica-lazy-flush yes")]),
+    (
+        30,
+        &[(
+            "large-encodings",
+            "--hash-max-listpack-entries 2 --zset-max-listpack-entries 2 --list-max-listpack-size 2",
+        )],
+    ),
+    // No fault lasts for a node timeout. So few replicas take over, and few losses have an excuse.
+    (30, &[("brief-faults", "")]),
+];
+
+/// What all seeds have: time limits that fit a life of some seconds, and no snapshot that nobody has asked for.
+const COMMON_OPTIONS: &str = "--repl-timeout 4 --repl-ping-replica-period 1 --shutdown-timeout 2 \
+    --cluster-manual-failover-timeout 2000 --cluster-slot-migration-write-pause-timeout 2000 --rdb-del-sync-files yes";
+
+/// A kind of fault, or of operation by the administrator. It has cleaned up after itself when it returns.
+pub struct Action {
+    pub name: &'static str,
+    pub run: fn(&Stage, &mut Random),
+}
+
+pub struct Event {
+    /// Such as `kill-3`.
+    pub name: String,
+    /// Since the clients have begun.
+    pub at: Duration,
+    pub action: &'static Action,
+    pub is_fault: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Persistence {
+    None,
+    Snapshots,
+    FsyncNo,
+    FsyncEverySecond,
+    FsyncAlways,
+}
+
+impl Persistence {
+    pub fn is_append_only(self) -> bool {
+        !matches!(self, Persistence::None | Persistence::Snapshots)
+    }
+
+    /// Whether the manual promises that such an end of a node loses no acknowledged write.
+    pub fn survives(self, ending: Ending) -> bool {
+        match ending {
+            Ending::Stop => self != Persistence::None,
+            Ending::Kill => self.is_append_only(),
+            Ending::PowerLoss => self == Persistence::FsyncAlways,
+        }
+    }
+}
+
+pub struct Plan {
+    seed: u64,
+    /// Names and options.
+    settings: Vec<(&'static str, &'static str)>,
+    families: Vec<&'static str>,
+    pub clients: Vec<String>,
+    /// In the order of their times.
+    pub events: Vec<Event>,
+}
+
+impl Plan {
+    /// The plan of `seed`, without the parts that `dropped` names with commas between them.
+    pub fn draw(seed: u64, dropped: &str) -> Plan {
+        let is_kept = |name: &str| dropped.split(',').all(|other| other != name);
+        let draw_setting = |(percent, row): &(u64, &[(&'static str, &'static str)])| {
+            let mut random = stream(seed, row[0].0);
+            random.chance(*percent).then(|| row[random.index(row.len())])
+        };
+        let clients_count = 2 + stream(seed, "clients").below(4);
+        Plan {
+            seed,
+            settings: SETTINGS.iter().filter_map(draw_setting).filter(|(name, _)| is_kept(name)).collect(),
+            families: family_names().filter(|name| stream(seed, name).chance(50) && is_kept(name)).collect(),
+            clients: (0..clients_count).map(|number| format!("client-{number}")).filter(|name| is_kept(name)).collect(),
+            events: draw_events(seed).into_iter().filter(|event| is_kept(&event.name)).collect(),
+        }
+    }
+
+    /// Everything that can still be dropped.
+    pub fn part_names(&self) -> Vec<String> {
+        let events = self.events.iter().map(|event| event.name.as_str());
+        let settings = self.settings.iter().map(|(name, _)| *name);
+        let clients = self.clients.iter().map(String::as_str);
+        events.chain(self.families.iter().copied()).chain(settings).chain(clients).map(str::to_owned).collect()
+    }
+
+    /// The random numbers of the part with this name.
+    pub fn stream(&self, name: &str) -> Random {
+        stream(self.seed, name)
+    }
+
+    /// Whether a setting or a family of commands is on.
+    pub fn has(&self, name: &str) -> bool {
+        self.families.contains(&name) || self.settings.iter().any(|(own, _)| *own == name)
+    }
+
+    /// The command line of each node.
+    pub fn options(&self) -> String {
+        self.settings.iter().fold(COMMON_OPTIONS.to_owned(), |all, (_, options)| format!("{all} {options}"))
+    }
+
+    pub fn cores_count(&self) -> u64 {
+        self.first_of(&[("2-cores", 2), ("4-cores", 4)]).unwrap_or(1)
+    }
+
+    pub fn node_timeout(&self) -> Duration {
+        Duration::from_secs(if self.has("long-timeout") { 2 } else { 1 })
+    }
+
+    pub fn persistence(&self) -> Persistence {
+        let kinds = [
+            ("snapshots", Persistence::Snapshots),
+            ("fsync-no", Persistence::FsyncNo),
+            ("fsync-everysec", Persistence::FsyncEverySecond),
+            ("fsync-always", Persistence::FsyncAlways),
+        ];
+        self.first_of(&kinds).unwrap_or(Persistence::None)
+    }
+
+    fn first_of<T: Copy>(&self, choices: &[(&str, T)]) -> Option<T> {
+        choices.iter().find(|(name, _)| self.has(name)).map(|(_, value)| *value)
+    }
+}
+
+fn stream(seed: u64, name: &str) -> Random {
+    Random::new(name.bytes().fold(Random::new(seed).next(), |state, byte| Random::new(state ^ u64::from(byte)).next()))
+}
+
+/// Between `min` and `max`, with the same chance for each order of magnitude.
+pub fn spread(random: &mut Random, min: Duration, max: Duration) -> Duration {
+    let share = random.below(1001) as f64 / 1000.0;
+    min.mul_f64(max.div_duration_f64(min).powf(share))
+}
+
+/// Events of a few kinds. Half of them closely follow the one before, so that they meet what it has begun.
+fn draw_events(seed: u64) -> Vec<Event> {
+    let mut random = stream(seed, "events");
+    let mut kinds = Vec::new();
+    for (table, is_fault) in [(FAULTS, true), (OPERATIONS, false)] {
+        for _ in 0..1 + random.below(4) {
+            kinds.push((&table[random.index(table.len())], is_fault));
+        }
+    }
+    let mut events: Vec<Event> = Vec::new();
+    for number in 0..4 + random.below(12) {
+        let (action, is_fault) = kinds[random.index(kinds.len())];
+        let at = match events.last() {
+            Some(last) if random.chance(50) => {
+                last.at + spread(&mut random, Duration::from_micros(300), Duration::from_millis(500))
+            }
+            _ => Duration::from_millis(300 + random.below(EVENTS_SPAN_MS)),
+        };
+        events.push(Event { name: format!("{}-{number}", action.name), at, action, is_fault });
+    }
+    events.sort_by_key(|event| event.at);
+    events
+}

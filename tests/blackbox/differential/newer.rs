@@ -200,11 +200,12 @@ pub fn is_known(peer: Kind, args: &[Vec<u8>], ours: &Value, theirs: &Value) -> b
         })
 }
 
-/// XINFO's reply without [`UNUSED_STATE`], and without the greatest deleted id: only here does `ACKED` raise it.
+/// XINFO's reply without [`UNUSED_STATE`] and two more differences of docs/streams.md: only slotcore's `ACKED` raises the
+/// greatest deleted id, and only Redis keeps nodes that `DELREF` or `ACKED` has emptied.
 fn without_unused_state(reply: &Value) -> Value {
     let Value::Array(items) = reply else { return reply.clone() };
     let is_unused = |pair: &[Value]| match pair {
-        [Value::Bulk(name), _] if name == b"max-deleted-entry-id" => true,
+        [Value::Bulk(name), _] if name == b"max-deleted-entry-id" || name == b"radix-tree-keys" => true,
         [Value::Bulk(name), Value::Integer(value)] => {
             UNUSED_STATE.iter().any(|unused| (unused.0.as_bytes(), unused.1) == (name, *value))
         }

@@ -71,9 +71,20 @@ pub struct Dialogue {
     awaits_database: bool,
 }
 
+/// Which database a connection to a target has selected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// It needs no SELECT for this one.
+    Database(i64),
+    /// It has this one, but gets a SELECT all the same, as from Redis: it is new, or the target has refused a key.
+    Unconfirmed(i64),
+    /// The target has refused a login or a SELECT, so it may have any.
+    Unknown,
+}
+
 impl Dialogue {
-    /// Begins on a connection on which this database is selected; appends what is to be sent first.
-    pub fn begin(order: &Order, selected_db: Option<i64>, into: &mut Vec<u8>) -> Dialogue {
+    /// Begins on a connection with this selection; appends what is to be sent first.
+    pub fn begin(order: &Order, selection: Selection, into: &mut Vec<u8>) -> Dialogue {
         let mut dialogue = Dialogue::default();
         if let Some(login) = &order.login {
             let words = [Some(&b"AUTH"[..]), login.user.as_deref(), Some(login.password.as_slice())];
@@ -81,12 +92,11 @@ impl Dialogue {
             write_request(into, words.into_iter());
             dialogue.awaited.push_back(Awaited::Auth);
         }
-        if selected_db != Some(order.db) {
+        if selection != Selection::Database(order.db) {
             let number = order.db.to_string();
             write_request(into, [&b"SELECT"[..], number.as_bytes()].into_iter());
             dialogue.awaited.push_back(Awaited::Select);
-            // Every target has database 0.
-            dialogue.awaits_database = order.db != 0 || selected_db.is_some();
+            dialogue.awaits_database = selection != Selection::Unconfirmed(order.db);
         }
         dialogue
     }
@@ -143,9 +153,15 @@ impl Dialogue {
         self.has_heard_of_keys
     }
 
-    /// Whether the database that was asked for is selected on the connection now.
-    pub fn has_selected(&self) -> bool {
-        self.access_refusal.is_none() && self.refusal.is_none() && self.wrong_version.is_empty()
+    /// What the connection has selected now. `db` is the database that was asked for.
+    pub fn selection(&self, db: i64) -> Selection {
+        if self.access_refusal.is_some() {
+            Selection::Unknown
+        } else if self.refusal.is_some() || !self.wrong_version.is_empty() {
+            Selection::Unconfirmed(db)
+        } else {
+            Selection::Database(db)
+        }
     }
 
     /// The keys that have moved, and what it came to if the connection is in order (`None`) or has failed in this way.
@@ -168,7 +184,11 @@ mod tests {
 
     fn said(login: Option<Login>, selected_db: Option<i64>, keys: usize) -> (String, Dialogue) {
         let mut bytes = Vec::new();
-        let mut dialogue = Dialogue::begin(&order(login), selected_db, &mut bytes);
+        let mut dialogue = Dialogue::begin(
+            &order(login),
+            selected_db.map_or(Selection::Unconfirmed(0), Selection::Database),
+            &mut bytes,
+        );
         (0..keys).for_each(|place| dialogue.expect_key(place));
         (String::from_utf8(bytes).unwrap(), dialogue)
     }
@@ -195,7 +215,8 @@ mod tests {
             assert!(!dialogue.is_answered());
             assert!(dialogue.heard(line.as_bytes()));
         }
-        assert!(dialogue.is_answered() && dialogue.has_heard_of_keys() && !dialogue.has_selected());
+        assert!(dialogue.is_answered() && dialogue.has_heard_of_keys());
+        assert_ne!(dialogue.selection(2), Selection::Database(2));
         assert!(!dialogue.heard(b"+OK"));
         let (moved, outcome) = dialogue.into_outcome(None);
         assert_eq!(moved, [0, 2]);

@@ -41,7 +41,7 @@ mod job;
 mod mover;
 mod restore;
 
-pub use dialogue::{Dialogue, Outcome};
+pub use dialogue::{Dialogue, Outcome, Selection};
 pub use dump::Dumper;
 pub use job::{Job, KeyMoves, Login, Order, end};
 pub use mover::{LinkEvent, Mover, Network, Target};

@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
-use super::{Dialogue, Dumper, Outcome};
+use super::{Dialogue, Dumper, Outcome, Selection};
 use crate::base::number::parse_u64_lenient;
 use crate::engine::core::Core;
 
@@ -81,8 +81,8 @@ pub trait Network {
     /// It is known at once that the address cannot be reached.
     fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32>;
 
-    /// The database that a connection has selected, if that is known.
-    fn selected_db(&self, link: u32) -> Option<i64>;
+    /// The database that a connection has selected.
+    fn selection(&self, link: u32) -> Selection;
 
     /// Puts bytes behind those that wait to leave.
     fn push(&mut self, link: u32, bytes: Bytes);
@@ -96,7 +96,7 @@ pub trait Network {
     fn flush(&mut self, link: u32) -> io::Result<usize>;
 
     /// Keeps a connection for the next job. The time is in monotonic milliseconds.
-    fn keep(&mut self, link: u32, selected_db: Option<i64>, now_ms: u64);
+    fn keep(&mut self, link: u32, selection: Selection, now_ms: u64);
 
     fn close(&mut self, link: u32);
 }
@@ -327,7 +327,7 @@ impl<N: Network> Move<N> {
 
     fn talk(&mut self, core: &Core, network: &mut N, link: u32) {
         let mut bytes = Vec::new();
-        self.dialogue = Dialogue::begin(&core.key_moves.job(self.number).order, network.selected_db(link), &mut bytes);
+        self.dialogue = Dialogue::begin(&core.key_moves.job(self.number).order, network.selection(link), &mut bytes);
         self.dumper.restart();
         if !bytes.is_empty() {
             network.push(link, Bytes::from(bytes));
@@ -349,8 +349,8 @@ impl<N: Network> Move<N> {
             {
                 return self.dumper.repeat_in_other_dialect(places);
             }
-            let selected_db = self.dialogue.has_selected().then_some(core.key_moves.job(self.number).order.db);
-            network.keep(link, selected_db, now_ms(core));
+            let selection = self.dialogue.selection(core.key_moves.job(self.number).order.db);
+            network.keep(link, selection, now_ms(core));
             self.end(None);
         }
     }

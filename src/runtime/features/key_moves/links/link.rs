@@ -1,6 +1,6 @@
 //! One connection to a target.
 
-use crate::engine::key_moves::Target;
+use crate::engine::key_moves::{Selection, Target};
 use crate::runtime::net::peer_socket::PeerSocket;
 
 /// A longer line is no reply to what MIGRATE asks.
@@ -10,8 +10,7 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 pub struct TargetSocket {
     pub target: Target,
     pub socket: PeerSocket,
-    /// None when it is not known.
-    pub selected_db: Option<i64>,
+    pub selection: Selection,
     /// Since when nobody has used it, in monotonic milliseconds; none while somebody does.
     pub idle_since_ms: Option<u64>,
     input: Vec<u8>,
@@ -19,7 +18,7 @@ pub struct TargetSocket {
 
 impl TargetSocket {
     pub fn new(target: Target, socket: PeerSocket) -> TargetSocket {
-        TargetSocket { target, socket, selected_db: None, idle_since_ms: None, input: Vec::new() }
+        TargetSocket { target, socket, selection: Selection::Unconfirmed(0), idle_since_ms: None, input: Vec::new() }
     }
 
     /// Whether it is connected, and nobody uses it.

@@ -17,7 +17,7 @@ use hashbrown::HashMap;
 use link::TargetSocket;
 use name::Search;
 
-use crate::engine::key_moves::{LinkEvent, Network, Target};
+use crate::engine::key_moves::{LinkEvent, Network, Selection, Target};
 use crate::runtime::io::backend::Operation;
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::peer_socket::{IoOrder, PeerSocket, Polls};
@@ -139,14 +139,14 @@ impl Network for Links {
         link.socket.close(&mut self.orders);
     }
 
-    fn keep(&mut self, number: u32, selected_db: Option<i64>, now_ms: u64) {
+    fn keep(&mut self, number: u32, selection: Selection, now_ms: u64) {
         if let Some(link) = self.links.get_mut(&number) {
-            (link.selected_db, link.idle_since_ms) = (selected_db, Some(now_ms));
+            (link.selection, link.idle_since_ms) = (selection, Some(now_ms));
         }
     }
 
-    fn selected_db(&self, number: u32) -> Option<i64> {
-        self.links.get(&number)?.selected_db
+    fn selection(&self, number: u32) -> Selection {
+        self.links.get(&number).map_or(Selection::Unknown, |link| link.selection)
     }
 
     fn queued_bytes(&self, number: u32) -> usize {

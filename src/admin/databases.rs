@@ -22,7 +22,10 @@ fn others(client: &mut Client) -> Result<Vec<(u64, u64)>, Trouble> {
 }
 
 /// False if the node says that it lacks this database.
-fn may_have(client: &mut Client, db: u64) -> Result<bool, Trouble> {
+///
+/// # Errors
+/// The node is gone.
+pub fn may_have(client: &mut Client, db: u64) -> Result<bool, Trouble> {
     match within(client, db, |_| Ok(())) {
         Ok(()) => Ok(true),
         Err(trouble) => trouble.reply().map(|reply| !reply.starts_with("ERR")).ok_or(trouble),

@@ -79,6 +79,9 @@ struct MoveEnd {
     has_turn: bool,
     serves_meanwhile: bool,
     moves_whole: bool,
+    /// It may also be the target of such a move. Valkey 9.1 with several databases may not: its replicas would put keys
+    /// into the wrong ones.
+    takes_whole: bool,
 }
 
 /// A slot under way.
@@ -253,8 +256,10 @@ impl<'c> Ground<'c> {
 
     /// Whether both ends of a move have CLUSTER MIGRATESLOTS, and may use it.
     fn can_move_whole(&self, step: &Move) -> bool {
-        let can = |id| self.primaries.iter().any(|place| place.id == id && place.moves_whole);
-        !self.moving.key_by_key && can(step.from) && can(step.to)
+        let end = |id| self.primaries.iter().find(|place| place.id == id);
+        !self.moving.key_by_key
+            && end(step.from).is_some_and(|source| source.moves_whole)
+            && end(step.to).is_some_and(|target| target.takes_whole)
     }
 
     fn move_key_by_key(&mut self, moves: &[Move], progress: &mut Progress, output: &mut Output) -> Result<(), Failure> {
@@ -568,6 +573,7 @@ impl MoveEnd {
         };
         let address_for_nodes = member.address_for_nodes(&mut client);
         let moves_whole = MoveEnd::knows_whole_moves(&mut client)?;
+        let takes_whole = moves_whole && (serves_meanwhile || !databases::may_have(&mut client, 1)?);
         Ok(MoveEnd {
             id: member.id(),
             address,
@@ -577,6 +583,7 @@ impl MoveEnd {
             has_turn: false,
             serves_meanwhile,
             moves_whole,
+            takes_whole,
         })
     }
 }

@@ -127,3 +127,30 @@ fn a_slot_that_is_lost_leaves_no_key_in_any_database() {
     assert!(holds_within(LIMIT, || !loser.connect().line("DBSIZE").is_error()));
     assert_eq!(sizes(&loser), [0, 0, 1, 0]);
 }
+
+#[test]
+fn a_valkey_with_several_databases_gets_slots_key_by_key() {
+    if Kind::Valkey.is_there("a_valkey_with_several_databases_gets_slots_key_by_key") {
+        let [target, source] = pair(start(Kind::Valkey, &[]), start(Kind::Slotcore, &[]));
+        source.connect().must(&format!("SET {} 1", first_keys(&source)[0]));
+        reshard(&target, &source, &[]).must(0, &["3 slots with 1 key, key by key"]);
+        assert_eq!(sizes(&target), [1, 0, 0, 0]);
+    }
+}
+
+#[test]
+fn migrate_sends_no_key_after_a_refused_select_on_a_kept_connection() {
+    let (source, target) = (Server::slotcore(&[]), Server::slotcore(&[]));
+    let mut in_two = in_database(&target, 2);
+    in_two.pipeline(&["ACL SETUSER mover on >secret ~* +@all db=2", "SET key precious"]);
+    let mut client = source.connect();
+    client.must("MSET key new other 1");
+    let mut migrate = |key, db| {
+        client.line(&format!("MIGRATE 127.0.0.1 {} {key} {db} 15000 REPLACE AUTH2 mover secret", target.port))
+    };
+    assert_eq!(migrate("other", 2).to_string(), "+OK");
+    for _ in 0..2 {
+        assert!(migrate("key", 0).is_error());
+        assert_eq!(in_two.must("GET key").text(), "precious");
+    }
+}

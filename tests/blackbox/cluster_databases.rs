@@ -177,6 +177,16 @@ fn users_keep_to_their_databases() {
         );
         assert_eq!(sizes(&server), [0, 0, 1, 0], "{kind:?}");
     }
+    check(
+        &mut alone(Kind::Slotcore, &[]).connect(),
+        &[
+            ("ACL SETUSER app on nopass ~* +@all db=0,1", "+OK"),
+            ("AUTH app any", "+OK"),
+            ("TRIMSLOTS RANGES 1 0 0", DENIED),
+            ("CLUSTER MIGRATION IMPORT 0 0", DENIED),
+            ("CLUSTER MIGRATION STATUS ALL", "[]"),
+        ],
+    );
 }
 
 #[test]

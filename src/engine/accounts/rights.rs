@@ -153,7 +153,13 @@ fn forbidden_key(patterns: &KeyPatterns, spec: &CommandSpec, args: &Args<'_>) ->
 fn forbidden_database(allowed: &BTreeSet<u32>, request: &Request<'_>) -> Option<usize> {
     let (spec, args) = (request.command.spec(), &request.args);
     let named: Vec<usize> = match spec.name {
-        "flushall" | "cluster|flushslot" | "cluster|migrateslots" | "cluster|cancelslotmigrations" => {
+        "cluster|migration" if args.get(2).is_some_and(|word| is_word(word, "STATUS")) => Vec::new(),
+        "flushall"
+        | "trimslots"
+        | "cluster|flushslot"
+        | "cluster|migrateslots"
+        | "cluster|migration"
+        | "cluster|cancelslotmigrations" => {
             return (0..request.databases_count).any(|db| !allowed.contains(&db)).then_some(0);
         }
         "select" => vec![1],

@@ -17,7 +17,7 @@ mod waits;
 pub use applying::{Applying, Ticket};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
-pub use serving::{Delivery, NEEDS_FIELD_EXPIRY, Outputs, Serving, feed};
+pub use serving::{Delivery, Outputs, Serving, feed};
 pub use waits::{LogMark, Waits};
 
 use super::state::{Hold, Replication};

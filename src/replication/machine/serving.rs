@@ -23,10 +23,6 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// would drop its data for a snapshot that it cannot load.
 const PAUSE_AFTER_GAP_MS: i64 = 2000;
 
-/// Why a replica is refused that has shown no sign of knowing the expiry of fields.
-pub const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
-                                      current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
-
 /// How a snapshot gets to replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Delivery {
@@ -132,10 +128,10 @@ impl Serving {
         replicas_changed(cx);
     }
 
-    /// Fields of hashes have expiries. Closes the links of the replicas that would lose them.
-    pub fn close_replicas_without_field_expiry(&mut self, cx: &mut Context<'_>) {
-        for replica in cx.books.replicas.list.iter().filter(|replica| replica.facts.dialect.is_none()) {
-            tracing::warn!("Disconnecting replica {}: {NEEDS_FIELD_EXPIRY}", replica.name());
+    /// Closes the links of the replicas that cannot hold this node's data. `need` is the reason, for the log.
+    pub fn close_unfit(&mut self, cx: &mut Context<'_>, need: &str, is_unfit: impl Fn(&Replica) -> bool) {
+        for replica in cx.books.replicas.list.iter().filter(|replica| is_unfit(replica)) {
+            tracing::warn!("Disconnecting replica {}: {need}", replica.name());
             cx.actions.push(Action::Close(replica.client, Closing::Failed));
         }
     }

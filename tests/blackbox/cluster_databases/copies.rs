@@ -4,7 +4,7 @@ use super::model::Model;
 use super::{alone, in_database, kinds, sizes, start};
 use crate::admin::{cluster, ended};
 use crate::cluster::cores::{has_several_cores, set_active, start_again};
-use crate::cluster::nodes::{LIMIT, PATIENT, meet, node, replicate};
+use crate::cluster::nodes::{LIMIT, PATIENT, id_of, meet, node, replicate};
 use crate::cluster_one_node::own_all_slots;
 use crate::support::ports::free_port;
 use crate::support::server::{cores, fresh_dir};
@@ -142,6 +142,20 @@ fn a_redis_replica_is_served_only_while_database_0_has_all_keys() {
         check(&mut in_database(&primary, 1), &[("MOVE b 0", ":1")]);
         assert!(holds_within(LIMIT, || client.line("DBSIZE").to_string() == ":2"), "{kind:?}");
     }
+}
+
+#[test]
+fn a_redis_replica_gets_no_snapshot_with_a_key_that_has_come_while_it_waited() {
+    let primary = alone(Kind::Slotcore, &["--repl-diskless-sync-delay", "3600"]);
+    let replica = node(Kind::Redis, PATIENT);
+    meet(&primary, &[&replica]);
+    let order = format!("CLUSTER REPLICATE {}", id_of(&primary));
+    assert!(holds_within(LIMIT, || !replica.connect().line(&order).is_error()));
+    let mut client = in_database(&primary, 1);
+    assert!(holds_within(LIMIT, || client.info_number("connected_slaves") == 1));
+    client.pipeline(&["SET b 1", "CONFIG SET repl-diskless-sync-delay 0"]);
+    // Only a replica that still runs asks again.
+    assert!(holds_within(LIMIT, || primary.log().contains("Refusing replica")), "{}", replica.log());
 }
 
 #[test]

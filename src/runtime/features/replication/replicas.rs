@@ -16,7 +16,6 @@ use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::replication::machine::NEEDS_FIELD_EXPIRY;
 use crate::replication::machine::{Delivery, LogMark, hand_over};
 use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
@@ -33,6 +32,8 @@ use crate::runtime::net::connection::Connection;
 
 /// Why a replica is refused that has only database 0 in cluster mode.
 const NEEDS_DATABASES: &str = "databases other than 0 have keys here, so a replica must be Valkey 9 or slotcore";
+const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
+                                      current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
 
 /// So many replicas have what a client had written when its wait of this number began.
 pub struct Count {
@@ -135,7 +136,8 @@ pub(super) fn tick(host: &mut impl Host) {
     feed::flush_journal(host);
     step(host, |_, cx| hand_over::go_on(cx));
     if host.core().ledger.has_expiring_fields() {
-        step(host, |machines, cx| machines.serving.close_replicas_without_field_expiry(cx));
+        let lacks_fields = |replica: &Replica| replica.facts.dialect.is_none();
+        step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_FIELD_EXPIRY, lacks_fields));
     }
     begin_snapshot_if_due(host);
     let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
@@ -191,6 +193,10 @@ fn open_stream(host: &mut impl Host) -> Result<SnapshotStream, String> {
 
 /// Tells the replicas of a snapshot at which replication offset its cut is.
 pub fn on_cut(host: &mut impl Host, delivery: Delivery, offset: u64) {
+    // Redis exits if a snapshot has a database that it lacks. The first such key may have come since the replica asked.
+    if host.core().ledger.uses_other_databases() {
+        step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_DATABASES, |one| one.facts.lacks_databases));
+    }
     if let Some(preface) = step(host, |machines, cx| machines.serving.cut(cx, delivery, offset)) {
         snapshots::send_preface(host, preface);
     }

@@ -198,6 +198,8 @@ pub fn begin_cut(host: &mut impl Host, cut: Cut) {
         core.replication.feeds = true;
         // A replica that begins with this snapshot has selected no database.
         core.journal.restart();
+        // Core 0 decides by this which replicas can load the snapshot.
+        core.ledger.offer_other_databases(core.keyspace.uses_other_databases());
     }
     let at_cut = own.walk.begin(core, cut);
     host.hold_output(true);

@@ -217,6 +217,8 @@ pub struct Replicas {
     waits: Vec<ReplicaWait>,
     /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
     pub must_be_asked: bool,
+    /// A migration to this node waits for their acknowledgements.
+    pub is_awaited_by_import: bool,
     /// This primary has started without its data, so a replica that synchronised would lose its own.
     pub are_refused: bool,
     /// At most one for each kind of replica.
@@ -311,7 +313,7 @@ impl Replicas {
 
     /// Whether somebody waits: replicas are to be asked what they have.
     pub fn is_awaited(&self) -> bool {
-        !self.waits.is_empty()
+        !self.waits.is_empty() || self.is_awaited_by_import
     }
 
     /// How many replicas have all up to `place`.

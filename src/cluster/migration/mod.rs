@@ -370,7 +370,7 @@ impl Job {
     }
 
     /// For the log.
-    fn description(&self) -> String {
+    pub fn description(&self) -> String {
         let (operation, other, id) = match self.end {
             End::Export => ("export", "target_node_id", self.target),
             End::Import => ("import", "source_node_id", self.source),

@@ -59,7 +59,11 @@ pub enum MigrationMessage<B> {
     /// I have no keys of the slots.
     Prepared(HexId),
     Dropped(HexId),
+    /// The answer to `Feed`.
+    Fed(HexId),
     // From core 0.
+    /// Give your records to the replication backlog.
+    Feed(HexId),
     /// Walk through your slots of these.
     Walk {
         job: HexId,

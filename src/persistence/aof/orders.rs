@@ -55,10 +55,8 @@ pub enum RecorderMessage {
     /// The receiver sends `Durable` when everything that it has recorded so far is on the disk.
     AwaitDurable {
         ticket: u32,
-    },
-    /// The receiver sends `Durable` when a reply to everything that it has recorded so far could leave.
-    AwaitWritten {
-        ticket: u32,
+        /// It begins an fsync for that at once, whatever `appendfsync` says.
+        is_urgent: bool,
     },
     Durable {
         ticket: u32,

@@ -73,7 +73,7 @@ pub enum Event<'a> {
     JournalFsynced(u64),
     /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
     StreamFsynced { has_files: bool },
-    /// All cores have what came before the PAUSED of this import as safe as an acknowledged write.
+    /// All cores have fsynced what this import had brought when its driver asked.
     ImportFsynced(HexId),
 
     // ---- from the manager of append-only files
@@ -139,7 +139,7 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::FileChanged(report) => manager::report(host, report),
         Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
         Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),
-        Event::ImportFsynced(job) => migration::import::on_fsynced(host, job),
+        Event::ImportFsynced(job) => migration::safeguard::on_fsynced(host, job),
 
         Event::FolderJobEnded => shutdown::on_folder_job_ended(host),
 
@@ -150,7 +150,10 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::Started => migration::import::on_started(host),
         Event::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
 
-        Event::ReplicaAcked => shutdown::leave_if_replicas_follow(host),
+        Event::ReplicaAcked => {
+            migration::safeguard::poll(host);
+            shutdown::leave_if_replicas_follow(host);
+        }
         Event::WritesStopped => shutdown::on_writes_stopped(host),
         Event::NoReplicasToAwait => {
             shutdown::on_writes_stopped(host);

@@ -6,7 +6,6 @@
 use std::fs::File;
 
 use crate::base::core_id::CoreId;
-use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::execute::Share;
 use crate::engine::journal::JournalReader;
@@ -35,8 +34,6 @@ pub enum Unreleased {
         gather: u32,
         share: Share,
     },
-    /// This core's answer to `AwaitWritten`.
-    Answer(Asker),
 }
 
 /// This core's part in the append-only files.
@@ -57,8 +54,8 @@ pub struct WriterDriver {
     waits: DurableWaits,
     /// This core's answers to itself: the ticket, and whether there are files.
     own_answers: Vec<(u32, bool)>,
-    /// Who is answered when there is a base (core 0 only).
-    await_base: Vec<Asker>,
+    /// Who is answered when there is a base, and whether the fsync for that is urgent (core 0 only).
+    await_base: Vec<(Asker, bool)>,
 }
 
 impl Feature for WriterDriver {
@@ -71,8 +68,9 @@ impl Feature for WriterDriver {
                 recorder(host).open(file, position);
             }
             RecorderMessage::Order { begun_at, order } => recorder(host).take_order(begun_at, order),
-            RecorderMessage::AwaitDurable { ticket } => tell_when_durable(host, Asker { core: from, ticket }),
-            RecorderMessage::AwaitWritten { ticket } => tell_when_written(host, Asker { core: from, ticket }),
+            RecorderMessage::AwaitDurable { ticket, is_urgent } => {
+                tell_when_durable(host, Asker { core: from, ticket }, is_urgent);
+            }
             RecorderMessage::Durable { ticket, has_files } => on_core_fsynced(host, ticket, has_files),
         }
     }
@@ -338,14 +336,13 @@ fn act(host: &mut impl Host) {
         match action {
             Action::Release(Unreleased::Reply { target, reply }) => host.answer(target, reply),
             Action::Release(Unreleased::Share { to, gather, share }) => host.send_share(to, gather, share),
-            Action::Release(Unreleased::Answer(asker)) => tell_durable(host, asker, true),
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
             Action::Report(report) => emit(host, Event::FileChanged(report)),
             Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
             Action::StopRecording => {
                 host.core_mut().set_journal(JournalReader::File, false);
                 // There will be no base.
-                for asker in std::mem::take(&mut state_mut(host).await_base) {
+                for (asker, _) in std::mem::take(&mut state_mut(host).await_base) {
                     tell_durable(host, asker, false);
                 }
             }
@@ -363,48 +360,43 @@ fn act(host: &mut impl Host) {
 
 /// Asks all cores to answer when everything is durable that they have recorded so far.
 pub fn await_durable(host: &mut impl Host, waiter: Waiter) {
-    let cores_count = host.core().facts.cores_count;
-    let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket });
+    ask_all_cores(host, waiter, false);
 }
 
-/// Asks all cores to answer when everything that they have recorded so far is as safe as an acknowledged write.
-pub fn await_written(host: &mut impl Host, waiter: Waiter) {
-    if host.core().config.appendfsync == AppendFsync::Always {
-        return await_durable(host, waiter);
-    }
-    let cores_count = host.core().facts.cores_count;
-    let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    WriterDriver::send_to_all(host, || RecorderMessage::AwaitWritten { ticket });
+/// As [`await_durable`], but the cores begin their fsyncs at once, whatever `appendfsync` says.
+pub fn fsync_now(host: &mut impl Host, waiter: Waiter) {
+    ask_all_cores(host, waiter, true);
 }
 
-fn tell_when_written(host: &mut impl Host, asker: Asker) {
-    match awaited_position(host, KeyScope::Write(None)) {
-        Some(position) => hold(host, position, Unreleased::Answer(asker)),
-        None => tell_durable(host, asker, true),
-    }
+fn ask_all_cores(host: &mut impl Host, waiter: Waiter, is_urgent: bool) {
+    let cores_count = host.core().facts.cores_count;
+    let ticket = state_mut(host).waits.begin(waiter, cores_count);
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket, is_urgent });
 }
 
 /// Answers the asker when everything is durable that this core has recorded so far.
-fn tell_when_durable(host: &mut impl Host, asker: Asker) {
+fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
     let is_first = host.core().id == CoreId::FIRST;
     if is_first && host.core().awaits_base() {
         // What is in the files already is of no use yet.
-        return state_mut(host).await_base.push(asker);
+        return state_mut(host).await_base.push((asker, is_urgent));
     }
     if !host.core().journal.is_for(JournalReader::File) {
         // Core 0 has a file whenever there are any.
         return tell_durable(host, asker, !is_first);
     }
     let position = host.core().journal.position();
+    if is_urgent {
+        recorder(host).sync_until(position);
+    }
     recorder(host).ask(position, asker);
     act(host);
 }
 
 /// There is a base now, or none is wanted any more (core 0 only).
 pub fn end_waits_for_base(host: &mut impl Host) {
-    for asker in std::mem::take(&mut state_mut(host).await_base) {
-        tell_when_durable(host, asker);
+    for (asker, is_urgent) in std::mem::take(&mut state_mut(host).await_base) {
+        tell_when_durable(host, asker, is_urgent);
     }
 }
 

@@ -5,7 +5,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::ClaimRefusal;
-use crate::cluster::migration::{End, Event, State, Word, facts};
+use crate::cluster::migration::{End, Event, State, facts};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
 use crate::engine::flush;
@@ -33,11 +33,6 @@ pub(super) fn core_has_prepared(host: &mut impl Host, job: HexId) {
         let slots = waiting.slots.clone();
         MigrationDriver::send(host, client.core, Said::Begin { client, job, slots });
     }
-}
-
-/// Gives the job the source's PAUSED, now that everything before it is on the disk.
-pub fn on_fsynced(host: &mut impl Host, job: HexId) {
-    step(host, job, Event::Heard(Word::Paused));
 }
 
 /// Makes the slots this node's, if that can be written down.

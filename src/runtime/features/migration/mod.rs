@@ -6,7 +6,7 @@
 //!                  core 0 puts that into the connection
 //! each core        when writes are held: sends every core `Mark`. When it has all marks, it sends the rest, and `Quiet`
 //! target           the connection is like a client's, on any core (`import`). Its words come to core 0 when all cores have
-//!                  run what came before them
+//!                  run what came before them. Two of them then wait for the disk and the replicas (`safeguard`)
 //! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
 //! ```
 
@@ -14,10 +14,10 @@ pub mod export;
 pub mod import;
 mod link;
 mod request;
+pub mod safeguard;
 
 use bytes::Bytes;
 
-use super::aof::writer;
 use super::{Driver, Feature, Host, bus};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -32,7 +32,6 @@ use crate::engine::core::{Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::gate::Verdict;
 use crate::engine::migration::{MigrationMessage, MigrationView, Order};
-use crate::persistence::aof::waits::Waiter;
 use crate::resp::{Args, ArgsBuf, write_request};
 use crate::runtime::process::allocator::Uncounted;
 
@@ -53,6 +52,8 @@ pub struct MigrationDriver {
     traffic: Traffic,
     /// Core 0 only: the threads that ask sources to begin a move.
     requests: Vec<(HexId, link::TargetAttempt)>,
+    /// Core 0 only.
+    safeguards: Vec<safeguard::Safeguard>,
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,
@@ -74,6 +75,8 @@ impl Feature for MigrationDriver {
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
             Said::Prepared(job) => return import::core_has_prepared(host, job),
+            Said::Feed(job) => return safeguard::feed(host, job),
+            Said::Fed(job) => return safeguard::on_fed(host, job),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
             Said::Sent { job, bytes } => return own.exporting.exports.sent(job, bytes),
@@ -190,7 +193,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 fn poll_jobs(host: &mut impl Host) -> bool {
-    let worked = export::poll(host) | request::poll(host);
+    let worked = export::poll(host) | request::poll(host) | safeguard::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
     let (core, own) = host.split::<MigrationDriver>();
@@ -221,10 +224,7 @@ fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
     let args = words.as_args();
     let said = args.get(2).unwrap_or_default();
     let refusal = match (state_mut(host).traffic.job_of(client), Word::parse(said)) {
-        // The source is about to delete the keys, so they must be as safe here as an acknowledged write.
-        (Some(job), Some(Word::Paused)) if host.core().records_in_files() => {
-            return writer::await_written(host, Waiter::Import(job));
-        }
+        (Some(job), Some(word @ (Word::SnapshotEof | Word::Paused))) => return safeguard::begin(host, job, word),
         (Some(job), Some(Word::RequestFailover)) => return export::target_asks(host, job),
         (Some(job), Some(word)) => return step(host, job, Event::Heard(word)),
         (None, Some(word)) => {
@@ -305,6 +305,7 @@ fn send(host: &mut impl Host, to: ClientRef, bytes: Vec<u8>) {
 /// Ends whatever leads to the other node.
 fn close(host: &mut impl Host, job: HexId) {
     export::cancel_attempt(host, job);
+    safeguard::cancel(host, job);
     if state_mut(host).traffic.end_export(job) {
         MigrationDriver::send_to_all(host, || Said::Stop(job));
     }

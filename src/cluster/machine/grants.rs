@@ -43,6 +43,12 @@ impl Machine {
         self.is_unsaved |= before != granted;
     }
 
+    /// Whether another node may have newer keys of this node's slots, so that it must not give them away: it may have been
+    /// replaced, or it has started without its data.
+    pub fn may_lack_keys(&self, now: Now) -> bool {
+        self.state.may_be_replaced(now.ms) || self.has_lost_data()
+    }
+
     /// Whether a node knows this one's epoch, as it has said itself. What it claims then, it claims with a later one.
     pub fn knows_own_epoch(&self, id: &HexId) -> bool {
         let known = self.state.find(id).map(|index| self.state.node(index).contact.current_epoch);

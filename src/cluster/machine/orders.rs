@@ -219,6 +219,10 @@ impl Machine {
         if self.state.myself().is_replica() {
             return Err(SetSlotRefusal::Replica);
         }
+        if self.has_lost_data() {
+            // Its slots look empty, but the replica that is about to take over has their keys.
+            return Err(SetSlotRefusal::CutOff);
+        }
         let is_mine = self.state.owner(slot) == Some(NodeIndex::MYSELF);
         match form {
             SetSlot::Migrating(_) if !is_mine => return Err(SetSlotRefusal::NotOwner),

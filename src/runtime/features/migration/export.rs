@@ -243,6 +243,14 @@ fn grant_to_informed(host: &mut impl Host) -> bool {
             step(host, job, Event::Broken("A failover of the source is under way".to_owned()));
             continue;
         }
+        if bus::step(host, |machine, now| machine.may_lack_keys(now)) == Some(true) {
+            step(
+                host,
+                job,
+                Event::Broken("The source has just restarted, or was cut off from the majority".to_owned()),
+            );
+            continue;
+        }
         let target = job_named(host, job).filter(|job| job.state == State::FailoverPaused).and_then(|job| job.target);
         if target.is_some_and(|target| !is_informed(host, target)) {
             exporting(host).asking.push(job);

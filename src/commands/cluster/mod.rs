@@ -21,6 +21,7 @@ use crate::cluster::machine::{Machine, Now};
 use crate::cluster::membership::Membership;
 use crate::cluster::node::Epoch;
 use crate::cluster::state::{EpochRefusal, Reset};
+use crate::config::AppendFsync;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -308,8 +309,12 @@ fn order<T>(cx: &mut Context<'_>, order: impl FnOnce(&mut Machine, Now) -> T) ->
     Ok(outcome)
 }
 
-/// As `order`, for what there are thousands of in a row: it is on the disk soon after.
+/// As `order`, for what there are thousands of in a row: it is on the disk soon after. With `appendfsync always` it is
+/// there at once, because the keys that follow it are.
 fn order_soon<T>(cx: &mut Context<'_>, order: impl FnOnce(&mut Machine, Now) -> T) -> Result<T, CommandError> {
+    if cx.core.config.appendonly && cx.core.config.appendfsync == AppendFsync::Always {
+        return self::order(cx, order);
+    }
     let clock = cx.core.clock;
     let (outcome, step) = membership(cx)?.order_soon(&clock, order).map_err(|error| not_saved(&error))?;
     cx.core.take_step(step);

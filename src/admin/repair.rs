@@ -50,15 +50,17 @@ pub fn fix(
     ground.reserve(|_| true)?;
     cluster.refresh()?;
     let mut work = Work { ground, output, settings };
-    let mut fixed = work.open_slots(&mut cluster)?;
+    // While a slot is unserved, the cluster may be down and refuse the commands that move keys. So those slots come first.
+    let mut fixed = work.open_slots(&unserved(&cluster), &mut cluster)?;
     if fixed > 0 {
         cluster = load(entry, extent, settings, work.output)?;
     }
     let lost = unserved(&cluster);
+    let mut consent = Ok(());
     if !lost.is_empty() {
         // Others may work while the question is open.
         work.ground.release();
-        work.may_give_away(&lost)?;
+        consent = work.may_give_away(&lost);
         // Who serves them may have come back meanwhile.
         cluster = load(entry, extent, settings, work.output)?;
         work.ground.connect(&cluster)?;
@@ -66,9 +68,15 @@ pub fn fix(
         // That may have taken a while.
         cluster.refresh()?;
         must_be_gone(&cluster, settings)?;
-        fixed += work.unserved_slots(&mut cluster, &lost)?;
+        if consent.is_ok() {
+            fixed += work.unserved_slots(&mut cluster, &lost)?;
+        }
     }
+    cluster.refresh()?;
+    fixed += work.open_slots(&SlotSet::full(), &mut cluster)?;
+    consent?;
     if extent.search_owners {
+        cluster.refresh()?;
         fixed += work.several_owners(&mut cluster)?;
     }
     if fixed > 0 {
@@ -108,13 +116,17 @@ struct Work<'w> {
 }
 
 impl Work<'_> {
-    fn open_slots(&mut self, cluster: &mut Cluster) -> Result<usize, Failure> {
-        let mut open = SlotSet::new();
-        for member in cluster.primaries() {
-            let myself = member.myself();
-            open.extend(myself.migrating.iter().chain(&myself.importing).map(|(slot, _)| *slot));
+    /// Closes those of `slots` that are open somewhere, and returns their number.
+    fn open_slots(&mut self, slots: &SlotSet, cluster: &mut Cluster) -> Result<usize, Failure> {
+        let (mut migrating, mut importing) = (SlotSet::new(), SlotSet::new());
+        for myself in cluster.primaries().map(Member::myself) {
+            migrating.extend(myself.migrating.iter().map(|(slot, _)| *slot));
+            importing.extend(myself.importing.iter().map(|(slot, _)| *slot));
         }
-        for slot in open.iter() {
+        // Stray keys go first. A half moved slot may stop with the advice to give `--cluster-replace`, and with that
+        // option they would replace the keys that clients use.
+        let open = [importing.without(&migrating).common(slots), migrating.common(slots)];
+        for slot in open.iter().flat_map(SlotSet::iter) {
             // The slots before it may have taken long.
             cluster.refresh()?;
             let parts = self.parts(cluster, slot)?;
@@ -125,7 +137,7 @@ impl Work<'_> {
                 .map_err(|why| Failure::line(format!("slot {slot} cannot be put in order: {why}")))?;
             self.carry_out(slot, &steps)?;
         }
-        Ok(open.count())
+        Ok(open.iter().map(SlotSet::count).sum())
     }
 
     /// Asks whether slots that nobody serves may be given to others.

@@ -149,8 +149,7 @@ impl NanoClock {
     /// The first one in a process calibrates, which takes some milliseconds.
     #[must_use]
     pub fn new() -> NanoClock {
-        let mut clock =
-            NanoClock { counter: simulated::allows_time_stamp_counter().then(quanta::Clock::new), offset_ns: 0 };
+        let mut clock = NanoClock { counter: (!simulated::must_repeat()).then(quanta::Clock::new), offset_ns: 0 };
         clock.follow(&Clock::read());
         clock
     }

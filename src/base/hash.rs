@@ -1,4 +1,5 @@
-//! Hash tables whose order clients can see. In a simulation their order is the same in every run.
+//! Hash tables whose order clients or peers can see, if only by the order in which their sockets close.
+//! In a simulation their order is the same in every run.
 
 use std::hash::BuildHasher;
 
@@ -15,7 +16,7 @@ pub struct SeededState(ahash::RandomState);
 
 impl Default for SeededState {
     fn default() -> SeededState {
-        SeededState(match simulated::is_active() {
+        SeededState(match simulated::must_repeat() {
             true => ahash::RandomState::with_seeds(1, 2, 3, 4),
             // The seed only tells this hash from others. The secret behind it is random.
             false => ahash::RandomState::with_seed(0),

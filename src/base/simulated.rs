@@ -21,17 +21,18 @@ thread_local! {
     static ENTROPY: RefCell<Option<Random>> = const { RefCell::new(None) };
 }
 
-static IS_COUNTER_AVOIDED: AtomicBool = AtomicBool::new(false);
+static IS_SYSTEM_SIMULATED: AtomicBool = AtomicBool::new(false);
 
-/// Makes all clocks that this process creates from now on read the system's clock, and not the processor's time stamp
-/// counter. For a simulation that replaces the system calls, which cannot replace an instruction.
-pub fn avoid_time_stamp_counter() {
-    IS_COUNTER_AVOIDED.store(true, Ordering::Relaxed);
+/// Declares that this process runs on simulated system calls. From now on, nothing depends on what those cannot replace:
+/// new clocks do not read the processor's time stamp counter, and new hash tables have fixed keys.
+pub fn declare_simulated_system() {
+    IS_SYSTEM_SIMULATED.store(true, Ordering::Relaxed);
 }
 
-/// Whether a new clock may read the time stamp counter.
-pub(super) fn allows_time_stamp_counter() -> bool {
-    !is_active() && !IS_COUNTER_AVOIDED.load(Ordering::Relaxed)
+/// Whether the current thread must repeat its run exactly, in either kind of simulation.
+#[inline]
+pub(super) fn must_repeat() -> bool {
+    is_active() || IS_SYSTEM_SIMULATED.load(Ordering::Relaxed)
 }
 
 /// Replaces the clocks and the entropy of the current thread until it is dropped.

@@ -2,14 +2,14 @@
 
 use std::hash::Hash;
 
-use hashbrown::HashMap;
+use crate::base::hash::HashMap;
 
 /// For each question: how many cores have answered it so far.
 pub struct Tally<K>(HashMap<K, usize>);
 
 impl<K> Default for Tally<K> {
     fn default() -> Tally<K> {
-        Tally(HashMap::new())
+        Tally(HashMap::default())
     }
 }
 

@@ -5,14 +5,13 @@
 //! memory, knows no file (`file` does) and refuses what it does not understand: a node that forgot its epoch or a slot
 //! would harm the others.
 
-use hashbrown::HashMap;
-
 use super::describe::{self, Form};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::{BUS_PORT_OFFSET, ClusterSettings};
 use super::state::{ClusterState, NODES_MAX};
 use super::unclaimed::Unclaimed;
 use crate::base::clock::UnixMillis;
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -116,7 +115,7 @@ impl NodesConfReader {
             now,
             tls_cluster,
             drafts: Vec::new(),
-            by_id: HashMap::new(),
+            by_id: HashMap::default(),
             myself: None,
             owners: Box::new([None; SLOTS_COUNT]),
             migrating_to: Vec::new(),

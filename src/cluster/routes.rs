@@ -1,12 +1,11 @@
 //! Where clients are sent: a node's address as they are told it, and the view by which every core routes.
 
-use hashbrown::HashMap;
-
 use super::announced::ClientKind;
 use super::core_ports::CorePorts;
 use super::node::{ClusterNode, NodeIndex};
 use super::state::{ClusterState, Health};
 use super::view::{Address, ClusterView, ViewNode};
+use crate::base::hash::HashMap;
 use crate::base::slot::{Slot, SlotSet};
 use crate::config::EndpointType;
 
@@ -40,7 +39,7 @@ impl ClusterState {
         let own_ports = [false, true].map(|is_tls| self.myself().client_port(is_tls));
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
-        let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::new();
+        let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
         let primary = self.myself().primary;
         // A node is as many entries as it has ports.
         let mut number = |view: &mut ClusterView, index: NodeIndex, slot: Slot| {

@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use hashbrown::HashMap;
-
 pub use super::health::Health;
 use super::health::Outlook;
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
 use super::unclaimed::Unclaimed;
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::config::EndpointType;

@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use hashbrown::HashMap;
 use slab::Slab;
 
 use super::accounts;
@@ -22,6 +21,7 @@ use super::execute::{self, Call};
 use super::routing;
 use super::table::CommandId;
 use crate::base::clock::Clock;
+use crate::base::hash::HashMap;
 use crate::base::long_double::LongDouble;
 use crate::base::number::{parse_f64, parse_i64};
 use crate::base::slot::{Slot, SlotSet, key_slot};

@@ -7,7 +7,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 use slab::Slab;
 
 use super::accounts::log::Refusal;
@@ -35,6 +34,7 @@ use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, NanoClock, UnixMillis};
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::Slot;

@@ -8,10 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use hashbrown::{HashMap, HashSet};
-
 use super::arguments::is_word;
 use super::table::table;
+use crate::base::hash::{HashMap, HashSet};
 use crate::keyspace::list::span;
 use crate::keyspace::{Object, Value};
 

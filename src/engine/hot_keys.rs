@@ -2,14 +2,13 @@
 //!
 //! `execute` reports each call while a session runs. The memory of a session is bounded, whatever the number of keys.
 
-use hashbrown::HashMap;
-
 use super::core::Core;
 use super::execute::Call;
 use super::host::CpuTime;
 use super::keys;
 use super::spec::Group;
 use crate::base::clock::UnixMillis;
+use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 
 /// How many keys a core counts at a time, for each metric.

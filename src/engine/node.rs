@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use super::accounts::log::RefusalLog;
 use super::error::CommandError;
 use super::host::Host;
 use super::readiness::Readiness;
 use crate::base::clock::{Clock, UnixMillis};
+use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
 use crate::cluster::machine::LinkId;

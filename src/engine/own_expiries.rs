@@ -5,12 +5,11 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashSet;
-
 use super::attention;
 use super::core::Core;
 use super::execute::Call;
 use super::keys;
+use crate::base::hash::HashSet;
 use crate::keyspace::Key;
 
 /// Keys that are looked at between two looks at the clock.

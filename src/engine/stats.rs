@@ -1,10 +1,9 @@
 //! What a core counts: calls per command, errors per code, traffic. Merged over cores when INFO asks.
 
-use hashbrown::HashMap;
-
 use super::accounts::log::Reason;
 use super::durations::{Buckets, Durations};
 use super::table::CommandId;
+use crate::base::hash::HashMap;
 
 /// INFO lists at most this many different error codes, as Redis does (errorstats are switched off beyond).
 const ERROR_CODES_MAX: usize = 128;

@@ -3,8 +3,7 @@
 //! The connection's core remembers on which cores a client watches something (`Client::watch_cores`); what is watched, and whether it
 //! was touched, is known where the keys are, so that EXEC is decided without a race.
 
-use hashbrown::HashMap;
-
+use crate::base::hash::HashMap;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::base::sparse::Sparse;
 use crate::keyspace::{Key, Keyspace};

@@ -6,7 +6,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use slab::Slab;
 
 use super::cores::census::Census;
@@ -27,6 +26,7 @@ use super::server::{CoreServer, host};
 use crate::acl::Users;
 use crate::base::clock::{Clock, NanoClock};
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::cluster::membership::Membership;
@@ -218,7 +218,7 @@ fn new_node(
         replication: new_replication(&setup.config, random, setup.facts.cores_count),
         host: Box::new(host::Process::new(setup.census.clone(), acceptor)),
         refusals: Default::default(),
-        links: HashMap::new(),
+        links: HashMap::default(),
         lifeline: None,
         readiness: Default::default(),
     })
@@ -266,7 +266,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         redirects: Default::default(),
         running_client: 0,
         subscriptions: Default::default(),
-        moved_clients: HashMap::new(),
+        moved_clients: HashMap::default(),
         monitors: Vec::new(),
         pause: Pause::default(),
         active_expire: true,

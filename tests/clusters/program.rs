@@ -14,7 +14,7 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// Sets up what all nodes of a run share. Their logs go to standard output, which the kernel keeps apart.
 pub fn prepare() {
-    base::simulated::avoid_time_stamp_counter();
+    base::simulated::declare_simulated_system();
     table::build_once(FAMILIES);
     log::open(&Config::default()).unwrap();
 }

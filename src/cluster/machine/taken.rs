@@ -17,13 +17,12 @@
 
 use std::collections::BTreeMap;
 
-use hashbrown::HashMap;
-
 use super::super::message::{Extensions, OrderedSlots};
 use super::super::node::{Epoch, NodeIndex};
 use super::super::state::SlotOrder;
 use super::claims::RECLAIM_BEYOND;
 use super::{LinkId, Machine, Now};
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::sparse::Sparse;

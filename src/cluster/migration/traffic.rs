@@ -2,11 +2,10 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
-
 use super::Event;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 
 /// So much may wait in the connection to a target before a core gets its window back.

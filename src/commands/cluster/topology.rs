@@ -2,8 +2,7 @@
 //!
 //! This node's own address is empty until it is announced or learned from a peer; clients then keep the one they came by.
 
-use hashbrown::HashMap;
-
+use crate::base::hash::HashMap;
 use crate::cluster::machine::{Link, LinkId};
 use crate::cluster::replies::{Replies, Shown};
 use crate::engine::arguments::is_word;

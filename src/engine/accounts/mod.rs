@@ -12,8 +12,6 @@ pub mod rights;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use hashbrown::HashMap;
-
 pub use commands::check_rule;
 use log::{Place, Reason, Refusal};
 use rights::{Denial, Request, Rights};
@@ -25,6 +23,7 @@ use super::execute::Call;
 use super::pubsub::Kind;
 use crate::acl::{DEFAULT_USER, Dialect, PasswordDigest, User, Users};
 use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
 use crate::config::Config;
 
 /// Names a user on all cores. A user that is deleted and created again gets another one.
@@ -79,7 +78,7 @@ impl Accounts {
         let mut accounts = Accounts {
             trusted: UserId::NODE,
             is_open: false,
-            by_id: HashMap::from([(UserId::NODE, Account::new(b"(superuser)", User::unrestricted(b"")))]),
+            by_id: HashMap::from_iter([(UserId::NODE, Account::new(b"(superuser)", User::unrestricted(b"")))]),
             ids: BTreeMap::from([(DEFAULT_USER.to_vec(), UserId::DEFAULT)]),
             last_id: UserId::DEFAULT.0,
             changes_count: 0,

@@ -2,12 +2,12 @@
 //!
 //! Called by the handler of MIGRATE, by `blocking` and by the runtime, which moves the bytes. Never touches a key but in [`end`].
 
-use hashbrown::HashMap;
 use slab::Slab;
 
 use super::dialogue::Outcome;
 use super::restore::Restore;
 use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
 use crate::base::slot::{SlotSet, key_slot};
 use crate::cluster::view::Serving;
 use crate::config::NotifyFlags;

@@ -9,8 +9,7 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
-
+use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::engine::followed::{Followed, FollowedKeys, ListEnd};
 use crate::engine::journal::TapOutput;

@@ -1,8 +1,7 @@
 //! Applies the output limit of subscribers to messages that have not reached their connections yet.
 
-use hashbrown::HashMap;
-
 use crate::base::client_ref::ClientRef;
+use crate::base::hash::HashMap;
 
 /// The bytes of messages that are queued for each subscriber, by client id.
 #[derive(Default)]

@@ -4,9 +4,8 @@
 //! sent a library) is given to a new machine. From then on the old one is of no use but to its script: it does not come back, and so
 //! nobody finds old functions in it.
 
-use hashbrown::HashSet;
-
 use super::Scripting;
+use crate::base::hash::HashSet;
 use crate::engine::error::CommandError;
 use crate::script::{Digest, Engine, Job, Supply};
 
@@ -36,7 +35,12 @@ impl Scripting {
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
         self.newest_machine += 1;
-        Ok(Interpreter { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
+        Ok(Interpreter {
+            engine,
+            number: self.newest_machine,
+            compiled: HashSet::default(),
+            loaded: HashSet::default(),
+        })
     }
 
     /// Takes a machine back, unless there is a newer one.

@@ -22,7 +22,6 @@ pub mod run;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use machine::Interpreter;
 use parked::Parked;
@@ -32,6 +31,7 @@ use super::error::CommandError;
 use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Digest, FunctionFacts, FunctionFlags, Shebang};
 

@@ -1,8 +1,8 @@
 //! Who waits on one core until all cores have their records on the disk.
 
-use hashbrown::HashMap;
 use slab::Slab;
 
+use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 
 /// Who waits.

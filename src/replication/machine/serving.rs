@@ -3,11 +3,10 @@
 //! A replica that misses no more than the log has gets `+CONTINUE`, and reads on at once. The others wait for a snapshot.
 //! They wait for `repl-diskless-sync-delay`, so that several share one. From its cut on, the log is kept for them.
 
-use hashbrown::HashSet;
-
 use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::UnixMillis;
+use crate::base::hash::HashSet;
 use crate::base::hex::HexId;
 use crate::replication::log::{Log, Piece};
 use crate::replication::replicas::{Gap, Replica, ReplicaState, SyncRequest};

@@ -6,8 +6,7 @@
 
 use std::collections::VecDeque;
 
-use hashbrown::HashSet;
-
+use crate::base::hash::HashSet;
 use crate::base::sparse::Sparse;
 use crate::runtime::io::backend::RECEIVE_BUFFERS_COUNT;
 

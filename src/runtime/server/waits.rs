@@ -7,11 +7,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use hashbrown::HashMap;
-
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::base::sparse::Sparse;
 
 /// What ends a wait.

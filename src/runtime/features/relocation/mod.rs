@@ -4,7 +4,6 @@ mod parking;
 
 use std::collections::VecDeque;
 
-use hashbrown::HashMap;
 use parking::Parking;
 
 use super::aof::{manager, writer};
@@ -13,6 +12,7 @@ use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, loading, replication, shutdown, snapshots};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::hash::HashMap;
 use crate::base::slot::SlotSet;
 use crate::cluster::migration::End;
 use crate::config::AppendFsync;

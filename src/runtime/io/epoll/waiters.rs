@@ -8,11 +8,11 @@
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
 
-use hashbrown::HashMap;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
 use super::PendingSend;
+use crate::base::hash::HashMap;
 use crate::base::sparse::Sparse;
 use crate::runtime::io::backend::{Operation, ReceiveTarget};
 
@@ -49,7 +49,7 @@ pub(super) struct Waiters {
 impl Waiters {
     pub fn new() -> io::Result<Waiters> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
-        Ok(Waiters { epoll, by_descriptor: HashMap::new(), descriptors: HashMap::new() })
+        Ok(Waiters { epoll, by_descriptor: HashMap::default(), descriptors: HashMap::default() })
     }
 
     /// Makes `operation` wait for `descriptor`, instead of anything that it has waited for.

@@ -18,10 +18,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
-use hashbrown::{HashMap, HashSet};
 
 use link::{BusSocket, Taken};
 
+use crate::base::hash::{HashMap, HashSet};
 use crate::cluster::machine::{BusBytes, Ends, LinkId};
 use crate::cluster::message::{Damage, Message};
 use crate::config::Config;
@@ -80,8 +80,8 @@ impl Bus {
         Ok(Bus {
             listeners: listeners.into_iter().map(|listener| TcpListener::from(listener.descriptor)).collect(),
             arrivals,
-            links: HashMap::new(),
-            silent: HashSet::new(),
+            links: HashMap::default(),
+            silent: HashSet::default(),
             orders: Vec::new(),
             dirty: Vec::new(),
             is_stuck: false,

@@ -12,11 +12,11 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use hashbrown::HashMap;
 
 use link::TargetSocket;
 use name::Search;
 
+use crate::base::hash::HashMap;
 use crate::engine::key_moves::{LinkEvent, Network, Selection, Target};
 use crate::runtime::io::backend::Operation;
 use crate::runtime::io::wake::Waker;

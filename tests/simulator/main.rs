@@ -220,11 +220,12 @@ fn an_ordered_failover_waits_for_slots_that_change_hands() {
     world.run_until(1_000, leads).expect("the replica leads");
 }
 
-/// What a thousand nodes say to each other, and how soon they agree on a failure.
+/// What a thousand nodes, or `SLOTCORE_SIM_NODES`, say to each other, and how soon they agree on a failure.
 #[test]
 #[ignore = "some minutes; reports figures"]
 fn a_thousand_nodes() {
-    let plan = Plan { primaries: 500, replicas_each: 1, node_timeout_ms: 15_000, suffers_ms: 0 };
+    let primaries = number_from_env("SLOTCORE_SIM_NODES").unwrap_or(1000) as usize / 2;
+    let plan = Plan { primaries, replicas_each: 1, node_timeout_ms: 15_000, suffers_ms: 0 };
     let count = plan.nodes_count() as f64;
     let mut world = World::new(1, plan.nodes_count(), plan.node_timeout_ms);
     let begun = std::time::Instant::now();

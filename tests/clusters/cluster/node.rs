@@ -96,13 +96,11 @@ impl Node {
         self.host.lose_power();
     }
 
-    /// Sends `SIGTERM` and waits.
+    /// Waits for the end of a node that was told to stop.
     ///
     /// # Panics
-    /// The node does not end with the status 0.
-    pub fn stop(&self) {
-        linux::note(format_args!("stopping {self}"));
-        self.process().terminate();
+    /// It does not end with the status 0.
+    pub fn wait_until_stopped(&self) {
         assert_eq!(self.process().wait(WAIT_LIMIT), Some(Exit::Code(0)), "{self} does not stop");
     }
 

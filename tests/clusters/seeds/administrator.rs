@@ -24,6 +24,7 @@ pub const OPERATIONS: &[Action] = &[
     Action { name: "takeover", run: |stage, random| fail_over(stage, random, "TAKEOVER") },
     Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
     Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
+    Action { name: "cross", run: |stage, random| rearrange(stage, random, cross) },
     Action { name: "move-keys", run: |stage, random| rearrange(stage, random, move_keys) },
     Action { name: "reshard", run: |stage, random| rearrange(stage, random, reshard) },
     Action { name: "reshard-keys", run: |stage, random| rearrange(stage, random, reshard_key_by_key) },
@@ -64,18 +65,29 @@ fn pick(roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Op
     (!fitting.is_empty()).then(|| fitting[random.index(fitting.len())].clone())
 }
 
+/// The id of the shard's primary.
+fn shard_of(member: &Member) -> &str {
+    member.primary_id.as_ref().unwrap_or(&member.id)
+}
+
 /// Turns the focus to these nodes and the others of their shards.
 fn focus_on(stage: &Stage, roles: &[Role], members: &[&Member]) {
-    let shard = |member: &Member| member.primary_id.clone().unwrap_or_else(|| member.id.clone());
-    let concerned = roles.iter().filter(|(_, other)| members.iter().any(|member| shard(member) == shard(other)));
+    let concerned = roles.iter().filter(|(_, other)| members.iter().any(|member| shard_of(member) == shard_of(other)));
     stage.state().focus = concerned.map(|(node, _)| node.clone()).collect();
 }
 
 // ---- roles ----------------------------------------------------------------------------------------------------------
 
+/// One of the nodes that fit in the shard of [`Stage::pick_node`], or else in any.
+fn pick_near(stage: &Stage, roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Option<Role> {
+    let node = stage.pick_node(random);
+    let shard = roles.iter().find(|(other, _)| *other == node).map(|(_, member)| shard_of(member));
+    pick(roles, random, |role| fits(role) && Some(shard_of(&role.1)) == shard).or_else(|| pick(roles, random, fits))
+}
+
 fn fail_over(stage: &Stage, random: &mut Random, option: &str) {
     let roles = stage.cluster.roles();
-    if let Some((replica, member)) = pick(&roles, random, |(_, member)| !member.is_primary()) {
+    if let Some((replica, member)) = pick_near(stage, &roles, random, |(_, member)| !member.is_primary()) {
         focus_on(stage, &roles, &[&member]);
         order(&replica, &format!("CLUSTER FAILOVER {option}"));
     }
@@ -84,11 +96,15 @@ fn fail_over(stage: &Stage, random: &mut Random, option: &str) {
 /// Gives a replica to another primary.
 fn replicate(stage: &Stage, random: &mut Random) {
     let roles = stage.cluster.roles();
-    let Some((replica, member)) = pick(&roles, random, |(_, member)| !member.is_primary()) else { return };
-    let is_other = |(_, other): &Role| other.slots_count() > 0 && Some(&other.id) != member.primary_id.as_ref();
-    let Some((primary, other)) = pick(&roles, random, is_other) else { return };
-    stage.state().focus = vec![replica.clone(), primary];
-    order(&replica, &format!("CLUSTER REPLICATE {}", other.id));
+    let Some((primary, other)) = pick_near(stage, &roles, random, |(_, other)| other.slots_count() > 0) else { return };
+    let is_of_others = |(_, member): &Role| !member.is_primary() && shard_of(member) != other.id;
+    let Some((replica, _)) = pick(&roles, random, is_of_others) else { return };
+    stage.state().focus = vec![replica.clone(), primary.clone()];
+    let (began, shard) = (linux::now(), |node: &Node| node.try_ask("CLUSTER MYSHARDID").ok());
+    let is_foreign = matches!((shard(&replica), shard(&primary)), (Some(own), Some(other)) if own != other);
+    if order(&replica, &format!("CLUSTER REPLICATE {}", other.id)).is_some() && is_foreign {
+        stage.record(began, IncidentKind::Reassigned(replica.index));
+    }
 }
 
 // ---- slots ----------------------------------------------------------------------------------------------------------
@@ -103,7 +119,7 @@ fn rearrange(stage: &Stage, random: &mut Random, step: fn(&Stage, &mut Random) -
 
 /// A slot with keys that is not open, its primary, and another primary.
 fn pick_move(stage: &Stage, random: &mut Random) -> Option<(u16, Role, Role)> {
-    let (roles, slot) = (stage.cluster.roles(), SLOTS[random.index(SLOTS.len())]);
+    let (roles, slot) = (stage.cluster.roles(), stage.plan.pick_slot(random));
     if roles.iter().any(|(_, member)| member.open_slots.contains(&slot)) {
         fix(stage, &roles[0].0).ok();
         return None;
@@ -125,6 +141,7 @@ fn migrate(stage: &Stage, random: &mut Random) -> Option<()> {
     let ranges = if random.chance(15) { from.slots } else { vec![slot..=slot] };
     let ranges: Vec<String> = ranges.iter().map(|range| format!("{} {}", range.start(), range.end())).collect();
     let (ranges, began) = (ranges.join(" "), linux::now());
+    stage.hurry();
     match random.chance(25) {
         true => order(&target, &format!("CLUSTER MIGRATION IMPORT {ranges}")),
         false => order(&source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {ranges} NODE {}", to.id)),
@@ -134,6 +151,26 @@ fn migrate(stage: &Stage, random: &mut Random) -> Option<()> {
         order(&source, "CLUSTER CANCELSLOTMIGRATIONS");
     }
     wait_for_migrations(stage);
+    stage.record(began, IncidentKind::Migration);
+    Some(())
+}
+
+/// Two primaries send each other a slot at the same time, a few times.
+fn cross(stage: &Stage, random: &mut Random) -> Option<()> {
+    let (slot, one, other) = pick_move(stage, random)?;
+    let mut slots = [slot, SLOTS.into_iter().find(|slot| other.1.has_slot(*slot) && other.1.open_slots.is_empty())?];
+    let began = linux::now();
+    for _ in 0..1 + random.below(6) {
+        stage.hurry();
+        std::thread::scope(|scope| {
+            for (slot, (source, _), (_, to)) in [(slots[0], &one, &other), (slots[1], &other, &one)] {
+                let command = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {}", to.id);
+                scope.spawn(move || order(source, &command));
+            }
+        });
+        wait_for_migrations(stage);
+        slots.reverse();
+    }
     stage.record(began, IncidentKind::Migration);
     Some(())
 }
@@ -272,6 +309,14 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
     Ok(())
 }
 
+/// After a loss of power that may have undone a key-by-key move on one node: gives slots without an owner a new one.
+pub fn fix_undone_moves(stage: &Stage) {
+    let incidents = stage.history().incidents.clone();
+    if incidents.iter().any(|incident| incident.may_be_undone(&incidents, stage.plan.persistence())) {
+        fix(stage, &stage.cluster.nodes()[0]).ok();
+    }
+}
+
 /// In a settled cluster: finishes the moves that were interrupted.
 ///
 /// # Panics
@@ -314,7 +359,7 @@ fn spread_and_gather(stage: &Stage, random: &mut Random) {
     for _ in 0..1 + random.below(8) {
         let (node, core) = (stage.pick_node(random), random.below(stage.plan.cores_count()));
         match random.below(4) {
-            0 => order(&node, &format!("DEBUG SLOT-CORE {} {core}", SLOTS[random.index(SLOTS.len())])),
+            0 => order(&node, &format!("DEBUG SLOT-CORE {} {core}", stage.plan.pick_slot(random))),
             1 => order(&node, &format!("CONFIG SET active-cores {}", random.pick(&["auto", "all"]))),
             _ => order(&node, &format!("CONFIG SET active-cores {}", core + 1)),
         };

@@ -4,9 +4,8 @@ use std::thread::{self, sleep};
 use std::time::Duration;
 
 use super::history::{Ending, IncidentKind};
-use super::plan::{Action, spread};
+use super::plan::{Action, Persistence, spread};
 use super::random::Random;
-use super::roles::Roles;
 use super::stage::Stage;
 use crate::cluster::Node;
 use crate::linux::{self, Disk, Exit, Host, Link};
@@ -23,6 +22,7 @@ pub const FAULTS: &[Action] = &[
     Action { name: "power", run: |stage, random| restart_one(stage, random, Ending::PowerLoss) },
     Action { name: "stop", run: |stage, random| restart_one(stage, random, Ending::Stop) },
     Action { name: "outage", run: outage },
+    Action { name: "shard", run: shard_outage },
     Action { name: "new-address", run: new_address },
     Action { name: "pause", run: pause },
     Action { name: "lag", run: lag },
@@ -56,10 +56,28 @@ fn restart_one(stage: &Stage, random: &mut Random, ending: Ending) {
 fn outage(stage: &Stage, random: &mut Random) {
     let percent = if random.chance(50) { 100 } else { 50 };
     let nodes: Vec<Node> = stage.cluster.nodes().into_iter().filter(|_| random.chance(percent)).collect();
+    restart_together(stage, random, &nodes, Ending::PowerLoss);
+}
+
+/// All nodes of one shard end at the same moment.
+fn shard_outage(stage: &Stage, random: &mut Random) {
+    let (nodes, ending) =
+        (shard_of(stage, &stage.pick_node(random)), [Ending::Kill, Ending::PowerLoss][random.index(2)]);
+    restart_together(stage, random, &nodes, ending);
+}
+
+fn shard_of(stage: &Stage, node: &Node) -> Vec<Node> {
+    let (roles, now) = (stage.roles(), linux::now());
+    let primary_of = |node: &Node| roles.primary_of(node.index, now).unwrap_or(node.index);
+    stage.cluster.nodes().into_iter().filter(|other| primary_of(other) == primary_of(node)).collect()
+}
+
+/// Each node returns after its own time.
+fn restart_together(stage: &Stage, random: &mut Random, nodes: &[Node], ending: Ending) {
     thread::scope(|scope| {
-        for node in &nodes {
+        for node in nodes {
             let downtime = duration(stage, random);
-            scope.spawn(move || restart(stage, node, Ending::PowerLoss, || sleep(downtime)));
+            scope.spawn(move || restart(stage, node, ending, || sleep(downtime)));
         }
     });
 }
@@ -98,6 +116,7 @@ fn start_again(stage: &Stage, node: &Node, ended: Duration, ending: Ending) {
     stage.record(ended, IncidentKind::Restart(node.index, ending));
     if !node.is_retired() {
         node.start();
+        stage.slow_down_core(node);
     }
     stage.state().down.remove(&node.index);
 }
@@ -145,11 +164,7 @@ fn pick_pairs(stage: &Stage, random: &mut Random) -> Vec<(Host, Host)> {
     let (mut near, mut far) = (vec![node.clone()], stage.cluster.nodes());
     far.retain(|other| *other != node);
     match random.below(4) {
-        0 => {
-            let (roles, now) = (Roles::read(), linux::now());
-            let primary_of = |node: &Node| roles.primary_of(node.index, now).unwrap_or(node.index);
-            far.retain(|other| primary_of(other) == primary_of(&node));
-        }
+        0 => far = shard_of(stage, &node).into_iter().filter(|other| *other != node).collect(),
         1 => near.extend(far.extract_if(.., |_| random.chance(30))),
         2 => far.retain(|_| random.chance(50)),
         _ => {}
@@ -170,16 +185,16 @@ fn reversed(pairs: &[(Host, Host)]) -> Vec<(Host, Host)> {
     pairs.iter().map(|(from, to)| (*to, *from)).collect()
 }
 
-fn spoil_links(pairs: &[(Host, Host)], link: &Link, duration: Duration) {
+fn spoil_links(stage: &Stage, pairs: &[(Host, Host)], link: &Link, duration: Duration) {
     linux::note(format_args!("{link:?}"));
     pairs.iter().for_each(|(from, to)| from.set_link_to(*to, link.clone()));
     sleep(duration);
-    pairs.iter().for_each(|(from, to)| from.set_link_to(*to, Link::default()));
+    pairs.iter().for_each(|(from, to)| from.set_link_to(*to, stage.plan.usual_link()));
 }
 
 fn spoil_both_ways(stage: &Stage, random: &mut Random, link: &Link) {
     let pairs = pick_pairs(stage, random);
-    spoil_links(&[reversed(&pairs), pairs].concat(), link, duration(stage, random));
+    spoil_links(stage, &[reversed(&pairs), pairs].concat(), link, duration(stage, random));
 }
 
 fn partition(stage: &Stage, random: &mut Random) {
@@ -192,7 +207,7 @@ fn one_way_partition(stage: &Stage, random: &mut Random) {
         linux::note("from the second side to the first");
         pairs = reversed(&pairs);
     }
-    spoil_links(&pairs, &Link { is_down: true, ..Link::default() }, duration(stage, random));
+    spoil_links(stage, &pairs, &Link { is_down: true, ..Link::default() }, duration(stage, random));
 }
 
 fn delay(stage: &Stage, random: &mut Random) {
@@ -211,11 +226,11 @@ fn reset(stage: &Stage, random: &mut Random) {
 
 // ---- disks ----------------------------------------------------------------------------------------------------------
 
-fn spoil_disk(node: &Node, disk: Disk, duration: Duration) {
+fn spoil_disk(stage: &Stage, node: &Node, disk: Disk, duration: Duration) {
     linux::note(format_args!("{node} has {disk:?}"));
     node.host.set_disk(disk);
     sleep(duration);
-    node.host.set_disk(Disk::default());
+    node.host.set_disk(stage.plan.usual_disk());
 }
 
 fn slow_disk(stage: &Stage, random: &mut Random) {
@@ -223,7 +238,7 @@ fn slow_disk(stage: &Stage, random: &mut Random) {
     let write_delay_max = spread(random, MILLISECOND / 10, 50 * MILLISECOND);
     let sync_delay_max = spread(random, 10 * MILLISECOND, 1500 * MILLISECOND);
     let disk = Disk { write_delay_max, sync_delay_max, short_write_chance: 0.2, ..Disk::default() };
-    spoil_disk(&node, disk, 2 * duration(stage, random));
+    spoil_disk(stage, &node, disk, 2 * duration(stage, random));
     stage.record(began, IncidentKind::SlowDisk(node.index));
 }
 
@@ -241,15 +256,19 @@ fn full_disk(stage: &Stage, random: &mut Random) {
 /// A replica may exit because of its disk, and a start may fail. Such a node is started again afterwards.
 fn break_disk(stage: &Stage, random: &mut Random, disk: Disk) {
     let (node, began) = (stage.pick_node(random), linux::now());
-    spoil_disk(&node, disk, duration(stage, random));
+    spoil_disk(stage, &node, disk, duration(stage, random));
     stage.record(began, IncidentKind::FailingDisk(node.index));
-    // An error that the disk has just returned may not have had its effect yet.
-    sleep(500 * MILLISECOND);
+    // A node learns that its disk works again when it next tries: after a second, or after six for a snapshot.
+    let retry_ms = if stage.plan.persistence() == Persistence::Snapshots { 7500 } else { 1300 };
+    let deadline = linux::now() + retry_ms * MILLISECOND;
+    while linux::now() < deadline && (node.is_running() || stage.state().down.contains(&node.index)) {
+        sleep(100 * MILLISECOND);
+    }
     if node.is_running() || node.is_retired() || !stage.state().down.insert(node.index) {
         return;
     }
     let output = node.process().output();
-    let was_replica = Roles::read().primary_of(node.index, linux::now()).is_some();
+    let was_replica = stage.roles().primary_of(node.index, linux::now()).is_some();
     let may_exit = was_replica && !stage.plan.has("replica-ignores-disk") || !output.contains("Ready to accept");
     assert!(may_exit, "a node has exited because of its disk: {node}");
     start_again(stage, &node, began, Ending::Kill);

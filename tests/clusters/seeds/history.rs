@@ -5,13 +5,18 @@ use std::fmt;
 use std::time::Duration;
 
 use super::clients::Request;
+use super::plan::Persistence;
 use crate::cluster::Value;
+
+/// `nodes.conf` is on the disk a second after a change, with the tick that syncs it, and a disk that is a little slow.
+pub const NODES_CONF_UNSYNCED: Duration = Duration::from_millis(1300);
 
 #[derive(Default)]
 pub struct History {
     pub exchanges: Vec<Exchange>,
     pub incidents: Vec<Incident>,
     pub backups: Vec<Backup>,
+    pub missing_on_replicas: Vec<MissingOnReplica>,
 }
 
 /// The last attempt at a request. Attempts that were redirected are not kept.
@@ -49,6 +54,17 @@ impl Incident {
     pub fn overlaps(&self, began: Duration, ended: Duration) -> bool {
         self.began <= ended && began <= self.ended
     }
+
+    /// Whether this is a key-by-key move that a node may have forgotten in a loss of power (docs/cluster.md, "Repair").
+    pub fn may_be_undone(&self, all: &[Incident], persistence: Persistence) -> bool {
+        let undoes = |other: &Incident| {
+            matches!(other.kind, IncidentKind::Restart(_, Ending::PowerLoss))
+                && (self.began..self.ended + NODES_CONF_UNSYNCED).contains(&other.began)
+        };
+        matches!(self.kind, IncidentKind::KeyMove { .. })
+            && persistence != Persistence::FsyncAlways
+            && all.iter().any(undoes)
+    }
 }
 
 /// Nodes are given by their indexes.
@@ -58,6 +74,8 @@ pub enum IncidentKind {
     Fault,
     /// The node's process has ended, and was started again at the end of the incident.
     Restart(usize, Ending),
+    /// The replica was given to the primary of another shard.
+    Reassigned(usize),
     SlowDisk(usize),
     /// Writes or fsyncs could fail.
     FailingDisk(usize),
@@ -75,6 +93,14 @@ pub enum Ending {
     Stop,
     Kill,
     PowerLoss,
+}
+
+/// `WAIT` has confirmed a write, and then a replica has not shown it.
+#[derive(Clone, Debug)]
+pub struct MissingOnReplica {
+    pub write: Exchange,
+    pub replica: usize,
+    pub at: Duration,
 }
 
 /// A run of `slotcore cluster backup` that has succeeded.

@@ -29,11 +29,11 @@ use std::time::Duration;
 use plan::Plan;
 use stage::{Phase, Stage};
 
-use crate::linux;
+use crate::linux::{self, Disk};
 use crate::run::{Outcome, Simulation};
 
-const FIRST_FIXED_SEED: u64 = 14;
-const FIXED_SEEDS_COUNT: u64 = 9;
+/// `tools/test` runs the seeds from 0 below this.
+const FIXED_SEEDS_COUNT: u64 = 60;
 /// How long the clients go on after the last event.
 const AFTERMATH: Duration = Duration::from_millis(300);
 
@@ -50,6 +50,7 @@ fn live(seed: u64, dropped: &str) {
         }
     });
     thread::sleep(AFTERMATH);
+    stage.cluster.nodes().iter().for_each(|node| node.host.set_disk(Disk::default()));
     stage.enter(Phase::Recovery);
     checks::recover(&stage);
     stage.enter(Phase::Recovered);
@@ -112,7 +113,7 @@ fn random() {
         assert!(outcome.is_passed, "{}\n{}", reason(&outcome), replay_command(seed, &dropped));
         return;
     }
-    let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(FIRST_FIXED_SEED);
+    let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(0);
     let count = number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(FIXED_SEEDS_COUNT);
     let failures = run_seeds(&simulation, first..first + count);
     assert!(failures.is_empty(), "{} of {count} seeds have failed:\n{}", failures.len(), failures.join("\n"));

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use super::administrator::OPERATIONS;
-use super::clients::family_names;
+use super::clients::{SLOTS, family_names};
 use super::faults::FAULTS;
 use super::history::Ending;
 use super::random::Random;
 use super::stage::Stage;
+use crate::linux::{Disk, Link};
 
 /// The events begin within this time.
 const EVENTS_SPAN_MS: u64 = 6000;
@@ -19,7 +20,7 @@ const EVENTS_SPAN_MS: u64 = 6000;
 const SETTINGS: &[(u64, &[(&str, &str)])] = &[
     (67, &[("2-cores", "--cores 2"), ("4-cores", "--cores 4")]),
     (
-        85,
+        80,
         &[
             ("snapshots", "--save \"2 1\""),
             ("fsync-no", "--appendonly yes --appendfsync no"),
@@ -34,12 +35,12 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
     ),
     (30, &[("long-timeout", "--cluster-node-timeout 2000")]),
     (30, &[("diskless-load", "--repl-diskless-load swapdb")]),
-    (20, &[("sync-delay", "--repl-diskless-sync-delay 1")]),
+    (40, &[("sync-delay", "--repl-diskless-sync-delay 1")]),
     (40, &[("small-backlog", "--repl-backlog-size 16kb")]),
     (30, &[("frequent-rewrites", "--auto-aof-rewrite-min-size 4kb --auto-aof-rewrite-percentage 20")]),
     (50, &[("partial-coverage", "--cluster-require-full-coverage no")]),
     (15, &[("no-failover", "--cluster-replica-no-failover yes")]),
-    (30, &[("always-valid", "--cluster-replica-validity-factor 0")]),
+    (50, &[("always-valid", "--cluster-replica-validity-factor 0")]),
     (50, &[("handover", "--shutdown-on-sigterm failover")]),
     (30, &[("replica-ignores-disk", "--replica-ignore-disk-write-errors yes")]),
     (30, &[("lazy-free", "--lazyfree-lazy-user-del yes --lazyfree-lazy-expire yes --replica-lazy-flush yes")]),
@@ -50,6 +51,12 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
             "--hash-max-listpack-entries 2 --zset-max-listpack-entries 2 --list-max-listpack-size 2",
         )],
     ),
+    // These widen the moments in which a fault can meet something half done.
+    (40, &[("slow-disks", "")]),
+    (30, &[("slow-core", "")]),
+    (30, &[("slow-network", "")]),
+    // Most requests and moves concern one slot.
+    (65, &[("hot-slot", "")]),
     // No fault lasts for a node timeout. So few replicas take over, and few losses have an excuse.
     (30, &[("brief-faults", "")]),
 ];
@@ -138,6 +145,28 @@ impl Plan {
         stream(self.seed, name)
     }
 
+    /// The slot for a request or a move.
+    pub fn pick_slot(&self, random: &mut Random) -> u16 {
+        let is_hot = self.has("hot-slot") && random.chance(85);
+        SLOTS[if is_hot { self.stream("hot-slot-number").index(SLOTS.len()) } else { random.index(SLOTS.len()) }]
+    }
+
+    /// What disks are like between their faults.
+    pub fn usual_disk(&self) -> Disk {
+        let (write_delay_max, sync_delay_max) = (Duration::from_millis(2), Duration::from_millis(60));
+        if self.has("slow-disks") {
+            Disk { write_delay_max, sync_delay_max, ..Disk::default() }
+        } else {
+            Disk::default()
+        }
+    }
+
+    /// What the links between nodes are like between their faults.
+    pub fn usual_link(&self) -> Link {
+        let delay_max = Duration::from_millis(8);
+        if self.has("slow-network") { Link { delay_max, ..Link::default() } } else { Link::default() }
+    }
+
     /// Whether a setting or a family of commands is on.
     pub fn has(&self, name: &str) -> bool {
         self.families.contains(&name) || self.settings.iter().any(|(own, _)| *own == name)
@@ -181,7 +210,7 @@ pub fn spread(random: &mut Random, min: Duration, max: Duration) -> Duration {
     min.mul_f64(max.div_duration_f64(min).powf(share))
 }
 
-/// Events of a few kinds. Half of them closely follow the one before, so that they meet what it has begun.
+/// Events of a few kinds. Most of them closely follow the one before, so that they meet what it has begun.
 fn draw_events(seed: u64) -> Vec<Event> {
     let mut random = stream(seed, "events");
     let mut kinds = Vec::new();
@@ -194,7 +223,7 @@ fn draw_events(seed: u64) -> Vec<Event> {
     for number in 0..4 + random.below(12) {
         let (action, is_fault) = kinds[random.index(kinds.len())];
         let at = match events.last() {
-            Some(last) if random.chance(50) => {
+            Some(last) if random.chance(65) => {
                 last.at + spread(&mut random, Duration::from_micros(300), Duration::from_millis(500))
             }
             _ => Duration::from_millis(300 + random.below(EVENTS_SPAN_MS)),

@@ -3,6 +3,7 @@
 //! Asking the nodes would miss the roles that last only for a moment, and would not tell the kind of a failover.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::cluster::Node;
@@ -17,42 +18,83 @@ pub struct Takeover {
     pub to: usize,
     /// The old primary has held its writes until the replica had all: `CLUSTER FAILOVER`, or a handover.
     pub is_orderly: bool,
+    /// By `CLUSTER FAILOVER FORCE` or `TAKEOVER`.
+    pub is_forced: bool,
 }
 
-#[derive(Default)]
+/// The target of a migration has all keys, on its disk if it has append-only files. It takes the slots next.
+#[derive(Clone)]
+pub struct Import {
+    pub at: Duration,
+    pub node: usize,
+    /// How many of its replicas have them too.
+    pub replicas_count: usize,
+    slots: Vec<RangeInclusive<u16>>,
+}
+
+impl Import {
+    /// Reads `Slot migration {..., slots: 0-64 66-66}: 1 replica(s) have all keys`.
+    fn parse(at: Duration, node: usize, line: &str) -> Option<Import> {
+        let (_, rest) = line.strip_suffix(" replica(s) have all keys")?.split_once("slots: ")?;
+        let (ranges, count) = rest.split_once("}: ")?;
+        let range = |text: &str| text.split_once('-').and_then(|(a, b)| Some(a.parse().ok()?..=b.parse().ok()?));
+        let slots = ranges.split(' ').map(|text| range(text).expect("a range of slots")).collect();
+        Some(Import { at, node, replicas_count: count.parse().expect("a count"), slots })
+    }
+}
+
+#[derive(Clone, Default)]
 pub struct Roles {
     pub takeovers: Vec<Takeover>,
+    imports: Vec<Import>,
     /// When a node has begun to follow a primary, or none.
     upstreams: Vec<(Duration, usize, Option<usize>)>,
     /// When a node has begun to replace its data by those of its primary.
     full_syncs: Vec<(Duration, usize)>,
+    /// When a primary has let a node go on with the data that it had.
+    partial_syncs: Vec<(Duration, usize)>,
+    /// The replicas that are in an orderly failover, and those in a forced one.
+    caught_up: BTreeSet<usize>,
+    forced: BTreeSet<usize>,
+    read_lines_count: usize,
 }
 
 impl Roles {
     /// Reads the log of the run up to now.
-    pub fn read() -> Roles {
-        let mut roles = Roles::default();
-        let mut caught_up = BTreeSet::new();
-        for line in linux::output_lines(0) {
-            let Some(node) = Node::index_on(line.host) else { continue };
-            let says = |texts: &[&str]| texts.iter().any(|text| line.text.contains(text));
-            if let Some((_, address)) = line.text.split_once("Connecting to MASTER ") {
-                let primary = address.trim().parse().ok().map(Node::index_at);
-                roles.upstreams.push((line.at, node, primary));
-            } else if says(&["Loading DB in memory"]) {
-                roles.full_syncs.push((line.at, node));
-            } else if says(&["manual failover can start"]) {
-                caught_up.insert(node);
-            } else if says(&["Manual failover timed out", "Forced failover", "without its data", "Ready to accept"]) {
-                caught_up.remove(&node);
-            } else if says(&["Failover election won", "Taking over the master"]) {
-                let is_orderly = caught_up.remove(&node) && says(&["election"]);
-                let from = roles.primary_of(node, line.at);
-                roles.takeovers.push(Takeover { at: line.at, from, to: node, is_orderly });
-                roles.upstreams.push((line.at, node, None));
+    pub fn update(&mut self) {
+        for line in linux::output_lines(self.read_lines_count) {
+            self.read_lines_count += 1;
+            if let Some(node) = Node::index_on(line.host) {
+                self.read_line(line.at, node, &line.text);
             }
         }
-        roles
+    }
+
+    fn read_line(&mut self, at: Duration, node: usize, line: &str) {
+        let says = |texts: &[&str]| texts.iter().any(|text| line.contains(text));
+        if let Some((_, address)) = line.split_once("Connecting to MASTER ") {
+            self.upstreams.push((at, node, address.trim().parse().ok().map(Node::index_at)));
+        } else if let Some(import) = Import::parse(at, node, line) {
+            self.imports.push(import);
+        } else if says(&["Loading DB in memory"]) {
+            self.full_syncs.push((at, node));
+        } else if says(&["Successful partial resynchronization"]) {
+            self.partial_syncs.push((at, node));
+        } else if says(&["manual failover can start"]) {
+            self.caught_up.insert(node);
+        } else if says(&["Manual failover timed out", "Forced failover", "without its data", "Ready to accept"]) {
+            self.caught_up.remove(&node);
+            _ = if says(&["Forced failover"]) { self.forced.insert(node) } else { self.forced.remove(&node) };
+        } else if says(&["Failover election won", "Taking over the master"]) {
+            let is_orderly = self.caught_up.remove(&node) && says(&["election"]);
+            let is_forced = self.forced.remove(&node) || !says(&["election"]);
+            self.takeovers.push(Takeover { at, from: self.primary_of(node, at), to: node, is_orderly, is_forced });
+            self.upstreams.push((at, node, None));
+        }
+    }
+
+    pub fn imports_of(&self, slot: u16) -> impl Iterator<Item = &Import> {
+        self.imports.iter().filter(move |import| import.slots.iter().any(|range| range.contains(&slot)))
     }
 
     pub fn primary_of(&self, node: usize, at: Duration) -> Option<usize> {
@@ -67,6 +109,12 @@ impl Roles {
 
     pub fn has_synchronised(&self, node: usize, after: Duration, before: Duration) -> bool {
         self.full_syncs.iter().any(|(at, own)| *own == node && (after..before).contains(at))
+    }
+
+    /// Whether the node has synchronised in this time, fully or partially.
+    pub fn has_caught_up(&self, node: usize, after: Duration, before: Duration) -> bool {
+        self.has_synchronised(node, after, before)
+            || self.partial_syncs.iter().any(|(at, own)| *own == node && (after..before).contains(at))
     }
 
     pub fn has_taken_over(&self, node: usize, after: Duration, before: Duration) -> bool {

@@ -37,6 +37,8 @@ replace! {
     }
 
     fn exit(code: c_int) -> ! { processes::exit(Exit::Code(code as u8)) }
+    // Rust lets only the first thread of a real process call `exit`, and later ones call this. Their status is lost.
+    fn pause() -> c_int { processes::exit(Exit::Code(1)) }
     fn abort() -> ! { processes::exit(Exit::Aborted) }
 
     fn sched_getaffinity(_thread: c_int, length: usize, into: *mut cpu_set_t) -> c_int {

@@ -4,7 +4,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::super::clients::{KEYS, Ledger, Meaning, SLOTS, free_prefix, modelled_prefix};
+use super::super::clients::{KEYS, Ledger, Meaning, SLOTS, free_prefix, modelled_prefix, tag};
 use super::super::history::{Backup, Ending, Exchange};
 use super::super::plan::Persistence;
 use super::super::stage::Stage;
@@ -40,8 +40,18 @@ fn whole_portrait(node: &Node, slots: &[u16]) -> Vec<(String, Value)> {
     client.ask("READONLY");
     let prefixes = slots.iter().flat_map(|slot| [modelled_prefix(*slot), free_prefix(*slot)]);
     let mut answers: Vec<_> = prefixes.flat_map(|prefix| portrait(&mut client, &prefix)).collect();
-    answers.extend(["DBSIZE", "DEBUG DIGEST"].map(|question| (question.to_owned(), client.ask(question))));
+    // Together with the number of keys, these cover all data, and cost less than a second digest.
+    let ledgers = slots.iter().flat_map(|slot| Ledger::ALL.map(|ledger| ledger.read(&tag(*slot))));
+    let questions: Vec<String> = ledgers.chain(["DBSIZE".to_owned()]).collect();
+    let replies: Vec<Value> = questions.iter().zip(client.ask_all(&questions)).map(in_order).collect();
+    answers.extend(questions.into_iter().zip(replies));
     answers
+}
+
+/// Sorts the fields of a hash ledger, which each node has in its own order. Other replies stay as they are.
+fn in_order((question, reply): (&String, Value)) -> Value {
+    let sorted = || Ledger::Hash.elements(&reply).into_iter().map(|one| Value::Integer(one.cast_signed())).collect();
+    if question.starts_with("HGETALL") && !reply.is_error() { Value::Array(sorted()) } else { reply }
 }
 
 /// # Errors
@@ -49,6 +59,15 @@ fn whole_portrait(node: &Node, slots: &[u16]) -> Vec<(String, Value)> {
 fn compare(one: &[(String, Value)], other: &[(String, Value)]) -> Result<(), String> {
     let difference = one.iter().zip(other).find(|(one, other)| one != other);
     difference.map_or(Ok(()), |((question, one), (_, other))| Err(format!("{question}\n{one}\n{other}")))
+}
+
+/// After a failover, a primary may have old keys of slots that have left it. The manual says how they go.
+pub fn trim_foreign_slots(stage: &Stage) {
+    for (primary, myself) in stage.cluster.roles().iter().filter(|(_, myself)| myself.is_primary()) {
+        for slot in SLOTS.into_iter().filter(|slot| !myself.has_slot(*slot)) {
+            assert_eq!(primary.ask(&format!("TRIMSLOTS RANGES 1 {slot} {slot}")), "+OK");
+        }
+    }
 }
 
 /// Replicas equal their primaries, and no primary has keys of another one's slots.
@@ -73,21 +92,19 @@ pub fn check_replicas(stage: &Stage) {
 /// Ends all nodes in the hardest way that their files must survive, and starts them again.
 pub fn check_restart(stage: &Stage) {
     let portraits = || {
-        let roles = stage.cluster.roles();
-        let owner = |slot| &roles.iter().find(|(_, myself)| myself.has_slot(slot)).expect("a slot has an owner").0;
-        let digest = |slot| ("DEBUG DIGEST".to_owned(), owner(slot).ask("DEBUG DIGEST"));
-        SLOTS
-            .into_iter()
-            .flat_map(|slot| whole_portrait(owner(slot), &[slot]).into_iter().chain([digest(slot)]))
-            .collect::<Vec<_>>()
+        let mut owners: Vec<(Vec<u16>, Node)> = Vec::new();
+        for (node, myself) in stage.cluster.roles() {
+            owners.push((SLOTS.into_iter().filter(|slot| myself.has_slot(*slot)).collect(), node));
+        }
+        owners.retain(|(slots, _)| !slots.is_empty());
+        owners.sort_by(|one, other| one.0.cmp(&other.0));
+        owners.iter().flat_map(|(slots, node)| whole_portrait(node, slots)).collect::<Vec<_>>()
     };
     let (before, nodes, persistence) = (portraits(), stage.cluster.nodes(), stage.plan.persistence());
     if persistence == Persistence::Snapshots {
         nodes.iter().for_each(|node| node.process().terminate());
-        nodes.iter().for_each(Node::stop);
+        nodes.iter().for_each(Node::wait_until_stopped);
     } else if persistence.survives(Ending::PowerLoss) {
-        // `nodes.conf` is on the disk a second after a change.
-        sleep(Duration::from_millis(1500));
         nodes.iter().for_each(Node::lose_power);
     } else {
         nodes.iter().for_each(Node::kill);
@@ -140,7 +157,13 @@ impl Reference {
             }
         }
         let prefix = modelled_prefix(story.slot);
-        compare(&portrait(primary, &prefix), &portrait(&mut self.client, &prefix))
-            .unwrap_or_else(|why| panic!("keys differ from the replay: {why}"));
+        let mut portraits = [primary, &mut self.client].map(|client| portrait(client, &prefix));
+        if story.key_moves().next().is_some() {
+            // The manual: `MIGRATE` sends the time that a key has left, so its expiry shifts.
+            for (_, answer) in portraits.iter_mut().flatten().filter(|(question, _)| question.starts_with("PEXPIRE")) {
+                *answer = Value::Integer(answer.integer().min(0));
+            }
+        }
+        compare(&portraits[0], &portraits[1]).unwrap_or_else(|why| panic!("keys differ from the replay: {why}"));
     }
 }

@@ -10,12 +10,16 @@ use std::time::Duration;
 use super::super::clients::Ledger;
 use super::super::history::{Ending, Exchange, Incident, IncidentKind};
 use super::super::plan::Persistence;
-use super::super::roles::Takeover;
+use super::super::roles::{Import, Takeover};
 use super::{Story, appends, is_answered, reads, taken};
 
 /// "The last second", with the tick that starts the fsync. "Up to two if the disk is slow."
 const UNSYNCED: Duration = Duration::from_millis(1100);
 const UNSYNCED_ON_SLOW_DISK: Duration = Duration::from_millis(2100);
+/// So long after an orderly takeover, the old primary certainly holds its writes.
+const HOLD_MIN: Duration = Duration::from_millis(1500);
+/// The longest time from the end of an import until its target has the slots.
+const CLAIM_DELAY: Duration = Duration::from_secs(3);
 /// How long the effects of a fault may last, such as a broken link to a replica.
 const AFTER_EFFECTS: Duration = Duration::from_secs(5);
 
@@ -28,6 +32,15 @@ struct Loss<'s> {
     is_acknowledged: bool,
     /// The first exchange that shows it missing.
     miss: &'s Exchange,
+}
+
+/// A node has said where the write is safe: in the reply to `WAIT` or `WAITAOF`, or when the slot has moved to it.
+struct Confirmation {
+    node: usize,
+    began: Duration,
+    ended: Duration,
+    replicas_count: usize,
+    is_on_disk: bool,
 }
 
 /// Returns whether an element was lost with an excuse.
@@ -111,12 +124,15 @@ impl Loss<'_> {
         let span = self.last_sight.began..=self.miss.ended;
         let served = self.story.exchanges.iter().filter(|one| is_answered(one) && span.contains(&one.ended));
         let mut holders: BTreeSet<usize> = served.filter_map(|exchange| exchange.node).collect();
+        let since = self.last_sight.began.saturating_sub(CLAIM_DELAY);
+        let imports = self.story.roles.imports_of(self.story.slot);
+        holders.extend(imports.filter(|import| (since..*span.end()).contains(&import.at)).map(|import| import.node));
         for takeover in self.story.roles.takeovers.iter().filter(|takeover| span.contains(&takeover.at)) {
             if takeover.from.is_none_or(|from| holders.contains(&from)) {
                 holders.insert(takeover.to);
             }
         }
-        holders.contains(&node) || self.incidents_meanwhile().any(|incident| self.story.is_move(incident))
+        holders.contains(&node) || self.incidents_meanwhile().any(|incident| self.story.is_key_move(incident))
     }
 
     /// "If a replica takes over, its data count. Writes that the replica had not yet received are lost."
@@ -130,24 +146,42 @@ impl Loss<'_> {
                 && takeover.to != seen_on
                 && !self.story.roles.has_taken_over(seen_on, takeover.at, self.last_sight.ended)
         };
-        !takeover.is_orderly && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
+        // "If the old primary does not hear of it", it takes writes again.
+        let is_after_hold = takeover.from == Some(seen_on) && self.first_sight.ended > takeover.at + HOLD_MIN;
+        (!takeover.is_orderly || is_after_hold) && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
     }
 
-    /// The exchanges whose `WAIT` or `WAITAOF` also covers the write: itself, and later writes to the slot on its node.
-    fn confirmations(&self) -> impl Iterator<Item = &Exchange> {
-        let (write, last_sight) = (self.first_sight, self.last_sight);
-        self.story.exchanges.iter().copied().filter(move |other| {
+    /// What covers the write: its own `WAIT` or `WAITAOF`, those of later writes to the slot on its node, and migrations.
+    fn confirmations(&self) -> impl Iterator<Item = Confirmation> {
+        let (story, write, last_sight) = (self.story, self.first_sight, self.last_sight);
+        let waits = story.exchanges.iter().copied().filter(move |other| {
             let is_later = other.began > write.ended && other.ended <= last_sight.ended;
             let is_write = appends(other).next().is_some();
             other.node == write.node && is_answered(other) && is_write && (is_later || std::ptr::eq(*other, write))
-        })
+        });
+        let waits = waits.map(|&Exchange { node, began, ended, replicas_count, is_on_disk, .. }| Confirmation {
+            node: node.expect("backups confirm nothing"),
+            began,
+            ended,
+            replicas_count,
+            is_on_disk,
+        });
+        let imports = story.roles.imports_of(story.slot).filter(move |import| import.at > write.ended);
+        let is_on_disk = story.plan.persistence().is_append_only();
+        waits.chain(imports.map(move |&Import { at, node, replicas_count, .. }| Confirmation {
+            node,
+            began: at.saturating_sub(CLAIM_DELAY),
+            ended: at,
+            replicas_count,
+            is_on_disk,
+        }))
     }
 
-    /// Whether `WAIT` has confirmed that `replica` got the write, and it has had no reason to lose it until `at`.
+    /// Whether it is confirmed that `replica` got the write, and it has had no reason to lose it until `at`.
     fn is_on_replica(&self, replica: usize, at: Duration) -> bool {
         let Story { roles, incidents, plan, .. } = self.story;
         self.confirmations().any(|confirmation| {
-            let primary = confirmation.node.expect("backups confirm nothing");
+            let primary = confirmation.node;
             let replicas = roles.replicas_of(primary, confirmation.ended);
             let has_crashed = |incident: &Incident| match incident.kind {
                 // A replica acknowledges a write before its fsync, and can exit with a write that its disk has refused.
@@ -188,7 +222,7 @@ impl Loss<'_> {
         if !self.may_have_held(node) || is_replaced && self.miss.node != Some(node) {
             return false;
         }
-        let is_synced = self.first_sight.node == Some(node) && self.confirmations().any(|one| one.is_on_disk);
+        let is_synced = self.confirmations().any(|one| one.node == node && one.is_on_disk && one.ended < crash.began);
         match plan.persistence() {
             Persistence::None => !self.is_protected_from_empty_primary(crash, node),
             Persistence::Snapshots => ending != Ending::Stop,
@@ -201,16 +235,16 @@ impl Loss<'_> {
             Persistence::FsyncNo => true,
             Persistence::FsyncEverySecond => {
                 let since = crash.began.saturating_sub(UNSYNCED_ON_SLOW_DISK);
-                let is_slow = self.had(&IncidentKind::SlowDisk(node), since, crash.began);
+                let is_slow = plan.has("slow-disks") || self.had(&IncidentKind::SlowDisk(node), since, crash.began);
                 let unsynced = if is_slow { UNSYNCED_ON_SLOW_DISK } else { UNSYNCED };
                 !self.is_acknowledged || self.may_have_arrived(node, crash.began.saturating_sub(unsynced), crash.began)
             }
         }
     }
 
-    /// Whether the write may have come to `node` in this time: from its client, from a primary, or with its slot.
+    /// Whether the write may have come to `node` in this time: from its client, from a primary, or with its key.
     fn may_have_arrived(&self, node: usize, after: Duration, before: Duration) -> bool {
-        let mut moves = self.story.incidents.iter().filter(|incident| self.story.is_move(incident));
+        let mut moves = self.story.incidents.iter().filter(|incident| self.story.is_key_move(incident));
         self.first_sight.ended > after
             || self.story.roles.has_taken_over(node, after, before)
             || moves.any(|incident| incident.overlaps(after, before))

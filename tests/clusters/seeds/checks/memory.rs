@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::super::stage::Stage;
 use crate::cluster::{Node, eventually};
 
-/// For what a node keeps once it has used it, such as statistics for each command, scripts and spare buffers.
-const SLACK_BYTES_PER_CORE: u64 = 2 << 20;
+/// A core keeps what it has once used: its table of slots (512 KiB), two spare buffers for its append-only file (256 KiB
+/// each), and smaller buffers for requests and scripts.
+const SLACK_BYTES_PER_CORE: u64 = 3 << 19;
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// The most that a node of the new cluster has used.
@@ -20,14 +21,18 @@ impl Baseline {
     }
 }
 
-fn number(node: &Node, section: &str, name: &str) -> u64 {
-    let text = node.field(&format!("INFO {section}"), name).unwrap_or_else(|| panic!("{node} does not tell {name}"));
+fn number(node: &Node, name: &str) -> u64 {
+    let text = node.field("INFO memory", name).unwrap_or_else(|| panic!("{node} does not tell {name}"));
     text.parse().expect("a number")
 }
 
-/// Without the backlog, which has its own limit.
+/// Without the backlog and the buffers of append-only files, which have their own limits, and without the statistics of
+/// each command and the cached scripts.
 fn used_bytes(node: &Node) -> u64 {
-    number(node, "memory", "used_memory").saturating_sub(number(node, "memory", "mem_replication_backlog"))
+    node.client().ask_all(&["CONFIG RESETSTAT", "SCRIPT FLUSH SYNC"]);
+    let [used, backlog, files] =
+        ["used_memory", "mem_replication_backlog", "mem_aof_buffer"].map(|name| number(node, name));
+    used.saturating_sub(backlog + files)
 }
 
 pub fn check(stage: &Stage, baseline: &Baseline) {
@@ -39,7 +44,8 @@ pub fn check(stage: &Stage, baseline: &Baseline) {
         eventually(LIMIT, || {
             let (keys, used_bytes) = (node.ask("DBSIZE"), used_bytes(&node));
             if keys != ":0" || used_bytes > limit_bytes {
-                return Err(format!("memory does not return: {node} has {keys} keys and {used_bytes} bytes"));
+                let info = node.ask("INFO memory").text();
+                return Err(format!("memory does not return: {node} has {keys} keys and {used_bytes} bytes\n{info}"));
             }
             Ok(())
         });

@@ -6,6 +6,7 @@ mod losses;
 mod memory;
 mod order;
 mod recovery;
+mod replicas;
 
 use std::collections::BTreeMap;
 
@@ -23,11 +24,17 @@ use crate::linux;
 /// Checks a cluster that has recovered, and whose clients have ended.
 pub fn check_outcome(stage: &Stage, baseline: &Baseline) {
     contents::expire_everything(stage);
+    let roles = stage.roles();
+    replicas::check_elections(stage, &roles);
+    replicas::check_confirmed_writes(stage, &roles);
+    if roles.takeovers.iter().any(|takeover| !takeover.is_orderly) {
+        contents::trim_foreign_slots(stage);
+    }
     contents::check_replicas(stage);
     let mut reference = contents::Reference::start();
     let backups = stage.history().backups.clone();
     let from_backups: Vec<Exchange> = backups.iter().flat_map(|backup| reference.read_backup(backup)).collect();
-    let (roles, history) = (Roles::read(), std::mem::take(&mut *stage.history()));
+    let history = std::mem::take(&mut *stage.history());
     let primaries = stage.cluster.roles();
     for slot in SLOTS {
         let (primary, _) = primaries.iter().find(|(_, myself)| myself.has_slot(slot)).expect("a slot has an owner");
@@ -76,17 +83,16 @@ impl Story<'_> {
     /// For each key-by-key move of the slot, whether it was interrupted.
     fn key_moves(&self) -> impl Iterator<Item = bool> {
         self.incidents.iter().filter_map(|incident| match &incident.kind {
-            IncidentKind::KeyMove { slots, is_interrupted } if slots.contains(&self.slot) => Some(*is_interrupted),
+            IncidentKind::KeyMove { slots, is_interrupted } if slots.contains(&self.slot) => {
+                Some(*is_interrupted || incident.may_be_undone(self.incidents, self.plan.persistence()))
+            }
             _ => None,
         })
     }
 
-    /// Whether the slot, or keys of it, may have moved to another shard during `incident`.
-    fn is_move(&self, incident: &Incident) -> bool {
-        match &incident.kind {
-            IncidentKind::KeyMove { slots, .. } => slots.contains(&self.slot),
-            kind => *kind == IncidentKind::Migration,
-        }
+    /// Whether keys of the slot may have moved one by one during `incident`.
+    fn is_key_move(&self, incident: &Incident) -> bool {
+        matches!(&incident.kind, IncidentKind::KeyMove { slots, .. } if slots.contains(&self.slot))
     }
 
     /// Whether anything has happened that could lose a write which no ledger shows.

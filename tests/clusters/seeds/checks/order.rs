@@ -39,7 +39,7 @@ fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Op
             let next = story.last[ledger].get(elements.len()).map(|element| (*ledger, *element));
             let writer =
                 story.exchanges.iter().find(|one| appends(one).any(|(own, element, _)| Some((own, element)) == next));
-            writer.is_some_and(|writer| may_be_stale(story, exchange, writer))
+            writer.is_some_and(|writer| may_be_stale(story, exchange, writer) || is_of_lost_term(story, exchange))
         };
         read.is_empty() || read.iter().any(saw_lost) || read.iter().any(is_stale)
     } else {
@@ -77,4 +77,21 @@ pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> boo
         other.node == read.node && other.began > write.ended && other.ended < read.began && is_kept_write
     });
     read.node != write.node && appends(read).next().is_none() && (was_replaced || has_migrated) && !has_slot_again
+}
+
+/// Whether the node of `read` had lost writes, in a takeover or a crash, and was replaced before any new write of it lasted.
+/// The lost writes can then come back.
+fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
+    let takeovers = story.roles.takeovers.iter().filter(|one| Some(one.to) == read.node && !one.is_orderly);
+    let crashes = story.incidents.iter().filter(|incident| match incident.kind {
+        IncidentKind::Restart(node, ending) => Some(node) == read.node && !story.plan.persistence().survives(ending),
+        _ => false,
+    });
+    let losses = takeovers.map(|takeover| takeover.at).chain(crashes.map(|crash| crash.ended));
+    let Some(began) = losses.filter(|at| *at < read.ended).max() else { return false };
+    let has_lasted = |other: &&Exchange| {
+        let is_kept = appends(other).any(|(ledger, element, _)| story.is_kept(ledger, element));
+        other.node == read.node && began < other.began && other.ended < read.ended && is_answered(other) && is_kept
+    };
+    story.roles.takeovers.iter().any(|other| Some(other.to) != read.node) && !story.exchanges.iter().any(has_lasted)
 }

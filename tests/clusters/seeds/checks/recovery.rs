@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::administrator::{settle_members, tidy_up};
+use super::super::administrator::{fix_undone_moves, settle_members, tidy_up};
 use super::super::clients::{Call, Ledger, Request, Router, SLOTS};
 use super::super::history::Answer;
 use super::super::stage::Stage;
@@ -22,7 +22,7 @@ pub fn recover(stage: &Stage) {
             assert!(node.is_running(), "a node has exited: {node}, with {:?}", node.process().exit());
         }
         settle_members(stage)?;
-        stage.cluster.settled()
+        stage.cluster.settled().inspect_err(|_| fix_undone_moves(stage))
     });
     // Before `fix`: clients find every key of a half moved slot, too.
     let (mut router, mut element) = (Router::new(stage, "the check"), 0);

@@ -97,7 +97,7 @@ pub const FAMILIES: &[Family] = &[
         repeatable: &[
             "SET @text %v PXAT %far",
             "PEXPIREAT @hash %far",
-            "PEXPIREAT @list %far GT",
+            "PEXPIREAT @list %far NX",
             "PEXPIREAT @set 1",
             "PERSIST @hash",
         ],

@@ -17,10 +17,10 @@ pub use request::{Call, Meaning, Request, SLOTS, free_prefix, modelled_prefix, t
 pub use router::Router;
 use router::Unanswered;
 
-use super::history::Answer;
+use super::history::{Answer, Exchange, MissingOnReplica};
 use super::plan::spread;
 use super::stage::{Phase, Stage};
-use crate::cluster::Node;
+use crate::cluster::{Client, Node};
 use crate::linux::{self, Process};
 
 /// Families that say how requests are sent, besides those that say which commands.
@@ -56,7 +56,7 @@ fn run(stage: &Stage, name: &str) {
     let mut generator = Generator::new(plan, (number + 1) * ELEMENTS_PER_CLIENT);
     let mut burst_left = BURST_LENGTH;
     while stage.phase() == Phase::Events {
-        let slot = SLOTS[random.index(SLOTS.len())];
+        let slot = plan.pick_slot(&mut random);
         let mut requests = vec![generator.draw(slot, &mut random)];
         if plan.has("pipelines") && random.chance(30) {
             let address = router.address_of(slot);
@@ -70,18 +70,47 @@ fn run(stage: &Stage, name: &str) {
             3 if plan.has("waitaof") && plan.persistence().is_append_only() => Some("WAITAOF 1 0 200"),
             _ => None,
         };
+        if random.chance(10) {
+            router.disconnect();
+        }
         let exchanges = router.send(&requests, confirmation);
+        exchanges
+            .iter()
+            .filter(|exchange| exchange.replicas_count > 0)
+            .for_each(|write| read_on_replicas(stage, write));
         let is_served = exchanges.iter().all(|exchange| matches!(exchange.answer, Answer::Replies(_)));
         burst_left = if is_served { burst_left.saturating_sub(1) } else { BURST_LENGTH };
-        let quick = spread(&mut random, Duration::from_micros(200), Duration::from_millis(15));
+        let quick = spread(&mut random, Duration::from_micros(100), Duration::from_millis(10));
         let slow = Duration::from_millis(20 + random.below(if is_served { 200 } else { 60 }));
-        sleep(if is_served && burst_left > 0 { quick } else { slow.min(stage.time_to_burst()).max(quick) });
+        stage.rest(quick, if is_served && burst_left > 0 { Duration::ZERO } else { slow });
     }
     while stage.phase() != Phase::Recovered {
         sleep(Duration::from_millis(100));
     }
     for unanswered in std::mem::take(&mut router.unanswered) {
         expect_replies(stage, unanswered, &mut router, &mut generator);
+    }
+}
+
+/// Looks for a confirmed write on the replicas of its node. Those that lack it go into the history.
+fn read_on_replicas(stage: &Stage, write: &Exchange) {
+    let appended = write.request.calls.iter().find_map(|call| match call.meaning {
+        Meaning::Append(ledger, element) => Some((ledger, element)),
+        _ => None,
+    });
+    let (Some((ledger, element)), Some(primary), Answer::Replies(_)) = (appended, write.node, &write.answer) else {
+        return;
+    };
+    for replica in stage.roles().replicas_of(primary, linux::now()) {
+        let read = || {
+            let mut client = Client::connect(stage.cluster.node(replica).address(), Duration::from_millis(20))?;
+            client.send(&["READONLY", &ledger.read(&tag(write.request.slot))])?;
+            client.receive().and_then(|_| client.receive())
+        };
+        if read().is_ok_and(|reply| !reply.is_error() && !ledger.elements(&reply).contains(&element)) {
+            let missing = MissingOnReplica { write: write.clone(), replica, at: linux::now() };
+            stage.history().missing_on_replicas.push(missing);
+        }
     }
 }
 

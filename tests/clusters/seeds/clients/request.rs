@@ -4,6 +4,8 @@
 //! - modelled keys, changed only by transactions that also append to the list. So the list tells what they must hold;
 //! - free keys, changed by any command. They only have to be the same on replicas and after a restart.
 
+use std::sync::LazyLock;
+
 use slotcore::base::slot::{Slot, tag_of_slot};
 
 use super::super::plan::Plan;
@@ -14,9 +16,11 @@ use super::ledger::Ledger;
 /// The slots in use: three of each primary at first, on different cores. `reshard` takes the lowest ones.
 pub const SLOTS: [u16; 9] = [0, 65, 130, 5461, 5462, 5570, 10923, 10990, 11050];
 
-/// The hash tag of `slot`, with its braces.
+/// The hash tag of one of [`SLOTS`], with its braces.
 pub fn tag(slot: u16) -> String {
-    format!("{{{}}}", String::from_utf8_lossy(&tag_of_slot(Slot::new(slot))))
+    static TAGS: LazyLock<[String; SLOTS.len()]> =
+        LazyLock::new(|| SLOTS.map(|slot| format!("{{{}}}", String::from_utf8_lossy(&tag_of_slot(Slot::new(slot))))));
+    TAGS[SLOTS.iter().position(|own| *own == slot).expect("a slot in use")].clone()
 }
 
 pub fn modelled_prefix(slot: u16) -> String {

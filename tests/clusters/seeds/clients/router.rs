@@ -51,6 +51,11 @@ impl<'s> Router<'s> {
         Router { stage, random, owners: BTreeMap::new(), connections: BTreeMap::new(), unanswered: Vec::new() }
     }
 
+    /// Closes all connections, so that the next requests are the first of theirs.
+    pub fn disconnect(&mut self) {
+        self.connections.clear();
+    }
+
     /// Where requests for `slot` go: the node that has last served it, or any.
     pub fn address_of(&mut self, slot: u16) -> SocketAddr {
         *self.owners.entry(slot).or_insert_with(|| {
@@ -188,6 +193,12 @@ fn answer(request: &Request, replies: &[(Duration, Value)]) -> Answer {
         reply => vec![reply.clone()],
     };
     assert_eq!(results.len(), request.calls.len(), "a transaction has too few replies: {request:?}");
+    // As in Redis, a transaction that writes only through scripts runs on a failing disk, and each script is refused.
+    let mut writes = request.calls.iter().zip(&results).filter(|(call, _)| !matches!(call.meaning, Meaning::Read(_)));
+    let is_refused = |result: &Value| matches!(result, Value::Error(error) if is_one_of(&["MISCONF"], error));
+    if results.iter().any(is_refused) && writes.all(|(_, result)| is_refused(result)) {
+        return Answer::Refused("MISCONF in each script".to_owned());
+    }
     for (call, result) in request.calls.iter().zip(&results) {
         if let Value::Error(error) = result {
             let is_random = matches!(call.meaning, Meaning::Modelled | Meaning::Free);

@@ -1,0 +1,147 @@
+//! Slots that move while nodes fail.
+
+use std::time::Duration;
+
+use crate::cluster::{Cluster, Node, PORT, tool, wait_until};
+use crate::linux::Link;
+use crate::run::simulate;
+
+/// The keys with this hash tag are in slot 0, which the first primary has.
+const TAG: &str = "{06S}";
+const KEYS_COUNT: usize = 40;
+
+fn fill(node: &Node) {
+    let writes: Vec<String> = (0..KEYS_COUNT).map(|number| format!("SETRANGE {TAG}{number} 2000 value")).collect();
+    assert!(node.client().ask_all(&writes).iter().all(|reply| *reply == ":2005"));
+}
+
+/// Moves slot 0 as a whole, and returns as soon as the source has given it up.
+fn migrate(source: &Node, target: &Node) {
+    assert_eq!(source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id())), "+OK");
+    let mut client = source.client();
+    while !client.ask(&format!("EXISTS {TAG}")).to_string().starts_with("-MOVED") {}
+}
+
+fn assert_has_all_keys(node: &Node) {
+    assert_eq!(node.ask("CLUSTER COUNTKEYSINSLOT 0").integer(), KEYS_COUNT as i64, "on {node}");
+}
+
+#[test]
+fn a_slot_that_has_just_come_survives_a_loss_of_power() {
+    simulate(4, |seed| {
+        let policy = ["everysec", "no"][seed as usize % 2];
+        let cluster = Cluster::create(3, 0, &format!("--cores 2 --appendonly yes --appendfsync {policy}"));
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        fill(&source);
+        migrate(&source, &target);
+        target.lose_power();
+        target.start();
+        cluster.wait_until_settled();
+        assert_has_all_keys(&cluster.primary_of(0));
+    });
+}
+
+#[test]
+fn a_slot_that_has_just_come_survives_a_failover() {
+    simulate(3, |_| {
+        let cluster = Cluster::create(3, 1, "--cores 2 --active-cores all");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        let replica = cluster.replica_of(&target);
+        fill(&source);
+        let narrow = Link { delay_max: Duration::from_millis(5), window_bytes: 1024, ..Link::default() };
+        target.host.set_link_to(replica.host, narrow);
+        migrate(&source, &target);
+        target.lose_power();
+        wait_until("the replica takes over", || replica.is_primary());
+        target.start();
+        cluster.wait_until_settled();
+        assert_has_all_keys(&cluster.primary_of(0));
+    });
+}
+
+#[test]
+fn a_slot_moves_although_the_replica_of_its_target_is_silent() {
+    simulate(1, |_| {
+        let cluster = Cluster::create(3, 1, "");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        fill(&source);
+        cluster.replica_of(&target).process().pause();
+        assert_eq!(source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id())), "+OK");
+        wait_until("the slot moves", || target.myself().is_some_and(|myself| myself.has_slot(0)));
+        assert_has_all_keys(&target);
+        assert!(target.process().output().contains("0 replica(s) have all keys"));
+    });
+}
+
+#[test]
+fn with_appendfsync_always_a_key_by_key_move_survives_a_loss_of_power() {
+    simulate(4, |_| {
+        let cluster = Cluster::create(3, 0, "--appendonly yes --appendfsync always");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        fill(&source);
+        let slots = format!("--cluster-from {} --cluster-to {} --cluster-slots 3", source.id(), target.id());
+        tool(&format!("reshard {} {slots} --cluster-key-by-key --cluster-yes", source.address())).unwrap();
+        cluster.nodes().iter().for_each(Node::lose_power);
+        cluster.nodes().iter().for_each(Node::start);
+        cluster.wait_until_settled();
+        assert_eq!(target.myself().unwrap().slots[0], 0..=2);
+        assert_has_all_keys(&target);
+    });
+}
+
+/// The key of the open slot is on both nodes, so `fix` needs commands that a cluster refuses while it is down.
+#[test]
+fn fix_serves_all_slots_before_it_finishes_moves() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 0, "");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        fill(&source);
+        assert_eq!(target.ask(&format!("CLUSTER SETSLOT 0 IMPORTING {}", source.id())), "+OK");
+        assert_eq!(source.ask(&format!("CLUSTER SETSLOT 0 MIGRATING {}", target.id())), "+OK");
+        assert_eq!(source.ask(&format!("MIGRATE {} {PORT} {TAG}0 0 1000 COPY", target.host.ip())), "+OK");
+        cluster.nodes().iter().rev().for_each(|node| assert_eq!(node.ask("CLUSTER DELSLOTS 16383"), "+OK"));
+        tool(&format!("fix {} --cluster-yes", source.address())).unwrap();
+        cluster.wait_until_settled();
+        assert_has_all_keys(&cluster.primary_of(0));
+    });
+}
+
+#[test]
+fn a_primary_that_has_started_without_its_data_gives_no_slot_away() {
+    simulate(3, |_| {
+        let cluster = Cluster::create(3, 1, "--rdb-del-sync-files yes");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        let replica = cluster.replica_of(&source);
+        fill(&source);
+        wait_until("the replica has the keys", || replica.ask("DBSIZE").integer() == KEYS_COUNT as i64);
+        source.kill();
+        source.start();
+        while source.try_ask("PING").is_err() {}
+        source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id()));
+        assert!(source.ask(&format!("CLUSTER SETSLOT 1 MIGRATING {}", target.id())).is_error());
+        wait_until("the replica takes over", || replica.is_primary());
+        cluster.wait_until_settled();
+        assert_has_all_keys(&cluster.primary_of(0));
+    });
+}
+
+#[test]
+fn the_advice_of_fix_for_a_half_moved_slot_lets_no_stray_key_win() {
+    simulate(1, |_| {
+        let cluster = Cluster::create(3, 0, "");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        // The stray key is in the later slot.
+        let (half_moved, own) = ("{06S}key", "{4ks}key");
+        for (slot, key) in [(0, half_moved), (65, own)] {
+            assert_eq!(source.ask(&format!("SET {key} live")), "+OK");
+            let import = format!("CLUSTER SETSLOT {slot} IMPORTING {}", source.id());
+            target.client().ask_all(&[&import, "ASKING", &format!("SET {key} stale")]);
+        }
+        assert_eq!(source.ask(&format!("CLUSTER SETSLOT 0 MIGRATING {}", target.id())), "+OK");
+        let fix = format!("fix {} --cluster-yes", source.address());
+        assert!(tool(&fix).unwrap_err().contains("--cluster-replace"));
+        tool(&format!("{fix} --cluster-replace")).unwrap();
+        assert_eq!(target.ask(&format!("GET {half_moved}")), "'live'");
+        assert_eq!(source.ask(&format!("GET {own}")), "'live'");
+    });
+}

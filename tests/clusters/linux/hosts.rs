@@ -104,11 +104,6 @@ impl Host {
         self.with(|host| host.has_power = true);
     }
 
-    /// Makes all files and names durable.
-    pub fn sync_disk(self) {
-        self.with(|host| host.files.sync_all());
-    }
-
     pub fn set_disk(self, disk: Disk) {
         self.with(|host| host.files.disk = disk);
     }

@@ -72,7 +72,8 @@ impl<'s> Router<'s> {
         for exchange in &mut exchanges {
             for _ in 1..ATTEMPTS_MAX {
                 let Some((address, is_asking)) = self.redirection(exchange) else { break };
-                *exchange = self.exchange(address, &[exchange.request.clone()], is_asking, confirmation).remove(0);
+                *exchange =
+                    self.exchange(address, std::slice::from_ref(&exchange.request), is_asking, confirmation).remove(0);
             }
             if !matches!(exchange.answer, Answer::Replies(_)) && self.random.chance(70) {
                 self.owners.remove(&exchange.request.slot);

@@ -3,10 +3,10 @@
 //! Core 0 decides which libraries there are: it compiles a new one, and publishes all of them to every core.
 
 use bytes::Bytes;
+use hashbrown::HashSet;
 
 use super::run::prepare;
 use super::{Libraries, Library};
-use crate::base::hash::HashSet;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::script::{Job, Outcome, Shebang};
 

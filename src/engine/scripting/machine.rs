@@ -4,8 +4,9 @@
 //! sent a library) is given to a new machine. From then on the old one is of no use but to its script: it does not come back, and so
 //! nobody finds old functions in it.
 
+use hashbrown::HashSet;
+
 use super::Scripting;
-use crate::base::hash::HashSet;
 use crate::engine::error::CommandError;
 use crate::script::{Digest, Engine, Job, Supply};
 
@@ -35,12 +36,7 @@ impl Scripting {
         let engine = new()
             .map_err(|error| CommandError::formatted(format!("ERR no memory for the machine of scripts: {error}")))?;
         self.newest_machine += 1;
-        Ok(Interpreter {
-            engine,
-            number: self.newest_machine,
-            compiled: HashSet::default(),
-            loaded: HashSet::default(),
-        })
+        Ok(Interpreter { engine, number: self.newest_machine, compiled: HashSet::new(), loaded: HashSet::new() })
     }
 
     /// Takes a machine back, unless there is a newer one.

@@ -22,6 +22,7 @@ pub mod run;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use hashbrown::HashMap;
 
 use machine::Interpreter;
 use parked::Parked;
@@ -31,7 +32,6 @@ use super::error::CommandError;
 use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
-use crate::base::hash::HashMap;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Digest, FunctionFacts, FunctionFlags, Shebang};
 

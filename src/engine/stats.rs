@@ -110,7 +110,7 @@ pub struct CoreStats {
     /// How often CONFIG RESETSTAT has reset these counters.
     pub resets_count: u64,
     rates: Rates,
-    errors: HashMap<Box<str>, u64>,
+    errors: HashMap<Box<[u8]>, u64>,
 }
 
 /// What was counted per second over the last ticks.
@@ -248,7 +248,7 @@ impl CoreStats {
         self.error_replies += 1;
         let line = line.as_ref();
         let code = line.iter().position(|byte| *byte == b' ').map_or(&b"ERR"[..], |end| &line[..end]);
-        let code = std::str::from_utf8(code).ok().filter(|code| code.len() <= ERROR_CODE_BYTES_MAX).unwrap_or("ERR");
+        let code = if code.len() <= ERROR_CODE_BYTES_MAX { code } else { b"ERR" };
         if let Some(count) = self.errors.get_mut(code) {
             *count += 1;
         } else if self.errors.len() < ERROR_CODES_MAX {
@@ -256,8 +256,8 @@ impl CoreStats {
         }
     }
 
-    /// Error codes and their counts, sorted by code.
-    pub fn errors(&self) -> Vec<(&str, u64)> {
+    /// Error codes and their counts, sorted by code. A script's code may be any bytes.
+    pub fn errors(&self) -> Vec<(&[u8], u64)> {
         let mut errors: Vec<_> = self.errors.iter().map(|(code, count)| (code.as_ref(), *count)).collect();
         errors.sort_unstable();
         errors

@@ -67,7 +67,7 @@ impl Exporter {
     fn errors(&mut self, stats: &CoreStats) -> BTreeMap<String, u64> {
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for (code, count) in stats.errors() {
-            let label = label_value(code);
+            let label = label_value(&String::from_utf8_lossy(code));
             let is_own = OWN_ERROR_CODES.split(' ').any(|own| own == label);
             if is_own || self.error_codes.len() < ERROR_CODES_MAX && is_error_code(&label) {
                 self.error_codes.insert(label.clone());

@@ -117,6 +117,8 @@ pub enum Show {
     Always(&'static str, &'static str),
     /// Whole lines, `name:value` each.
     Lines(fn(&Figures<'_>) -> Vec<String>),
+    /// The same for lines with bytes from users, which need not be text.
+    ByteLines(fn(&Figures<'_>) -> Vec<Vec<u8>>),
     /// The value, of a replica, when there is anything to say of its primary.
     OfPrimary(fn(&Figures<'_>, &UpstreamFigures) -> Option<String>),
 }
@@ -142,7 +144,7 @@ impl Field {
             Show::Maybe(value) => value(figures).map(Cow::from),
             Show::OfPrimary(value) => value(figures, figures.replication.upstream.as_ref()?).map(Cow::from),
             Show::Until(value, _) | Show::Always(value, _) => Some(value.into()),
-            Show::Lines(_) => None,
+            Show::Lines(_) | Show::ByteLines(_) => None,
         }
     }
 }
@@ -509,7 +511,7 @@ pub const FIELDS: &[Field] = &[
     lines(Modules, "module", |_| Vec::new()),
     //
     lines(Commandstats, "cmdstat", command_stats),
-    lines(Errorstats, "errorstat", error_stats),
+    Field { section: Errorstats, name: "errorstat", show: Show::ByteLines(error_stats) },
     lines(Latencystats, "latency_percentiles_usec", latency_stats),
     //
     is(Cluster, "cluster_enabled", |f| u8::from(f.config.cluster_enabled).to_string()),
@@ -601,8 +603,8 @@ fn seconds(time: CpuTime, part: fn(CpuTime) -> u64) -> String {
 }
 
 /// Bytes that would break a line of INFO are underscores.
-fn safe(name: &str) -> String {
-    name.replace(['#', ':', '\n', '\r'], "_")
+fn safe(name: &[u8]) -> Vec<u8> {
+    name.iter().map(|byte| if b"#:\n\r".contains(byte) { b'_' } else { *byte }).collect()
 }
 
 fn command_stats(f: &Figures<'_>) -> Vec<String> {
@@ -623,8 +625,9 @@ fn command_stats(f: &Figures<'_>) -> Vec<String> {
     called.collect()
 }
 
-fn error_stats(f: &Figures<'_>) -> Vec<String> {
-    f.stats.errors().into_iter().map(|(code, count)| format!("errorstat_{}:count={count}", safe(code))).collect()
+fn error_stats(f: &Figures<'_>) -> Vec<Vec<u8>> {
+    let line = |(code, count)| [b"errorstat_", &safe(code)[..], format!(":count={count}").as_bytes()].concat();
+    f.stats.errors().into_iter().map(line).collect()
 }
 
 fn latency_stats(f: &Figures<'_>) -> Vec<String> {
@@ -715,6 +718,6 @@ mod tests {
             (seconds(time, |t| t.user_us), seconds(time, |t| t.system_us)),
             ("1.000007".to_owned(), "0.000005".to_owned())
         );
-        assert_eq!(safe("A:B#\n"), "A_B__");
+        assert_eq!(safe(b"A:B#\n\xfe"), b"A_B__\xfe");
     }
 }

@@ -69,24 +69,27 @@ fn info_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comman
     if sections.contains(&Section::Cores) {
         figures.common.count_slots(cx.core);
     }
-    let texts: Vec<String> = sections.into_iter().map(|section| section_text(section, &figures)).collect();
-    cx.reply.verbatim("txt", texts.join("\r\n").as_bytes());
+    let texts: Vec<Vec<u8>> = sections.into_iter().map(|section| section_text(section, &figures)).collect();
+    cx.reply.verbatim("txt", &texts.join(&b"\r\n"[..]));
     Ok(())
 }
 
-fn section_text(section: Section, figures: &Figures<'_>) -> String {
-    let mut text = format!("# {}\r\n", section.title());
+fn section_text(section: Section, figures: &Figures<'_>) -> Vec<u8> {
+    let mut text = format!("# {}\r\n", section.title()).into_bytes();
     for field in FIELDS.iter().filter(|field| field.section == section) {
         append(field, figures, &mut text);
     }
     text
 }
 
-fn append(field: &Field, figures: &Figures<'_>, text: &mut String) {
+fn append(field: &Field, figures: &Figures<'_>, text: &mut Vec<u8>) {
+    let mut put = |parts: &[&[u8]]| parts.iter().for_each(|part| text.extend_from_slice(part));
     if let Some(value) = field.value(figures) {
-        text.extend([field.name, ":", &value, "\r\n"]);
+        put(&[field.name.as_bytes(), b":", value.as_bytes(), b"\r\n"]);
     } else if let Show::Lines(lines) = field.show {
-        lines(figures).iter().for_each(|line| text.extend([line, "\r\n"]));
+        lines(figures).iter().for_each(|line| put(&[line.as_bytes(), b"\r\n"]));
+    } else if let Show::ByteLines(lines) = field.show {
+        lines(figures).iter().for_each(|line| put(&[line, b"\r\n"]));
     }
 }
 

@@ -140,7 +140,7 @@ pub(super) fn has_slots(host: &mut impl Host) -> bool {
 /// Tells core 0 if this core has answered MOVED since it was last asked.
 pub(super) fn report_redirects(host: &mut impl Host) {
     let errors = host.core().stats.errors();
-    let count = errors.iter().find(|(code, _)| *code == "MOVED").map_or(0, |(_, count)| *count);
+    let count = errors.iter().find(|(code, _)| *code == b"MOVED").map_or(0, |(_, count)| *count);
     if std::mem::replace(&mut state_mut(host).redirects_count, count) != count {
         ShutdownDriver::send(host, CoreId::FIRST, ShutdownMessage::Redirected);
     }

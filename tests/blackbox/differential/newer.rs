@@ -112,6 +112,8 @@ const UNUSED_STATE: &[(&str, i64)] = &[
     ("nacked-count", 0),
 ];
 
+const DIFFERING_FIELDS: &[&str] = &["max-deleted-entry-id", "radix-tree-keys", "pids-tracked"];
+
 #[test]
 fn newer_commands_answer_as_in_redis_8() {
     compare_with(Kind::Redis8, "newer_commands_answer_as_in_redis_8");
@@ -167,6 +169,8 @@ pub fn is_comparable(peer: Kind, cluster: bool, args: &[Vec<u8>]) -> bool {
         (Kind::Redis8, b"SET") if has(args, &["GET"]) => {
             args.windows(2).all(|pair| !pair[0].starts_with(b"IFD") || pair[1].len() == 16)
         }
+        // What `~` removes depends on the nodes, and Redis 8.8 goes on filling one that trimming has emptied.
+        (Kind::Redis8, b"XADD" | b"XTRIM") => !has(args, &["~"]),
         // Valkey 9.1 sets keys of different slots.
         (Kind::Valkey, b"MSETEX") if cluster => {
             let count = args.get(1).and_then(number).unwrap_or(0.0) as usize;
@@ -200,12 +204,12 @@ pub fn is_known(peer: Kind, args: &[Vec<u8>], ours: &Value, theirs: &Value) -> b
         })
 }
 
-/// XINFO's reply without [`UNUSED_STATE`] and two more differences of docs/streams.md: only slotcore's `ACKED` raises the
-/// greatest deleted id, and only Redis keeps nodes that `DELREF` or `ACKED` has emptied.
+/// XINFO's reply without [`UNUSED_STATE`] and more differences of docs/streams.md: only slotcore's `ACKED` raises the
+/// greatest deleted id, and only Redis keeps emptied nodes and producers without an id.
 fn without_unused_state(reply: &Value) -> Value {
     let Value::Array(items) = reply else { return reply.clone() };
     let is_unused = |pair: &[Value]| match pair {
-        [Value::Bulk(name), _] if name == b"max-deleted-entry-id" || name == b"radix-tree-keys" => true,
+        [Value::Bulk(name), _] if DIFFERING_FIELDS.iter().any(|field| field.as_bytes() == name) => true,
         [Value::Bulk(name), Value::Integer(value)] => {
             UNUSED_STATE.iter().any(|unused| (unused.0.as_bytes(), unused.1) == (name, *value))
         }

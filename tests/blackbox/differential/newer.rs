@@ -170,7 +170,11 @@ pub fn is_comparable(peer: Kind, cluster: bool, args: &[Vec<u8>]) -> bool {
             args.windows(2).all(|pair| !pair[0].starts_with(b"IFD") || pair[1].len() == 16)
         }
         // What `~` removes depends on the nodes, and Redis 8.8 goes on filling one that trimming has emptied.
-        (Kind::Redis8, b"XADD" | b"XTRIM") => !has(args, &["~"]),
+        // With MAXLEN and ACKED, it stops at the end of a node.
+        (Kind::Redis8, b"XADD" | b"XTRIM") => {
+            let depends_on_nodes = has(args, &["~"]) || has(args, &["MAXLEN"]) && has(args, &["ACKED"]);
+            !depends_on_nodes
+        }
         // Valkey 9.1 sets keys of different slots.
         (Kind::Valkey, b"MSETEX") if cluster => {
             let count = args.get(1).and_then(number).unwrap_or(0.0) as usize;

@@ -98,6 +98,7 @@ const KNOWN: &[(&str, &str, &str, &str)] = &[
     ("GEOSEARCH GEOSEARCHSTORE", "-ERR exactly one of BYRADIUS, ", "-ERR exactly one of BY", "we give Redis's text"),
     ("HSCAN", "-ERR invalid cursor", "", "as in Redis 7.2, an empty cursor counts as 0"),
     ("XREAD", "-ERR Unbalanced 'xread' ", "-ERR Unbalanced 'xread' ", "we give Redis's text, which names `+`"),
+    ("XREAD XREADGROUP", "-CROSSSLOT ", "-ERR Unbalanced ", "Redis 8 also finds keys in an unbalanced list"),
     ("OBJECT", "'", "'", "each server has its own limits for encodings"),
 ];
 

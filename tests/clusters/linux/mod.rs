@@ -46,6 +46,19 @@ pub fn output_lines(skipped_count: usize) -> Vec<OutputLine> {
     kernel::with(|kernel| kernel.output_lines[skipped_count..].to_vec())
 }
 
+/// Waits at most `limit` until a process writes a line that is wanted, and returns that line.
+pub fn wait_for_line(limit: Duration, is_wanted: impl Fn(&OutputLine) -> bool) -> Option<OutputLine> {
+    let deadline_ns = Some(scheduler::deadline_in(limit.as_nanos() as u64));
+    while !scheduler::has_passed(deadline_ns) {
+        let read_count = kernel::with(|kernel| kernel.output_lines.len());
+        scheduler::wait(deadline_ns, || scheduler::Wait::Output);
+        if let Some(line) = output_lines(read_count).into_iter().find(&is_wanted) {
+            return Some(line);
+        }
+    }
+    None
+}
+
 /// The virtual time since the start. It is the same on all hosts, and no two readings are equal.
 pub fn now() -> Duration {
     Duration::from_nanos(kernel::with(|kernel| kernel.scheduler.spend(1)))

@@ -173,6 +173,7 @@ impl Kernel {
             self.log(line);
             self.output_lines.push(OutputLine { at, host, text: line.to_owned() });
         }
+        self.wake_sleepers(&Wait::Output, usize::MAX);
     }
 }
 

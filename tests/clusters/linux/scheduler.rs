@@ -31,6 +31,8 @@ pub enum Wait {
     Thread(usize),
     /// The end of this process.
     Process(usize),
+    /// A line of output from any process.
+    Output,
 }
 
 #[derive(PartialEq, Eq)]
@@ -70,7 +72,7 @@ pub struct Scheduler {
     /// By time, then in the order of their making.
     events: BinaryHeap<Reverse<(u64, u64, Event)>>,
     events_count: u64,
-    /// The threads that wait for a futex, a thread or a process, the earliest first.
+    /// The threads that wait for a futex, a thread, a process or output, the earliest first.
     sleepers: Vec<usize>,
     /// How often a thread loses its CPU at a system call that does not wait.
     preemption_chance: f64,

@@ -5,8 +5,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::clients::SLOTS;
+use super::events::Action;
 use super::history::{Backup, IncidentKind};
-use super::plan::{Action, Persistence, spread};
+use super::plan::{Persistence, spread};
 use super::random::Random;
 use super::stage::Stage;
 use crate::cluster::{Client, Member, Node, PORT, Value, finish_tool, start_tool};
@@ -18,20 +19,23 @@ const MOVE_OPTIONS: &str = "--cluster-yes --cluster-timeout 1000";
 const NODES_MAX: usize = 8;
 
 pub const OPERATIONS: &[Action] = &[
-    Action { name: "failover", run: |stage, random| fail_over(stage, random, "") },
-    Action { name: "failover", run: |stage, random| fail_over(stage, random, "") },
-    Action { name: "force", run: |stage, random| fail_over(stage, random, "FORCE") },
-    Action { name: "takeover", run: |stage, random| fail_over(stage, random, "TAKEOVER") },
-    Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
-    Action { name: "migrate", run: |stage, random| rearrange(stage, random, migrate) },
-    Action { name: "cross", run: |stage, random| rearrange(stage, random, cross) },
-    Action { name: "move-keys", run: |stage, random| rearrange(stage, random, move_keys) },
-    Action { name: "reshard", run: |stage, random| rearrange(stage, random, reshard) },
-    Action { name: "reshard-keys", run: |stage, random| rearrange(stage, random, reshard_key_by_key) },
-    Action { name: "rebalance", run: |stage, random| rearrange(stage, random, rebalance) },
-    Action { name: "add-node", run: |stage, random| rearrange(stage, random, add_node) },
-    Action { name: "del-node", run: |stage, random| rearrange(stage, random, remove_node) },
+    Action { name: "failover", run: |stage, node, random| fail_over(stage, node, random, "") },
+    Action { name: "failover", run: |stage, node, random| fail_over(stage, node, random, "") },
+    Action { name: "force", run: |stage, node, random| fail_over(stage, node, random, "FORCE") },
+    Action { name: "takeover", run: |stage, node, random| fail_over(stage, node, random, "TAKEOVER") },
+    Action { name: "migrate", run: |stage, _, random| rearrange(stage, random, migrate) },
+    Action { name: "migrate", run: |stage, _, random| rearrange(stage, random, migrate) },
+    Action { name: "cross", run: |stage, _, random| rearrange(stage, random, cross) },
+    Action { name: "move-keys", run: |stage, _, random| rearrange(stage, random, move_keys) },
+    Action { name: "move-keys", run: |stage, _, random| rearrange(stage, random, move_keys) },
+    Action { name: "reshard", run: |stage, _, random| rearrange(stage, random, reshard) },
+    Action { name: "reshard-keys", run: |stage, _, random| rearrange(stage, random, reshard_key_by_key) },
+    Action { name: "rebalance", run: |stage, _, random| rearrange(stage, random, rebalance) },
+    Action { name: "add-node", run: |stage, _, random| rearrange(stage, random, add_node) },
+    Action { name: "del-node", run: |stage, _, random| rearrange(stage, random, remove_node) },
     Action { name: "replicate", run: replicate },
+    Action { name: "resync", run: resynchronise },
+    Action { name: "resync", run: resynchronise },
     Action { name: "rewrite", run: rewrite },
     Action { name: "save", run: save },
     Action { name: "backup", run: back_up },
@@ -78,25 +82,25 @@ fn focus_on(stage: &Stage, roles: &[Role], members: &[&Member]) {
 
 // ---- roles ----------------------------------------------------------------------------------------------------------
 
-/// One of the nodes that fit in the shard of [`Stage::pick_node`], or else in any.
-fn pick_near(stage: &Stage, roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Option<Role> {
-    let node = stage.pick_node(random);
-    let shard = roles.iter().find(|(other, _)| *other == node).map(|(_, member)| shard_of(member));
-    pick(roles, random, |role| fits(role) && Some(shard_of(&role.1)) == shard).or_else(|| pick(roles, random, fits))
+/// Lets `node` take over, or one of its replicas.
+fn fail_over(stage: &Stage, node: &Node, random: &mut Random, option: &str) {
+    let replicas = stage.roles().replicas_of(node.index, linux::now());
+    let replica = replicas.get(random.index(replicas.len().max(1))).unwrap_or(&node.index);
+    order(&stage.cluster.node(*replica), &format!("CLUSTER FAILOVER {option}"));
 }
 
-fn fail_over(stage: &Stage, random: &mut Random, option: &str) {
-    let roles = stage.cluster.roles();
-    if let Some((replica, member)) = pick_near(stage, &roles, random, |(_, member)| !member.is_primary()) {
-        focus_on(stage, &roles, &[&member]);
-        order(&replica, &format!("CLUSTER FAILOVER {option}"));
-    }
+/// Makes the replicas in the shard of `node` synchronise fully, as they must when they are behind the backlog.
+fn resynchronise(stage: &Stage, node: &Node, _: &mut Random) {
+    let primary = stage.cluster.node(stage.roles().primary_of(node.index, linux::now()).unwrap_or(node.index));
+    order(&primary, "DEBUG CHANGE-REPL-ID");
+    order(&primary, "CLIENT KILL TYPE replica");
 }
 
-/// Gives a replica to another primary.
-fn replicate(stage: &Stage, random: &mut Random) {
-    let roles = stage.cluster.roles();
-    let Some((primary, other)) = pick_near(stage, &roles, random, |(_, other)| other.slots_count() > 0) else { return };
+/// Gives the primary of the shard of `node` a replica from another shard.
+fn replicate(stage: &Stage, node: &Node, random: &mut Random) {
+    let (roles, shard) = (stage.cluster.roles(), stage.shard_of(node));
+    let is_primary = |(node, member): &Role| member.slots_count() > 0 && shard.contains(node);
+    let Some((primary, other)) = pick(&roles, random, is_primary) else { return };
     let is_of_others = |(_, member): &Role| !member.is_primary() && shard_of(member) != other.id;
     let Some((replica, _)) = pick(&roles, random, is_of_others) else { return };
     stage.state().focus = vec![replica.clone(), primary.clone()];
@@ -220,10 +224,11 @@ fn reshard_key_by_key(stage: &Stage, random: &mut Random) -> Option<()> {
     Some(())
 }
 
-/// The steps of the cluster specification, slowly, so that clients meet the open slot.
+/// The steps of the cluster specification, slowly, so that clients and faults meet the open slot.
 fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
     let (slot, (source, from), (target, to)) = pick_move(stage, random)?;
     let (began, pause) = (linux::now(), spread(random, MILLISECOND, 100 * MILLISECOND));
+    let mut long_pause = random.chance(40).then(|| spread(random, 1000 * MILLISECOND, 5000 * MILLISECOND));
     let mut steps = || {
         order(&target, &format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id))?;
         order(&source, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id))?;
@@ -235,6 +240,7 @@ fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
                 break;
             }
             order(&source, &format!("MIGRATE {} {PORT} \"\" 0 1000 KEYS {}", target.host.ip(), keys.join(" ")))?;
+            sleep(long_pause.take().unwrap_or_default());
         }
         order(&target, &format!("CLUSTER SETSLOT {slot} NODE {}", to.id))?;
         order(&source, &format!("CLUSTER SETSLOT {slot} NODE {}", to.id))
@@ -333,40 +339,40 @@ pub fn tidy_up(stage: &Stage) {
 
 // ---- files and cores ------------------------------------------------------------------------------------------------
 
-fn rewrite(stage: &Stage, random: &mut Random) {
+fn rewrite(stage: &Stage, node: &Node, _: &mut Random) {
     if stage.plan.persistence().is_append_only() {
-        order(&stage.pick_node(random), "BGREWRITEAOF");
+        order(node, "BGREWRITEAOF");
     }
 }
 
-fn save(stage: &Stage, random: &mut Random) {
+fn save(stage: &Stage, node: &Node, random: &mut Random) {
     // A snapshot would turn off the protection against an empty primary, which such seeds check.
     if stage.plan.persistence() != Persistence::None {
-        order(&stage.pick_node(random), random.pick(&["SAVE", "BGSAVE"]));
+        order(node, random.pick(&["SAVE", "BGSAVE"]));
     }
 }
 
-fn back_up(stage: &Stage, random: &mut Random) {
-    let (entry, began) = (stage.pick_node(random), linux::now());
+fn back_up(stage: &Stage, entry: &Node, _: &mut Random) {
+    let began = linux::now();
     let folder = format!("/data/backup-{}", began.as_nanos());
-    if is_member(stage, &entry) && run_tool(stage, &format!("backup {} {folder}", entry.address())).is_ok() {
+    if is_member(stage, entry) && run_tool(stage, &format!("backup {} {folder}", entry.address())).is_ok() {
         stage.history().backups.push(Backup { folder, began, ended: linux::now() });
     }
 }
 
-/// Changes the active cores of some nodes a few times, and the homes of slots.
-fn spread_and_gather(stage: &Stage, random: &mut Random) {
+/// Changes the active cores of a node a few times, and the homes of slots.
+fn spread_and_gather(stage: &Stage, node: &Node, random: &mut Random) {
     for _ in 0..1 + random.below(8) {
-        let (node, core) = (stage.pick_node(random), random.below(stage.plan.cores_count()));
+        let core = random.below(stage.plan.cores_count());
         match random.below(4) {
-            0 => order(&node, &format!("DEBUG SLOT-CORE {} {core}", stage.plan.pick_slot(random))),
-            1 => order(&node, &format!("CONFIG SET active-cores {}", random.pick(&["auto", "all"]))),
-            _ => order(&node, &format!("CONFIG SET active-cores {}", core + 1)),
+            0 => order(node, &format!("DEBUG SLOT-CORE {} {core}", stage.plan.pick_slot(random))),
+            1 => order(node, &format!("CONFIG SET active-cores {}", random.pick(&["auto", "all"]))),
+            _ => order(node, &format!("CONFIG SET active-cores {}", core + 1)),
         };
         sleep(spread(random, MILLISECOND, 300 * MILLISECOND));
     }
 }
 
-fn drop_links(stage: &Stage, random: &mut Random) {
-    order(&stage.pick_node(random), &format!("CLIENT KILL TYPE {}", random.pick(&["replica", "master", "normal"])));
+fn drop_links(_: &Stage, node: &Node, random: &mut Random) {
+    order(node, &format!("CLIENT KILL TYPE {}", random.pick(&["replica", "master", "normal"])));
 }

@@ -1,10 +1,11 @@
-//! The faults. Each picks its victims, lasts for a while, and then puts back what it has broken.
+//! The faults. Each lasts for a while, and then puts back what it has broken.
 
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use super::events::Action;
 use super::history::{Ending, IncidentKind};
-use super::plan::{Action, Persistence, spread};
+use super::plan::{Persistence, spread};
 use super::random::Random;
 use super::stage::Stage;
 use crate::cluster::Node;
@@ -16,11 +17,11 @@ const STOP_LIMIT: Duration = Duration::from_secs(6);
 
 /// Those that end a process are listed twice: most ways to lose data need one.
 pub const FAULTS: &[Action] = &[
-    Action { name: "kill", run: |stage, random| restart_one(stage, random, Ending::Kill) },
-    Action { name: "kill", run: |stage, random| restart_one(stage, random, Ending::Kill) },
-    Action { name: "power", run: |stage, random| restart_one(stage, random, Ending::PowerLoss) },
-    Action { name: "power", run: |stage, random| restart_one(stage, random, Ending::PowerLoss) },
-    Action { name: "stop", run: |stage, random| restart_one(stage, random, Ending::Stop) },
+    Action { name: "kill", run: |stage, node, random| restart_one(stage, node, random, Ending::Kill) },
+    Action { name: "kill", run: |stage, node, random| restart_one(stage, node, random, Ending::Kill) },
+    Action { name: "power", run: |stage, node, random| restart_one(stage, node, random, Ending::PowerLoss) },
+    Action { name: "power", run: |stage, node, random| restart_one(stage, node, random, Ending::PowerLoss) },
+    Action { name: "stop", run: |stage, node, random| restart_one(stage, node, random, Ending::Stop) },
     Action { name: "outage", run: outage },
     Action { name: "shard", run: shard_outage },
     Action { name: "new-address", run: new_address },
@@ -47,29 +48,22 @@ fn duration(stage: &Stage, random: &mut Random) -> Duration {
 
 // ---- processes ------------------------------------------------------------------------------------------------------
 
-fn restart_one(stage: &Stage, random: &mut Random, ending: Ending) {
-    let (node, downtime) = (stage.pick_node(random), duration(stage, random));
-    restart(stage, &node, ending, || sleep(downtime));
+fn restart_one(stage: &Stage, node: &Node, random: &mut Random, ending: Ending) {
+    let downtime = duration(stage, random);
+    restart(stage, node, ending, || sleep(downtime));
 }
 
 /// Many machines lose their power at the same moment.
-fn outage(stage: &Stage, random: &mut Random) {
+fn outage(stage: &Stage, _: &Node, random: &mut Random) {
     let percent = if random.chance(50) { 100 } else { 50 };
     let nodes: Vec<Node> = stage.cluster.nodes().into_iter().filter(|_| random.chance(percent)).collect();
     restart_together(stage, random, &nodes, Ending::PowerLoss);
 }
 
 /// All nodes of one shard end at the same moment.
-fn shard_outage(stage: &Stage, random: &mut Random) {
-    let (nodes, ending) =
-        (shard_of(stage, &stage.pick_node(random)), [Ending::Kill, Ending::PowerLoss][random.index(2)]);
+fn shard_outage(stage: &Stage, node: &Node, random: &mut Random) {
+    let (nodes, ending) = (stage.shard_of(node), [Ending::Kill, Ending::PowerLoss][random.index(2)]);
     restart_together(stage, random, &nodes, ending);
-}
-
-fn shard_of(stage: &Stage, node: &Node) -> Vec<Node> {
-    let (roles, now) = (stage.roles(), linux::now());
-    let primary_of = |node: &Node| roles.primary_of(node.index, now).unwrap_or(node.index);
-    stage.cluster.nodes().into_iter().filter(|other| primary_of(other) == primary_of(node)).collect()
 }
 
 /// Each node returns after its own time.
@@ -82,9 +76,9 @@ fn restart_together(stage: &Stage, random: &mut Random, nodes: &[Node], ending: 
     });
 }
 
-fn new_address(stage: &Stage, random: &mut Random) {
-    let (node, downtime) = (stage.pick_node(random), duration(stage, random));
-    restart(stage, &node, if random.chance(50) { Ending::Stop } else { Ending::Kill }, || {
+fn new_address(stage: &Stage, node: &Node, random: &mut Random) {
+    let downtime = duration(stage, random);
+    restart(stage, node, if random.chance(50) { Ending::Stop } else { Ending::Kill }, || {
         sleep(downtime);
         node.change_address();
     });
@@ -121,8 +115,7 @@ fn start_again(stage: &Stage, node: &Node, ended: Duration, ending: Ending) {
     stage.state().down.remove(&node.index);
 }
 
-fn pause(stage: &Stage, random: &mut Random) {
-    let node = stage.pick_node(random);
+fn pause(stage: &Stage, node: &Node, random: &mut Random) {
     let process = node.process();
     linux::note(format_args!("pausing {node}"));
     process.pause();
@@ -130,8 +123,7 @@ fn pause(stage: &Stage, random: &mut Random) {
     process.resume();
 }
 
-fn lag(stage: &Stage, random: &mut Random) {
-    let node = stage.pick_node(random);
+fn lag(stage: &Stage, node: &Node, random: &mut Random) {
     let (process, core) = (node.process(), format!("core-{}", random.below(stage.plan.cores_count())));
     let lag_max = spread(random, MILLISECOND, 300 * MILLISECOND);
     linux::note(format_args!("{core} of {node} lags by up to {lag_max:?}"));
@@ -140,13 +132,12 @@ fn lag(stage: &Stage, random: &mut Random) {
     process.set_lag(&core, Duration::ZERO);
 }
 
-fn kill_tool(stage: &Stage, _: &mut Random) {
+fn kill_tool(stage: &Stage, _: &Node, _: &mut Random) {
     let tool = stage.state().tool;
     tool.inspect(|tool| tool.kill());
 }
 
-fn clock_jump(stage: &Stage, random: &mut Random) {
-    let node = stage.pick_node(random);
+fn clock_jump(stage: &Stage, node: &Node, random: &mut Random) {
     let size_ms = i64::try_from(spread(random, 100 * MILLISECOND, Duration::from_secs(3600)).as_millis()).unwrap();
     let jump_ms = if random.chance(50) { size_ms } else { -size_ms };
     linux::note(format_args!("the clock of {node} jumps by {jump_ms} ms"));
@@ -159,12 +150,11 @@ fn clock_jump(stage: &Stage, random: &mut Random) {
 
 /// Pairs of hosts, the first of which is always on the same side: one node and its shard's other nodes, one node and all
 /// others, or two random sides. The clients are on either side, or reach both.
-fn pick_pairs(stage: &Stage, random: &mut Random) -> Vec<(Host, Host)> {
-    let node = stage.pick_node(random);
+fn pick_pairs(stage: &Stage, node: &Node, random: &mut Random) -> Vec<(Host, Host)> {
     let (mut near, mut far) = (vec![node.clone()], stage.cluster.nodes());
-    far.retain(|other| *other != node);
+    far.retain(|other| other != node);
     match random.below(4) {
-        0 => far = shard_of(stage, &node).into_iter().filter(|other| *other != node).collect(),
+        0 => far = stage.shard_of(node).into_iter().filter(|other| other != node).collect(),
         1 => near.extend(far.extract_if(.., |_| random.chance(30))),
         2 => far.retain(|_| random.chance(50)),
         _ => {}
@@ -192,17 +182,17 @@ fn spoil_links(stage: &Stage, pairs: &[(Host, Host)], link: &Link, duration: Dur
     pairs.iter().for_each(|(from, to)| from.set_link_to(*to, stage.plan.usual_link()));
 }
 
-fn spoil_both_ways(stage: &Stage, random: &mut Random, link: &Link) {
-    let pairs = pick_pairs(stage, random);
+fn spoil_both_ways(stage: &Stage, node: &Node, random: &mut Random, link: &Link) {
+    let pairs = pick_pairs(stage, node, random);
     spoil_links(stage, &[reversed(&pairs), pairs].concat(), link, duration(stage, random));
 }
 
-fn partition(stage: &Stage, random: &mut Random) {
-    spoil_both_ways(stage, random, &Link { is_down: true, ..Link::default() });
+fn partition(stage: &Stage, node: &Node, random: &mut Random) {
+    spoil_both_ways(stage, node, random, &Link { is_down: true, ..Link::default() });
 }
 
-fn one_way_partition(stage: &Stage, random: &mut Random) {
-    let mut pairs = pick_pairs(stage, random);
+fn one_way_partition(stage: &Stage, node: &Node, random: &mut Random) {
+    let mut pairs = pick_pairs(stage, node, random);
     if random.chance(50) {
         linux::note("from the second side to the first");
         pairs = reversed(&pairs);
@@ -210,18 +200,18 @@ fn one_way_partition(stage: &Stage, random: &mut Random) {
     spoil_links(stage, &pairs, &Link { is_down: true, ..Link::default() }, duration(stage, random));
 }
 
-fn delay(stage: &Stage, random: &mut Random) {
+fn delay(stage: &Stage, node: &Node, random: &mut Random) {
     let (delay_max, window_bytes) = (spread(random, MILLISECOND, 400 * MILLISECOND), 1 << (10 + random.below(10)));
-    spoil_both_ways(stage, random, &Link { delay_max, window_bytes, split_chance: 0.5, ..Link::default() });
+    spoil_both_ways(stage, node, random, &Link { delay_max, window_bytes, split_chance: 0.5, ..Link::default() });
 }
 
-fn cut(stage: &Stage, random: &mut Random) {
+fn cut(stage: &Stage, node: &Node, random: &mut Random) {
     let cut_chance = [0.02, 0.1, 0.3][random.index(3)];
-    spoil_both_ways(stage, random, &Link { cut_chance, split_chance: 0.3, ..Link::default() });
+    spoil_both_ways(stage, node, random, &Link { cut_chance, split_chance: 0.3, ..Link::default() });
 }
 
-fn reset(stage: &Stage, random: &mut Random) {
-    pick_pairs(stage, random).into_iter().for_each(|(one, other)| one.reset_connections_with(other));
+fn reset(stage: &Stage, node: &Node, random: &mut Random) {
+    pick_pairs(stage, node, random).into_iter().for_each(|(one, other)| one.reset_connections_with(other));
 }
 
 // ---- disks ----------------------------------------------------------------------------------------------------------
@@ -233,30 +223,30 @@ fn spoil_disk(stage: &Stage, node: &Node, disk: Disk, duration: Duration) {
     node.host.set_disk(stage.plan.usual_disk());
 }
 
-fn slow_disk(stage: &Stage, random: &mut Random) {
-    let (node, began) = (stage.pick_node(random), linux::now());
+fn slow_disk(stage: &Stage, node: &Node, random: &mut Random) {
+    let began = linux::now();
     let write_delay_max = spread(random, MILLISECOND / 10, 50 * MILLISECOND);
     let sync_delay_max = spread(random, 10 * MILLISECOND, 1500 * MILLISECOND);
     let disk = Disk { write_delay_max, sync_delay_max, short_write_chance: 0.2, ..Disk::default() };
-    spoil_disk(stage, &node, disk, 2 * duration(stage, random));
+    spoil_disk(stage, node, disk, 2 * duration(stage, random));
     stage.record(began, IncidentKind::SlowDisk(node.index));
 }
 
-fn failing_disk(stage: &Stage, random: &mut Random) {
+fn failing_disk(stage: &Stage, node: &Node, random: &mut Random) {
     let [write_error_chance, sync_error_chance] = [[0.2, 0.0], [1.0, 0.0], [0.0, 0.5], [0.3, 0.3]][random.index(4)];
     let disk = Disk { write_error_chance, sync_error_chance, short_write_chance: 0.2, ..Disk::default() };
-    break_disk(stage, random, disk);
+    break_disk(stage, node, random, disk);
 }
 
-fn full_disk(stage: &Stage, random: &mut Random) {
+fn full_disk(stage: &Stage, node: &Node, random: &mut Random) {
     let free_bytes = Some(random.below(1 << 13) >> random.below(8));
-    break_disk(stage, random, Disk { free_bytes, ..Disk::default() });
+    break_disk(stage, node, random, Disk { free_bytes, ..Disk::default() });
 }
 
 /// A replica may exit because of its disk, and a start may fail. Such a node is started again afterwards.
-fn break_disk(stage: &Stage, random: &mut Random, disk: Disk) {
-    let (node, began) = (stage.pick_node(random), linux::now());
-    spoil_disk(stage, &node, disk, duration(stage, random));
+fn break_disk(stage: &Stage, node: &Node, random: &mut Random, disk: Disk) {
+    let began = linux::now();
+    spoil_disk(stage, node, disk, duration(stage, random));
     stage.record(began, IncidentKind::FailingDisk(node.index));
     // A node learns that its disk works again when it next tries: after a second, or after six for a snapshot.
     let retry_ms = if stage.plan.persistence() == Persistence::Snapshots { 7500 } else { 1300 };
@@ -271,5 +261,5 @@ fn break_disk(stage: &Stage, random: &mut Random, disk: Disk) {
     let was_replica = stage.roles().primary_of(node.index, linux::now()).is_some();
     let may_exit = was_replica && !stage.plan.has("replica-ignores-disk") || !output.contains("Ready to accept");
     assert!(may_exit, "a node has exited because of its disk: {node}");
-    start_again(stage, &node, began, Ending::Kill);
+    start_again(stage, node, began, Ending::Kill);
 }

@@ -11,6 +11,7 @@
 mod administrator;
 mod checks;
 mod clients;
+mod events;
 mod faults;
 mod history;
 mod plan;
@@ -46,7 +47,7 @@ fn live(seed: u64, dropped: &str) {
     let clients: Vec<_> = stage.plan.clients.iter().map(|name| clients::start(&stage, name)).collect();
     thread::scope(|scope| {
         for event in &stage.plan.events {
-            thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || stage.play(event)).unwrap();
+            thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || event.play(&stage)).unwrap();
         }
     });
     thread::sleep(AFTERMATH);

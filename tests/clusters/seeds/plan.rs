@@ -5,16 +5,11 @@
 
 use std::time::Duration;
 
-use super::administrator::OPERATIONS;
 use super::clients::{SLOTS, family_names};
-use super::faults::FAULTS;
+use super::events::{self, Event};
 use super::history::Ending;
 use super::random::Random;
-use super::stage::Stage;
 use crate::linux::{Disk, Link};
-
-/// The events begin within this time.
-const EVENTS_SPAN_MS: u64 = 6000;
 
 /// Rows of settings that exclude each other: the chance in percent that one of a row is taken, then names and options.
 const SETTINGS: &[(u64, &[(&str, &str)])] = &[
@@ -53,6 +48,7 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
     ),
     // These widen the moments in which a fault can meet something half done.
     (40, &[("slow-disks", "")]),
+    (30, &[("slow-snapshots", "--rdb-key-save-delay 5000 --key-load-delay 1000")]),
     (30, &[("slow-core", "")]),
     (30, &[("slow-network", "")]),
     // Most requests and moves concern one slot.
@@ -64,21 +60,6 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
 /// What all seeds have: time limits that fit a life of some seconds, and no snapshot that nobody has asked for.
 const COMMON_OPTIONS: &str = "--repl-timeout 4 --repl-ping-replica-period 1 --shutdown-timeout 2 \
     --cluster-manual-failover-timeout 2000 --cluster-slot-migration-write-pause-timeout 2000 --rdb-del-sync-files yes";
-
-/// A kind of fault, or of operation by the administrator. It has cleaned up after itself when it returns.
-pub struct Action {
-    pub name: &'static str,
-    pub run: fn(&Stage, &mut Random),
-}
-
-pub struct Event {
-    /// Such as `kill-3`.
-    pub name: String,
-    /// Since the clients have begun.
-    pub at: Duration,
-    pub action: &'static Action,
-    pub is_fault: bool,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
@@ -110,7 +91,6 @@ pub struct Plan {
     settings: Vec<(&'static str, &'static str)>,
     families: Vec<&'static str>,
     pub clients: Vec<String>,
-    /// In the order of their times.
     pub events: Vec<Event>,
 }
 
@@ -128,7 +108,10 @@ impl Plan {
             settings: SETTINGS.iter().filter_map(draw_setting).filter(|(name, _)| is_kept(name)).collect(),
             families: family_names().filter(|name| stream(seed, name).chance(50) && is_kept(name)).collect(),
             clients: (0..clients_count).map(|number| format!("client-{number}")).filter(|name| is_kept(name)).collect(),
-            events: draw_events(seed).into_iter().filter(|event| is_kept(&event.name)).collect(),
+            events: events::draw(&mut stream(seed, "events"))
+                .into_iter()
+                .filter(|event| is_kept(&event.name))
+                .collect(),
         }
     }
 
@@ -208,28 +191,4 @@ fn stream(seed: u64, name: &str) -> Random {
 pub fn spread(random: &mut Random, min: Duration, max: Duration) -> Duration {
     let share = random.below(1001) as f64 / 1000.0;
     min.mul_f64(max.div_duration_f64(min).powf(share))
-}
-
-/// Events of a few kinds. Most of them closely follow the one before, so that they meet what it has begun.
-fn draw_events(seed: u64) -> Vec<Event> {
-    let mut random = stream(seed, "events");
-    let mut kinds = Vec::new();
-    for (table, is_fault) in [(FAULTS, true), (OPERATIONS, false)] {
-        for _ in 0..1 + random.below(4) {
-            kinds.push((&table[random.index(table.len())], is_fault));
-        }
-    }
-    let mut events: Vec<Event> = Vec::new();
-    for number in 0..4 + random.below(12) {
-        let (action, is_fault) = kinds[random.index(kinds.len())];
-        let at = match events.last() {
-            Some(last) if random.chance(65) => {
-                last.at + spread(&mut random, Duration::from_micros(300), Duration::from_millis(500))
-            }
-            _ => Duration::from_millis(300 + random.below(EVENTS_SPAN_MS)),
-        };
-        events.push(Event { name: format!("{}-{number}", action.name), at, action, is_fault });
-    }
-    events.sort_by_key(|event| event.at);
-    events
 }

@@ -6,32 +6,15 @@ use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::history::{Answer, Exchange, History, Incident, IncidentKind};
-use super::plan::{Event, Plan};
+use super::history::{History, Incident, IncidentKind};
+use super::plan::Plan;
 use super::random::Random;
 use super::roles::Roles;
 use crate::cluster::{Cluster, Node};
 use crate::linux::{self, Host, Process};
 
-/// Lines of a node's log after which a short and delicate phase begins. Some events wait for one.
-const CUES: &[&str] = &[
-    "Starting a failover election",
-    "Failover election won",
-    "Failover auth granted",
-    "Manual failover requested",
-    "Reconfiguring myself",
-    "Full resync",
-    "Loading DB in memory",
-    "Finished with success",
-    "rewriting started",
-    "saving started",
-    "Ready to accept",
-    "igration",
-];
-const CUE_LIMIT: Duration = Duration::from_secs(3);
-
 /// Clients hurry from so long before an event until so long after it.
-const BURST_MARGIN: Duration = Duration::from_millis(30);
+pub const BURST_MARGIN: Duration = Duration::from_millis(30);
 /// The delay of each wake-up of a slow core.
 const SLOW_CORE_LAG: Duration = Duration::from_millis(2);
 
@@ -45,6 +28,7 @@ pub struct Stage {
     roles: Mutex<Roles>,
     state: Mutex<State>,
     burst_begins: Condvar,
+    reply_arrives: Condvar,
 }
 
 #[derive(Default)]
@@ -59,6 +43,8 @@ pub struct State {
     pub tool: Option<Process>,
     /// The administrator is moving slots or changing the members. That is done one step after the other.
     pub is_rearranging: bool,
+    /// The index of the node that has served the last request.
+    last_replier: Option<usize>,
     phase: Phase,
     /// Clients hurry until this time.
     burst_end: Duration,
@@ -77,8 +63,18 @@ impl Stage {
     pub fn new(plan: Plan) -> Stage {
         let cluster = Cluster::create(3, 1, &plan.options());
         let clients_host = Host::new("clients", Ipv4Addr::new(10, 0, 0, 2));
-        let (history, roles, state, burst_begins) = Default::default();
-        let stage = Stage { plan, cluster, clients_host, began: linux::now(), history, roles, state, burst_begins };
+        let (history, roles, state, burst_begins, reply_arrives) = Default::default();
+        let stage = Stage {
+            plan,
+            cluster,
+            clients_host,
+            began: linux::now(),
+            history,
+            roles,
+            state,
+            burst_begins,
+            reply_arrives,
+        };
         for node in stage.cluster.nodes() {
             node.host.set_disk(stage.plan.usual_disk());
             stage.cluster.nodes().iter().for_each(|other| node.host.set_link_to(other.host, stage.plan.usual_link()));
@@ -110,56 +106,46 @@ impl Stage {
         self.state.lock().unwrap()
     }
 
-    /// Waits for the time of `event`, and runs it.
-    pub fn play(&self, event: &Event) {
-        let mut random = self.plan.stream(&event.name);
-        sleep((self.began + event.at).saturating_sub(linux::now() + BURST_MARGIN));
-        self.hurry();
-        sleep(BURST_MARGIN);
-        if random.chance(35) {
-            self.wait_for_cue(&mut random);
-        }
-        self.hurry();
-        linux::note("begins");
-        let began = linux::now();
-        (event.action.run)(self, &mut random);
-        if event.is_fault {
-            self.record(began, IncidentKind::Fault);
-        }
-        linux::note("ends");
+    /// How long it is until `time` has passed since the start of the clients.
+    pub fn time_until(&self, time: Duration) -> Duration {
+        (self.began + time).saturating_sub(linux::now())
     }
 
-    /// Waits until some node logs one of a few cues, and turns the focus to it.
-    fn wait_for_cue(&self, random: &mut Random) {
-        let cues: Vec<&str> = CUES.iter().copied().filter(|_| random.chance(40)).collect();
-        let (deadline, mut read_count) = (linux::now() + CUE_LIMIT, linux::output_lines(0).len());
-        while linux::now() < deadline {
-            sleep(Duration::from_micros(500 + random.below(2000)));
-            let lines = linux::output_lines(read_count);
-            read_count += lines.len();
-            if let Some(line) = lines.iter().find(|line| cues.iter().any(|cue| line.text.contains(cue))) {
-                self.state().focus = self.cluster.nodes().into_iter().filter(|node| node.host == line.host).collect();
-                return;
-            }
-        }
+    /// The nodes of the shard of `node`, by what they have logged.
+    pub fn shard_of(&self, node: &Node) -> Vec<Node> {
+        let (roles, now) = (self.roles(), linux::now());
+        let primary_of = |node: &Node| roles.primary_of(node.index, now).unwrap_or(node.index);
+        self.cluster.nodes().into_iter().filter(|other| primary_of(other) == primary_of(node)).collect()
     }
 
-    /// Any node, but more often one that the event before has concerned, or that has served the last request.
+    /// The node with this index has just served a request.
+    pub fn note_reply(&self, node: usize) {
+        self.state().last_replier = Some(node);
+        self.reply_arrives.notify_all();
+    }
+
+    /// Returns the next node that serves a request, at once after its reply. `None` if none does so within a burst.
+    pub fn wait_for_reply(&self) -> Option<Node> {
+        let (state, wait) = self.reply_arrives.wait_timeout(self.state(), BURST_MARGIN).unwrap();
+        state.last_replier.filter(|_| !wait.timed_out()).map(|index| self.cluster.node(index))
+    }
+
+    /// Any node, but more often one in the focus, or of the shard that has served the last request.
     pub fn pick_node(&self, random: &mut Random) -> Node {
         let mut nodes = self.cluster.nodes();
-        let is_served = |exchange: &&Exchange| matches!(exchange.answer, Answer::Replies(_));
-        let busy = self.history().exchanges.iter().rfind(is_served).and_then(|exchange| exchange.node);
-        let mut state = self.state();
-        if random.chance(55) && nodes.iter().any(|node| state.focus.contains(node)) {
-            nodes.retain(|node| state.focus.contains(node));
-        } else if random.chance(60) && nodes.iter().any(|node| Some(node.index) == busy) {
-            nodes.retain(|node| Some(node.index) == busy);
+        let (focus, replier) = {
+            let state = self.state();
+            (state.focus.clone(), state.last_replier)
+        };
+        let preferred = match random.below(10) {
+            0..4 => focus,
+            4..8 => replier.map(|index| self.shard_of(&self.cluster.node(index))).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        if nodes.iter().any(|node| preferred.contains(node)) {
+            nodes.retain(|node| preferred.contains(node));
         }
-        let node = nodes.swap_remove(random.index(nodes.len()));
-        if !state.focus.contains(&node) {
-            state.focus = vec![node.clone()];
-        }
-        node
+        nodes.swap_remove(random.index(nodes.len()))
     }
 
     /// Adds an incident to the history, which has lasted from `began` until now.

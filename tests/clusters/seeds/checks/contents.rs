@@ -101,6 +101,10 @@ pub fn check_restart(stage: &Stage) {
         owners.iter().flat_map(|(slots, node)| whole_portrait(node, slots)).collect::<Vec<_>>()
     };
     let (before, nodes, persistence) = (portraits(), stage.cluster.nodes(), stage.plan.persistence());
+    // Keys that expire while their nodes are down. The nodes that do not own a slot refuse its key.
+    let writes = SLOTS.map(|slot| format!("SET {}brief 1 PX {}", tag(slot), DAY_MS / 2));
+    nodes.iter().for_each(|node| _ = node.client().ask_all(&writes));
+    sleep(Duration::from_millis(50));
     if persistence == Persistence::Snapshots {
         nodes.iter().for_each(|node| node.process().terminate());
         nodes.iter().for_each(Node::wait_until_stopped);
@@ -109,6 +113,7 @@ pub fn check_restart(stage: &Stage) {
     } else {
         nodes.iter().for_each(Node::kill);
     }
+    nodes.iter().for_each(|node| node.host.shift_clock(DAY_MS));
     nodes.iter().for_each(Node::start);
     stage.cluster.wait_until_settled();
     eventually(CATCH_UP_LIMIT, || {

@@ -133,6 +133,9 @@ impl<'s> Router<'s> {
             let request = request.clone();
             let exchange = Exchange { request, node: Some(node), began, ended, answer, replicas_count, is_on_disk };
             linux::note(&exchange);
+            if matches!(exchange.answer, Answer::Replies(_)) {
+                self.stage.note_reply(node);
+            }
             exchange
         };
         requests.iter().zip(&lines).map(exchange).collect()

@@ -15,6 +15,7 @@ mod checks;
 mod claims;
 mod data;
 mod granted;
+mod large;
 mod loss;
 mod node;
 mod replication;
@@ -218,40 +219,4 @@ fn an_ordered_failover_waits_for_slots_that_change_hands() {
     world.step(0, |machine, _| machine.note_grants(Vec::new()));
     let leads = |world: &World| world.state(plan.primaries).myself().is_primary();
     world.run_until(1_000, leads).expect("the replica leads");
-}
-
-/// What a thousand nodes, or `SLOTCORE_SIM_NODES`, say to each other, and how soon they agree on a failure.
-#[test]
-#[ignore = "some minutes; reports figures"]
-fn a_thousand_nodes() {
-    let primaries = number_from_env("SLOTCORE_SIM_NODES").unwrap_or(1000) as usize / 2;
-    let plan = Plan { primaries, replicas_each: 1, node_timeout_ms: 15_000, suffers_ms: 0 };
-    let count = plan.nodes_count() as f64;
-    let mut world = World::new(1, plan.nodes_count(), plan.node_timeout_ms);
-    let begun = std::time::Instant::now();
-    chaos::found(&mut world, &plan);
-    println!("agreement of {count} nodes after {} ms ({:.0?} of work)", world.now_ms, begun.elapsed());
-    let before = world.traffic;
-    const QUIET_MS: u64 = 30_000;
-    world.run(QUIET_MS);
-    let seconds = QUIET_MS as f64 / 1000.0;
-    println!(
-        "per node and second: {:.1} packets, {:.0} bytes",
-        (world.traffic.packets - before.packets) as f64 / count / seconds,
-        (world.traffic.bytes - before.bytes) as f64 / count / seconds
-    );
-    world.kill(0);
-    let knows = |world: &World| {
-        world.up().all(|node| {
-            let state = world.state(node);
-            let owner = state.owner(slotcore::base::slot::Slot::new(0)).map(|owner| state.node(owner).id);
-            owner.is_some_and(|owner| world.index_of(&owner).is_some())
-        })
-    };
-    let took_ms =
-        world.run_until(120_000, knows).expect("all nodes know who serves the slots of the one that was killed");
-    println!(
-        "all nodes agree on the new primary {took_ms} ms after the old one was killed ({:.0?} of work)",
-        begun.elapsed()
-    );
 }

@@ -6,6 +6,9 @@
 //! replica  has that offset of the same history -> asks for votes, marked as ordered -> wins as in any election
 //! primary  sees its slots claimed -> becomes a replica, releases the writes, which are redirected
 //! ```
+//!
+//! If the time runs out, the replica may have won without the primary hearing of it. So the primary holds its writes until
+//! the replica or a majority has answered a new ping. They would tell it of the new owner first.
 
 use super::super::message::Body;
 use super::super::node::NodeIndex;
@@ -13,8 +16,8 @@ use super::super::standing::Standing;
 use super::{Action, Machine, Now};
 use crate::base::hex::HexId;
 
-/// Writes are held back for so many times `cluster-manual-failover-timeout`, unless the end is heard before.
-const HOLD_TIMES: u64 = 2;
+/// The runtime holds writes for at most so many times `cluster-manual-failover-timeout`: once for each [`Pause`], and a margin.
+const HOLD_TIMES: u64 = 4;
 
 /// CLUSTER FAILOVER's kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,10 +39,21 @@ pub(super) struct ManualFailover {
 
 #[derive(Clone, Debug)]
 enum Part {
-    /// Of the primary: who takes over, and whether writes are held by now.
-    Primary { replica: HexId, has_paused: bool },
+    /// Of the primary: who takes over, and how far the pause of writes is.
+    Primary { replica: HexId, pause: Pause },
     /// Of the replica: where the primary's data stand still.
     Replica { stage: Stage },
+}
+
+/// How far a primary is. Each of these lasts at most `cluster-manual-failover-timeout`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Pause {
+    /// Some cores may still write.
+    Requested,
+    /// All cores hold writes, and the replica is told so.
+    Announced,
+    /// The replica's time has run out at this monotonic time. Writes are held until it is known whether it has won.
+    Expired { at_ms: u64 },
 }
 
 /// How far a replica is.
@@ -96,11 +110,14 @@ impl Machine {
             Some(ManualFailover { part: Part::Primary { replica: first, .. }, .. }) if *first != replica => {
                 return refuse("another one takes over");
             }
-            // The replica gives up when its own time is over, however often it asks.
+            // The replica may have got a new order, so the pause must outlast that attempt too.
+            Some(ManualFailover { part: Part::Primary { pause, .. }, ends_ms: end }) if *pause != Pause::Requested => {
+                (*pause, *end) = (Pause::Announced, ends_ms);
+            }
             Some(_) => {}
             None => {
                 tracing::info!("Manual failover requested by replica {replica} ({name}).");
-                let part = Part::Primary { replica, has_paused: false };
+                let part = Part::Primary { replica, pause: Pause::Requested };
                 self.manual = Some(ManualFailover { ends_ms, part });
             }
         }
@@ -110,11 +127,11 @@ impl Machine {
 
     /// All cores hold writes back, and `note_data` has told the offset that this left.
     pub fn writes_are_held(&mut self, now: Now) {
-        let Some(ManualFailover { part: Part::Primary { replica, has_paused }, ends_ms }) = &mut self.manual else {
+        let Some(ManualFailover { part: Part::Primary { replica, pause }, ends_ms }) = &mut self.manual else {
             return;
         };
         // Longer than the replica tries.
-        (*has_paused, *ends_ms) = (true, now.ms + self.state.settings.manual_failover_ms);
+        (*pause, *ends_ms) = (Pause::Announced, now.ms + self.state.settings.manual_failover_ms);
         let replica = *replica;
         if let Some(index) = self.state.find(&replica) {
             self.ping(now, index);
@@ -129,7 +146,7 @@ impl Machine {
     /// Whether this replica is the one to take over: it is kept up to date with each tick.
     pub(super) fn is_handing_over_to(&self, id: &HexId) -> bool {
         let manual = self.manual.as_ref().map(|manual| &manual.part);
-        matches!(manual, Some(Part::Primary { replica, has_paused: true }) if replica == id)
+        matches!(manual, Some(Part::Primary { replica, pause: Pause::Announced }) if replica == id)
     }
 
     /// The primary of this node says where its data stand still.
@@ -171,8 +188,17 @@ impl Machine {
     }
 
     pub(super) fn tend_manual_failover(&mut self, now: Now) {
-        let Some(manual) = &self.manual else { return };
-        if now.ms >= manual.ends_ms {
+        let Some(ManualFailover { part, ends_ms }) = &mut self.manual else { return };
+        if let Part::Primary { pause: pause @ Pause::Announced, .. } = part
+            && now.ms >= *ends_ms
+        {
+            (*pause, *ends_ms) = (Pause::Expired { at_ms: now.ms }, now.ms + self.state.settings.manual_failover_ms);
+        }
+        let is_over = now.ms >= *ends_ms;
+        if let Part::Primary { replica, pause: Pause::Expired { at_ms } } = *part {
+            return self.check_outcome(now, replica, at_ms, is_over);
+        }
+        if is_over {
             tracing::warn!("Manual failover timed out.");
             return self.end_manual_failover();
         }
@@ -183,6 +209,30 @@ impl Machine {
             self.enter(Stage::Ready);
             self.forget_election();
             tracing::info!("All master replication stream processed, manual failover can start.");
+        }
+    }
+
+    /// Ends the pause of writes once `replica` or a majority has answered a ping from `since_ms` or later. With `is_over`,
+    /// it ends without an answer too, and this node refuses requests until it reaches a majority again.
+    fn check_outcome(&mut self, now: Now, replica: HexId, since_ms: u64, is_over: bool) {
+        let (mut voters_count, mut has_replica_answered) = (usize::from(self.votes()), false);
+        for index in self.state.indexes().skip(1) {
+            let node = self.state.node(index);
+            let is_voter = node.is_primary() && node.slots_count() > 0;
+            if node.contact.answered_ms >= since_ms {
+                voters_count += usize::from(is_voter);
+                has_replica_answered |= node.id == replica;
+            } else if (is_voter || node.id == replica) && node.contact.ping_sent_ms.is_none() {
+                self.ping(now, index);
+            }
+        }
+        if has_replica_answered || voters_count >= self.state.quorum() {
+            tracing::warn!("Manual failover timed out.");
+            self.end_manual_failover();
+        } else if is_over {
+            tracing::warn!("Manual failover timed out. Replica {replica} may have taken over: waiting for a majority.");
+            self.is_unpublished |= self.state.doubt(now.ms);
+            self.end_manual_failover();
         }
     }
 

@@ -19,6 +19,7 @@ use std::ptr::{self, NonNull};
 use super::entry::{EntryBox, EntryRef};
 use super::expiry::{NEVER, coarse};
 use super::object::Object;
+use crate::base::assertions::test_assert;
 
 /// A bucket with this many entries splits before it takes another.
 pub(super) const BUCKET_MAX_ENTRIES: usize = 128;
@@ -340,8 +341,8 @@ impl Bucket {
     pub fn insert(&mut self, index: usize, tag: u16, entry: EntryBox) {
         let len = self.len();
         assert!(index <= len);
-        debug_assert!(index == 0 || self.tag(index - 1) <= tag);
-        debug_assert!(index == len || self.tag(index) >= tag);
+        test_assert!(index == 0 || self.tag(index - 1) <= tag);
+        test_assert!(index == len || self.tag(index) >= tag);
         if len == self.capacity() {
             self.set_capacity_step(self.capacity_step + 1);
         }

@@ -30,6 +30,7 @@ use bytes::Bytes;
 use super::hash::Hash;
 use super::object::Object;
 use super::value::{StringValue, Value};
+use crate::base::assertions::test_assert;
 use crate::base::block_size::block_bytes;
 
 /// Bytes of the header, which every entry begins with.
@@ -533,7 +534,7 @@ impl EntryBox {
     }
 
     fn write_expiry(&mut self, expiry: i64) {
-        debug_assert!(self.borrow().header().has(EXPIRY));
+        test_assert!(self.borrow().header().has(EXPIRY));
         // SAFETY: with EXPIRY in the header, 8 bytes behind it are the expiry's.
         unsafe { self.at(HEADER_BYTES).cast::<i64>().write(expiry) };
     }

@@ -12,6 +12,7 @@ use std::ops::{Deref, Range};
 
 use bytes::{Bytes, BytesMut};
 
+use crate::base::assertions::test_assert;
 use crate::base::block_size::block_bytes;
 
 /// The size of the blocks into which a producer divides many bytes. The allocator wastes nothing on it.
@@ -225,7 +226,7 @@ impl Log {
     /// The first piece of the bytes from `place` on, with at most `max_bytes`. `None` if it would be empty. The log must
     /// reach back to `place`.
     pub fn piece_at(&self, place: u64, max_bytes: usize) -> Option<Piece<'_>> {
-        debug_assert!(self.reaches_back_to(place) || place == self.end, "the bytes are gone");
+        test_assert!(self.reaches_back_to(place) || place == self.end, "the bytes are gone");
         let range = |end: u64, length: usize| {
             let left = usize::try_from(end.checked_sub(place)?).ok()?;
             let first = length.checked_sub(left)?;

@@ -4,6 +4,8 @@ use std::ops::Index;
 
 use bytes::Bytes;
 
+use crate::base::assertions::test_assert;
+
 /// Where an argument lies: in the request's bytes, or in its list of large arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
@@ -98,7 +100,7 @@ impl<'a> Args<'a> {
         let ([first, ..], [.., last], true) = (self.spans, self.spans, self.large.is_empty()) else {
             return self.copy_into(data, spans, large, large.len());
         };
-        debug_assert!(self.spans.is_sorted_by_key(|span| span.start));
+        test_assert!(self.spans.is_sorted_by_key(|span| span.start));
         let bytes = &self.data[first.start as usize..last.start as usize + last.length as usize];
         assert!(data.len() + bytes.len() < Span::LARGE as usize);
         let shift = (data.len() as u32).wrapping_sub(first.start);

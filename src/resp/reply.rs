@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::buffer::{Mark, ReplyBuffer, SHARED_BYTES_MIN};
+use crate::base::assertions::test_assert;
 use crate::base::number::{format_double, format_double_resp3};
 
 /// The version that a client has chosen with HELLO.
@@ -76,7 +77,7 @@ impl<'a> Reply<'a> {
 
     /// `+text`. The text is ours and has no line ends.
     pub fn simple(&mut self, text: &str) {
-        debug_assert!(!text.contains(['\r', '\n']));
+        test_assert!(!text.contains(['\r', '\n']));
         self.buffer.append(|out| {
             out.push(b'+');
             out.extend_from_slice(text.as_bytes());

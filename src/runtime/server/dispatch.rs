@@ -6,6 +6,7 @@ use super::replies::{replies_at_once, scope_of_call};
 use super::waits::Until;
 use super::work::{Work, awaits_keys};
 use super::{CoreServer, PREFETCH_MIN, tick};
+use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::blocking;
@@ -50,8 +51,8 @@ impl CoreServer {
                     && let Some((call, owner)) = fast.admit(core, ahead.request(place, data), *key)
                     && (owner == core.id || self.mesh.can_forward(owner))
                 {
-                    debug_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
-                    debug_assert!(!awaits_keys(core, call) && !call.may_wait());
+                    test_assert!(fast_path::gate_agrees(core, call, owner), "the fast path took {:?}", call.command);
+                    test_assert!(!awaits_keys(core, call) && !call.may_wait());
                     note_begun(&mut self.begun_requests, run.client);
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
                     client.last_command = Some(spec);

@@ -8,11 +8,11 @@ use super::{Counted, all, skip};
 const RUSTC: &str = "rustc 1.95.";
 /// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
-    ("GET key:#", 8_010, 1_520),
-    ("SET key:# vvvvvvvvvvvvvvvv", 8_780, 1_910),
-    ("HSET hash field:# vvvvvvvvvvvvvvvv", 9_600, 2_330),
-    ("ZADD zset % member:#", 13_550, 4_440),
-    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 25_700, 11_930),
+    ("GET key:#", 2_000, 1_520),
+    ("SET key:# vvvvvvvvvvvvvvvv", 2_410, 1_910),
+    ("HSET hash field:# vvvvvvvvvvvvvvvv", 2_900, 2_330),
+    ("ZADD zset % member:#", 5_360, 4_440),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 13_730, 11_930),
 ];
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;
@@ -22,7 +22,7 @@ const KEYS_COUNT: usize = 256;
 /// Whether this is a build that the figures are for. An incremental build inlines less.
 fn has_figures() -> bool {
     let version = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    let is_incremental = cfg!(debug_assertions) && option_env!("CARGO_INCREMENTAL") != Some("0");
+    let is_incremental = cfg!(test_build) && option_env!("CARGO_INCREMENTAL") != Some("0");
     cfg!(target_arch = "x86_64") && version.starts_with(RUSTC.as_bytes()) && !is_incremental
 }
 
@@ -46,7 +46,7 @@ fn requests_take_no_more_instructions_than_their_figures() {
         });
         // Each batch takes one turn. The other turns are idle, and their number depends on the time.
         let counted = turns.iter().take(BATCHES_COUNT).sum::<u64>() / (BATCHES_COUNT * PIPELINE) as u64;
-        let figure = if cfg!(debug_assertions) { of_tests } else { of_release };
+        let figure = if cfg!(test_build) { of_tests } else { of_release };
         println!("{line}: {counted} instructions, its figure is {figure}");
         // A figure that is far too high guards nothing.
         if counted * 100 > figure * ALLOWED_PERCENT || counted < figure / 2 {

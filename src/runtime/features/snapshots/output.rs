@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use crate::base::assertions::test_assert;
 use crate::keyspace::{Lane, SnapshotEntry, SnapshotSink, StoredAccess, Value};
 use crate::persistence::rdb::{Encoder, Parts, file};
 use crate::persistence::snapshots::cut::{CutPlan, KeptAccess};
@@ -192,7 +193,7 @@ impl SnapshotSink for Recorder {
             more = piece.bytes.change(|bytes| self.encoder.go_on(value, parts, budget, bytes));
         });
         if !more {
-            debug_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
+            test_assert!(made > 0, "an empty piece is not sent, so it cannot close an entry");
             self.parts[lane as usize] = None;
             output.close(lane);
         }

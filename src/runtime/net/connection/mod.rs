@@ -12,6 +12,7 @@ use input::Input;
 use pending::PendingReplies;
 use receive::ReceiveState;
 
+use crate::base::assertions::test_assert;
 use crate::resp::ReplyBuffer;
 use crate::runtime::io::backend::Outgoing;
 use crate::runtime::io::socket::Socket;
@@ -123,7 +124,7 @@ impl Connection {
     /// Takes the connection apart, so that it can go to another core. No operation may be under way. No reply may be
     /// pending, except that to the request which moves the connection.
     pub fn take_apart(self) -> ConnectionParts {
-        debug_assert!(!self.receiving && !self.is_sending && self.pending.len() <= 1);
+        test_assert!(!self.receiving && !self.is_sending && self.pending.len() <= 1);
         let Connection { socket, encryption, input, output, sending, may_have_gone, .. } = self;
         ConnectionParts { socket, encryption, input, output, sending, may_have_gone }
     }

@@ -18,7 +18,8 @@
 use std::collections::BTreeMap;
 
 use super::super::message::{Extensions, OrderedSlots};
-use super::super::node::{Epoch, NodeIndex};
+use super::super::node::{ClusterNode, Epoch, NodeIndex};
+use super::super::standing::HistoryMark;
 use super::super::state::SlotOrder;
 use super::claims::RECLAIM_BEYOND;
 use super::{LinkId, Machine, Now};
@@ -49,7 +50,7 @@ pub(super) struct TakenSlots {
     /// Slots with a doubtful claim, whose claimant has not answered yet.
     doubts: BTreeMap<Slot, Doubt>,
     /// The primary in whose place this node was elected, until it says that it is a replica.
-    replaced: Option<(HexId, u64)>,
+    replaced: Option<Replaced>,
     /// What other nodes say of theirs.
     of_others: HashMap<HexId, Vec<OrderedSlots>>,
 }
@@ -63,6 +64,28 @@ struct Taken {
     epoch: Epoch,
     /// The last primary of that shard that has shown that it knows. Its claims count from this epoch on.
     informed: Option<(HexId, Epoch)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Replaced {
+    id: HexId,
+    at_ms: u64,
+    /// The epoch in which this node has taken over.
+    epoch: Epoch,
+    /// The replication history that the old primary had.
+    history: Option<HistoryMark>,
+}
+
+impl Replaced {
+    /// Whether `node` is that primary, and its claim with `epoch` may be made without knowing of the failover. It may also
+    /// have become a replica and have taken over again, unheard. Then it has a later election's epoch and a new history.
+    fn may_be_unaware(&self, node: &ClusterNode, epoch: Epoch) -> bool {
+        self.id == node.id && (epoch < self.epoch.of_election() || history_of(node) == self.history)
+    }
+}
+
+fn history_of(node: &ClusterNode) -> Option<HistoryMark> {
+    node.contact.standing.place.map(|place| place.history)
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -257,13 +280,14 @@ impl Machine {
 
     /// This node takes over from its primary.
     pub(super) fn note_replaced(&mut self, now: Now, primary: NodeIndex) {
-        self.taken.replaced = Some((self.state.node(primary).id, now.ms));
+        let (node, epoch) = (self.state.node(primary), self.state.myself().config_epoch);
+        self.taken.replaced = Some(Replaced { id: node.id, at_ms: now.ms, epoch, history: history_of(node) });
     }
 
     /// A node is a replica by now, and knows that.
     pub(super) fn note_replica(&mut self, index: NodeIndex) {
         let id = self.state.node(index).id;
-        self.taken.replaced.take_if(|(replaced, _)| *replaced == id);
+        self.taken.replaced.take_if(|replaced| replaced.id == id);
     }
 
     /// Periodic work.
@@ -281,13 +305,13 @@ impl Machine {
         if !self.taken.assigned.is_empty() {
             self.taken.assigned_before.push((now.ms, std::mem::take(&mut self.taken.assigned)));
         }
-        self.taken.replaced.take_if(|(_, at_ms)| *at_ms < since_ms);
+        self.taken.replaced.take_if(|replaced| replaced.at_ms < since_ms);
     }
 
     /// Judges another node's claim, with this epoch, of a slot of this node.
     pub(super) fn judge_claim(&self, slot: Slot, claimant: NodeIndex, epoch: Epoch) -> Claim {
         let node = self.state.node(claimant);
-        if self.taken.replaced.is_some_and(|(id, _)| id == node.id) {
+        if self.taken.replaced.is_some_and(|replaced| replaced.may_be_unaware(node, epoch)) {
             let is_target = self.is_granted_to(slot, claimant) || self.state.migrating_to.get(&slot) == Some(&claimant);
             return if is_target { Claim::Informed } else { Claim::Outdated };
         }

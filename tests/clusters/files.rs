@@ -41,6 +41,28 @@ fn what_a_restarted_node_shows_survives_a_loss_of_power() {
     });
 }
 
+/// Linux keeps the pages of a failed fsync in its cache, but never writes them.
+#[test]
+fn a_failed_fsync_before_a_restart_leaves_no_hole() {
+    simulate(1, |_| {
+        let node = Node::new(0, &format!("{OPTIONS} --appendonly yes --appendfsync always"));
+        let start = || {
+            node.start();
+            node.wait_until_up();
+        };
+        start();
+        node.host.set_disk(Disk { sync_error_chance: 1.0, ..Disk::default() });
+        assert!(node.try_ask("RPUSH list a").is_err(), "the reply waits for the disk");
+        node.kill();
+        node.host.set_disk(Disk::default());
+        start();
+        assert_eq!(node.ask("RPUSH list b"), ":2");
+        node.lose_power();
+        start();
+        assert_eq!(node.ask("LLEN list"), ":2");
+    });
+}
+
 /// While writes are refused, no save point can be reached.
 #[test]
 fn writes_are_accepted_again_when_the_disk_has_room_for_a_snapshot() {

@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-pub use super::writer::{Conditions, Operation, Source};
+pub use super::writer::{Conditions, NODE_BUFFER_BYTES_MAX, Operation, Source};
 
 use super::books::AppendFigures;
 use super::changed_slots::ChangedSlots;

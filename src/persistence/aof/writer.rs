@@ -40,7 +40,7 @@ const SYNC_EVERY_MS: u64 = 1000;
 const LATE_AFTER_MS: u64 = 2000;
 /// The buffers of a node are full when they keep this much that the disk has not taken. Each core has an equal part,
 /// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
-const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
+pub const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
 const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
 /// After a write that has taken this long, there are no direct writes for `INDIRECT_AFTER_SLOW_MS`.
 const SLOW_WRITE_NS: u64 = 5_000_000;

@@ -12,13 +12,14 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use super::lock::FilesLock;
-use super::owner;
+use super::{owner, tail};
 use crate::base::core_id::CoreId;
 use crate::base::folder::{self, reason};
 use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
+use crate::persistence::aof::recorder::NODE_BUFFER_BYTES_MAX;
 
 /// Larger than any manifest that is one.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -255,7 +256,7 @@ impl Folder {
     /// clients are about to read these data and to build on them.
     fn sync_loaded(&self) -> io::Result<()> {
         for entry in &self.manifest.increments {
-            File::open(self.path_of(entry))?.sync_all()?;
+            tail::make_durable(&self.path_of(entry), NODE_BUFFER_BYTES_MAX / self.manifest.increments.len() as u64)?;
         }
         folder::sync_open(self.lock.folder())?;
         match folder::sync(self.path.parent().unwrap_or(&self.path)) {

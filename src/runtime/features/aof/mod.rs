@@ -14,6 +14,7 @@ pub mod lock;
 pub mod manager;
 pub mod offset_file;
 mod owner;
+mod tail;
 pub mod writer;
 
 pub use folder::{Folder, Loaded};

@@ -81,16 +81,23 @@ pub fn fix(
     }
     if fixed > 0 {
         output.begin("Waiting until all nodes agree");
-        let lack = |all: &[Member], member: &Member| {
-            let first = all.first()?;
-            (member.view.slot_map() != first.view.slot_map()).then(|| "does not agree with the others".to_owned())
-        };
-        wait_for_all(&mut cluster.members, settings.wait, output, lack, |_| Ok(()))?;
+        wait_for_all(&mut cluster.members, settings.wait, output, lack_of_agreement, |_| Ok(()))?;
         output.line(&format!("[OK] {} put in order.", count(fixed, "slot")));
     } else if must_be_in_order(&cluster).is_ok() {
         output.line("[OK] Nothing to fix.");
     }
     check(entry, extent.search_owners, settings, output)
+}
+
+/// What a member has not yet learned of the repair. A replica hears by the replication stream that a slot is closed.
+fn lack_of_agreement(all: &[Member], member: &Member) -> Option<String> {
+    if member.view.slot_map() != all.first()?.view.slot_map() {
+        return Some("does not agree with the others".to_owned());
+    }
+    let has_open_slots =
+        |member: &Member| !member.myself().migrating.is_empty() || !member.myself().importing.is_empty();
+    let are_all_closed = !all.iter().any(|other| !other.myself().is_replica && has_open_slots(other));
+    (are_all_closed && has_open_slots(member)).then(|| "has a slot open that its primary has closed".to_owned())
 }
 
 /// The cluster as it is now. Its slots are given to others only where the user has said so.

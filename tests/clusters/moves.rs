@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{Cluster, Node, PORT, tool, wait_until};
+use crate::cluster::{Cluster, Node, PORT, finish_tool, start_tool, tool, wait_until};
 use crate::linux::Link;
 use crate::run::simulate;
 
@@ -143,5 +143,34 @@ fn the_advice_of_fix_for_a_half_moved_slot_lets_no_stray_key_win() {
         tool(&format!("{fix} --cluster-replace")).unwrap();
         assert_eq!(target.ask(&format!("GET {half_moved}")), "'live'");
         assert_eq!(source.ask(&format!("GET {own}")), "'live'");
+    });
+}
+
+#[test]
+fn fix_waits_until_a_slow_replica_has_closed_the_slot() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-node-timeout 5000");
+        let (owner, importer) = (cluster.node(0), cluster.node(1));
+        let replica = cluster.replica_of(&importer);
+        assert_eq!(importer.ask(&format!("CLUSTER SETSLOT 0 IMPORTING {}", owner.id())), "+OK");
+        wait_until("the replica knows of the open slot", || replica.myself().unwrap().open_slots == [0]);
+        importer.host.set_link_to(replica.host, Link { delay_max: Duration::from_secs(1), ..Link::default() });
+        tool(&format!("fix {} --cluster-yes", owner.address())).unwrap();
+    });
+}
+
+#[test]
+fn a_backup_fails_if_a_snapshot_has_half_of_an_imported_slot() {
+    simulate(1, |_| {
+        let cluster = Cluster::create(3, 0, "--cluster-node-timeout 15000 --repl-diskless-sync-delay 2");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        fill(&source);
+        let narrow = Link { delay_max: Duration::from_millis(100), window_bytes: 128, ..Link::default() };
+        source.host.set_link_to(target.host, narrow);
+        let backup = start_tool(&format!("backup {} /data/backup", source.address()));
+        wait_until("the backup waits", || target.ask("INFO replication").text().contains("wait_bgsave"));
+        assert_eq!(source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id())), "+OK");
+        let output = finish_tool(backup).unwrap_err();
+        assert!(output.contains("slots were being imported") && !output.contains("is saved"), "{output}");
     });
 }

@@ -196,7 +196,7 @@ fn download(mut link: Link, shard: &Shard, path: &Path, events: &SyncSender<Even
     let keys_count = match unreadable {
         None => splitter.finish().and_then(|()| splitter.verify_count()).map(|()| Some(own_keys))?,
         // The CRC of bytes that end in their own CRC is 0. So the file is intact, and its own server can load it.
-        Some(failure) if crc.value() == 0 => {
+        Some(failure) if crc.value() == 0 && !splitter.has_import() => {
             let line = format!("{}; the snapshot is saved, but this release cannot restore it", failure.text());
             let _ = events.send(Event::Warning(line));
             None

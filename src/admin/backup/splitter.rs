@@ -26,6 +26,7 @@ pub struct Splitter {
     announced_keys: u64,
     seen_keys: u64,
     stream_db: u64,
+    has_import: bool,
 }
 
 impl Splitter {
@@ -40,6 +41,7 @@ impl Splitter {
             announced_keys: 0,
             seen_keys: 0,
             stream_db: 0,
+            has_import: false,
         }
     }
 
@@ -64,6 +66,7 @@ impl Splitter {
                 }
                 Record::Function(code) => each(Item::Library(&code))?,
                 Record::Aux { name, .. } if *name == *SLOT_IMPORT_FACT.as_bytes() => {
+                    self.has_import = true;
                     return Err(failure("slots were being imported when it was written, so their keys are incomplete"));
                 }
                 Record::Aux { name, value } if *name == *b"repl-stream-db" => {
@@ -99,6 +102,11 @@ impl Splitter {
             true => Ok(()),
             false => Err(Failure::line(format!("{}: {}", self.name, self.reader.cut_off()))),
         }
+    }
+
+    /// Whether [`Splitter::take`] has failed because slots were moving to the snapshot's node.
+    pub fn has_import(&self) -> bool {
+        self.has_import
     }
 
     /// Checks that the snapshot had all the keys that its server has counted at the start.

@@ -9,7 +9,7 @@ use super::events::Action;
 use super::history::{Backup, IncidentKind};
 use super::plan::{Persistence, spread};
 use super::random::Random;
-use super::stage::Stage;
+use super::stage::{Phase, Stage};
 use crate::cluster::{Client, Member, Node, PORT, Value, finish_tool, start_tool};
 use crate::linux;
 
@@ -87,6 +87,24 @@ fn fail_over(stage: &Stage, node: &Node, random: &mut Random, option: &str) {
     let replicas = stage.roles().replicas_of(node.index, linux::now());
     let replica = replicas.get(random.index(replicas.len().max(1))).unwrap_or(&node.index);
     order(&stage.cluster.node(*replica), &format!("CLUSTER FAILOVER {option}"));
+}
+
+/// Records the orderly takeovers that the other shards have soon heard of. Returns when the events are over.
+pub fn watch_takeovers(stage: &Stage) {
+    let mut seen_count = 0;
+    while stage.phase() == Phase::Events {
+        sleep(500 * MILLISECOND);
+        let takeovers = stage.roles().takeovers.split_off(seen_count);
+        seen_count += takeovers.len();
+        for takeover in takeovers.into_iter().filter(|takeover| takeover.is_orderly) {
+            let heir = stage.cluster.node(takeover.to);
+            let Some(myself) = heir.myself().filter(Member::is_primary) else { continue };
+            let knows = |node: &Node| node.view().is_some_and(|view| view.iter().any(|seen| seen.has_role_of(&myself)));
+            if stage.cluster.nodes().iter().filter(|node| Some(node.index) != takeover.from).all(knows) {
+                stage.record(takeover.at, IncidentKind::KnownTakeover(takeover.to));
+            }
+        }
+    }
 }
 
 /// Makes the replicas in the shard of `node` synchronise fully, as they must when they are behind the backlog.

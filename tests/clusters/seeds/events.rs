@@ -55,6 +55,15 @@ const REACTIONS: &[&str] = &[
     "migrate",
 ];
 
+/// Cues and reactions that are drawn more often than other pairs: an administrator who fails back or over as early as
+/// possible, and a crash right after a promotion or at the start of a synchronisation.
+const HASTY_REACTIONS: &[(&str, &str)] = &[
+    ("Following the master", "failover"),
+    ("Finished with success", "failover"),
+    ("Failover election won", "kill"),
+    ("Full resync from master", "power"),
+];
+
 /// A kind of fault, or of operation by the administrator. It has cleaned up after itself when it returns.
 pub struct Action {
     pub name: &'static str,
@@ -95,10 +104,12 @@ pub fn draw(random: &mut Random) -> Vec<Event> {
         let trigger = if random.chance(40) { Trigger::Reply(at) } else { Trigger::Time(at) };
         drawn.push((kinds[random.index(kinds.len())], trigger));
     }
-    for _ in 0..random.below(5) {
-        let name = random.pick(REACTIONS);
-        let action = FAULTS.iter().chain(OPERATIONS).find(|action| action.name == name).expect("an action");
-        drawn.push((action, Trigger::Cues((0..3).map(|_| random.pick(CUES)).collect())));
+    let named = |name: &str| FAULTS.iter().chain(OPERATIONS).find(|action| action.name == name).expect("an action");
+    for _ in 0..random.below(4) {
+        drawn.push((named(random.pick(REACTIONS)), Trigger::Cues((0..3).map(|_| random.pick(CUES)).collect())));
+    }
+    for (cue, name) in HASTY_REACTIONS.iter().filter(|_| random.chance(25)) {
+        drawn.push((named(name), Trigger::Cues(vec![cue])));
     }
     let event = |(number, (action, trigger)): (usize, (&'static Action, Trigger))| Event {
         name: format!("{}-{number}", action.name),

@@ -76,6 +76,8 @@ pub enum IncidentKind {
     Restart(usize, Ending),
     /// The replica was given to the primary of another shard.
     Reassigned(usize),
+    /// All other shards know that this node has taken over at the beginning of the incident.
+    KnownTakeover(usize),
     SlowDisk(usize),
     /// Writes or fsyncs could fail.
     FailingDisk(usize),

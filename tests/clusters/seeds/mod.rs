@@ -45,6 +45,8 @@ fn live(seed: u64, dropped: &str) {
     let stage = Arc::new(Stage::new(plan));
     let baseline = checks::Baseline::measure(&stage);
     let clients: Vec<_> = stage.plan.clients.iter().map(|name| clients::start(&stage, name)).collect();
+    let watched = Arc::clone(&stage);
+    thread::spawn(move || administrator::watch_takeovers(&watched));
     thread::scope(|scope| {
         for event in &stage.plan.events {
             thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || event.play(&stage)).unwrap();

@@ -53,6 +53,8 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
     (30, &[("slow-network", "")]),
     // Most requests and moves concern one slot.
     (65, &[("hot-slot", "")]),
+    // The first client only reads, and more often. So it never waits behind a write.
+    (30, &[("reader", "")]),
     // No fault lasts for a node timeout. So few replicas take over, and few losses have an excuse.
     (30, &[("brief-faults", "")]),
 ];

@@ -106,8 +106,12 @@ pub fn check_restart(stage: &Stage) {
     nodes.iter().for_each(|node| _ = node.client().ask_all(&writes));
     sleep(Duration::from_millis(50));
     if persistence == Persistence::Snapshots {
-        nodes.iter().for_each(|node| node.process().terminate());
-        nodes.iter().for_each(Node::wait_until_stopped);
+        // Primaries first, so that their replicas can continue from their snapshots.
+        let (primaries, replicas): (Vec<Node>, Vec<Node>) = nodes.iter().cloned().partition(Node::is_primary);
+        for group in [primaries, replicas] {
+            group.iter().for_each(|node| node.process().terminate());
+            group.iter().for_each(Node::wait_until_stopped);
+        }
     } else if persistence.survives(Ending::PowerLoss) {
         nodes.iter().for_each(Node::lose_power);
     } else {

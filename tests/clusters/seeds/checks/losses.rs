@@ -146,8 +146,10 @@ impl Loss<'_> {
                 && takeover.to != seen_on
                 && !self.story.roles.has_taken_over(seen_on, takeover.at, self.last_sight.ended)
         };
-        // "If the old primary does not hear of it", it takes writes again.
-        let is_after_hold = takeover.from == Some(seen_on) && self.first_sight.ended > takeover.at + HOLD_MIN;
+        // The old primary takes writes again "if the others have not heard of it either".
+        let is_after_hold = takeover.from == Some(seen_on)
+            && self.first_sight.ended > takeover.at + HOLD_MIN
+            && !self.had(&IncidentKind::KnownTakeover(takeover.to), takeover.at, takeover.at);
         (!takeover.is_orderly || is_after_hold) && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
     }
 

@@ -57,6 +57,11 @@ fn run(stage: &Stage, name: &str) {
     let mut burst_left = BURST_LENGTH;
     while stage.phase() == Phase::Events {
         let slot = plan.pick_slot(&mut random);
+        if number == 0 && plan.has("reader") {
+            router.send(&[Request { slot, calls: vec![Call::read(slot, Ledger::List)] }], None);
+            stage.rest(Duration::from_micros(random.below(1000)), Duration::from_millis(100));
+            continue;
+        }
         let mut requests = vec![generator.draw(slot, &mut random)];
         if plan.has("pipelines") && random.chance(30) {
             let address = router.address_of(slot);

@@ -95,7 +95,7 @@ fn core_with_client() -> Core {
     table::build(FAMILIES, &config).expect("no command is renamed");
     let mut core = detached_core(config, Users::from([(DEFAULT_USER.to_vec(), User::unrestricted(b""))]));
     let nowhere = || Endpoint::Unix(String::new());
-    let client = Client::new(1, 0, NO_DESCRIPTOR, nowhere(), nowhere(), core.clock.unix());
+    let client = Client::new(1, 0, NO_DESCRIPTOR, nowhere(), nowhere(), core.clock.monotonic());
     core.clients.insert(Client { authenticated: true, ..client });
     core
 }

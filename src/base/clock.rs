@@ -43,6 +43,27 @@ impl UnixMillis {
     }
 }
 
+/// Milliseconds of the monotonic clock. Timeouts and ages use it, because the wall clock can jump.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MonotonicMillis(pub i64);
+
+impl MonotonicMillis {
+    /// Whole seconds.
+    pub const fn seconds(self) -> i64 {
+        self.0 / 1000
+    }
+
+    /// The time `millis` later. It saturates.
+    pub const fn plus(self, millis: i64) -> MonotonicMillis {
+        MonotonicMillis(self.0.saturating_add(millis))
+    }
+
+    /// Milliseconds from `earlier` to this time. Negative if `earlier` is later.
+    pub const fn since(self, earlier: MonotonicMillis) -> i64 {
+        self.0.saturating_sub(earlier.0)
+    }
+}
+
 /// One reading of the wall clock and of the monotonic clock, taken together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
@@ -86,6 +107,12 @@ impl Clock {
     #[inline]
     pub const fn monotonic_us(&self) -> u64 {
         self.monotonic_us
+    }
+
+    /// The same clock in milliseconds.
+    #[inline]
+    pub const fn monotonic(&self) -> MonotonicMillis {
+        MonotonicMillis((self.monotonic_us / 1000).cast_signed())
     }
 }
 

@@ -7,7 +7,7 @@
 use super::line::quoted;
 use super::number::{bytes_of, strtoll, with_unit};
 use super::value::{Kind, Line, Origin, Rewrite, single, text};
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::number::parse_f64;
 use crate::base::words::is_bare;
 use std::path::{Path, PathBuf};
@@ -112,7 +112,7 @@ pub struct OutputLimit {
 impl OutputLimit {
     /// Whether `waiting` bytes are above the hard limit, or have been above the soft limit for too long. `soft_since`
     /// keeps the time since which they are above the soft limit.
-    pub fn is_exceeded(&self, waiting: u64, now: UnixMillis, soft_since: &mut Option<UnixMillis>) -> bool {
+    pub fn is_exceeded(&self, waiting: u64, now: MonotonicMillis, soft_since: &mut Option<MonotonicMillis>) -> bool {
         let above_soft = self.soft_bytes > 0 && waiting > self.soft_bytes;
         let since = *soft_since.get_or_insert(now);
         if !above_soft {

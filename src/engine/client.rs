@@ -10,7 +10,7 @@ use super::spec::{CommandSpec, Keys};
 use super::tracking::Tracking;
 use super::transactions::Transaction;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -243,13 +243,13 @@ pub struct Client {
     pub has_footprint: bool,
     /// Set by handlers and limits; the runtime closes the connection at the end of the turn.
     pub closing: Option<CloseReason>,
-    pub created: UnixMillis,
-    pub last_interaction: UnixMillis,
+    pub created: MonotonicMillis,
+    pub last_interaction: MonotonicMillis,
     /// At the last tick it had said nothing for longer than `timeout`.
     pub was_idle: bool,
     pub last_command: Option<&'static CommandSpec>,
     /// Since when the output has been above its soft limit.
-    pub output_soft_since: Option<UnixMillis>,
+    pub output_soft_since: Option<MonotonicMillis>,
     /// Its part in what the core's clients take together; kept while they are limited.
     pub accounted_bytes: usize,
     pub traffic: Traffic,
@@ -282,7 +282,7 @@ pub struct Traffic {
 }
 
 impl Client {
-    pub fn new(id: u64, index: u32, descriptor: i32, peer: Endpoint, local: Endpoint, now: UnixMillis) -> Client {
+    pub fn new(id: u64, index: u32, descriptor: i32, peer: Endpoint, local: Endpoint, now: MonotonicMillis) -> Client {
         Client {
             id,
             index,

@@ -8,7 +8,7 @@ use super::accounts::log::RefusalLog;
 use super::error::CommandError;
 use super::host::Host;
 use super::readiness::Readiness;
-use crate::base::clock::{Clock, UnixMillis};
+use crate::base::clock::{Clock, MonotonicMillis};
 use crate::base::hash::HashMap;
 use crate::base::slot::Slot;
 use crate::cluster::describe;
@@ -106,7 +106,7 @@ impl Node {
     }
 
     /// What every core must know of replication.
-    pub fn replication_view(&self, now: UnixMillis) -> ReplicationView {
+    pub fn replication_view(&self, now: MonotonicMillis) -> ReplicationView {
         let is_replica = self.replication.role().is_replica();
         let good_replicas = if is_replica { 0 } else { self.replication.replicas.good_count(&self.config, now) };
         self.replication.view(good_replicas)

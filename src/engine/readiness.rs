@@ -158,7 +158,7 @@ fn primary_of(machine: &Machine) -> Option<&ClusterNode> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::clock::UnixMillis;
+    use crate::base::clock::MonotonicMillis;
     use crate::config::Primary;
     use crate::replication::upstream::LinkState;
 
@@ -173,7 +173,7 @@ mod tests {
             (LinkState::Down, 200, 200, Err(ProbeFailure::NotLinked)),
             (LinkState::Up, 200, 300, Err(ProbeFailure::CatchingUp)),
         ] {
-            let upstream = Upstream { link, applied, ..Upstream::new(&primary, UnixMillis(0)) };
+            let upstream = Upstream { link, applied, ..Upstream::new(&primary, MonotonicMillis(0)) };
             readiness.note_link(Some(&upstream), announced);
             assert_eq!(readiness.check_link(&upstream, None), expected, "{link:?} at {applied} of {announced}");
         }

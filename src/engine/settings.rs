@@ -31,7 +31,7 @@ impl Core {
         let node = self.node();
         node.trim_migrations();
         let disk = node.persistence.view(&node.config, &old);
-        let replication = node.replication_view(clock.unix());
+        let replication = node.replication_view(clock.monotonic());
         let step = node.follow_settings(&clock);
         if disk != old {
             self.effects.push(Effect::Publish(StateUpdate::Disk(disk)));

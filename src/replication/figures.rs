@@ -2,7 +2,7 @@
 
 use super::state::Replication;
 use super::upstream::UpstreamFigures;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::config::Config;
 
@@ -34,7 +34,7 @@ pub struct ReplicationFigures {
 }
 
 impl ReplicationFigures {
-    pub fn of(replication: &Replication, config: &Config, now: UnixMillis) -> ReplicationFigures {
+    pub fn of(replication: &Replication, config: &Config, now: MonotonicMillis) -> ReplicationFigures {
         let (log, replicas) = (&replication.log, &replication.replicas);
         let line = |replica: &super::replicas::Replica| {
             let lag_s = if replica.state.is_online() { replica.lag_s(now) } else { 0 };

@@ -6,7 +6,7 @@
 
 use super::screen::ReplicaKind;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::config::Config;
 use crate::persistence::rdb::Dialect;
@@ -97,7 +97,7 @@ pub struct Replica {
     pub host: String,
     pub state: ReplicaState,
     /// Since when it has waited for a snapshot.
-    pub asked: UnixMillis,
+    pub asked: MonotonicMillis,
     /// Up to where it has been sent the log.
     pub place: u64,
     /// Up to where the log has only commands that it can apply. A command begins there, unless `place` is further.
@@ -109,12 +109,12 @@ pub struct Replica {
     pub acked: Option<u64>,
     pub acked_durable: Option<u64>,
     /// When it last said so.
-    pub heard: UnixMillis,
+    pub heard: MonotonicMillis,
 }
 
 impl Replica {
     /// A client that asks for a snapshot. `facts` is what it has said with REPLCONF.
-    pub fn waiting(facts: PeerFacts, peer_host: String, at: ClientRef, now: UnixMillis) -> Replica {
+    pub fn waiting(facts: PeerFacts, peer_host: String, at: ClientRef, now: MonotonicMillis) -> Replica {
         let host = match facts.address.is_empty() {
             true => peer_host,
             false => String::from_utf8_lossy(&facts.address).into_owned(),
@@ -145,13 +145,13 @@ impl Replica {
     }
 
     /// Seconds since it last said what it has.
-    pub fn lag_s(&self, now: UnixMillis) -> i64 {
+    pub fn lag_s(&self, now: MonotonicMillis) -> i64 {
         (now.seconds() - self.heard.seconds()).max(0)
     }
 
     /// Whether it has been silent for longer than `timeout_s` (`repl-timeout`). `said` is when its last byte came: while it loads a snapshot
     /// it acknowledges nothing, and sends empty lines to show that it lives.
-    pub fn is_late(&self, now: UnixMillis, said: UnixMillis, timeout_s: i64) -> bool {
+    pub fn is_late(&self, now: MonotonicMillis, said: MonotonicMillis, timeout_s: i64) -> bool {
         let is_silent = now.since(said) > timeout_s * 1000;
         match self.state {
             ReplicaState::Online => !self.is_old && self.lag_s(now) > timeout_s && is_silent,
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// Whether it counts for `min-replicas-to-write`.
-    fn is_good(&self, config: &Config, now: UnixMillis) -> bool {
+    fn is_good(&self, config: &Config, now: MonotonicMillis) -> bool {
         self.state.is_online() && self.lag_s(now) <= i64::from(config.min_replicas_max_lag)
     }
 }
@@ -205,7 +205,7 @@ pub struct Gap {
     /// The history, and the place behind the command. Such replicas cannot continue from an earlier place.
     pub history: HexId,
     pub end: u64,
-    pub found: UnixMillis,
+    pub found: MonotonicMillis,
 }
 
 /// Core 0's list of them, and who waits for them.
@@ -224,7 +224,7 @@ pub struct Replicas {
     /// At most one for each kind of replica.
     gaps: Vec<Gap>,
     /// Since when there has been none.
-    pub none_since: Option<UnixMillis>,
+    pub none_since: Option<MonotonicMillis>,
     /// Counters of INFO.
     pub syncs_full: u64,
     pub syncs_partial: u64,
@@ -262,7 +262,7 @@ impl Replicas {
     }
 
     /// Takes a replica out of the list.
-    pub fn remove(&mut self, client_id: u64, now: UnixMillis) -> Option<Replica> {
+    pub fn remove(&mut self, client_id: u64, now: MonotonicMillis) -> Option<Replica> {
         let at = self.list.iter().position(|replica| replica.client.id == client_id)?;
         let replica = self.list.remove(at);
         if self.list.is_empty() {
@@ -272,7 +272,7 @@ impl Replicas {
     }
 
     /// A replica says what it has. True when it has been waiting for that before it reads on.
-    pub fn acked(&mut self, client_id: u64, place: u64, durable: Option<u64>, now: UnixMillis) -> bool {
+    pub fn acked(&mut self, client_id: u64, place: u64, durable: Option<u64>, now: MonotonicMillis) -> bool {
         let Some(replica) = self.get_mut(client_id) else { return false };
         replica.acked = replica.acked.max(Some(place));
         replica.acked_durable = replica.acked_durable.max(durable);
@@ -297,7 +297,7 @@ impl Replicas {
     }
 
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
-    pub fn good_count(&self, config: &Config, now: UnixMillis) -> usize {
+    pub fn good_count(&self, config: &Config, now: MonotonicMillis) -> usize {
         self.list.iter().filter(|replica| replica.is_good(config, now)).count()
     }
 
@@ -380,7 +380,7 @@ mod tests {
     use super::*;
     use crate::base::core_id::CoreId;
 
-    const NOW: UnixMillis = UnixMillis(1_000_000);
+    const NOW: MonotonicMillis = MonotonicMillis(1_000_000);
 
     fn at(id: u64) -> ClientRef {
         ClientRef { core: CoreId::FIRST, index: 0, id }
@@ -401,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_loads_for_long_is_not_late_as_long_as_it_says_something() {
-        let later = |seconds: i64| UnixMillis(NOW.0 + seconds * 1000);
+        let later = |seconds: i64| MonotonicMillis(NOW.0 + seconds * 1000);
         for state in [ReplicaState::Online, ReplicaState::HasSnapshot] {
             let loading = replica(1, state);
             assert!(!loading.is_late(later(100), later(99), 60));

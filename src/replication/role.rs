@@ -3,13 +3,13 @@
 use super::history::{History, HistoryFacts};
 use super::state::Replication;
 use super::upstream::Upstream;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::random::Random;
 use crate::config::Primary;
 
 impl Replication {
     /// Makes this node a replica of another one.
-    pub fn follow(&mut self, primary: &Primary, now: UnixMillis) {
+    pub fn follow(&mut self, primary: &Primary, now: MonotonicMillis) {
         let old = self.upstream.as_ref();
         if old.is_none() {
             tracing::info!(
@@ -29,7 +29,7 @@ impl Replication {
 
     /// Makes this node a primary, with the data that it has. What follows is a history of its own. The old one is
     /// remembered, so that the other replicas of its primary can go on with this node.
-    pub fn lead(&mut self, now: UnixMillis, random: &mut Random) {
+    pub fn lead(&mut self, now: MonotonicMillis, random: &mut Random) {
         let is_diverged = self.upstream.take().is_some_and(|upstream| upstream.is_diverged);
         self.term += 1;
         // They have `repl-backlog-ttl` to come.
@@ -45,7 +45,7 @@ impl Replication {
     }
 
     /// The node has loaded its files at the start, and they say this about their history.
-    pub fn take_history_up(&mut self, facts: HistoryFacts, now: UnixMillis) {
+    pub fn take_history_up(&mut self, facts: HistoryFacts, now: MonotonicMillis) {
         let (Some(id), Some(place)) = (facts.id, facts.place) else {
             return self.log.drop_kept();
         };

@@ -6,7 +6,7 @@ use super::intake::Intake;
 use super::log::Log;
 use super::replicas::Replicas;
 use super::upstream::Upstream;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::random::Random;
 
 /// The node's part in replication; core 0's.
@@ -28,7 +28,7 @@ pub struct Replication {
     /// What holds commands that write, and how far it is.
     holds: [Option<HoldStage>; Hold::COUNT],
     /// The node ends: until when it waits for replicas to have everything.
-    pub leaves_by: Option<UnixMillis>,
+    pub leaves_by: Option<MonotonicMillis>,
     /// The primary that this node copies; none while it is one itself.
     pub upstream: Option<Upstream>,
     /// The database that a reader of the log has selected at its end, while the log is a primary's stream.
@@ -195,7 +195,7 @@ mod tests {
         replication.say(0, b"ping");
         assert_eq!(replication.log.end(), 4);
         let primary = crate::config::Primary { host: "other".to_owned(), port: 1 };
-        replication.upstream = Some(Upstream::new(&primary, UnixMillis(0)));
+        replication.upstream = Some(Upstream::new(&primary, MonotonicMillis(0)));
         replication.say(0, b"ping");
         assert_eq!(replication.log.end(), 4);
     }

@@ -1,6 +1,6 @@
 //! The primary that this node copies, and the state of the link to it. Core 0 keeps this.
 
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::config::Primary;
 
 /// The primary, and how far the link to it is.
@@ -20,9 +20,9 @@ pub struct Upstream {
     /// It is to take over from this node (FAILOVER).
     pub takes_over: bool,
     /// Since when there is no link, once there was one.
-    pub down_since: Option<UnixMillis>,
+    pub down_since: Option<MonotonicMillis>,
     /// When something came over the link.
-    pub last_io: UnixMillis,
+    pub last_io: MonotonicMillis,
     /// The full synchronisation under way.
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
@@ -37,7 +37,7 @@ pub struct LinkHistory {
     pub attempts: u64,
     pub total_attempts: u64,
     /// When the link last came up.
-    pub up_since: Option<UnixMillis>,
+    pub up_since: Option<MonotonicMillis>,
     /// The sum of the outages that are over.
     pub down_ms: i64,
 }
@@ -101,8 +101,8 @@ pub struct UpstreamFigures {
     pub host: String,
     pub port: u16,
     pub link: LinkState,
-    pub down_since: Option<UnixMillis>,
-    pub last_io: UnixMillis,
+    pub down_since: Option<MonotonicMillis>,
+    pub last_io: MonotonicMillis,
     pub transfer: Transfer,
     pub halt: Option<Halt>,
     /// Up to where the stream was received and applied; nothing is known while all data are to come.
@@ -110,7 +110,7 @@ pub struct UpstreamFigures {
     pub applied: u64,
     pub history: LinkHistory,
     /// The moment that all this is of.
-    pub now: UnixMillis,
+    pub now: MonotonicMillis,
 }
 
 impl UpstreamFigures {
@@ -163,7 +163,7 @@ impl Transfer {
 }
 
 impl Upstream {
-    pub fn new(primary: &Primary, now: UnixMillis) -> Upstream {
+    pub fn new(primary: &Primary, now: MonotonicMillis) -> Upstream {
         Upstream {
             host: primary.host.clone(),
             port: primary.port,
@@ -196,7 +196,7 @@ impl Upstream {
         self.host.eq_ignore_ascii_case(host) && self.port == port
     }
 
-    pub fn figures(&self, place: u64, now: UnixMillis) -> UpstreamFigures {
+    pub fn figures(&self, place: u64, now: MonotonicMillis) -> UpstreamFigures {
         let known = |place: u64| if self.resumes { place } else { 1 };
         UpstreamFigures {
             host: self.host.clone(),

@@ -197,7 +197,7 @@ fn start_role(config: &Config) -> Role {
 }
 
 fn new_replication(config: &Config, random: &mut Random, cores_count: usize) -> Replication {
-    let upstream = config.replicaof.as_ref().map(|primary| Upstream::new(primary, Clock::read().unix()));
+    let upstream = config.replicaof.as_ref().map(|primary| Upstream::new(primary, Clock::read().monotonic()));
     let mut replication = Replication::new(random, cores_count);
     replication.upstream = upstream;
     replication

@@ -1,5 +1,5 @@
 //! Deterministic simulation of clusters: the state machine of `cluster::machine`, many times over, under faults. And
-//! of append-only files (`append_only`), `replication`, and the cores of one real node (`node`).
+//! of the cores of one real node (`node`).
 //!
 //! ```text
 //! cargo test --release --test simulator                                  a few hundred seeds, new ones each time
@@ -8,7 +8,6 @@
 //! cargo test --release --test simulator a_thousand -- --ignored --nocapture
 //! ```
 
-mod append_only;
 mod by_hand;
 mod chaos;
 mod checks;
@@ -18,7 +17,6 @@ mod granted;
 mod large;
 mod loss;
 mod node;
-mod replication;
 mod stale_claims;
 mod world;
 

@@ -15,7 +15,7 @@ const SHOWN_BY_DEFAULT: i64 = 10;
 pub fn client_line(core: &Core, client: ClientRef) -> Vec<u8> {
     let mut line = Vec::new();
     if let Some(client) = core.clients.get(client.index as usize).filter(|found| found.id == client.id) {
-        describe(client, core.id, &core.accounts.get(client.user).name, core.clock.unix(), None, &mut line);
+        describe(client, core.id, &core.accounts.get(client.user).name, core.clock.monotonic(), None, &mut line);
         line.pop();
     }
     line

@@ -1,6 +1,6 @@
 //! The filters of CLIENT LIST and CLIENT KILL: those of Redis 8 and Valkey 9.
 
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::number::parse_i64;
 use crate::engine::accounts::{Accounts, UserId};
 use crate::engine::client::Client;
@@ -71,7 +71,7 @@ enum Condition<'a> {
 }
 
 impl Condition<'_> {
-    fn holds(&self, client: &Client, now: UnixMillis) -> bool {
+    fn holds(&self, client: &Client, now: MonotonicMillis) -> bool {
         let is_set_to = |own: &[u8], wanted: &[u8]| !own.is_empty() && own == wanted;
         let has_all = |own: &str, wanted: &[u8]| wanted.iter().all(|letter| own.as_bytes().contains(letter));
         match self {
@@ -159,7 +159,7 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    pub fn matches(&self, client: &Client, caller_id: u64, now: UnixMillis) -> bool {
+    pub fn matches(&self, client: &Client, caller_id: u64, now: MonotonicMillis) -> bool {
         !(self.skips_caller && client.id == caller_id)
             && self.conditions.iter().all(|(condition, is_negated)| condition.holds(client, now) != *is_negated)
     }
@@ -227,15 +227,15 @@ mod tests {
     /// Whether the request means client 7, which is 10 seconds old and has been idle for 5.
     fn means(line: &str, caller_id: u64) -> Result<bool, String> {
         let endpoint = |port: u16| Endpoint::Tcp(([127, 0, 0, 1], port).into());
-        let mut client = Client::new(7, 0, 9, endpoint(1000), endpoint(6379), UnixMillis(5_000));
-        (client.last_interaction, client.name, client.db) = (UnixMillis(10_000), b"web".to_vec(), 2);
+        let mut client = Client::new(7, 0, 9, endpoint(1000), endpoint(6379), MonotonicMillis(5_000));
+        (client.last_interaction, client.name, client.db) = (MonotonicMillis(10_000), b"web".to_vec(), 2);
         (client.readonly, client.no_touch) = (true, true);
         let args = ArgsBuf::from_iter(["client"].into_iter().chain(line.split(' ')));
         let purpose = if line.starts_with("kill") { Purpose::Kill } else { Purpose::List };
         let accounts = Accounts::new(&[(b"default".to_vec(), crate::acl::User::unrestricted(b""))].into());
         let filter =
             Filter::parse(&args.as_args(), purpose, &accounts, 16).map_err(|error| error.text().into_owned())?;
-        Ok(filter.matches(&client, caller_id, UnixMillis(15_000)))
+        Ok(filter.matches(&client, caller_id, MonotonicMillis(15_000)))
     }
 
     #[test]

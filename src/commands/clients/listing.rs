@@ -3,7 +3,7 @@
 //! The figures of a connection's buffers are what the runtime last reported.
 
 use super::filter::{Filter, Purpose};
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::engine::client::{Client, CloseReason};
 use crate::engine::context::Context;
@@ -27,7 +27,7 @@ type Lines = Vec<(u64, Vec<u8>)>;
 
 pub(super) fn list_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let core = &*cx.core;
-    let (filter, now, own) = (filter(core, args)?, core.clock.unix(), cx.caller.client.id);
+    let (filter, now, own) = (filter(core, args)?, core.clock.monotonic(), cx.caller.client.id);
     let mut lines = Lines::new();
     for (_, client) in core.clients.iter().filter(|(_, client)| !is_gone(client) && filter.matches(client, own, now)) {
         let mut line = Vec::with_capacity(512);
@@ -66,7 +66,7 @@ pub fn describe(
     client: &Client,
     core: CoreId,
     user: &[u8],
-    now: UnixMillis,
+    now: MonotonicMillis,
     request: Option<&Args<'_>>,
     out: &mut Vec<u8>,
 ) {
@@ -193,7 +193,7 @@ mod tests {
 
     fn client(id: u64) -> Client {
         let endpoint = |port: u16| Endpoint::Tcp(([127, 0, 0, 1], port).into());
-        Client::new(id, 0, 9, endpoint(1000), endpoint(6379), UnixMillis(5_500))
+        Client::new(id, 0, 9, endpoint(1000), endpoint(6379), MonotonicMillis(5_500))
     }
 
     fn args(line: &str) -> ArgsBuf {
@@ -204,7 +204,7 @@ mod tests {
     fn a_line_begins_with_the_fields_of_7_2() {
         let request = args("client list");
         let mut line = Vec::new();
-        describe(&client(7), CoreId::FIRST, b"default", UnixMillis(8_000), Some(&request.as_args()), &mut line);
+        describe(&client(7), CoreId::FIRST, b"default", MonotonicMillis(8_000), Some(&request.as_args()), &mut line);
         let line = String::from_utf8(line).unwrap();
         let (fixed, sizes) = line.split_once(" rbs=").unwrap();
         assert_eq!(

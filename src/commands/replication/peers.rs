@@ -218,7 +218,7 @@ fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     if !cx.client().is_replica {
         return;
     }
-    let (id, now) = (cx.caller.client.id, cx.core.clock.unix());
+    let (id, now) = (cx.caller.client.id, cx.core.clock.monotonic());
     if let Some(node) = cx.core.node.as_mut() {
         let has_snapshot = node.replication.replicas.acked(id, applied, durable, now);
         cx.core.effects.push(Effect::ReplicaAcked { client: cx.caller.client, has_snapshot });

@@ -13,7 +13,7 @@ use crate::resp::Args;
 
 /// Makes this node a replica of another one: core 0. What every core must know is published before the reply leaves.
 pub fn follow(core: &mut Core, primary: &Primary) {
-    let now = core.clock.unix();
+    let now = core.clock.monotonic();
     core.node().replication.follow(primary, now);
     core.effects.push(Effect::Follow(FollowOrder::Begin));
     role_changed(core, Some(primary.clone()));
@@ -22,7 +22,7 @@ pub fn follow(core: &mut Core, primary: &Primary) {
 /// Makes this node a primary, with the data that it has.
 pub fn lead(core: &mut Core) {
     let Some(node) = &mut core.node else { return };
-    node.replication.lead(core.clock.unix(), &mut core.random);
+    node.replication.lead(core.clock.monotonic(), &mut core.random);
     core.effects.push(Effect::Follow(FollowOrder::End));
     role_changed(core, None);
 }

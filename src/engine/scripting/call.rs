@@ -333,7 +333,7 @@ fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), Comma
 /// The client of a script's commands: found in place of the one that has sent the script. Nothing of the last one is left
 /// in it but its addresses.
 fn script_client(caller: &Caller, core: &mut Core) -> Box<Client> {
-    let now = core.clock.unix();
+    let now = core.clock.monotonic();
     let new = |peer, local| Client::new(caller.client.id, caller.client.index, -1, peer, local, now);
     let nowhere = || Endpoint::Unix(monitor::SCRIPT_SOURCE.to_owned());
     let mut client = match core.scripting.spare_client.take() {

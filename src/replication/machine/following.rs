@@ -14,7 +14,7 @@
 use super::applying::Applying;
 use super::{Action, Closing, Context, hand_over};
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::replication::history::{History, HistoryFacts};
 use crate::replication::upstream::{FollowOrder, Halt, LinkState, Transfer};
@@ -264,9 +264,9 @@ impl Following {
         self.acks = Acks { told_ms: cx.now_ms(), ..Acks::default() };
         let applied = self.applying.place(cx.books.place_of_all());
         if let Some(upstream) = &mut cx.books.upstream {
-            upstream.history.up_since = Some(cx.clock.unix());
-            upstream.history.down_ms += upstream.down_since.map_or(0, |since| cx.clock.unix().since(since).max(0));
-            (upstream.link, upstream.down_since, upstream.last_io) = (LinkState::Up, None, cx.clock.unix());
+            upstream.history.up_since = Some(cx.clock.monotonic());
+            upstream.history.down_ms += upstream.down_since.map_or(0, |since| cx.clock.monotonic().since(since).max(0));
+            (upstream.link, upstream.down_since, upstream.last_io) = (LinkState::Up, None, cx.clock.monotonic());
             (upstream.resumes, upstream.has_synced, upstream.is_diverged) = (true, true, false);
             (upstream.transfer, upstream.applied) = (Transfer::default(), applied);
         }
@@ -330,13 +330,13 @@ impl Following {
     }
 
     /// Does the periodic work. `heard` is when the last byte of the stream has come.
-    pub fn tick(&mut self, cx: &mut Context<'_>, heard: UnixMillis) {
+    pub fn tick(&mut self, cx: &mut Context<'_>, heard: MonotonicMillis) {
         let Some(upstream) = &mut cx.books.upstream else { return };
         match self.stage {
             Stage::Idle => self.stage = Stage::Due(0),
             Stage::Linked(client) => {
                 upstream.last_io = heard;
-                if cx.clock.unix().since(heard) > i64::from(cx.config.repl_timeout) * 1000 {
+                if cx.clock.monotonic().since(heard) > i64::from(cx.config.repl_timeout) * 1000 {
                     tracing::warn!("MASTER timeout: no data nor PING received...");
                     cx.actions.push(Action::Close(client, Closing::Silent));
                 }
@@ -406,7 +406,7 @@ impl Following {
         self.stage = Stage::Idle;
         let Some(upstream) = &mut cx.books.upstream else { return };
         if upstream.link == LinkState::Up {
-            (upstream.down_since, upstream.history.attempts) = (Some(cx.clock.unix()), 0);
+            (upstream.down_since, upstream.history.attempts) = (Some(cx.clock.monotonic()), 0);
         }
         (upstream.link, upstream.transfer, self.stage) = (LinkState::Down, Transfer::default(), Stage::Due(due_ms));
         cx.actions.push(Action::PublishRole);
@@ -425,7 +425,7 @@ mod tests {
     fn as_replica(test: impl FnOnce(&mut Following, &mut Context<'_>)) {
         let (random, config, clock) = (&mut Random::new(1), &Config::default(), Clock::at(0, 0));
         let books = &mut Replication::new(random, 1);
-        books.follow(&Primary { host: "other".to_owned(), port: 1 }, clock.unix());
+        books.follow(&Primary { host: "other".to_owned(), port: 1 }, clock.monotonic());
         let actions = Vec::new();
         let cx =
             &mut Context { books, config, clock, random, cores_count: 1, has_files: false, holds_acks: false, actions };
@@ -452,7 +452,7 @@ mod tests {
             cx.actions.clear();
             following.halt(cx, cx.books.term, Halt::new(b"SET\r\n", b"ERR syntax error"));
             following.acknowledge_if_applied(cx);
-            following.tick(cx, cx.clock.unix());
+            following.tick(cx, cx.clock.monotonic());
             following.begin_if_due(cx);
             assert!(cx.actions.contains(&Action::Close(client, Closing::Obsolete)));
             assert!(!cx.actions.iter().any(|action| matches!(action, Action::Send(..) | Action::Connect { .. })));

@@ -5,7 +5,7 @@
 
 use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hash::HashSet;
 use crate::base::hex::HexId;
 use crate::replication::log::{Log, Piece};
@@ -81,7 +81,7 @@ impl Serving {
         }
         if let Some(gap) = cx.books.replicas.gap_of(replica.facts.kind)
             && (gap.kind == ReplicaKind::Redis7 || replica.facts.lacks_databases)
-            && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.unix().since(gap.found))
+            && (0..PAUSE_AFTER_GAP_MS).contains(&cx.clock.monotonic().since(gap.found))
         {
             let line = format!("-NOMASTERLINK Can't SYNC right after {}, which this replica lacks\r\n", gap.command);
             return cx.actions.push(answer(&line));
@@ -121,7 +121,7 @@ impl Serving {
 
     /// The connection of a replica is gone.
     pub fn left(&mut self, cx: &mut Context<'_>, client_id: u64) {
-        if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.unix()) {
+        if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.monotonic()) {
             tracing::info!("Connection with replica {} lost.", replica.name());
         }
         replicas_changed(cx);
@@ -148,7 +148,7 @@ impl Serving {
     /// Returns how the next snapshot must be delivered, if replicas have waited long enough for others to join.
     pub fn due_snapshot(&self, cx: &Context<'_>) -> Option<Delivery> {
         let waiting: Vec<&Replica> = next_group(cx.books).collect();
-        let longest_ms = waiting.iter().map(|replica| cx.clock.unix().since(replica.asked)).max()?;
+        let longest_ms = waiting.iter().map(|replica| cx.clock.monotonic().since(replica.asked)).max()?;
         let config = cx.config;
         let has_all = (1..=waiting.len()).contains(&(config.repl_diskless_sync_max_replicas as usize));
         let has_waited = longest_ms >= i64::from(config.repl_diskless_sync_delay) * 1000;
@@ -231,7 +231,7 @@ impl Serving {
         if replica.facts.rdb_only {
             close_after_snapshot(cx, client_id);
         } else {
-            replica.heard = cx.clock.unix();
+            replica.heard = cx.clock.monotonic();
             go_online(replica);
             cx.actions.push(Action::TellOpenSlots);
         }
@@ -250,8 +250,8 @@ impl Serving {
 
     /// Does the periodic work. The log must have everything that core 0 has recorded. `heard` says when the last byte of
     /// a replica has come, or `None` if it must be closed.
-    pub fn tick(&mut self, cx: &mut Context<'_>, heard: impl Fn(ClientRef) -> Option<UnixMillis>) {
-        let (now, timeout_s) = (cx.clock.unix(), i64::from(cx.config.repl_timeout));
+    pub fn tick(&mut self, cx: &mut Context<'_>, heard: impl Fn(ClientRef) -> Option<MonotonicMillis>) {
+        let (now, timeout_s) = (cx.clock.monotonic(), i64::from(cx.config.repl_timeout));
         for replica in &cx.books.replicas.list {
             if heard(replica.client).is_none_or(|heard| replica.is_late(now, heard, timeout_s)) {
                 tracing::warn!("Disconnecting timedout replica (streaming sync): {}", replica.name());
@@ -289,7 +289,7 @@ impl Serving {
         }
         let confirmed = std::mem::take(&mut self.confirmed);
         for replica in cx.books.replicas.list.iter_mut().filter(|replica| replica.state == ReplicaState::Receives) {
-            (replica.state, replica.heard) = (ReplicaState::HasSnapshot, cx.clock.unix());
+            (replica.state, replica.heard) = (ReplicaState::HasSnapshot, cx.clock.monotonic());
             if !replica.is_old {
                 tracing::info!(
                     "Streamed replica with replica {} (socket). Waiting for REPLCONF ACK from replica to enable streaming",
@@ -307,7 +307,7 @@ impl Serving {
 
 /// A turn ends: gives the replicas what is new in the log, as far as they take it. The log must have everything that
 /// core 0 has recorded. It keeps `backlog_bytes` beyond what they need.
-pub fn feed(books: &mut Replication, backlog_bytes: u64, now: UnixMillis, outputs: &mut impl Outputs) {
+pub fn feed(books: &mut Replication, backlog_bytes: u64, now: MonotonicMillis, outputs: &mut impl Outputs) {
     if books.replicas.must_be_asked {
         let is_wanted = books.leaves_by.is_some() || books.failover.is_some() || books.replicas.is_awaited();
         books.replicas.must_be_asked = is_wanted && !say(books, &[b"REPLCONF", b"GETACK", b"*"]);
@@ -449,7 +449,7 @@ fn state_during(delivery: Delivery) -> ReplicaState {
 /// Frees the log if no replica has wanted it for `repl-backlog-ttl`.
 fn give_unwanted_log_up(cx: &mut Context<'_>) {
     let ttl_s = cx.config.repl_backlog_ttl;
-    let alone_s = cx.books.replicas.none_since.map_or(0, |since| cx.clock.unix().seconds() - since.seconds());
+    let alone_s = cx.books.replicas.none_since.map_or(0, |since| cx.clock.monotonic().seconds() - since.seconds());
     if cx.books.log.is_kept() && ttl_s > 0 && u64::try_from(alone_s).is_ok_and(|alone_s| alone_s > ttl_s) {
         // What replicas miss from now on is in no log, so they must not recognise the id.
         cx.books.history.replace(cx.random);
@@ -466,7 +466,7 @@ fn replicas_changed(cx: &mut Context<'_>) {
 /// Closes the link of a client that has asked only for a snapshot (`REPLCONF rdb-only 1`) and was sent all of it. Such a
 /// client is never online, so neither WAIT nor `min-replicas-to-write` counts it.
 fn close_after_snapshot(cx: &mut Context<'_>, client_id: u64) {
-    if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.unix()) {
+    if let Some(replica) = cx.books.replicas.remove(client_id, cx.clock.monotonic()) {
         tracing::info!("Snapshot sent to {}, which has asked for nothing else. Closing the link.", replica.name());
         cx.actions.push(Action::Close(replica.client, Closing::Done));
     }

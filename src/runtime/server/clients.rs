@@ -21,7 +21,7 @@ impl CoreServer {
         if core != self.core.id {
             return self.mesh.send(core, Message::Connection(Box::new(accepted)));
         }
-        let (now, is_open) = (self.core.clock.unix(), self.core.accounts.is_open());
+        let (now, is_open) = (self.core.clock.monotonic(), self.core.accounts.is_open());
         let mut connection = match accepted.is_tls {
             true => {
                 let session = self.core.credentials().accept(Peer::Client);
@@ -55,7 +55,7 @@ impl CoreServer {
         let (peer, local) = (Endpoint::Tcp(link.socket().peer_addr()?), Endpoint::Tcp(link.socket().local_addr()?));
         let (connection, opened) = link.into_connection();
         rest.extend(opened);
-        let (id, now) = (self.census.enter(self.core.id), self.core.clock.unix());
+        let (id, now) = (self.census.enter(self.core.id), self.core.clock.monotonic());
         Ok(self.add_client(connection, |index, descriptor| {
             let mut client = Client::new(id, index, descriptor, peer, local, now);
             (client.user, client.authenticated) = (UserId::NODE, true);

@@ -111,7 +111,7 @@ impl Connections {
             core.stats.replication_sent_bytes += bytes;
         } else if !client.is_upstream {
             // Other nodes count as alive only while they send something.
-            client.last_interaction = core.clock.unix();
+            client.last_interaction = core.clock.monotonic();
         }
         self.mark_dirty(index);
     }

@@ -52,7 +52,7 @@ impl CoreServer {
         let own = self.core.clients.get_mut(index as usize)?;
         self.core.stats.received_bytes += length as u64;
         self.core.stats.reads_processed += 1;
-        own.last_interaction = self.core.clock.unix();
+        own.last_interaction = self.core.clock.monotonic();
         own.traffic.received_bytes += length as u64;
         own.traffic.reads_count += 1;
         Some(ClientRef { core: self.core.id, index, id: own.id })

@@ -20,7 +20,7 @@ impl CoreServer {
         let waiting = connection.output_bytes() as u64;
         let limits = &self.core.config.client_output_buffer_limit;
         let limit = if client.is_listening() { &limits.pubsub } else { &limits.normal };
-        let now = self.core.clock.unix();
+        let now = self.core.clock.monotonic();
         let is_stranger = !client.authenticated && !client.was_authenticated && !self.core.accounts.is_open();
         // Other code limits replicas (where they read the log) and the targets of migrations (in the migration's job).
         let overrun = !client.is_replica

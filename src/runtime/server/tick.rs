@@ -48,7 +48,7 @@ impl CoreServer {
         self.carry_out_effects();
         self.begin_compacting();
         hot_keys::stop_if_due(&mut self.core);
-        let now = self.core.clock.unix();
+        let now = self.core.clock.monotonic();
         let timeout_ms = i64::from(self.core.config.timeout) * 1000;
         // What clients have sent since the last tick may not have been read: this core may have been busy.
         let idle_ms = timeout_ms.saturating_add_unsigned(unheard_ms);

@@ -75,7 +75,7 @@ impl CoreServer {
         if is_over {
             self.waits.end(client.id);
             let own = &mut self.core.clients[client.index as usize];
-            (own.wait, own.last_interaction) = (WaitState::None, self.core.clock.unix());
+            (own.wait, own.last_interaction) = (WaitState::None, self.core.clock.monotonic());
         }
     }
 

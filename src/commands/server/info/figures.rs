@@ -198,7 +198,7 @@ impl Share {
         let node = core.node.as_ref().map(|node| NodeShare {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
-            replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.unix()),
+            replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
             saving: node.persistence.saving.figures(),

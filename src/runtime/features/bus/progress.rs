@@ -22,7 +22,7 @@ pub fn report(core: &mut Core) -> bool {
                 upstream: Some(UpstreamFacts {
                     is_linked: upstream.is_linked() && is_ordered,
                     has_synced: upstream.has_synced && is_ordered,
-                    age_ms: heard.map(|heard| core.clock.unix().since(heard).max(0).unsigned_abs()),
+                    age_ms: heard.map(|heard| core.clock.monotonic().since(heard).max(0).unsigned_abs()),
                 }),
             }
         }

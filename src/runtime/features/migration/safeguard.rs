@@ -78,7 +78,7 @@ pub fn poll(host: &mut impl Host) -> bool {
     if state_mut(host).safeguards.is_empty() {
         return false;
     }
-    let (now_ms, now) = (host.now_ms(), host.core().clock.unix());
+    let (now_ms, now) = (host.now_ms(), host.core().clock.monotonic());
     let (core, own) = host.split::<MigrationDriver>();
     let replicas = &mut core.node().replication.replicas;
     let is_safe = |safeguard: &mut Safeguard| {

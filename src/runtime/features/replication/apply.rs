@@ -282,7 +282,7 @@ pub(super) fn without_disk(host: &mut impl Host, action: &Action) {
     if !host.core().config.replica_ignore_disk_write_errors {
         give_up("Replica was unable to write command to disk.");
     }
-    let (now_s, said_s) = (host.core().clock.unix().seconds(), &mut state_mut(host).applier.without_disk_s);
+    let (now_s, said_s) = (host.core().clock.monotonic().seconds(), &mut state_mut(host).applier.without_disk_s);
     if now_s > *said_s + WITHOUT_DISK_EVERY_S {
         *said_s = now_s;
         tracing::warn!("Replica is applying a command it is unable to write to disk.");

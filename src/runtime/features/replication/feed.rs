@@ -8,7 +8,7 @@ use slab::Slab;
 
 use super::{ReplicationDriver, ReplicationMessage, step, stream};
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::config::OutputLimit;
 use crate::engine::client::{Client, CloseReason};
@@ -117,12 +117,12 @@ fn send_to_replicas_now(host: &mut impl Host) {
         connections,
         clients,
         limit: OutputLimit { hard_bytes, ..limit },
-        now: clock.unix(),
+        now: clock.monotonic(),
         ahead_bytes,
         overrun: Vec::new(),
         unfit: Vec::new(),
     };
-    machine::feed(&mut node.replication, config.repl_backlog_size, clock.unix(), &mut outputs);
+    machine::feed(&mut node.replication, config.repl_backlog_size, clock.monotonic(), &mut outputs);
     let (overrun, unfit) = outputs.into_closed();
     for index in unfit.into_iter().filter(|index| !overrun.contains(index)) {
         host.close(index, CloseReason::Killed);
@@ -139,7 +139,7 @@ struct ReplicaOutputs<'a, C> {
     connections: C,
     clients: &'a mut Slab<Client>,
     limit: OutputLimit,
-    now: UnixMillis,
+    now: MonotonicMillis,
     /// What waits for the replicas that receive a snapshot, beside the log.
     ahead_bytes: u64,
     /// The replicas that have exceeded the limit.

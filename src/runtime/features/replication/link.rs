@@ -14,10 +14,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
+use crate::base::clock::{Clock, monotonic_us};
 use crate::base::hex::HexId;
 use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
@@ -109,7 +110,7 @@ pub struct Received {
 struct Shared {
     total_bytes: AtomicU64,
     read_bytes: AtomicU64,
-    /// Unix time in milliseconds of the last bytes that came.
+    /// Monotonic time in milliseconds of the last bytes that came.
     heard_ms: AtomicU64,
     is_cancelled: AtomicBool,
     /// The socket, once there is one, for who cancels.
@@ -143,7 +144,8 @@ impl PrimaryAttempt {
         let (report, reports) = channel();
         // One that was called off may still be there when the next one begins.
         let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
-        let name = format!("temp-{}.{number}.{}.{}", unix_ms() / 1000, std::process::id(), settings.file_name);
+        let name =
+            format!("temp-{}.{number}.{}.{}", Clock::read().unix().seconds(), std::process::id(), settings.file_name);
         let temporary = settings.folder.join(name);
         let attempt = Attempt { settings, shared: shared.clone(), temporary: temporary.clone(), report, waker };
         let started = threads::spawn_with_stack("link", STACK_BYTES, move || {
@@ -165,7 +167,7 @@ impl PrimaryAttempt {
         (self.shared.total_bytes.load(Ordering::Relaxed), self.shared.read_bytes.load(Ordering::Relaxed))
     }
 
-    /// Unix time in milliseconds at which something came last; 0 when nothing did.
+    /// Monotonic time in milliseconds at which something came last; 0 when nothing did.
     pub fn heard_ms(&self) -> u64 {
         self.shared.heard_ms.load(Ordering::Relaxed)
     }
@@ -431,7 +433,7 @@ impl Peer<'_> {
             if count == 0 {
                 return Err("I/O error trying to sync with MASTER: connection lost".to_owned());
             }
-            self.shared.heard_ms.store(unix_ms(), Ordering::Relaxed);
+            self.shared.heard_ms.store(monotonic_us() / 1000, Ordering::Relaxed);
             (self.begin, self.end) = (0, count);
         }
         let count = usize::try_from(wanted).map_or(self.end - self.begin, |wanted| wanted.min(self.end - self.begin));
@@ -460,10 +462,6 @@ fn unreadable(error: RdbError) -> String {
 
 fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
-}
-
-fn unix_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// The system's words without its number.

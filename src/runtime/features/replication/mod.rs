@@ -176,7 +176,7 @@ fn state_mut(host: &mut impl Host) -> &mut ReplicationDriver {
 
 /// Takes over the replication history from the files that were loaded at the start.
 pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
-    let now = host.core().clock.unix();
+    let now = host.core().clock.monotonic();
     host.core_mut().node().replication.take_history_up(facts, now);
     publish_role(host);
 }
@@ -239,7 +239,7 @@ fn lead(host: &mut impl Host) {
 
 /// Gives every core the view of replication, if it has changed.
 fn publish_role(host: &mut impl Host) {
-    let now = host.core().clock.unix();
+    let now = host.core().clock.monotonic();
     let view = host.core_mut().node().replication_view(now);
     if view != host.core().replication {
         host.publish(vec![StateUpdate::Replication(view)], None);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use super::{state, state_mut, step, stream};
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
 use crate::config::DisklessLoad;
@@ -114,7 +114,7 @@ fn poll_now(host: &mut impl Host) -> bool {
 
 pub(super) fn tick(host: &mut impl Host) {
     note_transfer(host);
-    let now = host.core().clock.unix();
+    let now = host.core().clock.monotonic();
     let link = &mut state_mut(host).link;
     // A primary that hears nothing for long takes its replica for gone.
     if std::mem::replace(&mut link.comforted_s, now.seconds()) != now.seconds()
@@ -212,7 +212,7 @@ fn note_transfer(host: &mut impl Host) {
     let new_bytes = read_bytes.saturating_sub(upstream.transfer.read_bytes);
     upstream.transfer = Transfer { total_bytes, read_bytes, ..upstream.transfer };
     if heard_ms > 0 {
-        upstream.last_io = UnixMillis(i64::try_from(heard_ms).unwrap_or(i64::MAX));
+        upstream.last_io = MonotonicMillis(i64::try_from(heard_ms).unwrap_or(i64::MAX));
     }
     host.core_mut().stats.received_bytes += new_bytes;
     host.core_mut().stats.replication_received_bytes += new_bytes;

@@ -71,7 +71,7 @@ impl Transfers {
 
 /// A client of core 0 asks to be a replica.
 pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequest) {
-    let now = host.core().clock.unix();
+    let now = host.core().clock.monotonic();
     let Some(client) = host.core_mut().own_client(target.client) else { return };
     let facts = client.replica_facts.as_deref().cloned().unwrap_or_default();
     let mut replica = Replica::waiting(facts, client.host(), target.client, now);
@@ -145,7 +145,7 @@ pub(super) fn tick(host: &mut impl Host) {
         let index = replica.client.index as usize;
         // A client that does not read its earlier replies would keep all replicas from their snapshot (`are_quiet`).
         let waits = matches!(replica.state, ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile);
-        let is_late = waits && clock.unix().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
+        let is_late = waits && clock.monotonic().since(replica.asked) > i64::from(config.repl_timeout) * 1000;
         host.connection(replica.client.index).filter(|connection| !(is_late && connection.is_stalled))?;
         Some((replica.client, clients.get(index)?.last_interaction))
     };

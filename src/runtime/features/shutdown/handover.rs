@@ -9,7 +9,7 @@
 //! A slotcore replica is asked over the cluster bus. Other servers get CLUSTER FAILOVER in the replication stream.
 
 use super::{ShutdownDriver, ShutdownMessage, state_mut};
-use crate::base::clock::UnixMillis;
+use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::machine::{Heir, Machine};
@@ -39,7 +39,7 @@ enum Stage {
     /// the usual wait for replicas.
     Choosing {
         offset: u64,
-        asked: UnixMillis,
+        asked: MonotonicMillis,
         until_ms: u64,
     },
     /// `replica` is `None` if the replica has not said its id.
@@ -70,7 +70,7 @@ impl Handover {
         let replication = &mut host.core_mut().node().replication;
         replication.replicas.must_be_asked = true;
         let offset = replication.place_of_all();
-        let stage = Stage::Choosing { offset, asked: host.core().clock.unix(), until_ms: now_ms + timeout_ms / 2 };
+        let stage = Stage::Choosing { offset, asked: host.core().clock.monotonic(), until_ms: now_ms + timeout_ms / 2 };
         Handover { stage, deadline_ms: now_ms + timeout_ms }
     }
 

@@ -283,7 +283,7 @@ fn begin_leaving(host: &mut impl Host, options: ShutdownOptions, waiting: Option
     let timeout_ms = if options.now { 0 } else { u64::from(host.core().config.shutdown_timeout) * 1000 };
     let now_ms = host.now_ms();
     let handover = hands_over.then(|| Handover::begin(host, timeout_ms));
-    let leaves_by = host.core().clock.unix().plus(timeout_ms.cast_signed());
+    let leaves_by = host.core().clock.monotonic().plus(timeout_ms.cast_signed());
     let node = host.core_mut().node();
     node.replication.leaves_by = Some(leaves_by);
     node.persistence.saving.set_shutting_down(true);

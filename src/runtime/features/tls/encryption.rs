@@ -43,7 +43,7 @@ impl Feature for EncryptionDriver {
         if host.core().tls.is_none() {
             return;
         }
-        let now = host.core().clock.unix();
+        let now = host.core().clock.monotonic();
         let is_late = |client: &&Client| {
             let limit_ms = if client.closing.is_some() { REFUSED_HANDSHAKE_MAX_MS } else { HANDSHAKE_MAX_MS };
             client.is_tls && client.traffic.received_bytes == 0 && now.since(client.created) > limit_ms

@@ -1,0 +1,72 @@
+//! Failovers that a node does not hear of.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use crate::cluster::{Cluster, Node, wait_until};
+use crate::linux::{self, Link};
+use crate::run::simulate;
+
+/// A write to slot 0, which the first primary has.
+const WRITE: &str = "INCR {06S}";
+
+fn set_links(node: &Node, others: &[Node], is_down: bool) {
+    for other in others {
+        node.host.set_link_to(other.host, Link { is_down, ..Link::default() });
+        other.host.set_link_to(node.host, Link { is_down, ..Link::default() });
+    }
+}
+
+/// Orders a manual failover, and returns when the replica is about to ask for votes.
+fn begin_failover(replica: &Node) {
+    let mut client = replica.client();
+    client.send(&["CLUSTER FAILOVER"]).unwrap();
+    linux::wait_for_line(Duration::from_secs(5), |line| line.text.contains("manual failover can start")).unwrap();
+}
+
+#[test]
+fn a_primary_that_is_cut_off_during_a_manual_failover_takes_no_more_writes() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, "--cores 2 --active-cores all --cluster-node-timeout 15000");
+        let primary = cluster.node(0);
+        let replica = cluster.replica_of(&primary);
+        begin_failover(&replica);
+        set_links(&primary, &cluster.nodes()[1..], true);
+        assert_eq!(primary.ask(WRITE), "-CLUSTERDOWN The cluster is down");
+        assert_eq!(replica.ask(WRITE), ":1");
+        set_links(&primary, &cluster.nodes()[1..], false);
+        cluster.wait_until_settled();
+        assert_eq!(replica.ask(WRITE), ":2");
+    });
+}
+
+#[test]
+fn a_primary_whose_replica_is_lost_during_a_manual_failover_goes_on_after_the_timeout() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-node-timeout 15000");
+        let primary = cluster.node(0);
+        let replica = cluster.replica_of(&primary);
+        begin_failover(&replica);
+        replica.lose_power();
+        let began = linux::now();
+        assert_eq!(primary.ask(WRITE), ":1");
+        assert!((4900..5300).contains(&(linux::now() - began).as_millis()));
+    });
+}
+
+#[test]
+fn the_later_of_two_takeovers_wins_although_its_primary_has_not_seen_it_as_a_replica() {
+    simulate(3, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-node-timeout 5000 --cluster-ping-interval 100");
+        let first = cluster.node(0);
+        let second = cluster.replica_of(&first);
+        set_links(&first, std::slice::from_ref(&second), true);
+        assert_eq!(second.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
+        wait_until("the others tell the old primary", || !first.is_primary());
+        assert_eq!(first.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
+        first.host.reset_connections_with(second.host);
+        set_links(&first, std::slice::from_ref(&second), false);
+        sleep(Duration::from_secs(2));
+        assert!(first.is_primary() && !second.is_primary());
+    });
+}

@@ -194,7 +194,7 @@ impl Side {
     }
 
     fn exchange(&mut self, connection: usize, batch: &[Request]) -> Vec<Reply> {
-        let bytes: Vec<u8> = batch.iter().flat_map(|request| encode(&request.args)).collect();
+        let bytes: Vec<u8> = batch.iter().map(|request| encode(&request.args)).collect::<Vec<_>>().concat();
         let client = &mut self.clients[connection];
         client.send(&bytes);
         batch

@@ -251,7 +251,7 @@ impl Schedule {
         for request in requests {
             self.log.push(format!("[{waiter}] {}", shown(&request.args)));
         }
-        let bytes: Vec<u8> = requests.iter().flat_map(|request| encode(&request.args)).collect();
+        let bytes: Vec<u8> = requests.iter().map(|request| encode(&request.args)).collect::<Vec<_>>().concat();
         for side in &mut self.sides {
             side.clients[waiter].send(&bytes);
         }

@@ -29,7 +29,7 @@ fn a_journal_makes_the_same_data_again() {
         // 7.2 merges some damaged HyperLogLogs that 7.0 refuses. What PFMERGE records otherwise is among the cases.
         batch.retain(|args| !args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"PFMERGE")));
         let client = &mut clients[connection];
-        let bytes: Vec<u8> = batch.iter().flat_map(|args| encode(args)).collect();
+        let bytes: Vec<u8> = batch.iter().map(|args| encode(args)).collect::<Vec<_>>().concat();
         client.send(&bytes);
         batch.iter().for_each(|_| drop(client.read()));
         sent += batch.len() as u64;

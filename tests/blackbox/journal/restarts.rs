@@ -89,7 +89,7 @@ impl Data {
 }
 
 fn send(client: &mut Client, batch: &[Vec<Vec<u8>>]) {
-    client.send(&batch.iter().flat_map(|args| encode(args)).collect::<Vec<u8>>());
+    client.send(&batch.iter().map(|args| encode(args)).collect::<Vec<_>>().concat());
     batch.iter().for_each(|_| drop(client.read()));
 }
 

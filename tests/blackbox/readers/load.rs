@@ -212,7 +212,7 @@ impl Writer {
         let port = *self.homes.entry(tag).or_insert(self.plan.ports[0]);
         let Some(mut client) = self.client(port) else { return };
         let requests = || select.iter().chain(units.iter().flat_map(|unit| &unit.requests));
-        let bytes: Vec<u8> = requests().flat_map(|request| encode(request)).collect();
+        let bytes: Vec<u8> = requests().map(|request| encode(request)).collect::<Vec<_>>().concat();
         let at = Instant::now();
         let mut is_sound = client.try_send(&bytes).is_ok();
         match end {

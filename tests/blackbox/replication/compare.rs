@@ -114,7 +114,7 @@ fn scan(client: &mut Client) -> BTreeSet<Vec<u8>> {
 fn ask<Key>(client: &mut Client, keys: &[Key], request: impl Fn(&Key) -> Vec<Vec<u8>>) -> Vec<Value> {
     let mut replies = Vec::new();
     for batch in keys.chunks(BATCH) {
-        client.send(&batch.iter().flat_map(|key| encode(&request(key))).collect::<Vec<u8>>());
+        client.send(&batch.iter().map(|key| encode(&request(key))).collect::<Vec<_>>().concat());
         replies.extend(batch.iter().map(|_| client.read().value));
     }
     replies

@@ -113,7 +113,7 @@ fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
 
 /// Sends the requests in one piece and looks at the replies.
 fn pass(client: &mut Client, requests: &[Vec<Vec<u8>>]) {
-    client.send(&requests.iter().flat_map(|request| encode(request)).collect::<Vec<u8>>());
+    client.send(&requests.iter().map(|request| encode(request)).collect::<Vec<_>>().concat());
     for request in requests {
         let reply = client.read();
         let is_expected = !reply.is_error() || !is_unexpected(&reply.to_string());

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::client::{encode, info_field};
 use crate::support::{Client, Kind, Server, holds_within, proves_itself};
 
 /// Longer than a replica waits before it tries again and than a full synchronisation of a test's data takes on a busy machine.
@@ -90,7 +91,7 @@ impl Info {
     }
 
     pub fn field(&self, name: &str) -> Option<&str> {
-        self.text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim_end()))
+        info_field(&self.text, name)
     }
 
     pub fn is(&self, name: &str, value: &str) -> bool {
@@ -179,7 +180,7 @@ pub fn fill(server: &Server, count: u64, bytes: usize) {
     let value = vec![b'v'; bytes];
     for start in (0..count).step_by(usize::try_from(BATCH).expect("a small number")) {
         let numbers = start..count.min(start + BATCH);
-        let request = |number| crate::support::client::encode(&[b"SET", format!("fill:{number}").as_bytes(), &value]);
+        let request = |number| encode(&[b"SET", format!("fill:{number}").as_bytes(), &value]);
         client.send(&numbers.clone().map(request).collect::<Vec<_>>().concat());
         for _ in numbers {
             let reply = client.read();

@@ -54,7 +54,7 @@ fn mixed_load(primary: &Server) {
         let (connection, mut batch) = mixed.next();
         batch.retain(|request| is_replicated_alike(request));
         let client = &mut clients[connection];
-        client.send(&batch.iter().flat_map(|args| encode(args)).collect::<Vec<u8>>());
+        client.send(&batch.iter().map(|args| encode(args)).collect::<Vec<_>>().concat());
         batch.iter().for_each(|_| drop(client.read()));
         sent += batch.len() as u64;
     }

@@ -1,4 +1,6 @@
 //! A blocking client that sends the bytes it is told and keeps the bytes it gets.
+//!
+//! Tests are built without optimisation. So this code avoids iterators over single bytes, and parses a long reply once.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -13,6 +15,8 @@ use super::reply::{self, Reply, Value};
 
 /// Long enough for a loaded machine, short enough that a hang is a failure and not a stuck run.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// A read has at least this room.
+const READ_MIN_BYTES: usize = 16 << 10;
 
 enum Stream {
     Tcp(TcpStream),
@@ -23,8 +27,46 @@ enum Stream {
 /// One connection. Methods panic on a broken connection but for the `try_` ones.
 pub struct Client {
     stream: Stream,
+    /// The bytes from `start` to `end` were received, but not yet returned.
     buffer: Vec<u8>,
     start: usize,
+    end: usize,
+}
+
+/// How far a reply that arrives in pieces has been skimmed.
+struct Extent {
+    length: usize,
+    /// The values that have still to begin.
+    missing_count: usize,
+}
+
+impl Extent {
+    /// Skims what is new in `bytes`. False while the reply is surely incomplete.
+    fn may_end_in(&mut self, bytes: &[u8]) -> bool {
+        while self.missing_count > 0 && self.length < bytes.len() {
+            let (mut at, mut number) = (self.length + 1, 0usize);
+            while at < bytes.len() && bytes[at].is_ascii_digit() {
+                number = number.saturating_mul(10).saturating_add(usize::from(bytes[at] - b'0'));
+                at += 1;
+            }
+            let has_number = at > self.length + 1;
+            while at < bytes.len() && bytes[at] != b'\n' {
+                at += 1;
+            }
+            if at == bytes.len() {
+                return false;
+            }
+            match bytes[self.length] {
+                b'$' | b'=' | b'!' if has_number => at += number + 2,
+                b'*' | b'~' | b'>' => self.missing_count += number,
+                b'%' | b'|' => self.missing_count += 2 * number,
+                _ => {}
+            }
+            self.length = at + 1;
+            self.missing_count -= 1;
+        }
+        self.missing_count == 0 && self.length <= bytes.len()
+    }
 }
 
 fn dial(address: &str) -> io::Result<TcpStream> {
@@ -52,7 +94,7 @@ impl Client {
     }
 
     fn over(stream: Stream) -> Self {
-        Self { stream, buffer: Vec::new(), start: 0 }
+        Self { stream, buffer: vec![0; 2 * READ_MIN_BYTES], start: 0, end: 0 }
     }
 
     pub fn set_read_timeout(&self, limit: Duration) {
@@ -91,39 +133,46 @@ impl Client {
     }
 
     fn fill(&mut self) -> io::Result<usize> {
-        if self.start > 0 && (self.start == self.buffer.len() || self.start > 1 << 20) {
-            self.buffer.drain(..self.start);
-            self.start = 0;
+        if self.start > 0 {
+            self.buffer.copy_within(self.start..self.end, 0);
+            (self.start, self.end) = (0, self.end - self.start);
         }
-        let len = self.buffer.len();
-        // Bigger reads where a bulk is big, so that parsing it again after every read stays cheap.
-        let room = len.clamp(64 << 10, 16 << 20);
-        self.buffer.resize(len + room, 0);
+        if self.buffer.len() - self.end < READ_MIN_BYTES {
+            // Unlike `resize`, this gets its zeros from the allocator.
+            let mut larger = vec![0; 4 * self.buffer.len()];
+            larger[..self.end].copy_from_slice(&self.buffer[..self.end]);
+            self.buffer = larger;
+        }
         let got = loop {
             let got = match &mut self.stream {
-                Stream::Tcp(stream) => stream.read(&mut self.buffer[len..]),
-                Stream::Unix(stream) => stream.read(&mut self.buffer[len..]),
-                Stream::Tls(stream) => stream.read(&mut self.buffer[len..]),
+                Stream::Tcp(stream) => stream.read(&mut self.buffer[self.end..]),
+                Stream::Unix(stream) => stream.read(&mut self.buffer[self.end..]),
+                Stream::Tls(stream) => stream.read(&mut self.buffer[self.end..]),
             };
             // A read with a timeout is interrupted when the process is stopped and goes on.
             if !got.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
                 break got;
             }
         };
-        self.buffer.truncate(len + *got.as_ref().unwrap_or(&0));
+        self.end += got.as_ref().unwrap_or(&0);
         got
     }
 
     /// The next reply. Errors: the connection ended (`UnexpectedEof`), the time limit, bytes that are not RESP.
     pub fn try_read(&mut self) -> io::Result<Reply> {
+        let (mut extent, mut is_partial) = (Extent { length: 0, missing_count: 1 }, false);
         loop {
-            if let Some((value, used)) = reply::parse(&self.buffer[self.start..])? {
-                let raw = self.buffer[self.start..self.start + used].to_vec();
+            let unread = &self.buffer[self.start..self.end];
+            if (!is_partial || extent.may_end_in(unread))
+                && let Some((value, used)) = reply::parse(unread)?
+            {
+                let raw = unread[..used].to_vec();
                 self.start += used;
                 return Ok(Reply { raw, value });
             }
+            is_partial = !unread.is_empty();
             let got = self.fill().map_err(|error| {
-                let rest = &self.buffer[self.start..];
+                let rest = &self.buffer[self.start..self.end];
                 let shown = String::from_utf8_lossy(&rest[..rest.len().min(200)]);
                 io::Error::new(error.kind(), format!("{error}; {} bytes are there: {shown:?}", rest.len()))
             })?;
@@ -164,7 +213,8 @@ impl Client {
                 Err(error) => panic!("the server did not close the connection: {error}"),
             }
         }
-        self.buffer.split_off(self.start)
+        let start = std::mem::replace(&mut self.start, self.end);
+        self.buffer[start..self.end].to_vec()
     }
 
     /// True when the server has closed and nothing was left to read.
@@ -204,7 +254,7 @@ impl Client {
     /// The value of `field` in INFO, such as `connected_clients`.
     pub fn info(&mut self, field: &str) -> Option<String> {
         let text = self.cmd(&["INFO", "everything"]).text();
-        text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':').map(|value| value.trim().to_owned()))
+        info_field(&text, field).map(str::to_owned)
     }
 
     pub fn info_number(&mut self, field: &str) -> i64 {
@@ -213,51 +263,79 @@ impl Client {
     }
 }
 
+/// The value of the line `name:value` in the text of INFO.
+pub fn info_field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
+    let start = format!("\n{name}:");
+    let at = memchr::memmem::find(text.as_bytes(), start.as_bytes())?;
+    text[at + start.len()..].lines().next().map(str::trim)
+}
+
 /// The request as an array of bulk strings.
 pub fn encode<A: AsRef<[u8]>>(args: &[A]) -> Vec<u8> {
-    let mut out = format!("*{}\r\n", args.len()).into_bytes();
+    let mut out = Vec::with_capacity(256);
+    push_header(&mut out, b'*', args.len());
     for arg in args {
         let arg = arg.as_ref();
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        push_header(&mut out, b'$', arg.len());
         out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
+        out.push(b'\r');
+        out.push(b'\n');
     }
     out
 }
 
+fn push_header(out: &mut Vec<u8>, kind: u8, number: usize) {
+    out.push(kind);
+    push_digits(out, number);
+    out.push(b'\r');
+    out.push(b'\n');
+}
+
+fn push_digits(out: &mut Vec<u8>, number: usize) {
+    if number >= 10 {
+        push_digits(out, number / 10);
+    }
+    out.push(b"0123456789"[number % 10]);
+}
+
 /// A request line cut into arguments; `"\x00\n"` and the like are read in double quotes.
 pub fn split_line(line: &str) -> Vec<Vec<u8>> {
-    let mut args = Vec::new();
-    let mut bytes = line.bytes().peekable();
+    let (mut args, mut rest) = (Vec::new(), line.as_bytes());
     loop {
-        while bytes.next_if(u8::is_ascii_whitespace).is_some() {}
-        let Some(&first) = bytes.peek() else { return args };
-        let mut arg = Vec::new();
-        if first == b'"' || first == b'\'' {
-            bytes.next();
-            loop {
-                match bytes.next().unwrap_or_else(|| panic!("an open quote in: {line}")) {
-                    byte if byte == first => break,
-                    b'\\' if first == b'"' => match bytes.next() {
-                        Some(b'n') => arg.push(b'\n'),
-                        Some(b'r') => arg.push(b'\r'),
-                        Some(b't') => arg.push(b'\t'),
-                        Some(b'x') => {
-                            let digits: String =
-                                [bytes.next(), bytes.next()].into_iter().flatten().map(char::from).collect();
-                            arg.push(u8::from_str_radix(&digits, 16).expect("two hex digits after \\x"));
-                        }
-                        Some(other) => arg.push(other),
-                        None => panic!("an open escape in: {line}"),
-                    },
-                    byte => arg.push(byte),
-                }
+        rest = rest.trim_ascii_start();
+        match rest {
+            [] => return args,
+            [quote @ (b'"' | b'\''), inside @ ..] => {
+                let mut bytes = inside.iter();
+                args.push(unquote(*quote, &mut bytes).unwrap_or_else(|| panic!("a bad quote or escape in: {line}")));
+                rest = bytes.as_slice();
             }
-        } else {
-            while let Some(byte) = bytes.next_if(|byte| !byte.is_ascii_whitespace()) {
-                arg.push(byte);
+            _ => {
+                let (mut length, end) = (0, rest.len());
+                while length < end && (rest[length] > b' ' || !rest[length].is_ascii_whitespace()) {
+                    length += 1;
+                }
+                args.push(rest[..length].to_vec());
+                rest = &rest[length..];
             }
         }
-        args.push(arg);
+    }
+}
+
+/// Takes the bytes up to the closing `quote`.
+fn unquote(quote: u8, bytes: &mut std::slice::Iter<'_, u8>) -> Option<Vec<u8>> {
+    let mut arg = Vec::new();
+    loop {
+        match *bytes.next()? {
+            byte if byte == quote => return Some(arg),
+            b'\\' if quote == b'"' => arg.push(match *bytes.next()? {
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b't' => b'\t',
+                b'x' => u8::from_str_radix(str::from_utf8(&[*bytes.next()?, *bytes.next()?]).ok()?, 16).ok()?,
+                other => other,
+            }),
+            byte => arg.push(byte),
+        }
     }
 }

@@ -48,17 +48,18 @@ pub fn kinds() -> impl Iterator<Item = Kind> {
     proves_itself().then_some(Kind::Redis).into_iter().chain([Kind::Slotcore])
 }
 
-/// Looks every 5 ms whether `condition` holds, for at most `limit`; says whether it came true.
+/// Looks whether `condition` holds, for at most `limit`; says whether it came true. The pauses grow from 5 to 50 ms.
 pub fn holds_within(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        let waited = began.elapsed();
+        if waited >= limit {
             return false;
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep((waited / 10).clamp(Duration::from_millis(5), Duration::from_millis(50)));
     }
 }
 

@@ -3,6 +3,7 @@
 //! The text form: `+OK`, `-ERR why`, `:7`, `'bulk'` (other bytes as `\xHH`), `nil` (null bulk), `nil*` (null array),
 //! `null` (RESP3), `#t`, `,1.5`, `(123` (big number), `=txt:...`, `[a, b]`, `{k: v}`, `~[a]`, `>[push]`.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 
@@ -170,17 +171,22 @@ fn malformed(what: &str, bytes: &[u8]) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not RESP ({what}): {}", quoted(shown)))
 }
 
-impl Cursor<'_> {
-    fn line(&mut self) -> io::Result<Option<String>> {
+impl<'a> Cursor<'a> {
+    fn line(&mut self) -> io::Result<Option<Cow<'a, str>>> {
         let rest = &self.bytes[self.at..];
-        let Some(end) = rest.iter().position(|&byte| byte == b'\n') else {
+        // Without optimisation, an iterator takes several times as long.
+        let mut end = 0;
+        while end < rest.len() && rest[end] != b'\n' {
+            end += 1;
+        }
+        if end == rest.len() {
             return Ok(None);
-        };
+        }
         if end == 0 || rest[end - 1] != b'\r' {
             return Err(malformed("a line without CR", rest));
         }
         self.at += end + 1;
-        Ok(Some(String::from_utf8_lossy(&rest[..end - 1]).into_owned()))
+        Ok(Some(String::from_utf8_lossy(&rest[..end - 1])))
     }
 
     fn bulk(&mut self, len: usize) -> io::Result<Option<Vec<u8>>> {
@@ -188,7 +194,7 @@ impl Cursor<'_> {
         if rest.len() < len + 2 {
             return Ok(None);
         }
-        if &rest[len..len + 2] != b"\r\n" {
+        if rest[len] != b'\r' || rest[len + 1] != b'\n' {
             return Err(malformed("a bulk that does not end where it says", rest));
         }
         self.at += len + 2;

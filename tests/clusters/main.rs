@@ -2,12 +2,18 @@
 
 mod clocks;
 mod cluster;
+mod discovery;
 mod failovers;
 mod files;
+mod handovers;
+mod interrupted_moves;
 mod large;
 mod linux;
 mod moves;
+mod partitions;
 mod program;
+mod replication;
+mod resharding;
 mod run;
 mod seeds;
 mod standalone;

@@ -42,30 +42,6 @@ fn with_replica(kinds: [Kind; 3], replica: Kind) -> (Vec<Server>, Server) {
     (primaries, replica)
 }
 
-/// As when a container is made anew at the address of one that was removed. Redis's replica empties itself then.
-#[test]
-fn a_replica_keeps_its_data_while_another_node_has_its_primarys_address() {
-    let (mut primaries, replica) = with_replica([Kind::Slotcore; 3], Kind::Slotcore);
-    fill(&primaries[0], 100);
-    wait_for_keys(&replica, 100);
-    // It may take over otherwise before it meets the other node.
-    replica.connect().must("CONFIG SET cluster-replica-no-failover yes");
-    let gone = id_of(&primaries[0]);
-    primaries[0].stop();
-    for entry in fs::read_dir(&primaries[0].dir).expect("its folder") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.expect("it is removed");
-    }
-    primaries[0].restart();
-    let other = id_of(&primaries[0]);
-    assert_ne!(gone, other);
-    let line = format!("Not synchronizing: at the master's address is {other}, not {gone}");
-    assert!(holds_within(LIMIT, || replica.log().contains(&line)), "{}", replica.log());
-    assert_eq!(keys_count(&replica), 100);
-    assert_eq!(keys_count(&primaries[0]), 0);
-    assert_eq!(replica.connect().info("master_link_status").as_deref(), Some("down"));
-}
-
 #[test]
 fn a_replica_by_nodes_conf_copies_its_primary() {
     let primaries = [node(Kind::Redis, &[]), node(Kind::Redis, &[])];
@@ -92,19 +68,6 @@ fn a_replica_by_nodes_conf_copies_its_primary() {
     wait_for_keys(&ours, 120);
     drop(ours);
     let _ = fs::remove_dir_all(dir);
-}
-
-#[test]
-fn a_restarted_replica_goes_on_with_its_primarys_stream() {
-    let (primaries, mut replica) = with_replica([Kind::Slotcore; 3], Kind::Slotcore);
-    fill(&primaries[0], 50);
-    wait_for_keys(&replica, 50);
-    replica.restart();
-    wait_until_linked(&replica);
-    wait_for_keys(&replica, 50);
-    assert!(!is_primary(&replica));
-    let all: Vec<&Server> = primaries.iter().chain([&replica]).collect();
-    wait_until_agreed(&all, |lines| lines.len() == 4);
 }
 
 #[test]
@@ -235,28 +198,6 @@ fn a_redis_primary_hands_over_to_slotcore_without_losing_a_write() {
 #[test]
 fn a_slotcore_primary_hands_over_to_slotcore_without_losing_a_write() {
     hands_over_without_losing_a_write(Kind::Slotcore, Kind::Slotcore);
-}
-
-/// A replica takes over at exactly the offset that it was told, and the old primary goes on from there.
-#[test]
-fn the_offset_of_a_primary_that_hands_over_stands_still_while_clients_wait_for_replicas() {
-    let (primary, replica) = (node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[]));
-    join(&[&primary]);
-    meet(&primary, &[&replica]);
-    replicate(&[&primary, &replica], &replica, &primary);
-    let mut client = primary.connect();
-    client.must("SET key 1");
-    // Requests for votes are not heard for now.
-    client.must("DEBUG DROP-CLUSTER-PACKET-FILTER 5");
-    replica.connect().must("CLUSTER FAILOVER");
-    assert!(holds_within(LIMIT, || replica.log().contains("manual failover can start")));
-    let before = client.info_number("master_repl_offset");
-    client.must("WAIT 2 50");
-    assert_eq!(client.info_number("master_repl_offset"), before);
-    client.must("DEBUG DROP-CLUSTER-PACKET-FILTER -1");
-    assert!(holds_within(LIMIT, || is_primary(&replica) && !is_primary(&primary)));
-    wait_until_linked(&primary);
-    assert_eq!(replica.connect().info_number("sync_full"), 0);
 }
 
 #[test]

@@ -1,10 +1,8 @@
 //! A primary that shuts down hands over to a replica, and continues with a partial resynchronisation when it returns.
 
-use std::time::{Duration, Instant};
-
 use nix::sys::signal::Signal;
 
-use super::nodes::{LIMIT, PATIENT, is_primary, join, meet, node, replicate, wait_until_agreed, wait_until_linked};
+use super::nodes::{LIMIT, PATIENT, is_primary, join, meet, node, replicate};
 use crate::support::{Kind, Server, check, holds_within};
 
 const FAILOVER: &[&str] = &["--shutdown-on-sigterm", "failover"];
@@ -61,7 +59,9 @@ fn count_through_handover(old: &mut Server) -> u16 {
     address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("a port")
 }
 
-fn returns_with_a_partial_resynchronisation(args: &[&str]) {
+#[test]
+fn a_primary_with_append_only_files_hands_over_and_returns() {
+    let args = &["--appendonly", "yes"];
     let [mut old, new] = shard([slotcore(args), slotcore(args)]);
     assert_eq!(count_through_handover(&mut old), new.port);
     let mut client = new.connect();
@@ -73,25 +73,6 @@ fn returns_with_a_partial_resynchronisation(args: &[&str]) {
     let mut reader = old.connect();
     reader.must("READONLY");
     assert_eq!(KEYS.map(|key| reader.must(&format!("GET {key}")).text()), counts.map(|count| count.to_string()));
-}
-
-#[test]
-fn a_primary_with_append_only_files_hands_over_and_returns() {
-    returns_with_a_partial_resynchronisation(&["--appendonly", "yes"]);
-}
-
-#[test]
-fn a_primary_with_snapshots_hands_over_and_returns() {
-    returns_with_a_partial_resynchronisation(&["--save", "3600 1"]);
-}
-
-#[test]
-fn a_replica_that_does_not_answer_is_passed_over() {
-    let [mut old, stopped, new] = shard([(); 3].map(|()| slotcore(&[])));
-    stopped.signal(Signal::SIGSTOP);
-    let port = count_through_handover(&mut old);
-    stopped.signal(Signal::SIGCONT);
-    assert_eq!(port, new.port);
 }
 
 #[test]
@@ -122,34 +103,6 @@ fn a_replica_takes_over_from_a_valkey_that_shuts_down() {
 }
 
 #[test]
-fn nodes_that_all_shut_down_do_not_wait_for_each_other() {
-    let mut nodes = shard([(); 2].map(|()| slotcore(&["--shutdown-timeout", "600", "--appendonly", "yes"])));
-    nodes[0].connect().must("SET b 1");
-    let begun = Instant::now();
-    nodes.iter().for_each(|node| node.signal(Signal::SIGTERM));
-    assert!(nodes.iter_mut().all(|node| node.wait_for_exit().success()));
-    assert!(begun.elapsed() < Duration::from_secs(15));
-    nodes.iter_mut().for_each(Server::restart);
-    wait_until_agreed(&[&nodes[0], &nodes[1]], |lines| lines.iter().any(|line| line.flags == "slave"));
-    check(&mut nodes.iter().find(|node| is_primary(node)).expect("a primary").connect(), &[("GET b", "'1'")]);
-}
-
-#[test]
-fn a_handover_that_waits_can_be_aborted_and_writes_go_on() {
-    let [old, replica] = shard([(); 2].map(|()| slotcore(&["--shutdown-timeout", "600"])));
-    replica.signal(Signal::SIGSTOP);
-    old.signal(Signal::SIGTERM);
-    wait_for_log(&old, "Received SIGTERM");
-    old.signal(Signal::SIGTERM);
-    let mut client = old.connect();
-    check(&mut client, &[("SET b 1", "+OK"), ("SHUTDOWN ABORT", "+OK")]);
-    replica.signal(Signal::SIGCONT);
-    check(&mut client, &[("SET b 2", "+OK"), ("WAIT 1 0", ":1")]);
-    wait_until_ready(&old);
-    assert!(is_primary(&old));
-}
-
-#[test]
 fn a_safe_shutdown_is_refused_while_the_node_has_slots() {
     let [mut alone] = shard([slotcore(&[])]);
     let refusal = "-ERR Errors trying to SHUTDOWN. Check logs.";
@@ -161,48 +114,4 @@ fn a_safe_shutdown_is_refused_while_the_node_has_slots() {
     let [mut old, new] = shard([(); 2].map(|()| slotcore(&[])));
     old.connect().send(b"SHUTDOWN SAFE FAILOVER NOW\r\n");
     assert!(old.wait_for_exit().success() && is_primary(&new));
-}
-
-#[test]
-fn a_primary_that_restarts_empty_lets_its_replica_take_over() {
-    let [mut old, new] = shard([(); 2].map(|()| slotcore(&[])));
-    check(&mut old.connect(), &[("SET b 1", "+OK"), ("WAIT 1 0", ":1")]);
-    old.signal(Signal::SIGKILL);
-    old.wait_for_exit();
-    old.restart();
-    wait_until_ready(&old);
-    wait_until_linked(&old);
-    check(&mut new.connect(), &[("GET b", "'1'")]);
-    check(&mut old.connect(), &[("DBSIZE", ":1")]);
-}
-
-#[test]
-fn a_replica_with_an_old_file_does_not_bring_deleted_keys_back() {
-    let [mut primary, mut replica] = shard([(); 2].map(|()| node(Kind::Slotcore, PATIENT)));
-    check(&mut primary.connect(), &[("SET b 1", "+OK"), ("WAIT 1 0", ":1")]);
-    replica.connect().must("SAVE");
-    check(&mut primary.connect(), &[("DEL b", ":1"), ("WAIT 1 0", ":1")]);
-    for node in [&mut replica, &mut primary] {
-        node.signal(Signal::SIGKILL);
-        node.wait_for_exit();
-    }
-    replica.restart();
-    primary.restart();
-    wait_until_ready(&primary);
-    assert!(is_primary(&primary), "{}", primary.log());
-    wait_until_linked(&replica);
-    check(&mut replica.connect(), &[("DBSIZE", ":0")]);
-}
-
-#[test]
-fn a_second_signal_does_not_get_around_a_safe_shutdown() {
-    let words = [PATIENT, &["--shutdown-on-sigterm", "failover safe now"]].concat();
-    let [primary, replica] = shard([(); 2].map(|()| node(Kind::Slotcore, &words)));
-    replica.signal(Signal::SIGSTOP);
-    primary.signal(Signal::SIGTERM);
-    wait_for_log(&primary, "SIGTERM");
-    primary.signal(Signal::SIGTERM);
-    wait_for_log(&primary, "No failover before the shutdown");
-    assert!(holds_within(LIMIT, || primary.connect().line("SET b 1").to_string() == "+OK"));
-    replica.signal(Signal::SIGCONT);
 }

@@ -18,11 +18,12 @@ pub struct Proxied {
 }
 
 pub fn proxied(args: &[&str]) -> Proxied {
-    let target = std::sync::Arc::new(std::sync::Mutex::new(0));
-    let proxy = WordProxy::new(target.clone());
-    let port = proxy.port.to_string();
-    let server = node(Kind::Slotcore, &[args, &["--cluster-announce-port", &port]].concat());
-    *target.lock().expect("nobody panics with it") = server.port;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let proxy_port = listener.local_addr().expect("an address").port();
+    let server = node(Kind::Slotcore, &[args, &["--cluster-announce-port", &proxy_port.to_string()]].concat());
+    let (proxy, address) = (WordProxy::default(), server.address().parse().expect("an address"));
+    let shared = proxy.clone();
+    std::thread::spawn(move || shared.serve(&listener, address));
     Proxied { server, proxy }
 }
 

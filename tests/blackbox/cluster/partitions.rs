@@ -1,11 +1,7 @@
 //! Networks that part the nodes of a cluster: who goes on serving, who stops, and what they agree on afterwards.
 
-use std::time::Duration;
-
 use super::fabric::Fabric;
-use super::nodes::{
-    LIMIT, Line, id_of, is_primary, lines, replicate, state, wait_until_agreed, wait_until_all_agree, wait_until_linked,
-};
+use super::nodes::{LIMIT, Line, id_of, is_primary, replicate, wait_until_agreed, wait_until_linked};
 use crate::support::{Kind, Server, holds_within};
 
 const PRIMARIES: usize = 3;
@@ -75,14 +71,11 @@ impl Parted {
         let digest = |place: usize| self.nodes[place].connect().must("DEBUG DIGEST").text();
         assert!(holds_within(LIMIT, || digest(PRIMARY) == digest(REPLICA)), "{} {}", digest(PRIMARY), digest(REPLICA));
     }
-
-    fn state_of(&self, place: usize) -> String {
-        state(&mut self.nodes[place].connect())
-    }
 }
 
-fn a_primary_on_its_own_is_replaced(primary: Kind, replica: Kind) {
-    let parted = Parted::new(primary, replica);
+#[test]
+fn a_redis_primary_on_its_own_is_replaced_by_a_slotcore_replica() {
+    let parted = Parted::new(Kind::Redis, Kind::Slotcore);
     let mut writer = parted.nodes[PRIMARY].connect();
     writer.must(&format!("SET {KEY}:kept before"));
     assert_eq!(writer.must("WAIT 1 20000").integer(), 1);
@@ -105,16 +98,6 @@ fn a_primary_on_its_own_is_replaced(primary: Kind, replica: Kind) {
 }
 
 #[test]
-fn a_slotcore_primary_on_its_own_is_replaced_by_its_replica() {
-    a_primary_on_its_own_is_replaced(Kind::Slotcore, Kind::Slotcore);
-}
-
-#[test]
-fn a_redis_primary_on_its_own_is_replaced_by_a_slotcore_replica() {
-    a_primary_on_its_own_is_replaced(Kind::Redis, Kind::Slotcore);
-}
-
-#[test]
 fn a_primary_that_nobody_hears_is_replaced_and_follows() {
     let parted = Parted::new(Kind::Slotcore, Kind::Slotcore);
     parted.fabric.cut(&[PRIMARY], &[REST, &[REPLICA]].concat());
@@ -126,48 +109,5 @@ fn a_primary_that_nobody_hears_is_replaced_and_follows() {
     assert_eq!(parted.set(REPLICA, "after"), "+OK");
     parted.fabric.heal();
     parted.wait_until_replaced(PRIMARY, REPLICA);
-    parted.assert_same_data();
-}
-
-#[test]
-fn a_shard_on_its_own_serves_nothing_and_loses_nothing() {
-    let parted = Parted::new(Kind::Slotcore, Kind::Slotcore);
-    parted.part(&[PRIMARY, REPLICA]);
-    assert!(holds_within(LIMIT, || parted.set(PRIMARY, "written").starts_with("-CLUSTERDOWN")));
-    assert!(holds_within(LIMIT, || REST.iter().all(|place| parted.state_of(*place) == "fail")));
-    let read = parted.nodes[PRIMARY].connect().line(&format!("GET {KEY}")).to_string();
-    assert!(read.starts_with("-CLUSTERDOWN"), "{read}");
-    assert!(!is_primary(&parted.nodes[REPLICA]), "two nodes of six are no majority");
-    parted.fabric.heal();
-    // The majority holds the primary for failed, so the replica may take over before that is taken back: it has all the data.
-    wait_until_agreed(&parted.all(), |lines| {
-        let has_slots = |line: &&Line| !line.slots.is_empty();
-        lines.iter().filter(has_slots).count() == PRIMARIES && !lines.iter().any(|line| line.flags.contains("fail"))
-    });
-    let leader = if is_primary(&parted.nodes[PRIMARY]) { PRIMARY } else { REPLICA };
-    let follower = PRIMARY + REPLICA - leader;
-    assert_eq!(parted.nodes[leader].connect().must(&format!("GET {KEY}")).text(), "written");
-    assert_eq!(parted.set(leader, "again"), "+OK");
-    wait_until_linked(&parted.nodes[follower]);
-    parted.assert_same_data();
-}
-
-#[test]
-fn replicas_on_their_own_change_nothing() {
-    let parted = Parted::new(Kind::Slotcore, Kind::Slotcore);
-    let before = wait_until_all_agree(&parted.all());
-    parted.part(&[3, 4, 5]);
-    (PRIMARIES..6).for_each(|place| parted.fabric.hold(place));
-    (0..PRIMARIES).for_each(|place| parted.fabric.hold(place));
-    let id = &parted.ids[REPLICA];
-    let mut client = parted.nodes[PRIMARY].connect();
-    let is_missed = |lines: &[Line]| lines.iter().any(|line| line.id == *id && line.flags.contains("fail"));
-    assert!(holds_within(LIMIT, || is_missed(&lines(&mut client))));
-    assert_eq!(parted.set(PRIMARY, "served"), "+OK");
-    // They have no votes.
-    let took_over = || (PRIMARIES..6).any(|place| is_primary(&parted.nodes[place]));
-    assert!(!holds_within(Duration::from_secs(3), took_over));
-    parted.fabric.heal();
-    assert_eq!(wait_until_all_agree(&parted.all()), before);
     parted.assert_same_data();
 }

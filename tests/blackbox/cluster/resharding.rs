@@ -194,61 +194,54 @@ fn keys_that_are_at_the_target_already_are_compared() {
 }
 
 /// A tool at work, whose output nobody reads.
-pub fn begin(words: &[&str]) -> Child {
+fn begin(words: &[&str]) -> Child {
     let mut command = Command::new(program());
     command.arg("cluster").args(words).env_remove("REDISCLI_AUTH");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the program starts")
 }
 
-pub fn end_of(child: Child) -> (i32, String) {
+fn end_of(child: Child) -> (i32, String) {
     let output = child.wait_with_output().expect("it ends");
     (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// One side is killed in the middle, comes back with its data, and `fix` finishes what was begun.
+/// The target is killed in the middle, comes back with its data, and redis-cli's `fix` finishes what was begun.
 #[test]
 fn fix_finishes_what_a_killed_node_has_left() {
-    const KEYS: usize = 6000;
+    const KEYS: usize = 1500;
     let durable = ["--appendonly", "yes", "--appendfsync", "always", "--cluster-node-timeout", "30000"];
-    for (victim, with_ours) in [(0, true), (1, false), (1, true)] {
-        let mut nodes =
-            [node(Kind::Slotcore, &durable), node(Kind::Slotcore, &durable), node(Kind::Slotcore, &durable)];
-        {
-            let all: Vec<&Server> = nodes.iter().collect();
-            join(&all);
-            fill(&all, KEYS);
-        }
-        let ids: Vec<String> = nodes.iter().map(id_of).collect();
-        let entry = nodes[2].address();
-        let load = Load::start(&nodes.iter().map(|node| node.port).collect::<Vec<_>>(), 2, SEED + 2);
-        let words = ["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", "5000", "--yes"];
-        let child = begin(&[&words[..], &["--key-by-key", "--pipeline", "3"]].concat());
-        let mut target = nodes[1].connect();
-        let before = target.must("DBSIZE").integer();
-        assert!(holds_within(LIMIT, || target.must("DBSIZE").integer() > before + 100));
-        nodes[victim].signal(Signal::SIGKILL);
-        let (code, said) = end_of(child);
-        assert_eq!(code, 1, "{said}");
-        assert!(said.contains("half moved"), "{said}");
-        nodes[victim].wait_for_exit();
-        nodes[victim].restart();
-        wait_until_loaded(&nodes[victim]);
+    let mut nodes = [node(Kind::Slotcore, &durable), node(Kind::Slotcore, &durable), node(Kind::Slotcore, &durable)];
+    {
         let all: Vec<&Server> = nodes.iter().collect();
-        let is_up = |node: &&Server| super::nodes::state(&mut node.connect()) == "ok";
-        assert!(holds_within(LIMIT, || all.iter().all(is_up)));
-        // Neither `fix` is for slots of which keys are removed: of a key on both sides the copy at the target comes back then, with
-        // redis-server as here (`resharding_faults`, which has a load that only adds).
-        let written = load.stop();
-        let fixed = match with_ours {
-            true => cluster(&["fix", &entry, "--cluster-yes"]),
-            false => redis_cli(&["fix", &entry, "--cluster-yes"]),
-        };
-        fixed.must(0, &["slots covered"]);
-        wait_until_agreed(&all, |lines| lines.len() == 3);
-        redis_cli(&["check", &entry]).must(0, &["All 16384 slots covered"]);
-        written.check(&all, KEYS as i64);
-        check_filled(&all, KEYS);
+        join(&all);
+        fill(&all, KEYS);
     }
+    let ids: Vec<String> = nodes.iter().map(id_of).collect();
+    let entry = nodes[2].address();
+    let load = Load::start(&nodes.iter().map(|node| node.port).collect::<Vec<_>>(), 2, SEED + 2);
+    let words = ["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", "5000", "--yes"];
+    let child = begin(&[&words[..], &["--key-by-key", "--pipeline", "3"]].concat());
+    let mut target = nodes[1].connect();
+    let before = target.must("DBSIZE").integer();
+    assert!(holds_within(LIMIT, || target.must("DBSIZE").integer() > before + 60));
+    nodes[1].signal(Signal::SIGKILL);
+    let (code, said) = end_of(child);
+    assert_eq!(code, 1, "{said}");
+    assert!(said.contains("half moved"), "{said}");
+    nodes[1].wait_for_exit();
+    nodes[1].restart();
+    wait_until_loaded(&nodes[1]);
+    let all: Vec<&Server> = nodes.iter().collect();
+    let is_up = |node: &&Server| super::nodes::state(&mut node.connect()) == "ok";
+    assert!(holds_within(LIMIT, || all.iter().all(is_up)));
+    // Neither `fix` is for slots of which keys are removed: of a key on both sides the copy at the target comes back then, with
+    // redis-server as here (see `resharding_faults`).
+    let written = load.stop();
+    redis_cli(&["fix", &entry, "--cluster-yes"]).must(0, &["slots covered"]);
+    wait_until_agreed(&all, |lines| lines.len() == 3);
+    redis_cli(&["check", &entry]).must(0, &["All 16384 slots covered"]);
+    written.check(&all, KEYS as i64);
+    check_filled(&all, KEYS);
 }
 
 #[test]

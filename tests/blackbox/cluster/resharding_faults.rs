@@ -1,26 +1,14 @@
-//! Slots that move key by key while nodes are killed, cut off, fail over or have no memory left, under a load that knows what must be there.
-//!
-//! What cannot be asked of this way of moving is that a key stays away that is removed while it is on both sides, which a MIGRATE that was
-//! interrupted leaves (`a_key_that_was_left_on_both_sides_comes_back_when_it_is_removed`), and that a replica which takes over from a killed node
-//! knows what that one had just sent away. So the load here removes nothing, and replicas take over by order.
+//! What clients and files see of a slot that moves key by key. tests/clusters/resharding.rs has whole reshards with faults.
 
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::fabric::Fabric;
-use super::load::{Load, Routed};
-use super::nodes::{
-    LIMIT, id_of, is_primary, join, lines, node, replicate, state, wait_until_linked, wait_until_loaded,
-};
-use super::resharding::{begin, check_filled, end_of, fill};
-use crate::admin::cluster;
+use super::load::Routed;
+use super::nodes::{LIMIT, id_of, join, node, wait_until_loaded};
 use crate::support::client::encode;
-use crate::support::random::Random;
-use crate::support::{Kind, Server, holds_within, kinds, number_from_env};
+use crate::support::{Kind, holds_within, kinds};
 
-const KEYS: usize = 1500;
-const SLOTS: &str = "400";
 /// What is acknowledged is on the disk, and nobody takes over from a node that is started again.
 const DURABLE: &[&str] = &[
     "--appendonly",
@@ -32,159 +20,6 @@ const DURABLE: &[&str] = &[
     "--maxmemory-policy",
     "noeviction",
 ];
-
-/// Three primaries, and a replica of each of the first two, behind a network that can be held up and cut.
-struct Group {
-    nodes: Vec<Server>,
-    fabric: Fabric,
-}
-
-impl Group {
-    fn new() -> Group {
-        let mut fabric = Fabric::new();
-        let nodes: Vec<Server> = (0..5).map(|_| fabric.node(Kind::Slotcore, DURABLE)).collect();
-        for (place, (first, last)) in [(0, 5460), (5461, 10922), (10923, 16383)].into_iter().enumerate() {
-            let mut client = nodes[place].connect();
-            client.must(&format!("CLUSTER ADDSLOTSRANGE {first} {last}"));
-            client.must(&format!("CLUSTER SET-CONFIG-EPOCH {}", place + 1));
-        }
-        (1..5).for_each(|place| fabric.meet(&nodes[0], place));
-        let all: Vec<&Server> = nodes.iter().collect();
-        [(3, 0), (4, 1)].into_iter().for_each(|(replica, primary)| replicate(&all, all[replica], all[primary]));
-        Group { nodes, fabric }
-    }
-
-    /// The two nodes of a shard, the primary first; the third primary is alone.
-    fn shard(&self, place: usize) -> (usize, usize) {
-        if is_primary(&self.nodes[place]) { (place, place + 3) } else { (place + 3, place) }
-    }
-
-    fn kill_and_restart(&mut self, place: usize) {
-        self.nodes[place].signal(Signal::SIGKILL);
-        self.nodes[place].wait_for_exit();
-        self.nodes[place].restart();
-        wait_until_loaded(&self.nodes[place]);
-    }
-
-    /// The replica of a shard takes over, and has.
-    fn fail_over(&self, shard: usize) {
-        let (_, replica) = self.shard(shard);
-        let ordered = || !self.nodes[replica].connect().line("CLUSTER FAILOVER").is_error();
-        assert!(holds_within(LIMIT, ordered));
-        assert!(holds_within(LIMIT, || is_primary(&self.nodes[replica])), "node {replica} does not take over");
-    }
-
-    /// All are up and well, know each other's role, and agree on who serves which slot; slots may be open.
-    fn settle(&self) {
-        let known = |node: &Server| {
-            let plain = |line: super::nodes::Line| {
-                let slots: Vec<&str> = line.slots.split(' ').filter(|slots| !slots.starts_with('[')).collect();
-                (line.id, line.flags, line.primary, slots.join(" "), line.is_connected)
-            };
-            lines(&mut node.connect()).into_iter().map(plain).collect::<Vec<_>>()
-        };
-        let agree = || {
-            let first = known(&self.nodes[0]);
-            first.len() == 5
-                && first.iter().all(|(.., is_connected)| *is_connected)
-                && self.nodes.iter().all(|node| known(node) == first && state(&mut node.connect()) == "ok")
-        };
-        assert!(holds_within(LIMIT, agree), "{:#?}", self.nodes.iter().map(known).collect::<Vec<_>>());
-        [0, 1].into_iter().for_each(|shard| wait_until_linked(&self.nodes[self.shard(shard).1]));
-    }
-}
-
-/// What goes wrong, in the middle of a reshard.
-const FAULTS: usize = 9;
-
-fn strike(group: &mut Group, fault: usize, random: &mut Random, from: usize, to: usize) {
-    match fault {
-        0 => group.kill_and_restart(group.shard(from).0),
-        1 => group.kill_and_restart(group.shard(to).0),
-        2 => group.kill_and_restart(group.shard([from, to][random.index(2)]).1),
-        3 => group.fail_over(from),
-        4 => {
-            group.fabric.hold(group.shard(to).0);
-            std::thread::sleep(Duration::from_millis(500 + random.below(1500)));
-            group.fabric.heal();
-        }
-        5 => {
-            let mut target = group.nodes[group.shard(to).0].connect();
-            target.must("CONFIG SET maxmemory 1");
-            std::thread::sleep(Duration::from_millis(random.below(500)));
-            target.must("CONFIG SET maxmemory 0");
-        }
-        // The connections of keys on their way, of the replicas, of the bus, and of clients that were redirected.
-        6 => {
-            let both = [group.shard(from).0, group.shard(to).0];
-            for _ in 0..3 {
-                group.fabric.sever(&both);
-                std::thread::sleep(Duration::from_millis(random.below(100)));
-            }
-        }
-        7 => group.fail_over(to),
-        // Another reshard at the same time, to the same target; with slots that are open it does not begin.
-        _ => {
-            let ids: Vec<String> = [2, group.shard(to).0].iter().map(|place| id_of(&group.nodes[*place])).collect();
-            let entry = group.nodes[2].address();
-            let words =
-                ["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", "20", "--yes", "--key-by-key"];
-            let _ = end_of(begin(&words));
-        }
-    }
-}
-
-/// Reshards that go wrong in ways that the seed decides, and `fix` until all is in order, while clients write.
-#[test]
-fn random_schedules_of_moves_key_by_key_lose_and_double_nothing() {
-    let count = number_from_env("SLOTCORE_TEST_SCHEDULES", 5);
-    let first = number_from_env("SLOTCORE_TEST_SEED", 1);
-    let mut group = Group::new();
-    fill(&group.nodes.iter().collect::<Vec<_>>(), KEYS);
-    for seed in first..first + count {
-        let mut random = Random::new(seed);
-        // There and back, so that all faults meet both shards.
-        let (from, to) = if seed % 2 == 0 { (0, 1) } else { (1, 0) };
-        let fault = (seed as usize * 2 + random.index(2)) % FAULTS;
-        println!("seed {seed}: from shard {from} to {to}, fault {fault}");
-        let ids: Vec<String> = [from, to].iter().map(|shard| id_of(&group.nodes[group.shard(*shard).0])).collect();
-        let entry = group.nodes[2].address();
-        let ports: Vec<u16> = group.nodes.iter().map(|node| node.port).collect();
-        let load = Load::start_keeping(&ports, 3, seed << 8);
-        let mut target = group.nodes[group.shard(to).0].connect();
-        let before = target.must("DBSIZE").integer();
-        let words = ["reshard", &entry, "--from", &ids[0], "--to", &ids[1], "--slots", SLOTS, "--key-by-key"];
-        let child = begin(&[&words[..], &["--pipeline", "3", "--timeout", "1000", "--yes"]].concat());
-        let arrived = 5 + random.below(60) as i64;
-        assert!(holds_within(LIMIT, || target.must("DBSIZE").integer() > before + arrived));
-        strike(&mut group, fault, &mut random, from, to);
-        let (code, said) = end_of(child);
-        group.settle();
-        let mut fixed = cluster(&["fix", &entry, "--cluster-replace", "--cluster-yes"]);
-        // A node that has just come back may be found failing by the tool for a moment.
-        assert!(
-            holds_within(LIMIT, || {
-                fixed.code == 0 || {
-                    fixed = cluster(&["fix", &entry, "--cluster-replace", "--cluster-yes"]);
-                    fixed.code == 0
-                }
-            }),
-            "seed {seed}, reshard {code} {said}: {}",
-            fixed.all()
-        );
-        group.settle();
-        let writes = load.done();
-        let written = load.stop();
-        let primaries: Vec<&Server> =
-            [group.shard(0).0, group.shard(1).0, 2].iter().map(|place| &group.nodes[*place]).collect();
-        println!("seed {seed}: reshard {code}, {writes} writes");
-        let keys = written.keys();
-        written.check(&primaries, KEYS as i64);
-        check_filled(&primaries, KEYS);
-        let mut client = Routed::new(&ports);
-        keys.iter().for_each(|key| assert_eq!(client.cmd(key, &["DEL", key]).to_string(), ":1"));
-    }
-}
 
 /// Which MIGRATE leaves when one side ends before the source has removed the key: here made by COPY.
 #[test]
@@ -204,51 +39,6 @@ fn a_key_that_was_left_on_both_sides_comes_back_when_it_is_removed() {
         let mut routed = Routed::new(&[here.port, there.port]);
         assert_eq!(routed.cmd("{06S}key", &["GET", "{06S}key"]).text(), "old", "{kind:?}");
     }
-}
-
-/// A second reshard of slots that are under way does not begin, and the first is not disturbed.
-#[test]
-fn slots_that_are_under_way_are_not_given_away_twice() {
-    let nodes = [node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[]), node(Kind::Slotcore, &[])];
-    let all: Vec<&Server> = nodes.iter().collect();
-    join(&all);
-    fill(&all, KEYS);
-    let ids: Vec<String> = nodes.iter().map(id_of).collect();
-    let entry = nodes[2].address();
-    let reshard = |to: usize| {
-        let words = [
-            "reshard",
-            &entry,
-            "--from",
-            &ids[0],
-            "--to",
-            &ids[to],
-            "--slots",
-            "5000",
-            "--pipeline",
-            "1",
-            "--key-by-key",
-        ];
-        begin(&[&words[..], &["--yes"]].concat())
-    };
-    let load = Load::start(&nodes.each_ref().map(|node| node.port), 2, 9);
-    let child = reshard(1);
-    let mut source = nodes[0].connect();
-    assert!(holds_within(LIMIT, || source.must("CLUSTER NODES").text().contains("->-")));
-    for to in [1, 2] {
-        let (code, said) = end_of(reshard(to));
-        // Which of them it sees first depends on the moment.
-        let is_refused =
-            ["migrating", "importing", "do not agree", "the owner of hash slot", "another 'slotcore cluster'"]
-                .iter()
-                .any(|reason| said.contains(reason));
-        assert!(code == 1 && is_refused, "{code} {said}");
-    }
-    let (code, said) = end_of(child);
-    assert_eq!(code, 0, "{said}");
-    super::nodes::wait_until_all_agree(&all);
-    load.end(&all, KEYS as i64);
-    check_filled(&all, KEYS);
 }
 
 /// Who waits for a key, listens, or has queued commands when the slot is opened and given away.

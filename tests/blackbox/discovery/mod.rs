@@ -1,4 +1,4 @@
-//! Nodes with `cluster-discovery`: they form a cluster, take a newcomer in, and forget who is gone. Redis has no such thing.
+//! Nodes with `cluster-discovery` form a cluster. In tests/clusters/discovery.rs they also replace those who are gone.
 
 mod resizing;
 
@@ -53,11 +53,6 @@ impl Node {
         client.cmd(&["AUTH", "secret"]);
         let reply = client.line(line);
         (!reply.is_error()).then(|| reply.text())
-    }
-
-    fn kill(&mut self) {
-        self.child.kill().expect("the node can be killed");
-        self.child.wait().expect("the node has ended");
     }
 }
 
@@ -120,33 +115,11 @@ fn hosts(ports: &[u16]) -> String {
 }
 
 #[test]
-fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
+fn nodes_with_a_password_and_without_config_form_a_cluster() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
-    let ports: Vec<u16> = (0..7).map(|_| free_port()).collect();
-    let mut nodes: Vec<Node> = ports[..6].iter().map(|port| Node::start(*port, &hosts(&ports[..6]))).collect();
+    let ports: Vec<u16> = (0..6).map(|_| free_port()).collect();
+    let nodes: Vec<Node> = ports.iter().map(|port| Node::start(*port, &hosts(&ports))).collect();
     must_be_in_order(&nodes.iter().collect::<Vec<_>>(), FORM_LIMIT, "no cluster of six");
-    // Not before now, so that the six do not wait for it; it knows more hosts than they do, and comes by itself.
-    let newcomer = Node::start(ports[6], &hosts(&ports));
-    let all_know_it = || {
-        let knows = |node: &Node| node.ask("CLUSTER NODES").is_some_and(|nodes| nodes.lines().count() == 7);
-        nodes.iter().chain([&newcomer]).all(knows)
-    };
-    assert!(holds_within(FORM_LIMIT, all_know_it), "{:?}", newcomer.ask("CLUSTER NODES"));
-    // A primary that is lost: its replica takes over, and the newcomer becomes the replica that then lacks.
-    let is_primary = |node: &Node| node.ask("CLUSTER NODES").is_some_and(|nodes| nodes.contains("myself,master"));
-    let lost = nodes.iter().position(is_primary).expect("a primary");
-    let mut lost = nodes.remove(lost);
-    lost.kill();
-    let left: Vec<&Node> = nodes.iter().chain([&newcomer]).collect();
-    must_be_in_order(&left, REPLACE_LIMIT, "the lost node was not replaced");
-
-    // A primary that is lost, and another node at its address before anyone has missed it: nobody would look for the lost one.
-    let lost = nodes.iter().position(is_primary).expect("a primary");
-    let mut lost = nodes.remove(lost);
-    lost.kill();
-    let replacement = Node::start(lost.port, &hosts(&ports));
-    let left: Vec<&Node> = nodes.iter().chain([&newcomer, &replacement]).collect();
-    must_be_in_order(&left, REPLACE_LIMIT, "the node that lost its address was not replaced");
 }

@@ -4,7 +4,7 @@
 //! frame, of the talk before it, and of the file with its checksum.
 
 use super::compare::{Sameness, assert_same};
-use super::fake::{FakePrimary, HISTORY, rdb};
+use super::fake::{FakePrimary, HISTORY};
 use super::nodes::{Info, SYNC_LIMIT, fill, follow, granted, node, resident_bytes, settle};
 use super::proxy::{Proxy, Way};
 use super::seed;
@@ -148,70 +148,6 @@ fn an_odd_answer_to_psync_is_no_end() {
         let _link = primary.synchronised("after", "all", 7);
         wait_for_key(&replica, "after", "all");
         assert!(replica.connect().line("GET own").is_nil());
-    }
-}
-
-/// What a primary may send in place of the file. redis-server ends when it finds a file damaged, so it is not shown here.
-#[test]
-fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
-    if !Kind::Slotcore.is_slotcore() {
-        return; // a redis-server in slotcore's place ends by its own design
-    }
-    let whole = rdb("k", "v");
-    let with_length = |length: usize, bytes: &[u8]| [format!("${length}\r\n").as_bytes(), bytes].concat();
-    let mut newer = whole.clone();
-    newer[5..9].copy_from_slice(b"9999");
-    let mut odd_type = whole.clone();
-    odd_type[11] = 0xc8;
-    let mut wrong_sum = whole.clone();
-    *wrong_sum.last_mut().expect("a byte") = 1;
-    let mut long_key = whole.clone();
-    long_key[12] = 0x7f;
-    let importing = b"VALKEY080\xf3\x01x\x01\x01\x02\xff\0\0\0\0\0\0\0\0";
-    let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\x80\xff\0\0\0\0\0\0\0\0";
-    let file = |records: &[u8]| [b"REDIS0010", records, b"\xff\0\0\0\0\0\0\0\0"].concat();
-    let (listpack, twice) = (file(b"\x10\x01k\x03abc"), file(b"\x00\x01k\x01a\x00\x01k\x01b"));
-    let library = file(b"\xf5\x16#!lua name=l\nnosuch(1)");
-    let damages: Vec<(&str, Vec<u8>)> = vec![
-        ("a length that is none", b"$x\r\n".to_vec()),
-        ("a negative length", b"$-1\r\n".to_vec()),
-        ("a length without end", [b"$9223372036854775807\r\n".as_slice(), &whole[..20]].concat()),
-        ("an error", b"-ERR no file today\r\n".to_vec()),
-        ("a mark that is too short", b"$EOF:abc\r\n".to_vec()),
-        ("no file", with_length(5, b"XXXXX")),
-        ("an empty file", with_length(0, b"")),
-        ("half a file", with_length(whole.len(), &whole[..whole.len() / 2])),
-        ("a file that ends early", with_length(whole.len() / 2, &whole[..whole.len() / 2])),
-        ("a newer version", with_length(newer.len(), &newer)),
-        ("slots that Valkey imports", with_length(importing.len(), importing)),
-        ("a field with a negative expiry", with_length(expiring.len(), expiring)),
-        ("a damaged value", with_length(listpack.len(), &listpack)),
-        ("a key that is there twice", with_length(twice.len(), &twice)),
-        ("a library that fails", with_length(library.len(), &library)),
-        ("an unknown type", with_length(odd_type.len(), &odd_type)),
-        ("a wrong checksum", with_length(wrong_sum.len(), &wrong_sum)),
-        ("a key longer than the file", with_length(long_key.len(), &long_key)),
-        ("a mark that does not come", [b"$EOF:", [b'a'; 40].as_slice(), b"\r\n", &whole, &[b'b'; 40]].concat()),
-    ];
-    let replica = node(Kind::Slotcore, SHORT);
-    replica.connect().must("SET own data");
-    let primary = FakePrimary::start();
-    follow(&replica, primary.port);
-    for (what, bytes) in damages {
-        let (mut link, asked) = primary.asked();
-        assert_eq!(replica.connect().line("GET own").to_string(), "'data'", "before {what}");
-        assert_ne!(asked[1], HISTORY.as_bytes(), "{what}: a history of which it has nothing");
-        link.send(format!("+FULLRESYNC {HISTORY} 10\r\n").as_bytes());
-        link.try_send(&bytes);
-        drop(link);
-        let info = Info::of(&replica);
-        assert!(info.is("master_link_status", "down"), "{what}: {}", info.replication());
-    }
-    let _link = primary.synchronised("whole", "again", 10);
-    wait_for_key(&replica, "whole", "again");
-    assert!(replica.connect().line("GET k").is_nil());
-    for obstacle in ["version 9999", "were being imported", "an invalid expiry", "duplicated key", "nosuch"] {
-        assert!(replica.log().contains(obstacle), "{}", replica.log());
     }
 }
 

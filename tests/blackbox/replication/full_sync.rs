@@ -8,8 +8,8 @@ use super::compare::{Sameness, assert_same};
 use super::fake::FakePrimary;
 use super::load::Load;
 use super::nodes::{
-    Info, PAIRS, SYNC_LIMIT, fill, follow, follow_nobody, granted, is_up, node, pairs, resident_bytes, settle,
-    state_of, wait_for_replicas,
+    Info, PAIRS, SYNC_LIMIT, fill, follow, granted, is_up, node, pairs, resident_bytes, settle, state_of,
+    wait_for_replicas,
 };
 use super::proxy::{Proxy, Way};
 use super::seed;
@@ -364,39 +364,4 @@ fn a_replica_that_does_not_read_its_file_holds_up_no_other() {
     settle(&primary, &replica);
     assert_eq!(replica.connect().must("GET later").text(), "v");
     assert!(receives(), "{}", Info::of(&primary).replication());
-}
-
-/// A snapshot begins when nothing else is on its way to those who wait for it.
-#[test]
-fn a_client_that_asks_to_sync_behind_unread_replies_holds_up_no_replica() {
-    let primary = node(Kind::Slotcore, &["--cores", "1", "--repl-timeout", "2", "--repl-ping-replica-period", "1"]);
-    fill(&primary, 1, 1 << 20);
-    let mut still = primary.connect();
-    still.send(format!("{}PSYNC ? -1\r\n", "GET fill:0\r\n".repeat(30)).as_bytes());
-    assert!(holds_within(SYNC_LIMIT, || granted(&primary).0 == 1));
-    let replica = node(Kind::Slotcore, &[]);
-    follow(&replica, primary.port);
-    settle(&primary, &replica);
-}
-
-/// A client's core may let REPLICAOF pass just before it hears that the primary's data are about to be loaded.
-#[test]
-fn a_change_of_mind_right_before_loading_leaves_no_node_loading() {
-    let primary = node(Kind::Slotcore, &[]);
-    fill(&primary, 10, 10);
-    let mut server = node(Kind::Slotcore, &["--appendonly", "yes"]);
-    // On several cores.
-    for round in 0..4 {
-        let mut client = server.connect();
-        client.must(&format!("SET own {round}"));
-        follow(&server, primary.port);
-        client.send(b"DEBUG SLEEP 1\r\nREPLICAOF NO ONE\r\n");
-        client.read();
-        client.read();
-        follow_nobody(&server);
-        assert!(holds_within(SYNC_LIMIT, || !client.line("SET then v").is_error()), "{}", server.log());
-    }
-    server.restart();
-    let mut client = server.connect();
-    assert!(holds_within(SYNC_LIMIT, || client.line("GET then").to_string() == "'v'"), "{}", server.log());
 }

@@ -3,7 +3,7 @@
 use nix::sys::signal::Signal;
 
 use super::compare::{Sameness, assert_same};
-use super::nodes::{PAIRS, SYNC_LIMIT, fill, follow, granted, node, node_with_file, pair, settle, wait_for_replicas};
+use super::nodes::{PAIRS, SYNC_LIMIT, fill, follow, granted, node, node_with_file, pair, settle};
 use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, holds_within};
 
@@ -95,43 +95,6 @@ fn keys_that_expired_while_the_primary_was_down_are_gone_on_replicas() {
         assert_eq!(replica.connect().must("DBSIZE").integer(), 42);
         assert_same(&primary, &[&replica], Sameness::All);
     }
-}
-
-/// DEBUG RELOAD leaves out what has expired, too: replicas are told, and the append-only files.
-#[test]
-fn keys_that_a_reload_leaves_out_are_gone_everywhere() {
-    let (mut primary, replica) =
-        (node(Kind::Slotcore, &["--appendonly", "yes", "--appendfsync", "always"]), node(Kind::Slotcore, &[]));
-    follow(&replica, primary.port);
-    settle(&primary, &replica);
-    let mut client = primary.connect();
-    client.must("DEBUG SET-ACTIVE-EXPIRE 0");
-    client.must("SET n 100 PX 20");
-    settle(&primary, &replica);
-    let mut other = replica.connect();
-    assert!(holds_within(SYNC_LIMIT, || other.must("EXISTS n").integer() == 0));
-    client.must("DEBUG RELOAD");
-    assert_eq!(client.must("INCR n").integer(), 1);
-    settle(&primary, &replica);
-    assert_eq!(other.must("GET n").text(), "1");
-    assert_eq!(restart_and_write(&mut primary).must("GET n").text(), "1");
-}
-
-/// The data of a reload that has not saved them before are others than those of the replicas.
-#[test]
-fn replicas_are_sent_what_a_reload_has_found() {
-    let (primary, replica) = pair(Kind::Slotcore, Kind::Slotcore, &[]);
-    let mut client = primary.connect();
-    client.must("SET k old");
-    client.must("SAVE");
-    client.must("SET k new");
-    settle(&primary, &replica);
-    client.must("DEBUG RELOAD NOSAVE");
-    assert_eq!(client.must("GET k").text(), "old");
-    let mut other = replica.connect();
-    assert!(holds_within(SYNC_LIMIT, || other.line("GET k").to_string() == "'old'"));
-    settle(&primary, &replica);
-    wait_for_replicas(&primary, 1);
 }
 
 /// The stream has selected another database than 0 when the replica stops. After a crash the offset is not known.

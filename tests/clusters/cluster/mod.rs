@@ -12,10 +12,12 @@
 //! All times are virtual. Everything here may be called from several threads.
 
 mod client;
+pub mod load;
 mod node;
 #[path = "../../blackbox/support/reply.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod reply;
+pub mod script;
 mod view;
 
 use std::sync::Mutex;

@@ -1,0 +1,38 @@
+//! Nodes with `cluster-discovery` form a cluster and keep it in order by themselves.
+
+use std::time::Duration;
+
+use crate::cluster::script::with_cores;
+use crate::cluster::{Cluster, Node, PORT, eventually, wait_until};
+use crate::run::simulate;
+
+/// Waits until the nodes know just each other, and three primaries with slots have one replica each.
+fn wait_until_in_order(cluster: &Cluster) {
+    eventually(Duration::from_secs(60), || {
+        cluster.settled()?;
+        let view = cluster.nodes()[0].view().unwrap();
+        let is_followed = |id| view.iter().any(|member| member.primary_id.as_ref() == Some(id));
+        let shards_count = view.iter().filter(|member| member.slots_count() > 0 && is_followed(&member.id)).count();
+        (shards_count == 3 && view.len() == 6).then_some(()).ok_or_else(|| format!("the shards are uneven: {view:?}"))
+    });
+}
+
+#[test]
+fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
+    simulate(1, |seed| {
+        let hosts: Vec<String> = (1..=6).map(|number| format!("10.0.1.{number}:{PORT}")).collect();
+        let options = format!("--cluster-node-timeout 3000 --cluster-discovery hosts:{}", hosts.join(","));
+        let cluster = Cluster::unjoined(6, &with_cores(seed, &options));
+        wait_until_in_order(&cluster);
+        // The six do not look for it: it comes by itself.
+        cluster.start_node_with(&format!("{options},10.0.1.7:{PORT}"));
+        let knows_all = |node: &Node| node.view().is_some_and(|view| view.len() == 7);
+        wait_until("all know the newcomer", || cluster.nodes().iter().all(knows_all));
+        // Its replica takes over, and the newcomer follows that one.
+        cluster.primary_of(0).retire();
+        wait_until_in_order(&cluster);
+        // Another node has the address before anyone has missed the lost one.
+        cluster.primary_of(16383).replace();
+        wait_until_in_order(&cluster);
+    });
+}

@@ -1,0 +1,81 @@
+//! Networks that part the nodes: who goes on serving, who stops, and what they agree on afterwards.
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, wait_until};
+use crate::linux::Link;
+use crate::run::simulate;
+
+/// `test` gets 3+3 nodes, and the primary and the replica of the key `b`, which are the nodes 0 and 3.
+fn on_six_nodes(test: fn(&Cluster, &Node, &Node)) {
+    simulate(3, move |seed| {
+        let cluster = Cluster::joined(3, &[0, 1, 2], &with_cores(seed, ""));
+        let [primary, _, _, replica] = cluster.first();
+        test(&cluster, &primary, &replica);
+        replica.wait_for_data_of(&primary);
+    });
+}
+
+/// `is_down` gets the indexes of the sender and the receiver.
+fn set_links(cluster: &Cluster, is_down: fn(usize, usize) -> bool) {
+    for from in cluster.nodes() {
+        for to in cluster.nodes() {
+            from.host.set_link_to(to.host, Link { is_down: is_down(from.index, to.index), ..Link::default() });
+        }
+    }
+}
+
+fn heal(cluster: &Cluster) {
+    set_links(cluster, |_, _| false);
+    cluster.wait_until_settled();
+}
+
+#[test]
+fn a_primary_on_its_own_is_replaced_by_its_replica() {
+    on_six_nodes(|cluster, primary, replica| {
+        primary.client().check(&[("SET {b}kept before", "+OK"), ("WAIT 1 0", ":1")]);
+        set_links(cluster, |from, to| (from == 0) != (to == 0));
+        wait_until("the primary stops", || primary.refuses("SET b lost", "CLUSTERDOWN"));
+        wait_until("the replica serves", || replica.ask("SET b after") == "+OK");
+        assert!(primary.is_primary() && primary.refuses("SET b lost", "CLUSTERDOWN"));
+        set_links(cluster, |_, _| false);
+        wait_until("the old primary redirects", || {
+            let reply = primary.ask("SET b lost");
+            assert!(reply.is_error(), "it serves what it no longer has");
+            reply.to_string().starts_with("-MOVED")
+        });
+        cluster.wait_until_settled();
+        assert!(cluster.replica_of(replica) == *primary);
+        assert_eq!(replica.ask("MGET b {b}kept"), "['after', 'before']");
+    });
+}
+
+#[test]
+fn a_shard_on_its_own_serves_nothing_and_loses_nothing() {
+    on_six_nodes(|cluster, primary, replica| {
+        set_links(cluster, |from, to| [0, 3].contains(&from) != [0, 3].contains(&to));
+        wait_until("the primary stops", || primary.refuses("SET b written", "CLUSTERDOWN"));
+        for node in [1, 2, 4, 5].map(|index| cluster.node(index)) {
+            wait_until("the others stop", || node.field("CLUSTER INFO", "cluster_state").unwrap() == "fail");
+        }
+        assert!(primary.refuses("GET b", "CLUSTERDOWN"));
+        assert!(!replica.is_primary(), "two nodes of six are no majority");
+        // The majority holds the primary for failed, so the replica may still take over.
+        heal(cluster);
+        cluster.primary_of(0).client().check(&[("GET b", "'written'"), ("SET b again", "+OK")]);
+    });
+}
+
+#[test]
+fn replicas_on_their_own_change_nothing() {
+    on_six_nodes(|cluster, primary, replica| {
+        let (before, id) = (primary.view().unwrap(), replica.id());
+        set_links(cluster, |from, to| (from < 3) != (to < 3));
+        let is_missed = || primary.view().unwrap().iter().any(|member| member.id == id && member.has_flag("fail"));
+        wait_until("the replica is missed", is_missed);
+        assert_eq!(primary.ask("SET b served"), "+OK");
+        sleep_ms(3000);
+        assert!(!cluster.nodes()[3..].iter().any(Node::is_primary));
+        heal(cluster);
+        assert!(primary.view().unwrap().iter().zip(&before).all(|(now, before)| now.has_role_of(before)));
+    });
+}

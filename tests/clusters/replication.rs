@@ -1,0 +1,182 @@
+//! A primary and a replica without a cluster: full synchronisations that go wrong, and restarts.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+
+use crate::cluster::script::{DURABLE, with_cores};
+use crate::cluster::{Cluster, Node, PORT, wait_until};
+use crate::linux::Host;
+use crate::run::simulate;
+
+/// The replication id of a primary that the test plays.
+const HISTORY: &str = "0123456789012345678901234567890123456789";
+
+/// `test` gets two nodes that do not replicate yet, with these options.
+fn on_two_nodes(options: [&'static str; 2], test: fn(&Node, &Node)) {
+    simulate(3, move |seed| {
+        let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no --repl-ping-replica-period 1"));
+        let [primary, replica] = options.map(|options| cluster.start_node_with(options));
+        test(&primary, &replica);
+    });
+}
+
+fn follow(replica: &Node, primary: Host) {
+    replica.must(&format!("REPLICAOF {} {PORT}", primary.ip()));
+}
+
+fn settle(primary: &Node, replica: &Node) {
+    let is_same = |name| primary.field("INFO replication", name) == replica.field("INFO replication", name);
+    let is_up = || replica.info("master_link_status") == "up";
+    wait_until("the replica catches up", || is_same("master_replid") && is_same("master_repl_offset") && is_up());
+}
+
+/// Plays a primary until PSYNC comes. Returns the link, and the replication id that was asked for.
+fn accept_psync(listener: &TcpListener) -> (TcpStream, String) {
+    let (link, _) = listener.accept().unwrap();
+    let mut lines = BufReader::new(&link).lines().map(Result::unwrap);
+    loop {
+        let count: usize = lines.next().unwrap()[1..].parse().unwrap();
+        let mut words: Vec<String> = (0..count).map(|_| lines.nth(1).unwrap()).collect();
+        match words[0].as_str() {
+            "PSYNC" => return (link, words.remove(1)),
+            "PING" => (&link).write_all(b"+PONG\r\n").unwrap(),
+            _ => (&link).write_all(b"+OK\r\n").unwrap(),
+        }
+    }
+}
+
+/// An RDB file without a checksum.
+fn file(records: &[u8]) -> Vec<u8> {
+    [b"REDIS0010", records, b"\xff\0\0\0\0\0\0\0\0"].concat()
+}
+
+fn with_length(length: usize, bytes: &[u8]) -> Vec<u8> {
+    [format!("${length}\r\n").as_bytes(), bytes].concat()
+}
+
+/// What a primary may send in place of its file.
+fn damaged_files() -> Vec<(&'static str, Vec<u8>)> {
+    let whole = file(b"\xfe\x00\x00\x01k\x01v");
+    let mut newer = whole.clone();
+    newer[5..9].copy_from_slice(b"9999");
+    let mut odd_type = whole.clone();
+    odd_type[11] = 0xc8;
+    let mut wrong_sum = whole.clone();
+    *wrong_sum.last_mut().expect("a byte") = 1;
+    let mut long_key = whole.clone();
+    long_key[12] = 0x7f;
+    let importing = b"VALKEY080\xf3\x01x\x01\x01\x02\xff\0\0\0\0\0\0\0\0";
+    let expiring = b"VALKEY080\x16\x01k\x01\x01f\x01v\x01\0\0\0\0\0\0\x80\xff\0\0\0\0\0\0\0\0";
+    let (listpack, twice) = (file(b"\x10\x01k\x03abc"), file(b"\x00\x01k\x01a\x00\x01k\x01b"));
+    let library = file(b"\xf5\x16#!lua name=l\nnosuch(1)");
+    vec![
+        ("a length that is none", b"$x\r\n".to_vec()),
+        ("a negative length", b"$-1\r\n".to_vec()),
+        ("a length without end", [b"$9223372036854775807\r\n".as_slice(), &whole[..20]].concat()),
+        ("an error", b"-ERR no file today\r\n".to_vec()),
+        ("a mark that is too short", b"$EOF:abc\r\n".to_vec()),
+        ("no file", with_length(5, b"XXXXX")),
+        ("an empty file", with_length(0, b"")),
+        ("half a file", with_length(whole.len(), &whole[..whole.len() / 2])),
+        ("a file that ends early", with_length(whole.len() / 2, &whole[..whole.len() / 2])),
+        ("a newer version", with_length(newer.len(), &newer)),
+        ("slots that Valkey imports", with_length(importing.len(), importing)),
+        ("a field with a negative expiry", with_length(expiring.len(), expiring)),
+        ("a damaged value", with_length(listpack.len(), &listpack)),
+        ("a key that is there twice", with_length(twice.len(), &twice)),
+        ("a library that fails", with_length(library.len(), &library)),
+        ("an unknown type", with_length(odd_type.len(), &odd_type)),
+        ("a wrong checksum", with_length(wrong_sum.len(), &wrong_sum)),
+        ("a key longer than the file", with_length(long_key.len(), &long_key)),
+        ("a mark that does not come", [b"$EOF:", [b'a'; 40].as_slice(), b"\r\n", &whole, &[b'b'; 40]].concat()),
+    ]
+}
+
+#[test]
+fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
+    on_two_nodes(["", "--repl-timeout 5"], |_, replica| {
+        let listener = TcpListener::bind((Host::current().ip(), PORT)).unwrap();
+        let answer = format!("+FULLRESYNC {HISTORY} 10\r\n").into_bytes();
+        replica.must("SET own data");
+        follow(replica, Host::current());
+        let (mut link, _) = accept_psync(&listener);
+        for (what, bytes) in damaged_files() {
+            link.write_all(&[answer.clone(), bytes].concat()).unwrap();
+            drop(link);
+            assert_eq!(replica.info("master_link_status"), "down", "{what}");
+            let asked;
+            (link, asked) = accept_psync(&listener);
+            assert_ne!(asked, HISTORY, "{what}: it has nothing of this history");
+            assert_eq!(replica.ask("GET own"), "'data'", "{what}");
+        }
+        let whole = file(b"\x00\x05whole\x05again");
+        link.write_all(&[answer, with_length(whole.len(), &whole)].concat()).unwrap();
+        wait_until("the file is loaded", || replica.ask("MGET whole k") == "['again', nil]");
+        for obstacle in ["version 9999", "were being imported", "an invalid expiry", "duplicated key", "nosuch"] {
+            replica.wait_for_log(obstacle);
+        }
+    });
+}
+
+/// A snapshot begins when nothing else is on its way to those who wait for it.
+#[test]
+fn a_client_that_asks_to_sync_behind_unread_replies_holds_up_no_replica() {
+    on_two_nodes(["--cores 1 --repl-timeout 2", ""], |primary, replica| {
+        primary.must("SETRANGE large 1000000 end");
+        let mut still = primary.client();
+        still.send(&[&["GET large"; 30][..], &["PSYNC ? -1"]].concat()).unwrap();
+        wait_until("the client has asked", || primary.info("sync_full") == "1");
+        follow(replica, primary.host);
+        settle(primary, replica);
+    });
+}
+
+/// A client's core may let REPLICAOF pass just before it hears that the primary's data are about to be loaded.
+#[test]
+fn a_change_of_mind_right_before_loading_leaves_no_node_loading() {
+    on_two_nodes(["", "--appendonly yes"], |primary, node| {
+        primary.must("MSET a 1 b 2 c 3");
+        // On several cores.
+        for mut client in [(); 4].map(|()| node.client()) {
+            assert_eq!(client.ask("SET own data"), "+OK");
+            follow(node, primary.host);
+            client.ask_all(&["DEBUG SLEEP 1", "REPLICAOF NO ONE"]);
+            wait_until("the node is a primary", || node.ask("REPLICAOF NO ONE") == "+OK");
+            wait_until("it takes writes", || client.ask("SET then v") == "+OK");
+        }
+        wait_until("its files have the write", || {
+            node.client().ask_all(&["SET a 1", "WAITAOF 1 0 0"])[1] == "[:1, :0]"
+        });
+        node.shut_down();
+        node.restart();
+        assert_eq!(node.ask("GET then"), "'v'");
+    });
+}
+
+/// DEBUG RELOAD leaves out what has expired. Replicas and the append-only files are told.
+#[test]
+fn keys_that_a_reload_leaves_out_are_gone_everywhere() {
+    on_two_nodes([DURABLE, ""], |primary, replica| {
+        follow(replica, primary.host);
+        settle(primary, replica);
+        primary.client().check(&[("DEBUG SET-ACTIVE-EXPIRE 0", "+OK"), ("SET n 100 PX 20", "+OK"), ("WAIT 1 0", ":1")]);
+        wait_until("the key expires", || replica.ask("EXISTS n") == ":0");
+        primary.client().check(&[("DEBUG RELOAD", "+OK"), ("INCR n", ":1")]);
+        settle(primary, replica);
+        assert_eq!(replica.ask("GET n"), "'1'");
+        primary.restart();
+        assert_eq!(primary.ask("GET n"), "'1'");
+    });
+}
+
+#[test]
+fn replicas_are_sent_what_a_reload_has_found() {
+    on_two_nodes(["", "--replicaof 10.0.1.1 7000"], |primary, replica| {
+        settle(primary, replica);
+        primary.client().check(&[("SET k old", "+OK"), ("SAVE", "+OK"), ("SET k new", "+OK"), ("WAIT 1 0", ":1")]);
+        primary.client().check(&[("DEBUG RELOAD NOSAVE", "+OK"), ("GET k", "'old'")]);
+        wait_until("the replica has the old value", || replica.ask("GET k") == "'old'");
+        settle(primary, replica);
+        wait_until("it is online", || primary.info("slave0").contains("state=online"));
+    });
+}

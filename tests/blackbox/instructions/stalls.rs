@@ -8,7 +8,7 @@ use super::{Counted, LIMIT, all};
 use crate::support::{Client, holds_within};
 
 /// The instructions of a turn that does one slice of long work.
-const SLICE: u64 = 5_000_000;
+const SLICE: u64 = 1_800_000;
 /// Between two questions about background work. Each question adds turns, and slows that work.
 const POLL_PAUSE: Duration = Duration::from_millis(300);
 
@@ -74,7 +74,7 @@ fn tracked_keys_waiting_clients_and_databases_stall_no_core() {
         client.must(&format!("CONFIG SET tracking-table-max-keys {TRACKED_COUNT}"));
         assert!(holds_within(LIMIT, || client.info_number("tracking_total_keys") <= TRACKED_COUNT as i64));
     });
-    node.check_line(SLICE, "FLUSHALL ASYNC");
+    node.check_line(SLICE / 2, "FLUSHALL ASYNC");
 
     node.check("a key in each of 50 databases", SLICE, |client| {
         all(client, (150..200).flat_map(|db| [format!("SELECT {db}"), "SET key value".to_owned()]));
@@ -91,7 +91,7 @@ fn tracked_keys_waiting_clients_and_databases_stall_no_core() {
     node.check("RESTORE in slices beside waited keys", SLICE, |client| {
         assert!(!client.cmd(&[&b"RESTORE"[..], b"copy", b"0", &payload]).value.is_error());
     });
-    node.check("EXEC that fills 500 waited keys", 6 * SLICE, |client| {
+    node.check("EXEC that fills 500 waited keys", 7 * SLICE, |client| {
         let pushes = (0..500).map(|number| format!("RPUSH queue{number} job"));
         all(client, ["MULTI".to_owned()].into_iter().chain(pushes).chain(["EXEC".to_owned()]));
     });
@@ -99,7 +99,7 @@ fn tracked_keys_waiting_clients_and_databases_stall_no_core() {
     let _idle: Vec<Client> = (0..CLIENTS_COUNT).map(|_| node.server.connect()).collect();
     assert!(holds_within(LIMIT, || node.client.info_number("connected_clients") == CLIENTS_COUNT as i64 + 2));
     // The tick looks at each client. It must not fall into the same turns.
-    for (line, limit) in [("CLIENT UNBLOCK 1", 35_000), ("INFO clients", 200_000)] {
+    for (line, limit) in [("CLIENT UNBLOCK 1", 20_000), ("INFO clients", 200_000)] {
         let turns = node.turns(|client| (0..20).for_each(|_| _ = client.must(line)));
         println!("{line}: {} instructions, {limit} are allowed", turns[10]);
         assert!(turns[10] <= limit, "{line}: {} instructions, more than {limit}", turns[10]);
@@ -113,7 +113,7 @@ fn searches_sorts_and_libraries_take_what_their_size_needs() {
         format!("FUNCTION LOAD \"#!lua name=l{number}\\nredis.register_function('f{number}', function() end)\"")
     };
     all(&mut node.client, (0..100).map(library));
-    node.check("FUNCTION LOAD beside 100 libraries", SLICE / 4, |client| _ = client.must(&library(100)));
+    node.check("FUNCTION LOAD beside 100 libraries", SLICE / 2, |client| _ = client.must(&library(100)));
 
     let texts = long("RPUSH texts", &format!("{}#", "x".repeat(1000)), 300);
     all(
@@ -121,8 +121,8 @@ fn searches_sorts_and_libraries_take_what_their_size_needs() {
         [long("RPUSH list", "element#", 10_000), texts, "SETRANGE zeros 999999 \"\\x00\"".to_owned()],
     );
     node.check_line(SLICE / 20, "LREM list 1 element0");
-    node.check_line(SLICE / 20, "LREM list -1 element9999");
-    node.check_line(SLICE, "LPOS list none");
-    node.check_line(SLICE, "BITPOS zeros 1");
-    node.check_line(SLICE, "SORT texts ALPHA LIMIT 0 1");
+    node.check_line(SLICE / 10, "LREM list -1 element9999");
+    node.check_line(2 * SLICE, "LPOS list none");
+    node.check_line(SLICE / 2, "BITPOS zeros 1");
+    node.check_line(2 * SLICE, "SORT texts ALPHA LIMIT 0 1");
 }

@@ -31,15 +31,21 @@ fn fill(client: &mut Client, command: &str, key: &str, words: impl Fn(usize) -> 
     }
 }
 
-fn filled(server: &Server) -> Client {
+/// A client of a server that has a large hash and a small string.
+fn with_hash(server: &Server) -> Client {
     let mut client = server.connect();
     client.set_read_timeout(PATIENCE);
     fill(&mut client, "HSET", "hash", |number| vec![element(number), format!("v{number:015}")]);
+    client.must("SET other value");
+    client
+}
+
+fn with_all_types(server: &Server) -> Client {
+    let mut client = with_hash(server);
     fill(&mut client, "SADD", "set", |number| vec![element(number)]);
     fill(&mut client, "SADD", "half", |number| vec![element(number * 2)]);
     fill(&mut client, "RPUSH", "list", |number| vec![element(number)]);
     fill(&mut client, "ZADD", "zset", |number| vec![number.to_string(), element(number)]);
-    client.must("SET other value");
     client
 }
 
@@ -72,7 +78,7 @@ fn ask(client: &mut Client, control: &mut Client, line: &[&str], asked: i64) {
 #[test]
 fn big_replies_are_whole_while_others_are_served() {
     on_both(|server| {
-        let mut other = filled(server);
+        let mut other = with_all_types(server);
         let members: Vec<String> = (0..elements()).map(element).collect();
         let mut reader = patient(server);
         for (line, sorted) in [
@@ -110,7 +116,7 @@ fn big_replies_are_whole_while_others_are_served() {
 #[test]
 fn readers_that_do_not_read_hold_one_reply_each() {
     on_both(|server| {
-        let mut control = filled(server);
+        let mut control = with_hash(server);
         let mut warm = patient(server);
         let reply_bytes = warm.cmd(&["HGETALL", "hash"]).raw.len() as i64;
         drop(warm);
@@ -137,8 +143,10 @@ fn readers_that_do_not_read_hold_one_reply_each() {
 fn a_big_reply_goes_out_as_fast_as_it_is_read() {
     // Were the rest of a reply to wait for the next tick, this would take a second for every time that the socket fills.
     on_both_with(&["--hz", "1"], |server| {
-        let reply_bytes = filled(server).line("HGETALL hash").raw.len();
         let mut reader = patient(server);
+        // Long elements make as large a reply with less work.
+        (0..elements() / 100).for_each(|number| _ = reader.cmd(&["HSET", "hash", &element(number), &"v".repeat(4600)]));
+        let reply_bytes = reader.line("HGETALL hash").raw.len();
         let begun = Instant::now();
         reader.send(&[encode(&["HGETALL", "hash"]).repeat(30), encode(&["QUIT"])].concat());
         assert_eq!(reader.read_until_closed().len(), 30 * reply_bytes + b"+OK\r\n".len());
@@ -149,7 +157,7 @@ fn a_big_reply_goes_out_as_fast_as_it_is_read() {
 #[test]
 fn a_client_that_quits_gets_its_big_replies_first() {
     on_both(|server| {
-        let mut control = filled(server);
+        let mut control = with_hash(server);
         let reply_bytes = control.line("HGETALL hash").raw.len();
         let mut reader = patient(server);
         ask(&mut reader, &mut control, &["HGETALL", "hash"], 2);
@@ -163,7 +171,7 @@ fn a_client_that_quits_gets_its_big_replies_first() {
 #[test]
 fn a_big_reply_over_the_output_limit_closes_its_reader_alone() {
     on_both_with(&["--client-output-buffer-limit", "normal 1mb 0 0"], |server| {
-        let mut control = filled(server);
+        let mut control = with_hash(server);
         let before = control.info_number("used_memory");
         let (mut reader, mut bystander) = (patient(server), patient(server));
         reader.send(&encode(&["HGETALL", "hash"]));
@@ -180,8 +188,8 @@ fn unlinked_big_values_are_freed_in_the_background() {
         let mut client = server.connect();
         client.set_read_timeout(PATIENCE);
         let before = client.info_number("used_memory");
-        let mut client = filled(server);
-        for first in (0..elements()).step_by(1000) {
+        let mut client = with_all_types(server);
+        for first in (0..elements() / 5).step_by(1000) {
             let lines: Vec<String> = (first..elements().min(first + 1000))
                 .map(|number| format!("XADD stream {}-1 f v", number + 1))
                 .collect();

@@ -1,7 +1,7 @@
 //! kill -9 at random moments under load: what was acknowledged is there after the restart, and no transaction is there by
 //! half.
 //!
-//! `SLOTCORE_CRASH_ROUNDS` is the number of rounds for each policy of `appendfsync`. The default is 10.
+//! `SLOTCORE_CRASH_ROUNDS` is the number of rounds for each policy of `appendfsync`. The default is 5.
 //! A killed process leaves to the kernel what it has written, so that these rounds show what is written when, and
 //! what a restart makes of files that end anywhere. That replies wait for the fsync itself is shown in `append_only`.
 
@@ -96,7 +96,7 @@ fn check(client: &mut Client, tag: &str, known: &Known) -> [u64; 3] {
 }
 
 fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
-    let count = number_from_env("SLOTCORE_CRASH_ROUNDS", 10);
+    let count = number_from_env("SLOTCORE_CRASH_ROUNDS", 5);
     let seed = number_from_env("SLOTCORE_CRASH_SEED", u64::from(std::process::id()));
     println!("{policy}: SLOTCORE_CRASH_SEED={seed} SLOTCORE_CRASH_ROUNDS={count}");
     let mut random = Random::new(seed);

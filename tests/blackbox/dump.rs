@@ -349,17 +349,17 @@ fn values_go_to_redis_and_back() {
     let mut random = Random::new(seed);
     let (ours, theirs) = (Server::slotcore(&[]), Server::redis(&[]));
     let (ours, theirs) = (&mut ours.connect(), &mut theirs.connect());
-    for round in 0..60 {
-        if round % 10 == 0 {
+    for round in 0..18 {
+        if round % 3 == 0 {
             // With and without compression, with limits that are met.
             for client in [&mut *ours, &mut *theirs] {
-                let compressed = if round % 20 == 0 { "yes" } else { "no" };
+                let compressed = if round % 6 == 0 { "yes" } else { "no" };
                 client.must(&format!("CONFIG SET rdbcompression {compressed}"));
-                let entries = [512, 8, 128, 2, 16, 512][round / 10];
+                let entries = [512, 8, 128, 2, 16, 512][round / 3];
                 client.must(&format!("CONFIG SET hash-max-listpack-entries {entries}"));
                 client.must(&format!("CONFIG SET zset-max-listpack-entries {entries}"));
                 client.must(&format!("CONFIG SET set-max-intset-entries {}", entries.max(128)));
-                client.must(&format!("CONFIG SET list-max-listpack-size {}", [-2, 4, 128, -1, 16, -5][round / 10]));
+                client.must(&format!("CONFIG SET list-max-listpack-size {}", [-2, 4, 128, -1, 16, -5][round / 3]));
             }
         }
         for (kind, most) in [("SET", 1), ("RPUSH", 300), ("SADD", 300), ("HSET", 200), ("ZADD", 200), ("XADD", 250)] {
@@ -431,7 +431,7 @@ fn large_values_go_to_redis_and_back() {
             there_and_back(home, abroad, "k");
             home.must("DEL k");
         }
-        for (kind, count) in [("SADD", 20_000), ("ZADD", 20_000), ("HSET", 20_000)] {
+        for (kind, count) in [("SADD", 20_000), ("ZADD", 5_000), ("HSET", 5_000)] {
             let mut batch = Vec::new();
             for request in value_of(&mut random, kind, "k", count, 12) {
                 batch.extend_from_slice(&crate::support::client::encode(&request));

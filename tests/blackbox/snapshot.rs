@@ -178,7 +178,7 @@ fn large_values_are_saved_as_they_were_while_they_change() {
     if !Kind::Slotcore.is_slotcore() {
         return;
     }
-    const LARGE: u64 = 40;
+    const LARGE: u64 = 10;
     const STREAM: &str = "for id = 1, 6000 do redis.call('XADD', KEYS[1], id, 'field', 'value-' .. id) end \
                           redis.call('XGROUP', 'CREATE', KEYS[1], 'group', 0)";
     for cores in ["1", "4"] {

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
+use crate::cluster::load::MixedLoad;
 use crate::cluster::script::{DURABLE, with_cores};
 use crate::cluster::{Cluster, Node, PORT, wait_until};
 use crate::linux::Host;
@@ -28,6 +29,36 @@ fn settle(primary: &Node, replica: &Node) {
     let is_same = |name| primary.field("INFO replication", name) == replica.field("INFO replication", name);
     let is_up = || replica.info("master_link_status") == "up";
     wait_until("the replica catches up", || is_same("master_replid") && is_same("master_repl_offset") && is_up());
+}
+
+/// Each way, to a replica that is empty and to one that has data of its own, under writes.
+#[test]
+fn every_way_of_a_file_brings_the_same_data() {
+    const WAYS: [(&str, &str); 7] = [
+        ("no", "--repl-diskless-load disabled"),
+        ("no", "--repl-diskless-load swapdb"),
+        ("yes", "--repl-diskless-load disabled"),
+        ("yes", "--repl-diskless-load on-empty-db"),
+        ("yes", "--repl-diskless-load swapdb"),
+        ("yes --rdbcompression no --rdbchecksum no", ""),
+        ("yes --repl-disable-tcp-nodelay yes", "--rdb-del-sync-files yes"),
+    ];
+    simulate(WAYS.len() as u64, |seed| {
+        let (sends, takes) = WAYS[seed as usize % WAYS.len()];
+        let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no"));
+        let primary = cluster.start_node_with(&format!("--repl-diskless-sync {sends}"));
+        primary.must("DEBUG POPULATE 2000 fill 100");
+        let replicas = [(); 2].map(|()| cluster.start_node_with(takes));
+        replicas[1].must("SET own data");
+        let load = MixedLoad::of_all_types(&cluster, seed, ["a", "b", "c"]);
+        replicas.iter().for_each(|replica| follow(replica, primary.host));
+        wait_until("both have synchronised", || {
+            load.hurry();
+            replicas.iter().all(|replica| replica.info("master_link_status") == "up")
+        });
+        load.end(&cluster);
+        replicas.iter().for_each(|replica| replica.wait_for_data_of(&primary));
+    });
 }
 
 /// Plays a primary until PSYNC comes. Returns the link, and the replication id that was asked for.

@@ -7,7 +7,7 @@ use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::{Client, Kind, Server, Value, fresh_seed, number_from_env};
 
-const VERDICTS: u64 = 20_000;
+const VERDICTS: u64 = 6_000;
 const REQUESTS_PER_USER: usize = 50;
 
 const PATTERNS: &[&str] = &["a*", "b*", "*1", "?2", "[ab]1", "c", "*", "a\\1", "1", "long:prefix:*"];

@@ -17,7 +17,7 @@ use crate::support::{Client, Reply, Server, StopAtEnd};
 const KEYS: u64 = 150;
 const PAUSE: Duration = Duration::from_millis(10);
 /// Between two writes of a writer.
-const BETWEEN: Duration = Duration::from_millis(1);
+const BETWEEN: Duration = Duration::from_millis(3);
 
 /// What is said by nodes that may do it in a moment, or know nobody who does.
 const WAITS: &[&str] = &["-TRYAGAIN", "-CLUSTERDOWN", "-LOADING", "-MASTERDOWN", "-READONLY", "-OOM"];

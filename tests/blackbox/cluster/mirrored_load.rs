@@ -17,7 +17,7 @@ const WRITERS: usize = 2;
 /// Hash tags of each writer.
 const TAGS: usize = 12;
 /// Between two writes of a writer, because others need the machine too.
-const BETWEEN: Duration = Duration::from_millis(2);
+const BETWEEN: Duration = Duration::from_millis(4);
 /// Expiries are multiples of this. MIGRATE sends the time that a key has left, so its expiry moves a little.
 const EXPIRY_STEP_MS: u64 = 1_000_000;
 /// The time in the ids of stream entries. It lies ahead, so all servers give the same ids for `*`.

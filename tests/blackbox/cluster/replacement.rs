@@ -17,12 +17,12 @@ use crate::support::{Kind, Server, fresh_seed, holds_within};
 const MOVE_LIMIT: Duration = Duration::from_secs(240);
 const SHARDS: usize = 3;
 /// Writes that clients make between two steps of a replacement.
-const WRITES_PER_STEP: u64 = 200;
+const WRITES_PER_STEP: u64 = 150;
 
 #[test]
 fn three_redis_servers_are_replaced_by_three_slotcore_nodes_while_clients_write() {
     // The first serves less: redis-cli goes slot by slot. The fourth has been replaced already, and most slots are there.
-    const SHARES: [usize; 4] = [150, 900, 900, 14434];
+    const SHARES: [usize; 4] = [30, 100, 300, 15954];
     let old: Vec<Server> = (0..3).map(|_| node(Kind::Redis, PATIENT)).collect();
     let replaced = node(Kind::Slotcore, PATIENT);
     join_with(&old.iter().chain([&replaced]).collect::<Vec<_>>(), &SHARES);

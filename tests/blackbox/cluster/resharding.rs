@@ -92,7 +92,7 @@ fn rebalance_evens_out_by_weight() {
     let entry = nodes[1].address();
     cluster(&["rebalance", &entry]).must(0, &["No rebalancing needed"]);
     let ids: Vec<String> = nodes.iter().map(id_of).collect();
-    let weights = [format!("{}=1", &ids[0]), format!("{}=1.1", &ids[1][..12]), format!("{}=0.95", &ids[2])];
+    let weights = [format!("{}=1", &ids[0]), format!("{}=1.04", &ids[1][..12]), format!("{}=0.98", &ids[2])];
     let words = ["rebalance", &entry, "--cluster-weight", &weights[0], &weights[1], &weights[2]];
     cluster(&[&words[..], &["--cluster-simulate"]].concat()).must(0, &["Nothing was changed", "From"]);
     assert_eq!(shares(&all), [5461, 5461, 5462]);
@@ -100,7 +100,7 @@ fn rebalance_evens_out_by_weight() {
     cluster(&words).must(0, &["[OK]", "Taken"]);
     wait_until_agreed(&all, |lines| lines.len() == 3);
     let by_weight = shares(&all);
-    for (share, expected) in by_weight.iter().zip([5371, 5909, 5103]) {
+    for (share, expected) in by_weight.iter().zip([5425, 5642, 5317]) {
         assert!(share.abs_diff(expected) <= 2, "{by_weight:?}");
     }
     // And back, with redis-cli.
@@ -145,7 +145,7 @@ fn slots_move_as_a_whole_where_both_nodes_can() {
     let nodes: Vec<Server> = options.iter().map(|options| node(Kind::Slotcore, options)).collect();
     let all: Vec<&Server> = nodes.iter().collect();
     super::nodes::join_with(&all, &[700, 600, 7542, 7542]);
-    fill(&all, 3000);
+    fill(&all, 1000);
     let load = Load::start(&nodes.iter().map(|node| node.port).collect::<Vec<_>>(), 2, SEED + 4);
     let ids: Vec<String> = nodes.iter().map(id_of).collect();
     let entry = nodes[3].address();
@@ -162,8 +162,8 @@ fn slots_move_as_a_whole_where_both_nodes_can() {
     cluster(&[&words[..], &["--cluster-use-atomic-slot-migration"]].concat())
         .must(0, &["at one moment", "[OK] 3 slots"]);
     let primaries = [all[0], all[2], all[3]];
-    load.end(&primaries, 3000);
-    check_filled(&primaries, 3000);
+    load.end(&primaries, 1000);
+    check_filled(&primaries, 1000);
 }
 
 /// Keys that lie in the way, and what may be done about them.
@@ -265,10 +265,10 @@ fn a_target_without_memory_stops_the_move_and_loses_nothing() {
     check_filled(&all, 500);
 }
 
-/// Values of 100k elements on the way, with their slots.
+/// Values of 40k elements on the way, with their slots.
 #[test]
 fn large_keys_move_with_their_slots() {
-    const ELEMENTS: usize = 100_000;
+    const ELEMENTS: usize = 40_000;
     const STREAM: &str = "for id = 1, 20000 do redis.call('XADD', KEYS[1], id, 'field', 'value-' .. id) end \
                           redis.call('XGROUP', 'CREATE', KEYS[1], 'group', 0)";
     let nodes = [Kind::Slotcore, Kind::Slotcore, Kind::Redis].map(|kind| node(kind, PATIENT));

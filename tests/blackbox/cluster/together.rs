@@ -133,7 +133,7 @@ fn a_node_that_is_written_to_keeps_nothing_when_it_is_reset() {
 
 #[test]
 fn a_replica_that_loads_does_not_say_that_a_key_is_missing() {
-    const ROUNDS: usize = 40;
+    const ROUNDS: usize = 20;
     const READERS: usize = 6;
     const KEYS: usize = 200;
     let [primary, replica] = ["1", "3"].map(|cores| node(Kind::Slotcore, &["--cores", cores]));

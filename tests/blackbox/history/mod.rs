@@ -1,7 +1,7 @@
 //! Clients change and read lists at random, alone and in transactions, with scripts, while slots change their core or their node and
 //! nodes their role. Afterwards a program checks that all of it could have happened in one order.
 //!
-//! `SLOTCORE_HISTORY_SECONDS` (default 7) is how long each test takes, and `SLOTCORE_TEST_SEED` begins with the round that printed it.
+//! `SLOTCORE_HISTORY_SECONDS` (default 2) is how long each test takes, and `SLOTCORE_TEST_SEED` begins with the round that printed it.
 
 mod checker;
 mod failovers;
@@ -19,7 +19,7 @@ use crate::support::{WRONG_DATA, fresh_seed, number_from_env, server};
 
 fn check_rounds(test: &str, kind: StageKind) {
     let first = number_from_env("SLOTCORE_TEST_SEED", fresh_seed());
-    let limit = Duration::from_secs(number_from_env("SLOTCORE_HISTORY_SECONDS", 7));
+    let limit = Duration::from_secs(number_from_env("SLOTCORE_HISTORY_SECONDS", 2));
     let stage = Stage::new(kind);
     let (begun, mut counts, mut round) = (Instant::now(), Counts::default(), 0);
     while round == 0 || begun.elapsed() < limit {

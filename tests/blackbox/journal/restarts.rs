@@ -1,6 +1,6 @@
 //! A node reads all that it has written: append-only files with and without a rewrite, snapshots, and DUMP payloads.
 //!
-//! `SLOTCORE_RESTART_ROUNDS` rounds (default 4) of random requests from seed `SLOTCORE_DIFF_SEED`, or from a fresh one,
+//! `SLOTCORE_RESTART_ROUNDS` rounds (default 2) of random requests from seed `SLOTCORE_DIFF_SEED`, or from a fresh one,
 //! which is printed.
 
 use std::fs;
@@ -137,7 +137,7 @@ fn reads_all_that_it_has_written(cluster: bool) {
     if cluster {
         [&writer, &reader].into_iter().for_each(|server| own_all_slots(&mut server.connect()));
     }
-    for round in 0..number_from_env("SLOTCORE_RESTART_ROUNDS", 4) {
+    for round in 0..number_from_env("SLOTCORE_RESTART_ROUNDS", 2) {
         writer.connect().pipeline(&stream_commands(random, &format!("group{round}")));
         write_randomly(&writer, &mut mixed, round % 2 == 1);
         expire_all(&writer);

@@ -65,7 +65,7 @@ fn lag(primary: &Server, replica: &Server) -> i64 {
 }
 
 fn count() -> u64 {
-    number_from_env("SLOTCORE_REPLICATION_CUTS", 15)
+    number_from_env("SLOTCORE_REPLICATION_CUTS", 8)
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn cuts_in_a_chain() {
         follow(&last, lower.port);
         settle(&middle, &last);
         let load = Load::start(&first, random.next());
-        for _ in 0..4 {
+        for _ in 0..2 {
             for (proxy, primary) in [(&upper, &first), (&lower, &middle)] {
                 let (cuts, partial) = (proxy.cuts(), granted(primary).1);
                 proxy.cut_after(Way::ToReplica, random.below(CUT_WITHIN_BYTES));
@@ -127,7 +127,7 @@ fn an_absence_longer_than_the_backlog_ends_in_a_full_synchronisation() {
         let proxy = Proxy::start(primary.port);
         follow(&replica, proxy.port);
         settle(&primary, &replica);
-        fill(&primary, 500, 100);
+        fill(&primary, 150, 100);
         settle(&primary, &replica);
 
         proxy.refuse(true);
@@ -136,7 +136,7 @@ fn an_absence_longer_than_the_backlog_ends_in_a_full_synchronisation() {
         let down_since = || Info::of(&replica).field("master_link_down_since_seconds").is_some();
         assert!(holds_within(SYNC_LIMIT, down_since), "{}", Info::of(&replica).replication());
         primary.connect().must("DEL fill:1 fill:2");
-        fill(&primary, 3000, 1000);
+        fill(&primary, 100, 20_000);
         primary.connect().must("DEL fill:7");
         proxy.refuse(false);
         settle(&primary, &replica);

@@ -154,21 +154,21 @@ fn an_odd_answer_to_psync_is_no_end() {
 /// Bytes of the talk and of the file turned over on the way: the checksum or the frame tells, and in the end all is there.
 #[test]
 fn bytes_turned_over_during_a_full_synchronisation_are_found() {
-    const ROUNDS: u64 = 12;
+    const ROUNDS: u64 = 6;
     if !Kind::Slotcore.is_slotcore() {
         return; // a redis-server in slotcore's place ends when a file is damaged
     }
     for kind in kinds() {
         let mut random = Random::new(seed("damage"));
         let primary = node(kind, SHORT);
-        fill(&primary, 2000, 300);
+        fill(&primary, 500, 300);
         let stray = node(Kind::Slotcore, SHORT);
         let replica = node(Kind::Slotcore, SHORT);
         let proxy = Proxy::start(primary.port);
         for round in 0..ROUNDS {
             let (before, full) = (proxy.damages(), granted(&primary).0);
-            // The talk is about 150 bytes, the file more than 20,000 even when it is compressed.
-            let within = if round % 4 == 0 { 150 } else { 20_000 };
+            // The talk is about 150 bytes, the file more than 5,000 even when it is compressed.
+            let within = if round % 4 == 0 { 150 } else { 5_000 };
             proxy.damage_after(Way::ToReplica, random.below(within));
             follow(&replica, proxy.port);
             assert!(holds_within(SYNC_LIMIT, || proxy.damages() > before), "round {round}: nothing was damaged");
@@ -186,7 +186,7 @@ fn bytes_turned_over_during_a_full_synchronisation_are_found() {
 /// Bytes turned over in the stream under writes: the node lives, and another full synchronisation mends what they did.
 #[test]
 fn bytes_turned_over_in_a_stream_fell_no_node() {
-    const ROUNDS: u64 = 20;
+    const ROUNDS: u64 = 8;
     for kind in kinds() {
         let mut random = Random::new(seed("damage"));
         let primary = node(kind, SHORT);

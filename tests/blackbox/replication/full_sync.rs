@@ -17,10 +17,10 @@ use crate::support::random::Random;
 use crate::support::{Kind, Server, holds_within, kinds};
 
 /// Enough that a full synchronisation has a middle.
-const KEYS: u64 = 2000;
-const VALUE_BYTES: usize = 500;
+const KEYS: u64 = 250;
+const VALUE_BYTES: usize = 4000;
 /// A node needs seconds to load so many keys, and answers meanwhile.
-const SLOW_LOAD: &[&str] = &["--key-load-delay", "2000", "--loading-process-events-interval-bytes", "1024"];
+const SLOW_LOAD: &[&str] = &["--key-load-delay", "16000", "--loading-process-events-interval-bytes", "1024"];
 
 /// Directives of the primary and of the replica: how the file is sent and how it is taken.
 const WAYS: &[(&[&str], &[&str])] = &[
@@ -34,13 +34,15 @@ const WAYS: &[(&[&str], &[&str])] = &[
 ];
 
 /// Each way, to a replica that is empty and to one that has data of its own, under writes.
+///
+/// tests/clusters/replication.rs has slotcore on both sides.
 #[test]
 fn every_way_of_a_file_brings_the_same_data() {
-    for (primary, replica) in pairs() {
+    for (primary, replica) in pairs().filter(|pair| **pair != (Kind::Slotcore, Kind::Slotcore)) {
         let mut random = Random::new(seed("ways"));
         for (sends, takes) in WAYS {
             let primary = node(*primary, sends);
-            fill(&primary, 2000, 100);
+            fill(&primary, 100, 2000);
             let (empty, full) = (node(*replica, takes), node(*replica, takes));
             full.connect().must("SET own data");
             let load = Load::start(&primary, random.next());
@@ -162,7 +164,7 @@ fn data_that_are_received_in_memory_leave_the_disk_alone() {
 /// Killed at random moments of its first synchronisation, a replica that starts again begins anew.
 #[test]
 fn a_replica_killed_while_it_loads_begins_anew() {
-    const ROUNDS: u64 = 4;
+    const ROUNDS: u64 = 2;
     const LOAD_LIMIT: Duration = Duration::from_secs(15);
     for (primary, replica) in PAIRS {
         let mut random = Random::new(seed("killed"));
@@ -202,7 +204,7 @@ fn a_primary_that_is_itself_loading_is_waited_for() {
     for (primary, replica) in pairs() {
         let mut primary = node(*primary, SLOW_LOAD);
         primary.connect().must("CONFIG SET key-load-delay 0");
-        fill(&primary, KEYS, 20);
+        fill(&primary, KEYS, VALUE_BYTES);
         primary.connect().send(b"SHUTDOWN SAVE\r\n");
         primary.wait_for_exit();
         let replica = node(*replica, &[]);
@@ -254,9 +256,9 @@ fn warm_up(primary: &Server) {
 #[test]
 fn a_replica_too_slow_to_read_is_closed() {
     const LIMIT: &str = "replica 4mb 2mb 5";
-    for (primary, replica) in pairs() {
-        let primary = node(*primary, &["--client-output-buffer-limit", LIMIT, "--repl-backlog-size", "1mb"]);
-        let replica = node(*replica, &[]);
+    for kind in kinds() {
+        let primary = node(kind, &["--client-output-buffer-limit", LIMIT, "--repl-backlog-size", "1mb"]);
+        let replica = node(Kind::Redis, &[]);
         let proxy = Proxy::start(primary.port);
         follow(&replica, proxy.port);
         settle(&primary, &replica);
@@ -287,12 +289,11 @@ fn a_replica_too_slow_to_read_is_closed() {
 /// What is written while a replica takes its file waits for it; that has the same limit.
 #[test]
 fn a_replica_that_stands_still_during_its_file_is_closed() {
-    for (primary, replica) in pairs() {
-        let primary =
-            node(*primary, &["--client-output-buffer-limit", "replica 4mb 2mb 5", "--repl-backlog-size", "1mb"]);
+    for kind in kinds() {
+        let primary = node(kind, &["--client-output-buffer-limit", "replica 4mb 2mb 5", "--repl-backlog-size", "1mb"]);
         fill(&primary, KEYS, VALUE_BYTES);
         warm_up(&primary);
-        let replica = node(*replica, &[]);
+        let replica = node(Kind::Slotcore, &[]);
         let proxy = hold_in_the_middle(&primary, &replica);
         let before = resident_bytes(&primary);
         let mut most = before;

@@ -15,8 +15,9 @@ const WRITERS: u64 = 3;
 /// Each writer sends so many, however soon the load ends.
 const REQUESTS_MIN: u64 = 100;
 const BATCH_MAX: u64 = 25;
-/// Between two batches of a writer: other tests want the processors, too.
-const BREATH: Duration = Duration::from_millis(1);
+/// The pause between two batches of a writer grows with the age of the load, so that a test that waits costs little.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Requests that wait are served by the writers, mostly; this is how long they wait otherwise.
 const WAITS: &[&str] = &[
     "BLPOP <l> <l> <l> 0.1",
@@ -106,7 +107,7 @@ fn write(mut client: Client, mut random: Random, ends: &AtomicBool) -> u64 {
         }
         pass(&mut client, &batch);
         count += batch.len() as u64;
-        std::thread::sleep(BREATH);
+        std::thread::sleep((since.elapsed() / 25).clamp(PAUSE_MIN, PAUSE_MAX));
     }
     count
 }

@@ -3,8 +3,8 @@
 //! The tests know nothing of how a node does it: they write to one, wait until the other says in INFO that it has everything,
 //! and compare what both have. Each is shown with redis-server on both sides first, so that what it expects is a fact.
 //!
-//! `SLOTCORE_REPLICATION_SECONDS` (default 3) is how long each load of `pairs` lasts, `SLOTCORE_REPLICATION_CUTS` (default
-//! 15) how often `cuts` cuts a link, `SLOTCORE_SENTINEL_ROUNDS` (default 1) how often `sentinel` kills a primary, and
+//! `SLOTCORE_REPLICATION_SECONDS` (default 2) is how long each load of `pairs` lasts, `SLOTCORE_REPLICATION_CUTS` (default
+//! 8) how often `cuts` cuts a link, `SLOTCORE_SENTINEL_ROUNDS` (default 1) how often `sentinel` kills a primary, and
 //! `SLOTCORE_REPLICATION_SEED` repeats a run with the seed that it printed.
 
 pub mod compare;

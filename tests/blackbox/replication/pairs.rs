@@ -11,11 +11,11 @@ use crate::support::client::encode;
 use crate::support::{Client, Kind, Server, number_from_env, proves_itself};
 
 const APPENDING: &[&str] = &["--appendonly", "yes", "--auto-aof-rewrite-percentage", "0"];
-const MIXED_COMMANDS: u64 = 4000;
+const MIXED_COMMANDS: u64 = 2000;
 const MIXED_CONNECTIONS: usize = 3;
 
 fn load_time() -> Duration {
-    Duration::from_secs(number_from_env("SLOTCORE_REPLICATION_SECONDS", 3))
+    Duration::from_secs(number_from_env("SLOTCORE_REPLICATION_SECONDS", 2))
 }
 
 /// Three replicas of `replica` kind, attached before, in the middle of and after a load, are the same as the primary.

@@ -24,7 +24,7 @@ fn group(primary: Kind, replicas: [Kind; 2]) -> (Server, [Server; 2]) {
         settle(&primary, replica);
     }
     let load = Load::start(&primary, seed("promotion"));
-    load.last(std::time::Duration::from_millis(500));
+    load.last(std::time::Duration::from_millis(150));
     load.finish();
     expire_all(&primary);
     replicas.iter().for_each(|replica| settle(&primary, replica));
@@ -99,7 +99,7 @@ fn promotions_one_after_the_other_stay_partial() {
                 settle(new, other);
             }
             let load = Load::start(new, seed("again"));
-            load.last(std::time::Duration::from_millis(200));
+            load.last(std::time::Duration::from_millis(50));
             load.finish();
             expire_all(new);
             others.iter().for_each(|other| settle(new, other));

@@ -23,7 +23,7 @@ fn each_kind_follows_the_other_under_load_and_takes_over() {
     let mut random = Random::new(seed("valkey"));
     for kinds in [[Kind::Valkey, Kind::Slotcore], [Kind::Slotcore, Kind::Valkey]] {
         let [first, second] = kinds.map(|kind| node(kind, &[]));
-        fill(&first, 500, 100);
+        fill(&first, 100, 500);
         let load = Load::start(&first, random.next());
         follow(&second, first.port);
         assert!(holds_within(SYNC_LIMIT, || is_up(&second)), "{}", second.log());

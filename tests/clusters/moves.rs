@@ -174,3 +174,19 @@ fn a_backup_fails_if_a_snapshot_has_half_of_an_imported_slot() {
         assert!(output.contains("slots were being imported") && !output.contains("is saved"), "{output}");
     });
 }
+
+/// A node that starts with old keys of another one's slot imports that slot.
+#[test]
+fn a_node_that_imports_a_slot_learns_of_its_new_owner() {
+    simulate(1, |_| {
+        let cluster = Cluster::create(3, 0, "");
+        let (source, target, importer) = (cluster.node(0), cluster.node(1), cluster.node(2));
+        assert_eq!(importer.ask(&format!("CLUSTER SETSLOT 0 IMPORTING {}", source.id())), "+OK");
+        fill(&source);
+        migrate(&source, &target);
+        cluster.wait_until_settled();
+        assert_eq!(importer.myself().unwrap().open_slots, [0]);
+        tool(&format!("fix {} --cluster-yes", source.address())).unwrap();
+        assert_has_all_keys(&target);
+    });
+}

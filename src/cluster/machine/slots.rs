@@ -62,7 +62,8 @@ impl Machine {
         !self.state.importing_from.is_empty()
     }
 
-    /// The new owners of slots; returns how many `leader` has lost.
+    /// The new owners of slots; returns how many `leader` has lost. A slot that this node imports stays open, whoever
+    /// owns it: only an administrator closes it.
     fn rebind(
         &mut self,
         now: Now,
@@ -82,15 +83,6 @@ impl Machine {
         }
         for slot in claimed.without(&own).iter() {
             let before = self.state.owner(slot);
-            // Whoever imports a slot closes it by hand; what a replica knows of that is its primary's affair. A replica that has taken
-            // over from the source is the source now.
-            let is_heir = |source: &NodeIndex| {
-                self.is_one_shard(*source, owner) && before.is_none_or(|before| self.is_one_shard(before, owner))
-            };
-            let source = self.state.importing_from.get(&slot);
-            if source.is_some_and(|source| !is_heir(source)) && self.state.myself().is_primary() {
-                continue;
-            }
             if before.is_some_and(|before| !self.yields(slot, before, owner, epoch)) {
                 continue;
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::clients::SLOTS;
 use super::events::Action;
-use super::history::{Backup, IncidentKind};
+use super::history::{Backup, Incident, IncidentKind};
 use super::plan::{Persistence, spread};
 use super::random::Random;
 use super::stage::{Phase, Stage};
@@ -337,6 +337,20 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
 pub fn fix_undone_moves(stage: &Stage) {
     let incidents = stage.history().incidents.clone();
     if incidents.iter().any(|incident| incident.may_be_undone(&incidents, stage.plan.persistence())) {
+        fix(stage, &stage.cluster.nodes()[0]).ok();
+    }
+}
+
+/// Finishes the move of `slot` if its target may not know of it: after a loss of power, or because a replica has taken over
+/// without its primary's help (docs/cluster.md, "Failover during a move").
+pub fn fix_forgotten_import(stage: &Stage, slot: u16) {
+    let (incidents, takeovers) = (stage.history().incidents.clone(), stage.roles().takeovers);
+    let may_be_forgotten = |incident: &Incident| {
+        matches!(&incident.kind, IncidentKind::KeyMove { slots, .. } if slots.contains(&slot))
+            && (incident.may_be_undone(&incidents, stage.plan.persistence())
+                || takeovers.iter().any(|takeover| !takeover.is_orderly && takeover.at > incident.began))
+    };
+    if incidents.iter().any(may_be_forgotten) {
         fix(stage, &stage.cluster.nodes()[0]).ok();
     }
 }

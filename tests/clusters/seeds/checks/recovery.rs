@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::administrator::{fix_undone_moves, settle_members, tidy_up};
+use super::super::administrator::{fix_forgotten_import, fix_undone_moves, settle_members, tidy_up};
 use super::super::clients::{Call, Ledger, Request, Router, SLOTS};
 use super::super::history::Answer;
 use super::super::stage::Stage;
@@ -32,6 +32,9 @@ pub fn recover(stage: &Stage) {
             let request = Request { slot, calls: vec![Call::append(slot, Ledger::List, element)] };
             let exchange = router.send(&[request], None).remove(0);
             let is_served = matches!(exchange.answer, Answer::Replies(_));
+            if matches!(&exchange.answer, Answer::Refused(error) if error.starts_with("ASK ")) {
+                fix_forgotten_import(stage, slot);
+            }
             is_served.then_some(()).ok_or_else(|| format!("a slot is not served: {exchange}"))
         });
     }

@@ -8,6 +8,8 @@ use crate::number_from_env;
 use crate::world::{World, ip};
 
 const NODE_TIMEOUT_MS: u64 = 15_000;
+/// All links open at once, and the nodes wait two seconds before they serve.
+const START_MS: u64 = 3000;
 const LIMIT_MS: u64 = 120_000;
 
 /// Starts primaries with one replica each, from the nodes.conf of a formed cluster. Forming it would take far longer.
@@ -38,22 +40,21 @@ fn a_thousand_nodes() {
     let nodes_count = number_from_env("SLOTCORE_SIM_NODES").unwrap_or(1000);
     let primaries_count = nodes_count as usize / 2;
     let mut world = start_cluster(primaries_count);
-    // All links open at once. Their pings spread out within this time.
-    world.run(NODE_TIMEOUT_MS);
+    world.run(START_MS);
     assert!(world.up().all(|node| world.state(node).health() == Health::Ok));
 
-    let before = world.traffic;
+    // Until the node timeout, the others only try to connect to the killed node. So they send what idle nodes send.
+    let (replica, before) = (Some(world.id(primaries_count)), world.traffic);
+    world.kill(0);
     world.run(NODE_TIMEOUT_MS);
     let rate = |count: u64| count * 1000 / NODE_TIMEOUT_MS / nodes_count;
     let (packets, bytes) = (rate(world.traffic.packets - before.packets), rate(world.traffic.bytes - before.bytes));
     println!("Each of {nodes_count} idle nodes sends {packets} packets and {bytes} bytes a second");
 
-    let replica = Some(world.id(primaries_count));
-    world.kill(0);
     let all_know = |world: &World| {
         let mut states = world.up().map(|node| world.state(node));
         states.all(|state| state.owner(Slot::new(0)).map(|owner| state.node(owner).id) == replica)
     };
-    let took_ms = world.run_until(LIMIT_MS, all_know).expect("all nodes learn of the new primary");
+    let took_ms = NODE_TIMEOUT_MS + world.run_until(LIMIT_MS, all_know).expect("all nodes learn of the new primary");
     println!("All know the new primary {took_ms} ms after the old one was killed");
 }

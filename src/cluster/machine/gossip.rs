@@ -143,9 +143,11 @@ impl Machine {
                 node.contact.pong_ms = node.contact.pong_ms.max(now.ms.saturating_sub(ago_ms.max(0) as u64));
             }
         }
-        let address = self.address_told(told);
-        let node = self.state.node(index);
-        if node.is_unreachable() && !is_bad && !told.flags.has(NodeFlags::NO_ADDRESS) && node.address != address {
+        if !node.is_unreachable() || is_bad || told.flags.has(NodeFlags::NO_ADDRESS) {
+            return;
+        }
+        let (address, node) = (self.address_told(told), self.state.node(index));
+        if node.address != address {
             // The sender reaches it, elsewhere.
             if let Some(link) = node.contact.link {
                 self.close(link);

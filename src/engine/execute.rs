@@ -75,8 +75,9 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return refuse(core, Some(call.command), &CommandError::OutOfMemory, output);
     }
-    if call.caller.is_import | core.config.import_mode {
-        return run_for_other_server(core, call, output);
+    if call.caller.is_import | core.config.import_mode || core.keyspace.keeps_expired() && writes_on_primary(core, call)
+    {
+        return run_beside_expired_keys(core, call, output);
     }
     timed(core, call, 0, output, |cx| handle(cx, call));
 }
@@ -95,15 +96,20 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
     }
 }
 
-/// Runs a command that comes from the source of a slot migration, or while a tool copies another server (`import-mode`).
+fn writes_on_primary(core: &Core, call: &Call<'_>) -> bool {
+    !core.replication.role.is_replica() && call.command.spec().flags.has(Flags::WRITE)
+}
+
+/// Runs a command while expired keys are kept: it comes from the source of a slot migration, a tool copies another server
+/// (`import-mode`), or it is a write that runs while a pause begins or ends.
 #[cold]
-fn run_for_other_server(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+fn run_beside_expired_keys(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     if call.caller.is_import {
         return run_import(core, call, output);
     }
     // Replicas and files would find an expired key that a write has only read. So the write removes it.
     let now = core.keyspace.now();
-    if call.command.spec().flags.has(Flags::WRITE) && !core.replication.role.is_replica() {
+    if writes_on_primary(core, call) {
         core.keyspace.set_clock(now, false);
     }
     with_expired_keys(core, &call.caller, |core| timed(core, call, 0, output, |cx| handle(cx, call)));

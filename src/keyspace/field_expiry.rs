@@ -39,6 +39,19 @@ impl Keyspace {
         Ok(Some(LiveHash::new(hash, self.time_of_fields())))
     }
 
+    /// Removes one field of a hash if it has expired. A write that only reads the field needs this, because replicas and
+    /// files would still find it.
+    pub fn expire_field(&mut self, db: usize, key: Key<'_>, field: &[u8]) {
+        if self.keeps_expired || self.databases[db].expiring_hashes() == 0 {
+            return;
+        }
+        let Some(place) = self.look(db, key, self.hasher.hash(key.bytes)) else { return };
+        let expiry = self.hash_at(db, key, place).and_then(|hash| hash.expiry(field));
+        if expiry.is_some_and(|expiry| expiry < self.time_of_fields()) {
+            self.expire_fields(db, key, place, std::iter::once(field), 0);
+        }
+    }
+
     /// How many hashes of a database have fields with an expiry. This includes those of hidden slots.
     pub fn expiring_hashes(&self, db: usize) -> u64 {
         self.databases[db].expiring_hashes()

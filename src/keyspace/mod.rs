@@ -235,6 +235,12 @@ impl Keyspace {
         self.access = AccessClock::new(self.access.policy(), now);
     }
 
+    /// Whether readers leave expired keys where they are.
+    #[inline]
+    pub fn keeps_expired(&self) -> bool {
+        self.keeps_expired
+    }
+
     /// The time of this turn.
     pub fn now(&self) -> UnixMillis {
         self.now

@@ -211,3 +211,20 @@ fn replicas_are_sent_what_a_reload_has_found() {
         wait_until("it is online", || primary.info("slave0").contains("state=online"));
     });
 }
+
+#[test]
+fn sort_stores_no_expired_field_on_a_replica() {
+    on_two_nodes(["", ""], |primary, replica| {
+        follow(replica, primary.host);
+        settle(primary, replica);
+        let mut client = primary.client();
+        client.ask_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "RPUSH list 1"]);
+        // More than a read removes, and the last one expires last.
+        for field in 500..600 {
+            assert_eq!(client.ask(&format!("HSETEX hash1 PX {field} FIELDS 1 {field} old")), ":1");
+        }
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        assert_eq!(client.ask_all(&["SORT list GET hash*->599 STORE list", "WAIT 1 0"]), [":1", ":1"]);
+        assert_eq!(replica.ask("LINDEX list 0"), "''");
+    });
+}

@@ -77,9 +77,9 @@ fn add_all(bytes: &mut Vec<u8>, args: &Args<'_>, sparse_max_bytes: u64) -> Resul
 fn pfcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let count = if args.len() == 2 {
         let key = cx.key(&args[1]);
-        let entry = cx.keyspace.write(cx.db(), key);
-        let found = entry.exists();
-        let count = count_one(entry);
+        // `write` would remove an expired key, which a replica must keep.
+        let found = cx.keyspace.peek(cx.db(), key).is_some();
+        let count = if found { count_one(cx.keyspace.write(cx.db(), key)) } else { Ok(0) };
         count_lookup(&mut cx.keyspace.stats, found);
         count?
     } else {

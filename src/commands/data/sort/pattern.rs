@@ -87,7 +87,11 @@ impl<'a> Pattern<'a> {
         [before, element, behind].iter().for_each(|part| name.extend_from_slice(part));
         match field {
             None => keyspace.read(db, Key::new(name))?.string().ok().map(Found::String),
-            Some(field) => keyspace.read_hash(db, Key::new(name)).ok()??.get(field).map(Found::Element),
+            Some(field) => {
+                let key = Key::new(name);
+                keyspace.expire_field(db, key, field);
+                keyspace.read_hash(db, key).ok()??.get(field).map(Found::Element)
+            }
         }
     }
 }

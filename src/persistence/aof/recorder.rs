@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-pub use super::writer::{Conditions, NODE_BUFFER_BYTES_MAX, Operation, Source};
+pub use super::writer::{Conditions, Operation, Source, buffer_bytes_max};
 
 use super::books::AppendFigures;
 use super::changed_slots::ChangedSlots;

@@ -40,7 +40,7 @@ const SYNC_EVERY_MS: u64 = 1000;
 const LATE_AFTER_MS: u64 = 2000;
 /// The buffers of a node are full when they keep this much that the disk has not taken. Each core has an equal part,
 /// but at least `CORE_BUFFER_BYTES_MIN`. With `everysec`, an fsync begins early at a quarter of that part.
-pub const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
+const NODE_BUFFER_BYTES_MAX: u64 = 256 << 20;
 const CORE_BUFFER_BYTES_MIN: u64 = 16 << 20;
 /// After a write that has taken this long, there are no direct writes for `INDIRECT_AFTER_SLOW_MS`.
 const SLOW_WRITE_NS: u64 = 5_000_000;
@@ -91,6 +91,11 @@ pub enum Operation<'a, F> {
     Write { file: &'a F, bytes: &'a [u8], offset: u64, is_direct: bool },
     /// Bring the file's data to the disk. The file stays open until the recorder hears that this has ended.
     Sync { file: &'a F },
+}
+
+/// How many bytes that are not durable each of `writers_count` cores may keep.
+pub fn buffer_bytes_max(writers_count: usize) -> u64 {
+    (NODE_BUFFER_BYTES_MAX / writers_count.max(1) as u64).max(CORE_BUFFER_BYTES_MIN)
 }
 
 /// What a core has recorded and the writer has not taken yet: its journal.
@@ -333,7 +338,7 @@ impl<F> Writer<F> {
         self.now_ms = clock.monotonic_us() / 1000;
         self.setting = config.appendfsync;
         self.policy = if node.spares_disk { AppendFsync::No } else { config.appendfsync };
-        self.buffer_bytes_max = (NODE_BUFFER_BYTES_MAX / node.writers_count as u64).max(CORE_BUFFER_BYTES_MIN);
+        self.buffer_bytes_max = buffer_bytes_max(node.writers_count);
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         if !journal.is_empty() && matches!(self.duty, Duty::Records | Duty::Ends) {
             self.gather(journal, clock, config);

@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::persistence::aof::files::FolderJob;
 use crate::persistence::aof::format::{self, FileEntry, Manifest};
 use crate::persistence::aof::orders::AppendFile;
-use crate::persistence::aof::recorder::NODE_BUFFER_BYTES_MAX;
+use crate::persistence::aof::recorder::buffer_bytes_max;
 
 /// Larger than any manifest that is one.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -256,7 +256,7 @@ impl Folder {
     /// clients are about to read these data and to build on them.
     fn sync_loaded(&self) -> io::Result<()> {
         for entry in &self.manifest.increments {
-            tail::make_durable(&self.path_of(entry), NODE_BUFFER_BYTES_MAX / self.manifest.increments.len() as u64)?;
+            tail::make_durable(&self.path_of(entry), buffer_bytes_max(self.manifest.writers.unwrap_or(1)))?;
         }
         folder::sync_open(self.lock.folder())?;
         match folder::sync(self.path.parent().unwrap_or(&self.path)) {

@@ -20,7 +20,11 @@ pub(super) fn make_durable(path: &Path, tail_bytes: u64) -> io::Result<()> {
     const HARMLESS: [ErrorKind; 3] = [ErrorKind::PermissionDenied, ErrorKind::StorageFull, ErrorKind::QuotaExceeded];
     // Opened first, so that its fsync reports every failure of the writes below.
     let file = File::open(path)?;
-    match overwrite(path, tail_bytes) {
+    let modified = file.metadata()?.modified()?;
+    let result = overwrite(path, tail_bytes);
+    // The offset file of a replica is valid only with this time. If it cannot be set, the cost is a full synchronisation.
+    _ = file.set_modified(modified);
+    match result {
         Err(error) if !HARMLESS.contains(&error.kind()) => Err(error),
         _ => file.sync_all(),
     }

@@ -31,6 +31,11 @@ replace! {
         }))
     }
 
+    // Simulated files have no times.
+    fn futimens(_descriptor: c_int, _times: *const libc::timespec) -> c_int {
+        0
+    }
+
     fn pread64(descriptor: c_int, into: *mut c_void, count: usize, offset: i64) -> isize {
         length(call(|kernel| kernel.read_file(descriptor, unsafe { bytes_mut(into, count) }, Some(offset as usize))))
     }

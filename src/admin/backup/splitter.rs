@@ -4,7 +4,7 @@ use super::{CHUNK_BYTES, keys};
 use crate::admin::Failure;
 use crate::base::number::parse_u64;
 use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
-use crate::persistence::rdb::{ChecksumVerdict, Format, KeyRecord, ReaderOptions, Record, RecordReader};
+use crate::persistence::rdb::{ChecksumVerdict, Format, IMPORT_REASON, KeyRecord, ReaderOptions, Record, RecordReader};
 
 /// What a snapshot holds for the target.
 pub enum Item<'a> {
@@ -56,7 +56,10 @@ impl Splitter {
             return Ok(());
         }
         let mut batch = self.reader.batch(&self.window);
-        while let Some(record) = batch.next_record().map_err(|error| failure(&error.to_string()))? {
+        while let Some(record) = batch.next_record().map_err(|error| {
+            self.has_import = error.reason == IMPORT_REASON;
+            failure(&error.to_string())
+        })? {
             match record {
                 Record::Start(format) => self.format = format,
                 Record::ResizeDb { keys, .. } => self.announced_keys = self.announced_keys.saturating_add(keys),

@@ -42,6 +42,6 @@ pub use dialect::Dialect;
 pub use encode::Encoder;
 pub use error::RdbError;
 pub use parts::Parts;
-pub use reader::{Batch, ChecksumVerdict, KeyRecord, Progress, ReaderOptions, Record, RecordReader};
+pub use reader::{Batch, ChecksumVerdict, IMPORT_REASON, KeyRecord, Progress, ReaderOptions, Record, RecordReader};
 pub use survey::Survey;
 pub use types::{Format, WRITTEN_VERSION, form_name};

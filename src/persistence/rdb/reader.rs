@@ -18,6 +18,9 @@ use super::unsupported::{self, module_name};
 use crate::base::clock::UnixMillis;
 use crate::keyspace::StoredAccess;
 
+/// The reason of the error for a snapshot that Valkey has written during a slot import.
+pub const IMPORT_REASON: &str = "slots were being imported when the file was written: their keys are not whole";
+
 const CUT_OFF: &str = "the file ends in the middle of a record";
 
 /// How a file is read.
@@ -381,10 +384,7 @@ impl<'w> Batch<'_, 'w> {
                 let name = module_name(cursor.length()?);
                 return Err(RdbError::new(0, format!("data of the module {name}: modules are not supported")));
             }
-            OP_SLOT_IMPORT => {
-                let reason = "slots were being imported when the file was written: their keys are not whole";
-                return Err(RdbError::new(0, reason));
-            }
+            OP_SLOT_IMPORT => return Err(RdbError::new(0, IMPORT_REASON)),
             OP_EOF => return self.verdict(cursor, format).map(|verdict| Some(Record::End(verdict))),
             _ => {}
         }

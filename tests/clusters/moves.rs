@@ -1,9 +1,10 @@
 //! Slots that move while nodes fail.
 
+use std::thread::sleep;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, Node, PORT, finish_tool, start_tool, tool, wait_until};
-use crate::linux::Link;
+use crate::linux::{self, Link};
 use crate::run::simulate;
 
 /// The keys with this hash tag are in slot 0, which the first primary has.
@@ -188,5 +189,25 @@ fn a_node_that_imports_a_slot_learns_of_its_new_owner() {
         assert_eq!(importer.myself().unwrap().open_slots, [0]);
         tool(&format!("fix {} --cluster-yes", source.address())).unwrap();
         assert_has_all_keys(&target);
+    });
+}
+
+#[test]
+fn a_primary_that_has_started_without_its_data_takes_no_slot() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, "--rdb-del-sync-files yes --cluster-node-timeout 15000");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        let replica = cluster.replica_of(&target);
+        fill(&source);
+        target.kill();
+        target.start();
+        linux::wait_for_line(Duration::from_secs(3), |line| line.text.contains("Asking replica")).unwrap();
+        replica.process().pause();
+        sleep(Duration::from_secs(3));
+        assert_eq!(source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id())), "+OK");
+        wait_until("the move fails", || source.ask("CLUSTER GETSLOTMIGRATIONS").to_string().contains("'failed'"));
+        replica.process().resume();
+        cluster.wait_until_settled();
+        assert_has_all_keys(&source);
     });
 }

@@ -20,7 +20,7 @@ pub enum ClaimRefusal {
     Replica,
     /// They are not all the source's any more.
     NotTheSources,
-    /// This node was cut off and may have been replaced.
+    /// This node was cut off and may have been replaced, or it has started without its data and is about to be.
     CutOff,
 }
 
@@ -33,7 +33,7 @@ impl Machine {
         if self.state.myself().is_replica() {
             return Err(ClaimRefusal::Replica);
         }
-        if self.state.may_be_replaced(now.ms) {
+        if self.may_lack_keys(now) {
             return Err(ClaimRefusal::CutOff);
         }
         let source = self.state.find(source);

@@ -43,8 +43,8 @@ impl Machine {
         self.is_unsaved |= before != granted;
     }
 
-    /// Whether another node may have newer keys of this node's slots, so that it must not give them away: it may have been
-    /// replaced, or it has started without its data.
+    /// Whether another node may have newer keys of this node's slots, so that it must neither give nor take any: it may
+    /// have been replaced, or it has started without its data.
     pub fn may_lack_keys(&self, now: Now) -> bool {
         self.state.may_be_replaced(now.ms) || self.has_lost_data()
     }

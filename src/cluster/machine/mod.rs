@@ -143,7 +143,7 @@ pub enum Action {
     },
     /// Become a primary with the present data. The replication history continues from them.
     Lead,
-    /// Make clients' writes wait until `ReleaseWrites`, but no longer than this.
+    /// Make clients' writes wait until `ReleaseWrites`, or until this time has passed and the failover is over.
     HoldWrites {
         for_ms: u64,
     },
@@ -212,6 +212,8 @@ pub struct Machine {
     ticked_ms: u64,
     /// Counts pings, so that no ping names the same node twice.
     pings: u64,
+    /// Random, so that the nodes of a cluster ping different nodes first.
+    ping_phase: u64,
     stats: BusStats,
     /// Packets of this kind are ignored. For tests only.
     ignored_kind: Option<u16>,
@@ -282,6 +284,7 @@ impl Machine {
             ticks: 0,
             ticked_ms: now.ms,
             pings: first_ping,
+            ping_phase: first_ping,
             stats: BusStats::default(),
             ignored_kind: None,
             following: None,

@@ -278,6 +278,14 @@ impl Machine {
         self.send_to(index, Body::Ping(gossip));
     }
 
+    /// How much earlier than after `interval_ms` a quiet node is pinged: a millisecond for each node of the cluster at most,
+    /// and less than a quarter of the interval. Without it, the nodes of a large cluster all ping each other in one tick.
+    /// With it, gossip about the first pongs makes most other pings needless.
+    fn ping_lead_ms(&self, index: NodeIndex, interval_ms: u64) -> u64 {
+        let span_ms = (self.state.nodes().len() as u64).min(interval_ms / 4).max(1);
+        (u64::from(index.0) + self.ping_phase) % span_ms
+    }
+
     /// Is a node heard often enough, and does it answer?
     fn watch(&mut self, now: Now, index: NodeIndex) {
         let timeout_ms = self.timeout_ms();
@@ -301,7 +309,8 @@ impl Machine {
             0 => timeout_ms / 2,
             interval_ms => interval_ms,
         };
-        let is_quiet = now.ms.saturating_sub(node.contact.pong_ms) > interval_ms;
+        let is_quiet =
+            now.ms.saturating_sub(node.contact.pong_ms) > interval_ms - self.ping_lead_ms(index, interval_ms);
         // A ping that came to nothing although the node is heard is repeated: the answer may have been lost with a connection.
         let is_overdue = waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
         let is_due = waited_ms.is_none() && is_quiet || is_overdue;

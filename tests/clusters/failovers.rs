@@ -26,12 +26,16 @@ fn begin_failover(replica: &Node) {
 
 #[test]
 fn a_primary_that_is_cut_off_during_a_manual_failover_takes_no_more_writes() {
-    simulate(2, |_| {
-        let cluster = Cluster::create(3, 1, "--cores 2 --active-cores all --cluster-node-timeout 15000");
+    simulate(2, |seed| {
+        let options = "--cluster-node-timeout 15000 --cluster-manual-failover-timeout 1000";
+        let cluster = Cluster::create(3, 1, &format!("--cores 2 --active-cores all {options}"));
         let primary = cluster.node(0);
         let replica = cluster.replica_of(&primary);
         begin_failover(&replica);
         set_links(&primary, &cluster.nodes()[1..], true);
+        primary.process().pause();
+        sleep(Duration::from_secs(5 * seed));
+        primary.process().resume();
         assert_eq!(primary.ask(WRITE), "-CLUSTERDOWN The cluster is down");
         assert_eq!(replica.ask(WRITE), ":1");
         set_links(&primary, &cluster.nodes()[1..], false);
@@ -50,13 +54,32 @@ fn a_primary_whose_replica_is_lost_during_a_manual_failover_goes_on_after_the_ti
         replica.lose_power();
         let began = linux::now();
         assert_eq!(primary.ask(WRITE), ":1");
-        assert!((4900..5300).contains(&(linux::now() - began).as_millis()));
+        assert!((4900..5400).contains(&(linux::now() - began).as_millis()));
+    });
+}
+
+#[test]
+fn a_replica_that_has_won_unheard_does_not_take_the_slots_when_it_returns() {
+    simulate(3, |_| {
+        let cluster = Cluster::create(3, 1, "--appendonly yes");
+        let primary = cluster.node(0);
+        let replica = cluster.replica_of(&primary);
+        begin_failover(&replica);
+        linux::wait_for_line(Duration::from_secs(1), |line| line.text.contains("election won")).unwrap();
+        set_links(&replica, &cluster.nodes(), true);
+        wait_until("the replica has saved its new role", || replica.is_primary());
+        replica.lose_power();
+        assert_eq!(primary.ask(WRITE), ":1");
+        set_links(&replica, &cluster.nodes(), false);
+        replica.start();
+        cluster.wait_until_settled();
+        assert_eq!(primary.ask(WRITE), ":2");
     });
 }
 
 #[test]
 fn the_later_of_two_takeovers_wins_although_its_primary_has_not_seen_it_as_a_replica() {
-    simulate(3, |_| {
+    simulate(4, |seed| {
         let cluster = Cluster::create(3, 1, "--cluster-node-timeout 5000 --cluster-ping-interval 100");
         let first = cluster.node(0);
         let second = cluster.replica_of(&first);
@@ -64,8 +87,11 @@ fn the_later_of_two_takeovers_wins_although_its_primary_has_not_seen_it_as_a_rep
         assert_eq!(second.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
         wait_until("the others tell the old primary", || !first.is_primary());
         assert_eq!(first.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
-        first.host.reset_connections_with(second.host);
-        set_links(&first, std::slice::from_ref(&second), false);
+        // In the other seeds, only third nodes tell of it.
+        if seed % 2 == 0 {
+            first.host.reset_connections_with(second.host);
+            set_links(&first, std::slice::from_ref(&second), false);
+        }
         sleep(Duration::from_secs(2));
         assert!(first.is_primary() && !second.is_primary());
     });

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! If the time runs out, the replica may have won without the primary hearing of it. So the primary holds its writes until
-//! the replica or a majority has answered a new ping. They would tell it of the new owner first.
+//! the replica or a majority has answered new pings, and so would have told it of the new owner.
 
 use super::super::message::Body;
 use super::super::node::NodeIndex;
@@ -16,8 +16,8 @@ use super::super::standing::Standing;
 use super::{Action, Machine, Now};
 use crate::base::hex::HexId;
 
-/// The runtime holds writes for at most so many times `cluster-manual-failover-timeout`: once for each [`Pause`], and a margin.
-const HOLD_TIMES: u64 = 4;
+/// If the action that releases writes is dropped, the runtime releases them after so many times `cluster-manual-failover-timeout`.
+const HOLD_TIMES: u64 = 2;
 
 /// CLUSTER FAILOVER's kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +52,15 @@ enum Pause {
     Requested,
     /// All cores hold writes, and the replica is told so.
     Announced,
-    /// The replica's time has run out at this monotonic time. Writes are held until it is known whether it has won.
-    Expired { at_ms: u64 },
+    /// The replica's time has run out. Writes are held until it is known whether it has won.
+    Expired(Round),
+}
+
+/// A round of pings. The voters get two, because Redis sends its UPDATE after its pong.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Round {
+    since_ms: u64,
+    is_second: bool,
 }
 
 /// How far a replica is.
@@ -149,6 +156,12 @@ impl Machine {
         matches!(manual, Some(Part::Primary { replica, pause: Pause::Announced }) if replica == id)
     }
 
+    /// Whether this node has written nothing since it told this replica its offset.
+    pub(super) fn has_paused_for(&self, id: &HexId) -> bool {
+        let manual = self.manual.as_ref().map(|manual| &manual.part);
+        matches!(manual, Some(Part::Primary { replica, pause }) if replica == id && *pause != Pause::Requested)
+    }
+
     /// The primary of this node says where its data stand still.
     pub(super) fn note_paused_place(&mut self, sender: NodeIndex, primary: &Standing) {
         if self.state.myself().primary != Some(sender) {
@@ -189,16 +202,19 @@ impl Machine {
 
     pub(super) fn tend_manual_failover(&mut self, now: Now) {
         let Some(ManualFailover { part, ends_ms }) = &mut self.manual else { return };
-        if let Part::Primary { pause: pause @ Pause::Announced, .. } = part
+        if let Part::Primary { replica, pause: pause @ Pause::Announced } = part
             && now.ms >= *ends_ms
         {
-            (*pause, *ends_ms) = (Pause::Expired { at_ms: now.ms }, now.ms + self.state.settings.manual_failover_ms);
+            *pause = Pause::Expired(Round { since_ms: now.ms, is_second: false });
+            *ends_ms = now.ms + self.state.settings.manual_failover_ms;
+            // The replica was pinged with each tick, and a late pong must not count as its answer.
+            return self.state.find(replica).into_iter().for_each(|index| self.ping_anew(now, index));
         }
-        let is_over = now.ms >= *ends_ms;
-        if let Part::Primary { replica, pause: Pause::Expired { at_ms } } = *part {
-            return self.check_outcome(now, replica, at_ms, is_over);
+        let ends_ms = *ends_ms;
+        if let Part::Primary { replica, pause: Pause::Expired(round) } = *part {
+            return self.check_outcome(now, replica, round, ends_ms);
         }
-        if is_over {
+        if now.ms >= ends_ms {
             tracing::warn!("Manual failover timed out.");
             return self.end_manual_failover();
         }
@@ -212,9 +228,32 @@ impl Machine {
         }
     }
 
-    /// Ends the pause of writes once `replica` or a majority has answered a ping from `since_ms` or later. With `is_over`,
-    /// it ends without an answer too, and this node refuses requests until it reaches a majority again.
-    fn check_outcome(&mut self, now: Now, replica: HexId, since_ms: u64, is_over: bool) {
+    /// Ends an expired pause once the replica or a majority has answered. If neither does in time, this node refuses
+    /// requests until it reaches a majority again.
+    fn check_outcome(&mut self, now: Now, replica: HexId, round: Round, ends_ms: u64) {
+        let (has_replica_answered, has_majority) = self.ask_for_outcome(now, replica, round.since_ms);
+        if has_replica_answered {
+            tracing::warn!("Manual failover timed out.");
+        } else if has_majority && !round.is_second {
+            let pause = Pause::Expired(Round { since_ms: now.ms + 1, is_second: true });
+            self.manual = Some(ManualFailover { ends_ms, part: Part::Primary { replica, pause } });
+            self.ask_for_outcome(now, replica, now.ms + 1);
+            return;
+        } else if has_majority && !self.state.may_be_replaced(now.ms) {
+            tracing::warn!("Manual failover timed out. Replica {replica} does not answer, and has claimed no slots.");
+            // It may have won and crashed. When it returns, its claim must not beat what is written from now on.
+            self.reclaim_slots();
+        } else if now.ms >= ends_ms {
+            tracing::warn!("Manual failover timed out. Replica {replica} may have taken over: waiting for a majority.");
+            self.is_unpublished |= self.state.doubt(now.ms);
+        } else {
+            return;
+        }
+        self.end_manual_failover();
+    }
+
+    /// Returns whether `replica`, and whether a majority, has answered a ping from `since_ms` or later. Pings the rest.
+    fn ask_for_outcome(&mut self, now: Now, replica: HexId, since_ms: u64) -> (bool, bool) {
         let (mut voters_count, mut has_replica_answered) = (usize::from(self.votes()), false);
         for index in self.state.indexes().skip(1) {
             let node = self.state.node(index);
@@ -226,14 +265,7 @@ impl Machine {
                 self.ping(now, index);
             }
         }
-        if has_replica_answered || voters_count >= self.state.quorum() {
-            tracing::warn!("Manual failover timed out.");
-            self.end_manual_failover();
-        } else if is_over {
-            tracing::warn!("Manual failover timed out. Replica {replica} may have taken over: waiting for a majority.");
-            self.is_unpublished |= self.state.doubt(now.ms);
-            self.end_manual_failover();
-        }
+        (has_replica_answered, voters_count >= self.state.quorum())
     }
 
     /// Asks the primary to stand still, if it has not said that it does. It may not have heard, or could not then.

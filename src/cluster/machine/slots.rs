@@ -257,7 +257,7 @@ impl Machine {
             self.close_all_slots();
         }
         self.note_new_primary(primary);
-        self.has_handed_over = self.is_handing_over_to(&self.state.node(primary).id);
+        self.has_handed_over = self.has_paused_for(&self.state.node(primary).id);
         if self.state.myself().is_primary() && self.is_one_shard(NodeIndex::MYSELF, primary) {
             self.announce_successor(now, primary);
         }

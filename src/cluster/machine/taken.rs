@@ -80,7 +80,9 @@ impl Replaced {
     /// Whether `node` is that primary, and its claim with `epoch` may be made without knowing of the failover. It may also
     /// have become a replica and have taken over again, unheard. Then it has a later election's epoch and a new history.
     fn may_be_unaware(&self, node: &ClusterNode, epoch: Epoch) -> bool {
-        self.id == node.id && (epoch < self.epoch.of_election() || history_of(node) == self.history)
+        // A third node's UPDATE does not tell the history.
+        let has_old_history = node.contact.current_epoch >= epoch && history_of(node) == self.history;
+        self.id == node.id && (epoch < self.epoch.of_election() || has_old_history)
     }
 }
 

@@ -64,8 +64,7 @@ pub fn begin_for_cluster(host: &mut impl Host, for_ms: u64) {
 
 /// Lets writes wait whether keys move or not, if the hold is still wanted.
 pub fn stop_writes(host: &mut impl Host, hold: Hold) {
-    let cluster = host.core_mut().node().cluster.as_deref();
-    let does_replica_wait = cluster.is_some_and(|cluster| cluster.machine().is_asked_to_stand_still());
+    let does_replica_wait = is_failing_over(host);
     // What other cores have acknowledged may still be on its way to the log, so a replica's offset says nothing yet.
     let has_replicas = !host.core_mut().node().replication.replicas.list.is_empty();
     match hold {
@@ -81,9 +80,15 @@ pub fn release(host: &mut impl Host, hold: Hold) {
     step(host, |machines, cx| machines.holds.release(cx, hold));
 }
 
-/// Ends the hold for the cluster if its time is over.
+/// Ends the hold for the cluster if its time is over, and the cluster's machine no longer needs it.
 pub fn release_if_late(host: &mut impl Host) {
-    step(host, |machines, cx| machines.holds.release_if_late(cx));
+    if !is_failing_over(host) {
+        step(host, |machines, cx| machines.holds.release_if_late(cx));
+    }
+}
+
+fn is_failing_over(host: &mut impl Host) -> bool {
+    host.core_mut().node().cluster.as_deref().is_some_and(|cluster| cluster.machine().is_asked_to_stand_still())
 }
 
 /// FAILOVER ABORT.

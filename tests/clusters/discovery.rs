@@ -19,7 +19,7 @@ fn wait_until_in_order(cluster: &Cluster) {
 
 #[test]
 fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
-    simulate(1, |seed| {
+    simulate(3, |seed| {
         let hosts: Vec<String> = (1..=6).map(|number| format!("10.0.1.{number}:{PORT}")).collect();
         let options = format!("--cluster-node-timeout 3000 --cluster-discovery hosts:{}", hosts.join(","));
         let cluster = Cluster::unjoined(6, &with_cores(seed, &options));

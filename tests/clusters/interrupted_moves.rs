@@ -97,7 +97,7 @@ fn assert_moves(source: &Node, target: &Node) {
 
 /// Three seeds share the words. `fault` gets the source, the target and the target's proxy.
 fn at_each_word(stop: Stop, fault: fn(&Node, &Node, &WordProxy)) {
-    simulate(3, move |seed| {
+    simulate(9, move |seed| {
         let stage = Stage::new(seed + seed / 3, &[], DURABLE);
         for (round, word) in (0..).zip(WORDS).filter(|(round, _)| (round + 1) % 3 == seed % 3) {
             stage.interrupt(round, word, stop, &mut |source, target| {

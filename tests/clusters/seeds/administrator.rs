@@ -10,7 +10,7 @@ use super::history::{Backup, Incident, IncidentKind};
 use super::plan::{Persistence, spread};
 use super::random::Random;
 use super::stage::{Phase, Stage};
-use crate::cluster::{Client, Member, Node, PORT, Value, finish_tool, start_tool};
+use crate::cluster::{Client, Member, Node, PORT, Value, eventually, finish_tool, start_tool};
 use crate::linux;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -131,8 +131,12 @@ fn replicate(stage: &Stage, node: &Node, random: &mut Random) {
 
 // ---- slots ----------------------------------------------------------------------------------------------------------
 
-/// Runs `step` unless another one that moves slots or changes the members is under way.
+/// Runs `step` after the one that moves slots or changes the members now. It gives up after half a second.
 fn rearrange(stage: &Stage, random: &mut Random, step: fn(&Stage, &mut Random) -> Option<()>) {
+    let deadline = linux::now() + 500 * MILLISECOND;
+    while stage.state().is_rearranging && linux::now() < deadline {
+        sleep(20 * MILLISECOND);
+    }
     if !std::mem::replace(&mut stage.state().is_rearranging, true) {
         step(stage, random);
         stage.state().is_rearranging = false;
@@ -362,7 +366,11 @@ pub fn fix_forgotten_import(stage: &Stage, slot: u16) {
 pub fn tidy_up(stage: &Stage) {
     let roles = stage.cluster.roles();
     if roles.iter().any(|(_, member)| member.is_primary() && !member.open_slots.is_empty()) {
-        fix(stage, &roles[0].0).unwrap_or_else(|output| panic!("fix has failed:\n{output}"));
+        // A node that has just started takes no slot for two seconds.
+        eventually(REPLY_LIMIT, || match fix(stage, &roles[0].0) {
+            Err(output) if !output.contains("Please try again") => panic!("fix has failed:\n{output}"),
+            result => result,
+        });
         stage.cluster.wait_until_settled();
     }
     let check = format!("check {}", roles[0].0.address());

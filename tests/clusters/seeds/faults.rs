@@ -130,9 +130,13 @@ fn lag(stage: &Stage, node: &Node, random: &mut Random) {
     process.set_lag(&core, lag_max);
     sleep(2 * duration(stage, random));
     process.set_lag(&core, Duration::ZERO);
+    stage.slow_down_core(node);
 }
 
-fn kill_tool(stage: &Stage, _: &Node, _: &mut Random) {
+/// Kills `slotcore cluster` a moment after its next line of output.
+fn kill_tool(stage: &Stage, _: &Node, random: &mut Random) {
+    linux::wait_for_line(2000 * MILLISECOND, |line| line.host == Host::current());
+    sleep(spread(random, MILLISECOND / 10, 50 * MILLISECOND));
     let tool = stage.state().tool;
     tool.inspect(|tool| tool.kill());
 }
@@ -177,9 +181,21 @@ fn reversed(pairs: &[(Host, Host)]) -> Vec<(Host, Host)> {
 
 fn spoil_links(stage: &Stage, pairs: &[(Host, Host)], link: &Link, duration: Duration) {
     linux::note(format_args!("{link:?}"));
-    pairs.iter().for_each(|(from, to)| from.set_link_to(*to, link.clone()));
+    let began = linux::now();
+    stage.state().link_faults.insert(began, (pairs.to_vec(), link.clone()));
+    update_links(stage, pairs);
     sleep(duration);
-    pairs.iter().for_each(|(from, to)| from.set_link_to(*to, stage.plan.usual_link()));
+    stage.state().link_faults.remove(&began);
+    update_links(stage, pairs);
+}
+
+/// Gives each of these links a partition that concerns it, or else its latest fault, or else its usual quality.
+fn update_links(stage: &Stage, pairs: &[(Host, Host)]) {
+    let state = stage.state();
+    for pair in pairs {
+        let faults = state.link_faults.values().filter(|(own, _)| own.contains(pair)).map(|(_, link)| link);
+        pair.0.set_link_to(pair.1, faults.max_by_key(|link| link.is_down).cloned().unwrap_or(stage.plan.usual_link()));
+    }
 }
 
 fn spoil_both_ways(stage: &Stage, node: &Node, random: &mut Random, link: &Link) {

@@ -108,6 +108,10 @@ fn random() {
     let simulation = Simulation::new(live);
     if let Some(seed) = number_from_env("SLOTCORE_SIM_SEED") {
         let mut dropped = std::env::var("SLOTCORE_SIM_DROP").unwrap_or_default();
+        let parts = Plan::draw(seed, "").part_names();
+        for name in dropped.split(',').filter(|name| !name.is_empty()) {
+            assert!(parts.iter().any(|part| part == name), "{name} is not in the plan: {}", parts.join(" "));
+        }
         if std::env::var_os("SLOTCORE_SIM_SHRINK").is_some() {
             dropped = shrink::shrink(&simulation, seed, &dropped);
         }

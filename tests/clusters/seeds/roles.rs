@@ -53,6 +53,8 @@ pub struct Roles {
     full_syncs: Vec<(Duration, usize)>,
     /// When a primary has let a node go on with the data that it had.
     partial_syncs: Vec<(Duration, usize)>,
+    /// When a primary has gone on after a manual failover, without an answer from its replica.
+    resumptions: Vec<(Duration, usize)>,
     /// The replicas that are in an orderly failover, and those in a forced one.
     caught_up: BTreeSet<usize>,
     forced: BTreeSet<usize>,
@@ -80,6 +82,8 @@ impl Roles {
             self.full_syncs.push((at, node));
         } else if says(&["Successful partial resynchronization"]) {
             self.partial_syncs.push((at, node));
+        } else if says(&["does not answer, and has claimed no slots"]) {
+            self.resumptions.push((at, node));
         } else if says(&["manual failover can start"]) {
             self.caught_up.insert(node);
         } else if says(&["Manual failover timed out", "Forced failover", "without its data", "Ready to accept"]) {
@@ -91,6 +95,13 @@ impl Roles {
             self.takeovers.push(Takeover { at, from: self.primary_of(node, at), to: node, is_orderly, is_forced });
             self.upstreams.push((at, node, None));
         }
+    }
+
+    /// Whether the old primary has gone on after this takeover, without having followed anybody.
+    pub fn is_undone(&self, takeover: &Takeover) -> bool {
+        self.resumptions.iter().any(|&(at, node)| {
+            Some(node) == takeover.from && at > takeover.at && !self.has_taken_over(node, takeover.at, at)
+        })
     }
 
     pub fn imports_of(&self, slot: u16) -> impl Iterator<Item = &Import> {

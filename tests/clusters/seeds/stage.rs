@@ -1,6 +1,6 @@
 //! What the clients, the administrator, the faults and the checks of one seed share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::thread::sleep;
@@ -11,7 +11,7 @@ use super::plan::Plan;
 use super::random::Random;
 use super::roles::Roles;
 use crate::cluster::{Cluster, Node};
-use crate::linux::{self, Host, Process};
+use crate::linux::{self, Host, Link, Process};
 
 /// Clients hurry from so long before an event until so long after it.
 pub const BURST_MARGIN: Duration = Duration::from_millis(30);
@@ -39,6 +39,8 @@ pub struct State {
     pub down: BTreeSet<usize>,
     /// The nodes that `add-node` or `del-node` has failed on.
     pub half_members: Vec<Node>,
+    /// The faults of links that last, by their beginnings, each with the pairs of hosts that it concerns.
+    pub link_faults: BTreeMap<Duration, (Vec<(Host, Host)>, Link)>,
     /// The latest `slotcore cluster`.
     pub tool: Option<Process>,
     /// The administrator is moving slots or changing the members. That is done one step after the other.

@@ -146,10 +146,14 @@ impl Loss<'_> {
                 && takeover.to != seen_on
                 && !self.story.roles.has_taken_over(seen_on, takeover.at, self.last_sight.ended)
         };
-        // The old primary takes writes again "if the others have not heard of it either".
-        let is_after_hold = takeover.from == Some(seen_on)
-            && self.first_sight.ended > takeover.at + HOLD_MIN
-            && !self.had(&IncidentKind::KnownTakeover(takeover.to), takeover.at, takeover.at);
+        // "If the replica is cut off before a majority has heard that it has won, both take writes."
+        let is_unheard = !self.had(&IncidentKind::KnownTakeover(takeover.to), takeover.at, takeover.at);
+        let is_undone = self.story.roles.is_undone(takeover) && takeover.at < self.first_sight.ended;
+        if is_unheard && is_undone && takeover.to == seen_on {
+            return true;
+        }
+        let is_after_hold =
+            is_unheard && takeover.from == Some(seen_on) && self.first_sight.ended > takeover.at + HOLD_MIN;
         (!takeover.is_orderly || is_after_hold) && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
     }
 

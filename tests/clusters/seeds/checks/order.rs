@@ -11,6 +11,7 @@ use checker::{Outcome, Step, Transaction};
 
 use super::super::clients::Ledger;
 use super::super::history::{Answer, Exchange, IncidentKind};
+use super::super::roles::Takeover;
 use super::{Story, appends, is_answered, reads};
 
 /// With `is_torn`, each ledger is checked by itself.
@@ -69,7 +70,10 @@ pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> boo
         takeover.at < write.ended && (read.node.is_none() || takeover.from == read.node) && !is_back
     });
     let has_migrated = story.incidents.iter().any(|incident| {
-        incident.kind == IncidentKind::Migration && incident.began < write.ended && read.began < incident.ended
+        let mut imports = story.roles.imports_of(story.slot);
+        incident.kind == IncidentKind::Migration
+            && imports.any(|import| (incident.began..write.ended).contains(&import.at))
+            && read.began < incident.ended
     });
     let has_slot_again = story.exchanges.iter().any(|other| {
         let is_kept_write =
@@ -93,5 +97,7 @@ fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
         let is_kept = appends(other).any(|(ledger, element, _)| story.is_kept(ledger, element));
         other.node == read.node && began < other.began && other.ended < read.ended && is_answered(other) && is_kept
     };
-    story.roles.takeovers.iter().any(|other| Some(other.to) != read.node) && !story.exchanges.iter().any(has_lasted)
+    let has_served = |node: usize| story.exchanges.iter().any(|one| one.node == Some(node) && is_answered(one));
+    let is_rival = |other: &Takeover| Some(other.to) != read.node && (other.from == read.node || has_served(other.to));
+    story.roles.takeovers.iter().any(is_rival) && !story.exchanges.iter().any(has_lasted)
 }

@@ -18,7 +18,7 @@ SERVER = re.compile(r"^--- (?:output of|node) .* ---$")
 ASSERTION_LINES, SERVER_LINES, SERVERS = 8, 5, 4
 LINE_LENGTH = 400
 # A node has panicked, or a check has found lost or wrong data.
-PROOFS = ("=== BUG:", "WRONG DATA:")
+PROOFS = ("=== BUG:", "WRONG DATA:", "moving/expected.rs:")
 
 
 @dataclass
@@ -62,7 +62,7 @@ class Failure:
 
     def proves_fault(self):
         """Whether the node is at fault even if the test passes the next time."""
-        return any(proof in line for line in self.said for proof in PROOFS)
+        return self.source.startswith("tests/clusters/") or any(proof in line for line in self.said for proof in PROOFS)
 
     def passes(self):
         passed, output = run_tests([self.program, "--exact", self.name], self.settings(), LIMIT_S)

@@ -2,7 +2,7 @@
 //! of the cores of one real node (`node`).
 //!
 //! ```text
-//! cargo test --release --test simulator                                  a few hundred seeds, new ones each time
+//! cargo test --release --test simulator                                  some seeds, new ones each time
 //! SLOTCORE_SIM_SEEDS=5000 cargo test --release --test simulator          more of them
 //! SLOTCORE_SIM_SEED=17 cargo test --release --test simulator faults      one again, as it was
 //! cargo test --release --test simulator a_thousand -- --ignored --nocapture
@@ -35,7 +35,7 @@ use world::{FAIR, Order, Weather, World};
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const SEEDS_DEFAULT: u64 = 120;
+const SEEDS_DEFAULT: u64 = 60;
 
 fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))

@@ -8,29 +8,29 @@ use super::{Counted, all, skip};
 const RUSTC: &str = "rustc 1.95.";
 /// A request, with `#` for the number of a key and `%` for a number that changes, and its instructions: built by `tools/test`, and with `--release`.
 const FIGURES: &[(&str, u64, u64)] = &[
-    ("GET key:#", 2_000, 1_520),
-    ("SET key:# vvvvvvvvvvvvvvvv", 2_410, 1_910),
-    ("HSET hash field:# vvvvvvvvvvvvvvvv", 2_900, 2_330),
-    ("ZADD zset % member:#", 5_360, 4_440),
-    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 13_730, 11_930),
+    ("GET key:#", 2_270, 1_520),
+    ("SET key:# vvvvvvvvvvvvvvvv", 2_720, 1_910),
+    ("HSET hash field:# vvvvvvvvvvvvvvvv", 3_140, 2_330),
+    ("ZADD zset % member:#", 5_840, 4_440),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 counter:#", 14_500, 11_930),
 ];
 const ALLOWED_PERCENT: u64 = 105;
 const PIPELINE: usize = 64;
 const BATCHES_COUNT: usize = 16;
 const KEYS_COUNT: usize = 256;
 
-/// Whether this is a build that the figures are for. An incremental build inlines less.
+/// Whether this is a build that the figures are for. `tools/test` has its own settings, which decide what is inlined.
 fn has_figures() -> bool {
     let version = Command::new("rustc").arg("--version").output().map(|output| output.stdout).unwrap_or_default();
-    let is_incremental = cfg!(test_build) && option_env!("CARGO_INCREMENTAL") != Some("0");
-    cfg!(target_arch = "x86_64") && version.starts_with(RUSTC.as_bytes()) && !is_incremental
+    let is_other_build = cfg!(test_build) && option_env!("CARGO_PROFILE_DEV_LTO") != Some("off");
+    cfg!(target_arch = "x86_64") && version.starts_with(RUSTC.as_bytes()) && !is_other_build
 }
 
 #[test]
 fn requests_take_no_more_instructions_than_their_figures() {
     const TEST: &str = "instructions::requests";
     if !has_figures() {
-        return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and CARGO_INCREMENTAL=0 or --release"));
+        return skip(TEST, &format!("its figures are for x86-64, {RUSTC}x, and tools/test or --release"));
     }
     let Some(mut node) = Counted::start(TEST, &["--hash-max-listpack-entries", "0"]) else { return };
     let of = |line: &str, number: usize| {

@@ -12,6 +12,9 @@ mod linux;
 mod moves;
 mod partitions;
 mod program;
+#[path = "../blackbox/support/random.rs"]
+#[allow(dead_code, reason = "the black-box tests use the rest")]
+mod random;
 mod replication;
 mod resharding;
 mod run;

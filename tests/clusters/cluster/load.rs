@@ -2,17 +2,14 @@
 
 #[path = "../../blackbox/cluster/moving/expected.rs"]
 mod expected;
-#[path = "../../blackbox/support/random.rs"]
-#[allow(dead_code, reason = "the black-box tests use the rest")]
-mod random;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 
+pub use crate::random::Random;
 use expected::{Expected, Runner};
-pub use random::Random;
 
 use super::script::sleep_ms;
 use super::{Client, Cluster, Node, Value, WAIT_LIMIT};

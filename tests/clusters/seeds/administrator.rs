@@ -8,10 +8,10 @@ use super::clients::SLOTS;
 use super::events::Action;
 use super::history::{Backup, Incident, IncidentKind};
 use super::plan::{Persistence, spread};
-use super::random::Random;
 use super::stage::{Phase, Stage};
 use crate::cluster::{Client, Member, Node, PORT, Value, eventually, finish_tool, start_tool};
 use crate::linux;
+use crate::random::Random;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const REPLY_LIMIT: Duration = Duration::from_secs(3);

@@ -10,10 +10,10 @@ use super::administrator::OPERATIONS;
 use super::faults::FAULTS;
 use super::history::IncidentKind;
 use super::plan::spread;
-use super::random::Random;
 use super::stage::{BURST_MARGIN, Stage};
 use crate::cluster::Node;
 use crate::linux::{self, OutputLine};
+use crate::random::Random;
 
 /// Timed events begin within this time.
 const SPAN_MS: u64 = 5000;

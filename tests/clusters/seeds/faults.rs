@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::events::Action;
 use super::history::{Ending, IncidentKind};
 use super::plan::{Persistence, spread};
-use super::random::Random;
 use super::stage::Stage;
 use crate::cluster::Node;
 use crate::linux::{self, Disk, Exit, Host, Link};
+use crate::random::Random;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Far more than `shutdown-timeout`. A node that cannot save does not stop, and is killed then, as systemd would.

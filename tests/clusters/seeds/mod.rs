@@ -15,9 +15,6 @@ mod events;
 mod faults;
 mod history;
 mod plan;
-#[path = "../../blackbox/support/random.rs"]
-#[allow(dead_code, reason = "the black-box tests use the rest")]
-mod random;
 mod roles;
 mod shrink;
 mod stage;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::clients::{SLOTS, family_names};
 use super::events::{self, Event};
 use super::history::Ending;
-use super::random::Random;
 use crate::linux::{Disk, Link};
+use crate::random::Random;
 
 /// Rows of settings that exclude each other: the chance in percent that one of a row is taken, then names and options.
 const SETTINGS: &[(u64, &[(&str, &str)])] = &[

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::history::{History, Incident, IncidentKind};
 use super::plan::Plan;
-use super::random::Random;
 use super::roles::Roles;
 use crate::cluster::{Cluster, Node};
 use crate::linux::{self, Host, Link, Process};
+use crate::random::Random;
 
 /// Clients hurry from so long before an event until so long after it.
 pub const BURST_MARGIN: Duration = Duration::from_millis(30);

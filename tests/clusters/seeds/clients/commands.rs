@@ -3,7 +3,7 @@
 //! In a pattern, `@` stands for the prefix of the keys, `%n` for a digit, `%v` for a value, `%far` for a time that is
 //! years away, and `%ms` for up to two seconds.
 
-use super::super::random::Random;
+use crate::random::Random;
 
 pub struct Family {
     pub name: &'static str,

@@ -9,9 +9,9 @@ use std::sync::LazyLock;
 use slotcore::base::slot::{Slot, tag_of_slot};
 
 use super::super::plan::Plan;
-use super::super::random::Random;
 use super::commands::{FAMILIES, Family, fill};
 use super::ledger::Ledger;
+use crate::random::Random;
 
 /// The slots in use: three of each primary at first, on different cores. `reshard` takes the lowest ones.
 pub const SLOTS: [u16; 9] = [0, 65, 130, 5461, 5462, 5570, 10923, 10990, 11050];

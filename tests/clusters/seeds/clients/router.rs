@@ -8,11 +8,11 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::super::history::{Answer, Exchange};
-use super::super::random::Random;
 use super::super::stage::Stage;
 use super::request::{Meaning, Request};
 use crate::cluster::{Client, Node, Value};
 use crate::linux::{self, Process};
+use crate::random::Random;
 
 const REPLY_LIMIT: Duration = Duration::from_millis(600);
 const ATTEMPTS_MAX: usize = 5;

@@ -174,6 +174,14 @@ fn join_as_replicas(replacement: &Replacement) {
         replacement.wait_until_followed(shard + 1, old_primary, 2);
         load.wait_for(WRITES_PER_STEP);
         take_over(heir);
+        // A replica of Redis 8 that first hears of its primary's new role goes on following that node.
+        let (sibling, heir_id) = (&old[SHARDS + shard], id_of(heir));
+        let follows_heir = || {
+            let client = &mut sibling.connect();
+            client.info("master_port") == Some(heir.port.to_string())
+                || sibling.kind == Kind::Redis8 && !client.line(&format!("CLUSTER REPLICATE {heir_id}")).is_error()
+        };
+        assert!(holds_within(LIMIT, follows_heir), "{}", sibling.log());
         replacement.wait_until_followed(shard + 1, heir, 2);
         load.wait_for(WRITES_PER_STEP);
     }

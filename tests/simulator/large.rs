@@ -8,8 +8,10 @@ use crate::number_from_env;
 use crate::world::{World, ip};
 
 const NODE_TIMEOUT_MS: u64 = 15_000;
-/// All links open at once, and the nodes wait two seconds before they serve.
-const START_MS: u64 = 3000;
+/// Each node opens all its links with its first tick.
+const LINKS_OPEN_MS: u64 = 150;
+/// Nodes wait two seconds before they serve.
+const START_MS: u64 = 2850;
 const LIMIT_MS: u64 = 120_000;
 
 /// Starts primaries with one replica each, from the nodes.conf of a formed cluster. Forming it would take far longer.
@@ -40,6 +42,9 @@ fn a_thousand_nodes() {
     let nodes_count = number_from_env("SLOTCORE_SIM_NODES").unwrap_or(1000);
     let primaries_count = nodes_count as usize / 2;
     let mut world = start_cluster(primaries_count);
+    world.plain_pongs = Some(Default::default());
+    world.run(LINKS_OPEN_MS);
+    world.plain_pongs = None;
     world.run(START_MS);
     assert!(world.up().all(|node| world.state(node).health() == Health::Ok));
 

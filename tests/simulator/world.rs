@@ -14,7 +14,7 @@ use slotcore::base::random::Random;
 use slotcore::base::slot::{Slot, SlotSet};
 use slotcore::cluster::machine::{Action, Ends, FailoverKind, LinkId, Machine, Now, SetSlot};
 use slotcore::cluster::membership::SAVE_INTERVAL_MS;
-use slotcore::cluster::message::{self, Body};
+use slotcore::cluster::message::{self, Body, Message};
 use slotcore::cluster::nodes_conf;
 use slotcore::cluster::settings::ClusterSettings;
 use slotcore::cluster::slot_changes::SlotChanges;
@@ -176,6 +176,9 @@ pub struct World {
     pub sync_max_ms: u64,
     /// What replicas have confirmed must be with whoever takes over.
     pub checks_confirmed: bool,
+    /// If set, it keeps a pong without gossip of each node, and two nodes exchange these in place of a ping and its answer.
+    /// That opens the millions of links of a large cluster in a fraction of the time.
+    pub plain_pongs: Option<BTreeMap<usize, Bytes>>,
     queue: BinaryHeap<Reverse<Queued>>,
     sequence: u64,
     /// When the last packet of a direction arrives, so that the next does not overtake it.
@@ -198,6 +201,7 @@ impl World {
             reported: Vec::new(),
             sync_max_ms: 0,
             checks_confirmed: false,
+            plain_pongs: None,
             queue: BinaryHeap::new(),
             sequence: 0,
             arrivals: BTreeMap::new(),
@@ -520,9 +524,26 @@ impl World {
         }
     }
 
+    /// The [`plain_pongs`](Self::plain_pongs) of both nodes, if `packet` is a ping and both have sent anything.
+    fn plain_pongs_for(&mut self, from: usize, to: usize, packet: &Bytes) -> Option<[Bytes; 2]> {
+        let pongs = self.plain_pongs.as_mut()?;
+        let own = pongs.entry(from).or_insert_with(|| {
+            let Message { header, body } = message::decode(packet).expect("a packet of our own");
+            let (Body::Ping(mut gossip) | Body::Pong(mut gossip)) = body else { panic!("{body:?} comes first") };
+            gossip.nodes.clear();
+            Message { header, body: Body::Pong(gossip) }.encode()
+        });
+        let (own, is_ping) = (own.clone(), packet.get(12..14) == Some(&[0, 0]));
+        pongs.get(&to).filter(|_| is_ping).map(|answer| [own, answer.clone()])
+    }
+
     fn send(&mut self, index: usize, link: LinkId, packet: Bytes) {
         let from = End { node: index, boot: self.nodes[index].boot, link };
         let Some(to) = self.nodes[index].peers.get(&link).copied() else { return };
+        if let Some([own, answer]) = self.plain_pongs_for(index, to.node, &packet) {
+            self.push(0, Event::Packet { to, from: index, packet: own });
+            return self.push(0, Event::Packet { to: from, from: to.node, packet: answer });
+        }
         self.traffic.packets += 1;
         self.traffic.bytes += packet.len() as u64;
         if packet.get(12..14) == Some(&[0, 6]) {

@@ -331,6 +331,11 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
     let is_alive = |id: &str| views.iter().flatten().any(|member| member.id == id && member.has_flag("myself"));
     for (node, view) in nodes.iter().zip(&views) {
         for member in view.iter().filter(|member| !is_alive(&member.id) && !member.has_flag("handshake")) {
+            // The manual: `del-node` has reset a replica without keys that was just elected.
+            let is_followed = view.iter().any(|own| own.has_flag("myself") && shard_of(own) == member.id);
+            if is_followed && member.slots_count() > 0 {
+                order(node, "CLUSTER FAILOVER TAKEOVER");
+            }
             order(node, &format!("CLUSTER FORGET {}", member.id));
         }
     }

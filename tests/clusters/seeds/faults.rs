@@ -274,7 +274,8 @@ fn break_disk(stage: &Stage, node: &Node, random: &mut Random, disk: Disk) {
         return;
     }
     let output = node.process().output();
-    let was_replica = stage.roles().primary_of(node.index, linux::now()).is_some();
+    // The roles in the log would count a takeover that the node could not save.
+    let was_replica = output.contains("Replica was unable to write");
     let may_exit = was_replica && !stage.plan.has("replica-ignores-disk") || !output.contains("Ready to accept");
     assert!(may_exit, "a node has exited because of its disk: {node}");
     start_again(stage, node, began, Ending::Kill);

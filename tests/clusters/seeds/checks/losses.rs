@@ -74,7 +74,12 @@ pub fn check(story: &Story<'_>) -> bool {
         let miss = miss.unwrap_or(story.exchanges[story.exchanges.len() - 1]);
         let last_sight = sights.iter().rfind(|sight| sight.ended < miss.began).copied().unwrap_or(first_sight);
         let loss = Loss { story, first_sight, last_sight, is_acknowledged: write.is_some(), miss };
-        loss.must_have_excuse(&format!("{element} of {ledger:?}"));
+        // A node that has lost the slot can still show a write that the new owner has lost.
+        let is_fresh = |sight: &&&Exchange| sight.ended < miss.began && !super::order::may_be_stale(story, sight, miss);
+        let last_fresh = sights.iter().rfind(is_fresh).copied().unwrap_or(first_sight);
+        if !(Loss { last_sight: last_fresh, ..loss }).has_excuse() {
+            loss.must_have_excuse(&format!("{element} of {ledger:?}"));
+        }
     }
     !sights.is_empty()
 }

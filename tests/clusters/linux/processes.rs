@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
+use super::baton::Baton;
 use super::disk;
 use super::hosts::Host;
 use super::kernel::{self, Kernel};
@@ -62,14 +63,16 @@ impl Process {
             let thread = kernel.add_thread(process, name);
             let baton = kernel.scheduler.threads[thread].baton;
             let builder = std::thread::Builder::new().name(name.to_owned()).stack_size(8 << 20);
+            // Rust's library takes a global lock when a thread begins and ends. If this thread did that beside the
+            // simulation, a simulated wake-up could miss it. So it begins while all others stand still, and never ends.
+            let has_begun: &Baton = Box::leak(Box::default());
             let run = move || {
+                has_begun.give();
                 scheduler::arrive(baton);
-                let exit = Exit::Code(main());
-                kernel::with(|kernel| kernel.end_process(process, exit));
-                kernel::set_simulated(false);
-                scheduler::pass_on();
+                exit(Exit::Code(main()))
             };
             builder.spawn(run).expect("a real thread");
+            has_begun.take();
             Process(process)
         })
     }

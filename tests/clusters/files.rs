@@ -1,11 +1,11 @@
-//! The files of one node, through kills, losses of power and a full disk.
+//! The files of nodes, through kills, losses of power and a full disk.
 
 use std::thread;
 use std::time::Duration;
 
 use slotcore::base::random::Random;
 
-use crate::cluster::{Node, wait_until};
+use crate::cluster::{Cluster, Node, wait_until};
 use crate::linux::Disk;
 use crate::run::simulate;
 
@@ -75,5 +75,15 @@ fn writes_are_accepted_again_when_the_disk_has_room_for_a_snapshot() {
         wait_until("writes are refused", || node.ask("SET key value").to_string().starts_with("-MISCONF"));
         node.host.set_disk(Disk::default());
         wait_until("writes are accepted", || node.ask("SET key value") == "+OK");
+    });
+}
+
+#[test]
+fn nodes_that_have_just_met_find_each_other_after_a_loss_of_power() {
+    simulate(4, |_| {
+        let cluster = Cluster::create(3, 0, "--appendonly yes --appendfsync always");
+        cluster.nodes().iter().for_each(Node::lose_power);
+        cluster.nodes().iter().for_each(Node::start);
+        cluster.wait_until_settled();
     });
 }

@@ -231,6 +231,8 @@ impl Machine {
                 self.remove_node(index);
                 return None;
             }
+            // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
+            self.keep_copy();
             self.state.rename(index, header.sender);
             let node = self.state.node_mut(index);
             let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);

@@ -39,6 +39,7 @@ impl ClusterState {
         let own_ports = [false, true].map(|is_tls| self.myself().client_port(is_tls));
         let mut view = ClusterView::unassigned(address(self.myself(), own_ports));
         view.ok = self.health() == Health::Ok;
+        view.has_lost_data = self.outlook.has_lost_data;
         let mut known: HashMap<(NodeIndex, [u16; 2]), ViewNode> = HashMap::default();
         let primary = self.myself().primary;
         // A node is as many entries as it has ports.

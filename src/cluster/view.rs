@@ -130,6 +130,8 @@ pub struct ClusterView {
     pub is_closed: bool,
     /// `cluster_state:ok`: slots are covered as cluster-require-full-coverage asks.
     pub ok: bool,
+    /// This primary has started without its data, and waits for a replica that has them.
+    pub has_lost_data: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
     nodes: Box<[ViewNode; SLOTS_COUNT]>,
     open: BTreeMap<Slot, OpenSlot>,
@@ -154,6 +156,7 @@ impl ClusterView {
             enabled: true,
             is_closed: false,
             ok: false,
+            has_lost_data: false,
             nodes: Box::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),
             addresses: vec![address],

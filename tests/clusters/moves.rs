@@ -193,7 +193,7 @@ fn a_node_that_imports_a_slot_learns_of_its_new_owner() {
 }
 
 #[test]
-fn a_primary_that_has_started_without_its_data_takes_no_slot() {
+fn a_primary_that_has_started_without_its_data_takes_no_slot_and_calls_none_empty() {
     simulate(2, |_| {
         let cluster = Cluster::create(3, 1, "--rdb-del-sync-files yes --cluster-node-timeout 15000");
         let (source, target) = (cluster.node(0), cluster.node(1));
@@ -204,10 +204,28 @@ fn a_primary_that_has_started_without_its_data_takes_no_slot() {
         linux::wait_for_line(Duration::from_secs(3), |line| line.text.contains("Asking replica")).unwrap();
         replica.process().pause();
         sleep(Duration::from_secs(3));
+        assert_eq!(target.ask("CLUSTER GETKEYSINSLOT 5461 10"), "-CLUSTERDOWN The cluster is down");
         assert_eq!(source.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 0 NODE {}", target.id())), "+OK");
         wait_until("the move fails", || source.ask("CLUSTER GETSLOTMIGRATIONS").to_string().contains("'failed'"));
         replica.process().resume();
         cluster.wait_until_settled();
         assert_has_all_keys(&source);
+    });
+}
+
+#[test]
+fn a_replica_that_does_not_hear_the_target_does_not_claim_a_slot_that_has_left() {
+    simulate(2, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-node-timeout 15000");
+        let (source, target) = (cluster.node(0), cluster.node(1));
+        let replica = cluster.replica_of(&source);
+        fill(&source);
+        target.host.set_link_to(replica.host, Link { is_down: true, ..Link::default() });
+        migrate(&source, &target);
+        sleep(Duration::from_millis(5));
+        assert_eq!(replica.ask("CLUSTER FAILOVER TAKEOVER"), "+OK");
+        target.host.set_link_to(replica.host, Link::default());
+        cluster.wait_until_settled();
+        assert_has_all_keys(&cluster.primary_of(0));
     });
 }

@@ -149,7 +149,7 @@ impl Machine {
     pub fn recover_if_empty(&mut self, now: Now, loaded: Option<HistoryPlace>) {
         if self.votes() && self.has_started_empty() && self.state.replicas_of(NodeIndex::MYSELF).next().is_some() {
             self.handover.recovery = Some(Recovery { loaded, begun_ms: now.ms, asked: None });
-            self.state.outlook.has_lost_data = true;
+            (self.state.outlook.has_lost_data, self.is_unpublished) = (true, true);
         }
     }
 
@@ -194,7 +194,9 @@ impl Machine {
     }
 
     fn end_recovery(&mut self) {
-        self.is_unjudged |= self.handover.recovery.take().is_some();
+        if self.handover.recovery.take().is_some() {
+            (self.is_unjudged, self.is_unpublished) = (true, true);
+        }
         self.state.outlook.has_lost_data = false;
     }
 }

@@ -3,7 +3,7 @@
 //! A claim is right when its config epoch is higher than that of whoever has the slot here. Two primaries with one epoch are told
 //! apart by their ids: the one with the smaller id takes a new epoch.
 
-use super::super::message::{Body, Header};
+use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeFlags, NodeIndex};
 use super::taken::Claim;
 use super::{LinkId, Machine, Now};
@@ -38,6 +38,10 @@ impl Machine {
             return;
         };
         let taken = self.rebind(now, owner, epoch, claimed, Some(leader));
+        if taken > 0 && self.lost_slots.iter().flat_map(|lost| lost.iter()).any(|slot| self.is_granted_to(slot, owner))
+        {
+            self.pass_claim_to_replicas(owner, epoch, claimed);
+        }
         // The slots of this shard have gone to another node, and that has no others: it has taken this shard over.
         let takes_shard_over = claimed.count() == taken;
         let has_none_left = taken > 0 && self.state.node(leader).slots_count() == 0;
@@ -55,6 +59,14 @@ impl Machine {
         } else {
             self.leave_sub_replica(now);
         }
+    }
+
+    /// Tells this node's replicas that the target of a migration has taken slots. They are about to delete the keys. One that
+    /// does not hear the target would claim the empty slots after a failover, and the target would delete its keys too.
+    fn pass_claim_to_replicas(&mut self, target: NodeIndex, config_epoch: Epoch, claimed: &SlotSet) {
+        let body = Body::Update { node: self.state.node(target).id, config_epoch, slots: Box::new(claimed.clone()) };
+        let message = Message { header: self.header(), body };
+        self.broadcast(&message, |machine, index| machine.state.node(index).primary == Some(NodeIndex::MYSELF));
     }
 
     /// Whether this node may have keys of slots that are still on their way to it: as a replica it would lose them.

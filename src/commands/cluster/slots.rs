@@ -287,6 +287,10 @@ pub fn get_keys_in_slot(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult 
     let (Some(slot), Ok(limit)) = (Slot::checked(number), usize::try_from(limit)) else {
         return Err(invalid);
     };
+    if cx.core.cluster.has_lost_data {
+        // A tool would take the empty list for the end of a move, and give the slot away without its keys.
+        return Err(CommandError::ClusterDown);
+    }
     let (db, list) = (cx.db(), cx.reply.begin_array());
     let mut count = 0;
     cx.core.keyspace.for_each_in_slot(db, slot, limit, &mut |key, _| {

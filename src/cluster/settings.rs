@@ -28,6 +28,8 @@ pub struct ClusterSettings {
     pub ping_interval_ms: u64,
     /// A manual failover is over after so long, done or not.
     pub manual_failover_ms: u64,
+    /// `appendonly`.
+    pub has_files: bool,
     /// Gossip does not bring back a forgotten node for so long.
     pub ban_ms: u64,
     /// Replicas that a primary keeps before one of them may migrate.
@@ -65,6 +67,7 @@ impl ClusterSettings {
             node_timeout_ms: config.cluster_node_timeout.min(NODE_TIMEOUT_MAX_MS),
             ping_interval_ms: config.cluster_ping_interval,
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
+            has_files: config.appendonly,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,
             // Discovery places the replicas then. A replica that moved by itself would undo its plan.
             migration_barrier: if config.cluster_discovery_resize {

@@ -1,4 +1,4 @@
-//! Failovers that a node does not hear of.
+//! Failovers that a node does not hear of, or that a crash follows.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -94,5 +94,21 @@ fn the_later_of_two_takeovers_wins_although_its_primary_has_not_seen_it_as_a_rep
         }
         sleep(Duration::from_secs(2));
         assert!(first.is_primary() && !second.is_primary());
+    });
+}
+
+#[test]
+fn a_manual_failover_leaves_no_write_only_on_the_old_primarys_disk() {
+    simulate(4, |_| {
+        let cluster = Cluster::create(3, 1, "--cores 2 --active-cores all --appendonly yes --appendfsync no");
+        let replica = cluster.replica_of(&cluster.node(0));
+        sleep(Duration::from_secs(1));
+        (0..20).for_each(|_| _ = cluster.node(0).ask(WRITE));
+        begin_failover(&replica);
+        wait_until("the replica takes over", || replica.is_primary());
+        replica.lose_power();
+        replica.start();
+        cluster.wait_until_settled();
+        assert_eq!(cluster.primary_of(0).ask(WRITE), ":21");
     });
 }

@@ -517,6 +517,7 @@ impl World {
                 let delay_ms = self.random.below(3);
                 self.push(delay_ms, Event::Held { node: index, boot });
             }
+            Action::SyncFiles => unreachable!("these nodes have no append-only files"),
             Action::ReleaseWrites => self.nodes[index].holds_writes = false,
             Action::DropKeys(slots) if self.state(index).myself().is_primary() => self.dropped.push((index, *slots)),
             Action::ReportSlots(changes) => self.reported.push((index, changes)),

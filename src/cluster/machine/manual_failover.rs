@@ -3,7 +3,7 @@
 //! ```text
 //! replica  order -> it is in step with its primary -> MFSTART, with each tick until it is heard -> primary
 //! primary  lets keys arrive that MIGRATE moves, then holds writes back; once all cores do, and what they had written is in the log, says its offset, marked as standing still
-//! replica  has that offset of the same history -> asks for votes, marked as ordered -> wins as in any election
+//! replica  has that offset of the same history -> syncs its files -> asks for votes, marked as ordered -> wins as in any election
 //! primary  sees its slots claimed -> becomes a replica, releases the writes, which are redirected
 //! ```
 //!
@@ -72,6 +72,9 @@ enum Stage {
     Asking,
     /// It does, here.
     Catching { primary: Standing },
+    /// It has the primary's data, and waits for its append-only files at most until this monotonic time. Otherwise a crash
+    /// right after the election would lose writes that the primary's files had.
+    SyncingFiles { until_ms: u64 },
     /// The vote may be asked for.
     Ready,
 }
@@ -221,11 +224,28 @@ impl Machine {
         if self.stage() == Some(Stage::Synchronising) && self.place_in_step().is_some() {
             self.enter(Stage::Asking);
             self.ask_to_hand_over();
+        } else if self.is_paused_place_reached() && self.state.settings.has_files {
+            self.enter(Stage::SyncingFiles { until_ms: now.ms + (ends_ms - now.ms) / 2 });
+            self.actions.push(Action::SyncFiles);
         } else if self.is_paused_place_reached() {
-            self.enter(Stage::Ready);
-            self.forget_election();
-            tracing::info!("All master replication stream processed, manual failover can start.");
+            self.become_ready();
+        } else if matches!(self.stage(), Some(Stage::SyncingFiles { until_ms }) if now.ms >= until_ms) {
+            tracing::warn!("The AOF is not synced yet. The manual failover goes on without waiting for the disk.");
+            self.become_ready();
         }
+    }
+
+    /// All cores have carried out the last [`Action::SyncFiles`].
+    pub fn files_are_synced(&mut self) {
+        if matches!(self.stage(), Some(Stage::SyncingFiles { .. })) {
+            self.become_ready();
+        }
+    }
+
+    fn become_ready(&mut self) {
+        self.enter(Stage::Ready);
+        self.forget_election();
+        tracing::info!("All master replication stream processed, manual failover can start.");
     }
 
     /// Ends an expired pause once the replica or a majority has answered. If neither does in time, this node refuses

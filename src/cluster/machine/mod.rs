@@ -148,6 +148,8 @@ pub enum Action {
         for_ms: u64,
     },
     ReleaseWrites,
+    /// Sync the append-only files of all cores, and then call `files_are_synced`.
+    SyncFiles,
     /// Delete the keys of these slots, which belong to another node now.
     DropKeys(Box<SlotSet>),
     /// Write these changes of open slots to the replication stream.

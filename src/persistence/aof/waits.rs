@@ -14,6 +14,8 @@ pub enum Waiter {
     Primary,
     /// The migration of this name, before this node takes its slots.
     Import(HexId),
+    /// A manual failover, before this replica asks for votes.
+    Failover,
 }
 
 /// The waits of one core.

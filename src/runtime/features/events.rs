@@ -9,6 +9,7 @@ use super::{Host, loading, migration, relocation, replication, shutdown};
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::FileReport;
+use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::cut::Cut;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
@@ -33,6 +34,8 @@ pub enum Event<'a> {
     FailoverStarted { for_ms: u64 },
     /// Writes need not wait for that replica any more.
     FailoverEnded,
+    /// This replica has all data of its primary, and takes over when they are on its disk.
+    FailoverCaughtUp,
     /// Slots have become, or are no longer, MIGRATING or IMPORTING.
     OpenSlotsChanged(&'a SlotChanges),
 
@@ -113,6 +116,7 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::Promoted => replication::cluster::lead(host),
         Event::FailoverStarted { for_ms } => replication::holds::begin_for_cluster(host, for_ms),
         Event::FailoverEnded => replication::holds::release(host, Hold::Cluster),
+        Event::FailoverCaughtUp => writer::fsync_now(host, Waiter::Failover),
         Event::OpenSlotsChanged(changes) => replication::cluster::report_slots(host, changes),
 
         Event::BaseDue(due) => manager::begin_base(host, due),

@@ -18,7 +18,7 @@ use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Event, emit};
 use crate::runtime::features::replies::ReplyScope;
-use crate::runtime::features::{Driver, Feature, Host, snapshots};
+use crate::runtime::features::{Driver, Feature, Host, bus, snapshots};
 use crate::runtime::io::backend::{Backend, Operation};
 use crate::runtime::io::disk::{Disk, Ended};
 
@@ -412,6 +412,7 @@ fn on_core_fsynced(host: &mut impl Host, ticket: u32, has_files: bool) {
     match state_mut(host).waits.answered(ticket, has_files) {
         Some(Waiter::Client(id)) => blocking::is_safe(host.core_mut(), id, has_files),
         Some(Waiter::Primary) => emit(host, Event::StreamFsynced { has_files }),
+        Some(Waiter::Failover) => _ = bus::step(host, |machine, _| machine.files_are_synced()),
         Some(Waiter::Import(job)) => emit(host, Event::ImportFsynced(job)),
         None => {}
     }

@@ -508,6 +508,7 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
             Action::Lead => emit(host, Event::Promoted),
             Action::HoldWrites { for_ms } => emit(host, Event::FailoverStarted { for_ms }),
             Action::ReleaseWrites => emit(host, Event::FailoverEnded),
+            Action::SyncFiles => emit(host, Event::FailoverCaughtUp),
             Action::DropKeys(slots) => dropped = Some(slots),
             Action::ReportSlots(changes) => emit(host, Event::OpenSlotsChanged(&changes)),
             Action::Publish { channel, message, is_sharded: false } => {

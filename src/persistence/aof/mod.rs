@@ -7,7 +7,7 @@
 //!
 //! `format` has the manifest and the contents of the files.
 //!
-//! `runtime::features::aof` has the drivers and the folder. `tests/simulator/append_only` drives a recorder without them.
+//! `runtime::features::aof` has the drivers and the folder.
 
 mod backlog;
 pub mod books;

@@ -4,8 +4,7 @@
 //! - `following`: the link to this node's primary. `applying`: how far the cores have applied its stream
 //! - `holds`: how writes come to a stop on all cores. `hand_over`: FAILOVER
 //!
-//! They share the books (`state::Replication`), which commands read too. `tests/simulator/replication` drives them
-//! without sockets.
+//! They share the books (`state::Replication`), which commands read too.
 
 mod applying;
 mod following;

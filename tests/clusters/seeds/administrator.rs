@@ -322,7 +322,10 @@ pub fn settle_members(stage: &Stage) -> Result<(), String> {
     for node in half_members.iter().filter(|node| !node.is_retired()) {
         let members = view(node)?;
         let myself = members.iter().find(|member| member.has_flag("myself")).expect("a node knows itself");
-        if myself.slots_count() == 0 && members.iter().all(|member| member.primary_id.as_ref() != Some(&myself.id)) {
+        // A node that has crashed in its reset is alone, and takes the slots of the keys that it still has.
+        if members.len() == 1
+            || myself.slots_count() == 0 && members.iter().all(|member| member.primary_id.as_ref() != Some(&myself.id))
+        {
             node.retire();
         }
     }
@@ -379,7 +382,8 @@ pub fn tidy_up(stage: &Stage) {
         stage.cluster.wait_until_settled();
     }
     let check = format!("check {}", roles[0].0.address());
-    run_tool(stage, &check).unwrap_or_else(|output| panic!("check has failed:\n{output}"));
+    // After a partition, a replica's stream may still wait for TCP to repeat it.
+    eventually(REPLY_LIMIT, || run_tool(stage, &check).map_err(|output| format!("check has failed:\n{output}")));
 }
 
 // ---- files and cores ------------------------------------------------------------------------------------------------

@@ -82,6 +82,10 @@ pub fn check_replicas(stage: &Stage) {
         });
         for (replica, _) in roles.iter().filter(|(_, other)| other.primary_id.as_ref() == Some(&myself.id)) {
             eventually(CATCH_UP_LIMIT, || {
+                // A spare replica may move to a primary that has none at any time.
+                if replica.myself().is_some_and(|now| now.primary_id.is_some_and(|id| id != myself.id)) {
+                    return Ok(());
+                }
                 compare(&whole_portrait(primary, &slots), &whole_portrait(replica, &slots))
                     .map_err(|why| format!("a replica differs from its primary: {primary} and {replica} on {why}"))
             });

@@ -16,6 +16,8 @@ use super::{Story, appends, is_answered, reads, taken};
 /// "The last second", with the tick that starts the fsync. "Up to two if the disk is slow."
 const UNSYNCED: Duration = Duration::from_millis(1100);
 const UNSYNCED_ON_SLOW_DISK: Duration = Duration::from_millis(2100);
+/// How long a replica's next file may take when a rewrite begins, on a disk that is a little slow.
+const UNWRITTEN: Duration = Duration::from_millis(400);
 /// So long after an orderly takeover, the old primary certainly holds its writes.
 const HOLD_MIN: Duration = Duration::from_millis(1500);
 /// The longest time from the end of an import until its target has the slots.
@@ -204,7 +206,13 @@ impl Loss<'_> {
                 _ => false,
             };
             let mut since = incidents.iter().filter(|incident| incident.overlaps(confirmation.began, at));
+            // "A replica confirms `WAIT` before its files have the write."
+            let is_early_crash = |incident: &Incident| {
+                matches!(incident.kind, IncidentKind::Restart(node, Ending::Kill | Ending::PowerLoss) if node == replica)
+                    && (self.first_sight.began..self.first_sight.ended + UNWRITTEN).contains(&incident.began)
+            };
             replicas.contains(&replica)
+                && !incidents.iter().any(is_early_crash)
                 && confirmation.replicas_count >= replicas.len()
                 && confirmation.ended < at
                 && roles.primary_of(replica, at - Duration::from_nanos(1)) == Some(primary)

@@ -5,6 +5,7 @@
 //! target  SETSLOT n IMPORTING source      from now on who is sent there with ASK is served
 //! source  SETSLOT n MIGRATING target      and for keys that are not here it sends them
 //! source  GETKEYSINSLOT n, MIGRATE ...    until there is none left, in one database after the other
+//! source  SETSLOT n MIGRATING target      again: a node that has lost the slot lists no keys either
 //! target  SETSLOT n NODE target           first, so that the slot always has somebody who serves it
 //! source, then all other primaries        SETSLOT n NODE target
 //! ```
@@ -328,8 +329,7 @@ impl<'c> Ground<'c> {
         for step in &steps {
             lanes.push(self.lane(*step)?);
         }
-        let migrating = steps.iter().map(|step| (step.from, set_slot(step.slot, "MIGRATING", step.to)));
-        self.order_all(&migrating.collect::<Vec<_>>())?;
+        self.set_migrating(&steps)?;
         // Only from now on, the slots get no keys in further databases.
         let first_new = lanes.len() - steps.len();
         for of_source in lanes[first_new..].chunk_by_mut(|a, b| a.step.from == b.step.from) {
@@ -337,6 +337,12 @@ impl<'c> Ground<'c> {
             of_source.iter_mut().for_each(|lane| lane.plan(&in_use));
         }
         Ok(())
+    }
+
+    /// Opens the slots on their sources. Only a primary that owns the slot accepts that.
+    fn set_migrating(&mut self, steps: &[Move]) -> Result<(), Failure> {
+        let orders = steps.iter().map(|step| (step.from, set_slot(step.slot, "MIGRATING", step.to)));
+        self.order_all(&orders.collect::<Vec<_>>())
     }
 
     /// Sends orders to primaries, all of them before the first reply is read.
@@ -385,6 +391,12 @@ impl<'c> Ground<'c> {
     /// The next keys of each lane, and their move. Lanes without keys are closed.
     fn round(&mut self, lanes: &mut Vec<Lane>, progress: &mut Progress, output: &mut Output) -> Result<(), Failure> {
         self.keep_turns()?;
+        for lane in lanes.iter_mut() {
+            // A source that has lost power may have forgotten that the slot is open, and would not redirect clients.
+            if lane.source.renew()? {
+                self.set_migrating(&[lane.step])?;
+            }
+        }
         lanes.iter_mut().try_for_each(|lane| lane.ask_for_keys(self.moving.pipeline))?;
         lanes.iter_mut().try_for_each(|lane| lane.receive_keys(self.moving.pipeline))?;
         let (full, empty): (Vec<Lane>, Vec<Lane>) =
@@ -493,8 +505,10 @@ impl<'c> Ground<'c> {
         )))
     }
 
-    /// All keys of these are there: the slots are the targets'. They are told first.
+    /// Gives the targets the slots of which the sources have listed no more keys. The targets are told first.
     fn close(&mut self, steps: &[Move]) -> Result<(), Failure> {
+        // A source that has become a replica may lack keys that its successor still has.
+        self.set_migrating(steps)?;
         let owners = steps.iter().map(|step| (step.to, set_slot(step.slot, "NODE", step.to)));
         self.order_all(&owners.collect::<Vec<_>>())?;
         let ids: Vec<HexId> = self.primaries.iter().map(|place| place.id).collect();

@@ -119,3 +119,24 @@ fn slots_that_are_under_way_are_not_given_away_twice() {
         check_strings(&cluster, &load.stop());
     });
 }
+
+#[test]
+fn a_source_that_has_joined_another_shard_does_not_end_a_move() {
+    simulate(6, |seed| {
+        let cluster = Cluster::joined(3, &[0], &with_cores(seed, PATIENT));
+        let [source, target, third, replica] = cluster.first();
+        let slots = format!("--from {} --to {} --slots 1", source.id(), target.id());
+        (0..200).for_each(|number| drop(source.must(&format!("SET {{06S}}key{number} value"))));
+        let reshard = start_tool(&format!("reshard {} {slots} --key-by-key --pipeline 1 --yes", third.address()));
+        wait_for_keys(&target, 1);
+        reshard.pause();
+        replica.take_over();
+        source.wait_for_data_of(&replica);
+        source.must(&format!("CLUSTER REPLICATE {}", third.id()));
+        source.wait_for_data_of(&third);
+        reshard.resume();
+        assert!(finish_tool(reshard).unwrap_err().contains("half moved"));
+        fix(&cluster, "");
+        assert!((0..200).all(|number| target.ask(&format!("EXISTS {{06S}}key{number}")) == ":1"));
+    });
+}

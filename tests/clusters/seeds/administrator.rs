@@ -258,6 +258,8 @@ fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
             sleep(pause);
             let keys = order(&source, &format!("CLUSTER GETKEYSINSLOT {slot} {}", 1 + random.below(8)))?;
             let keys: Vec<String> = keys.items().iter().map(Value::text).collect();
+            // The manual: the source may have lost the slot, or forgotten that it is open.
+            order(&source, &format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id))?;
             if keys.is_empty() {
                 break;
             }
@@ -268,6 +270,9 @@ fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
         order(&source, &format!("CLUSTER SETSLOT {slot} NODE {}", to.id))
     };
     let is_interrupted = steps().is_none();
+    if is_interrupted {
+        stage.record(began, IncidentKind::OpenSlot { slot, source: source.index, target: target.index });
+    }
     stage.record(began, IncidentKind::KeyMove { slots: vec![slot], is_interrupted });
     Some(())
 }

@@ -83,6 +83,12 @@ pub enum IncidentKind {
     FailingDisk(usize),
     /// Any slots may have moved as a whole.
     Migration,
+    /// The administrator has moved keys of this slot by hand, until a step failed.
+    OpenSlot {
+        slot: u16,
+        source: usize,
+        target: usize,
+    },
     /// Keys of these slots may have moved one by one.
     KeyMove {
         slots: Vec<u16>,

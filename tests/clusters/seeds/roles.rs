@@ -55,6 +55,8 @@ pub struct Roles {
     partial_syncs: Vec<(Duration, usize)>,
     /// When a primary has gone on after a manual failover, without an answer from its replica.
     resumptions: Vec<(Duration, usize)>,
+    /// When the source of a migration has taken slots back from a target that had failed.
+    reclaims: Vec<(Duration, usize)>,
     /// The replicas that are in an orderly failover, and those in a forced one.
     caught_up: BTreeSet<usize>,
     forced: BTreeSet<usize>,
@@ -84,6 +86,8 @@ impl Roles {
             self.partial_syncs.push((at, node));
         } else if says(&["does not answer, and has claimed no slots"]) {
             self.resumptions.push((at, node));
+        } else if says(&["The target failed before it was heard", "to other nodes have not been taken"]) {
+            self.reclaims.push((at, node));
         } else if says(&["manual failover can start"]) {
             self.caught_up.insert(node);
         } else if says(&["Manual failover timed out", "Forced failover", "without its data", "Ready to accept"]) {
@@ -102,6 +106,16 @@ impl Roles {
         self.resumptions.iter().any(|&(at, node)| {
             Some(node) == takeover.from && at > takeover.at && !self.has_taken_over(node, takeover.at, at)
         })
+    }
+
+    pub fn has_followed(&self, node: usize, after: Duration, before: Duration) -> bool {
+        self.upstreams
+            .iter()
+            .any(|(at, own, upstream)| *own == node && upstream.is_some() && (after..before).contains(at))
+    }
+
+    pub fn has_reclaimed(&self, node: usize, after: Duration, before: Duration) -> bool {
+        self.reclaims.iter().any(|(at, own)| *own == node && (after..before).contains(at))
     }
 
     pub fn imports_of(&self, slot: u16) -> impl Iterator<Item = &Import> {

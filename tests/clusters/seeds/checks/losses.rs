@@ -120,6 +120,37 @@ impl Loss<'_> {
         };
         self.story.roles.takeovers.iter().any(|takeover| self.takeover_excuses(takeover))
             || self.incidents_meanwhile().any(crash_excuses)
+            || self.is_hidden_by_old_copy()
+            || self.is_of_unheard_target()
+    }
+
+    /// "If the target is cut off from the majority right after that step, the source takes the slots back."
+    fn is_of_unheard_target(&self) -> bool {
+        let Story { roles, slot, .. } = self.story;
+        let import = roles.imports_of(*slot).filter(|import| import.at < self.first_sight.ended).last();
+        import.zip(self.miss.node).is_some_and(|(import, source)| {
+            self.first_sight.node == Some(import.node) && roles.has_reclaimed(source, import.at, self.miss.ended)
+        })
+    }
+
+    /// "If the source returns with older data, it has keys again that it had sent away", and answers for them. The write
+    /// was made on the target.
+    fn is_hidden_by_old_copy(&self) -> bool {
+        let Story { roles, incidents, plan, slot, .. } = self.story;
+        incidents.iter().any(|open| {
+            let IncidentKind::OpenSlot { slot: opened, source, target } = open.kind else { return false };
+            let loses_data = |crash: &Incident| {
+                matches!(crash.kind, IncidentKind::Restart(node, ending) if node == source && !plan.persistence().survives(ending))
+                    && crash.overlaps(open.began, open.ended)
+            };
+            let is_replaced = |takeover: &Takeover| {
+                takeover.from == Some(source) && !takeover.is_orderly && open.overlaps(takeover.at, takeover.at)
+            };
+            opened == *slot
+                && self.first_sight.node == Some(target)
+                && open.overlaps(self.first_sight.began, self.first_sight.ended)
+                && (incidents.iter().any(loses_data) || roles.takeovers.iter().any(is_replaced))
+        })
     }
 
     fn incidents_meanwhile(&self) -> impl Iterator<Item = &Incident> {
@@ -134,7 +165,12 @@ impl Loss<'_> {
         let since = self.last_sight.began.saturating_sub(CLAIM_DELAY);
         let imports = self.story.roles.imports_of(self.story.slot);
         holders.extend(imports.filter(|import| (since..*span.end()).contains(&import.at)).map(|import| import.node));
-        for takeover in self.story.roles.takeovers.iter().filter(|takeover| span.contains(&takeover.at)) {
+        // The node of the last sight may have been replaced before, without knowing it.
+        let is_unheard = |takeover: &Takeover| {
+            let is_back = |node| self.story.roles.has_taken_over(node, takeover.at, *span.start());
+            takeover.at < *span.start() && takeover.from == self.last_sight.node && !takeover.from.is_some_and(is_back)
+        };
+        for takeover in self.story.roles.takeovers.iter().filter(|one| span.contains(&one.at) || is_unheard(one)) {
             if takeover.from.is_none_or(|from| holders.contains(&from)) {
                 holders.insert(takeover.to);
             }
@@ -157,6 +193,14 @@ impl Loss<'_> {
         let is_unheard = !self.had(&IncidentKind::KnownTakeover(takeover.to), takeover.at, takeover.at);
         let is_undone = self.story.roles.is_undone(takeover) && takeover.at < self.first_sight.ended;
         if is_unheard && is_undone && takeover.to == seen_on {
+            return true;
+        }
+        // After FORCE or TAKEOVER, "both take writes. Those of the node with the lower epoch are lost."
+        let has_stayed = |node| !self.story.roles.has_followed(node, takeover.at, self.miss.ended);
+        let is_outbid = takeover.from.is_some_and(has_stayed)
+            && takeover.at < self.first_sight.ended
+            && self.story.roles.has_followed(takeover.to, takeover.at, Duration::MAX);
+        if takeover.is_forced && is_outbid && takeover.to == seen_on && takeover.from == self.miss.node {
             return true;
         }
         let is_after_hold =

@@ -37,10 +37,16 @@ fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Op
         let saw_lost =
             |(ledger, elements): &(Ledger, Vec<u64>)| elements.iter().any(|one| !story.is_kept(*ledger, *one));
         let is_stale = |(ledger, elements): &(Ledger, Vec<u64>)| {
-            let next = story.last[ledger].get(elements.len()).map(|element| (*ledger, *element));
-            let writer =
-                story.exchanges.iter().find(|one| appends(one).any(|(own, element, _)| Some((own, element)) == next));
-            writer.is_some_and(|writer| may_be_stale(story, exchange, writer) || is_of_lost_term(story, exchange))
+            let writer = |missed: &u64| {
+                story
+                    .exchanges
+                    .iter()
+                    .find(|one| appends(one).any(|(own, element, _)| (own, element) == (*ledger, *missed)))
+            };
+            let writers = || story.last[ledger].iter().skip(elements.len()).filter_map(writer);
+            // A write without a reply may have reached the replica, and not the files of the primary.
+            let mut first = writers().take(1).chain(writers().find(|one| is_answered(one)));
+            first.any(|writer| may_be_stale(story, exchange, writer) || is_of_lost_term(story, exchange))
         };
         read.is_empty() || read.iter().any(saw_lost) || read.iter().any(is_stale)
     } else {
@@ -83,8 +89,8 @@ pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> boo
     read.node != write.node && appends(read).next().is_none() && (was_replaced || has_migrated) && !has_slot_again
 }
 
-/// Whether the node of `read` had lost writes, in a takeover or a crash, and was replaced before any new write of it lasted.
-/// The lost writes can then come back.
+/// Whether the node of `read` had lost writes, in a takeover or a crash, and no new write of it has lasted. The lost writes
+/// can then come back: with another takeover, or with keys that another node still has (docs/cluster.md, "Repair").
 fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
     let takeovers = story.roles.takeovers.iter().filter(|one| Some(one.to) == read.node && !one.is_orderly);
     let crashes = story.incidents.iter().filter(|incident| match incident.kind {
@@ -99,5 +105,6 @@ fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
     };
     let has_served = |node: usize| story.exchanges.iter().any(|one| one.node == Some(node) && is_answered(one));
     let is_rival = |other: &Takeover| Some(other.to) != read.node && (other.from == read.node || has_served(other.to));
-    story.roles.takeovers.iter().any(is_rival) && !story.exchanges.iter().any(has_lasted)
+    let gets_keys = story.incidents.iter().any(|incident| story.is_key_move(incident) && incident.ended > read.began);
+    (gets_keys || story.roles.takeovers.iter().any(is_rival)) && !story.exchanges.iter().any(has_lasted)
 }

@@ -8,6 +8,7 @@ use super::clients::SLOTS;
 use super::events::Action;
 use super::history::{Backup, Incident, IncidentKind};
 use super::plan::{Persistence, spread};
+use super::roles::Takeover;
 use super::stage::{Phase, Stage};
 use crate::cluster::{Client, Member, Node, PORT, Value, eventually, finish_tool, start_tool};
 use crate::linux;
@@ -361,11 +362,14 @@ pub fn fix_undone_moves(stage: &Stage) {
 /// Finishes the move of `slot` if its target may not know of it: after a loss of power, or because a replica has taken over
 /// without its primary's help (docs/cluster.md, "Failover during a move").
 pub fn fix_forgotten_import(stage: &Stage, slot: u16) {
-    let (incidents, takeovers) = (stage.history().incidents.clone(), stage.roles().takeovers);
+    let (incidents, roles) = (stage.history().incidents.clone(), stage.roles());
+    // The move may also have begun on a primary that had been replaced without knowing it.
+    let was_unheard =
+        |takeover: &Takeover, at| !takeover.from.is_some_and(|old| roles.has_followed(old, takeover.at, at));
     let may_be_forgotten = |incident: &Incident| {
         matches!(&incident.kind, IncidentKind::KeyMove { slots, .. } if slots.contains(&slot))
             && (incident.may_be_undone(&incidents, stage.plan.persistence())
-                || takeovers.iter().any(|takeover| !takeover.is_orderly && takeover.at > incident.began))
+                || roles.takeovers.iter().any(|takeover| !takeover.is_orderly && was_unheard(takeover, incident.began)))
     };
     if incidents.iter().any(may_be_forgotten) {
         fix(stage, &stage.cluster.nodes()[0]).ok();

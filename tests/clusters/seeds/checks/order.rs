@@ -46,7 +46,7 @@ fn transaction(story: &Story<'_>, exchange: &Exchange, ledgers: &[Ledger]) -> Op
             let writers = || story.last[ledger].iter().skip(elements.len()).filter_map(writer);
             // A write without a reply may have reached the replica, and not the files of the primary.
             let mut first = writers().take(1).chain(writers().find(|one| is_answered(one)));
-            first.any(|writer| may_be_stale(story, exchange, writer) || is_of_lost_term(story, exchange))
+            first.any(|writer| may_be_stale(story, exchange, writer) || is_of_lost_term(story, exchange, *ledger))
         };
         read.is_empty() || read.iter().any(saw_lost) || read.iter().any(is_stale)
     } else {
@@ -91,7 +91,7 @@ pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> boo
 
 /// Whether the node of `read` had lost writes, in a takeover or a crash, and no new write of it has lasted. The lost writes
 /// can then come back: with another takeover, or with keys that another node still has (docs/cluster.md, "Repair").
-fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
+fn is_of_lost_term(story: &Story<'_>, read: &Exchange, missed: Ledger) -> bool {
     let takeovers = story.roles.takeovers.iter().filter(|one| Some(one.to) == read.node && !one.is_orderly);
     let crashes = story.incidents.iter().filter(|incident| match incident.kind {
         IncidentKind::Restart(node, ending) => Some(node) == read.node && !story.plan.persistence().survives(ending),
@@ -99,12 +99,16 @@ fn is_of_lost_term(story: &Story<'_>, read: &Exchange) -> bool {
     });
     let losses = takeovers.map(|takeover| takeover.at).chain(crashes.map(|crash| crash.ended));
     let Some(began) = losses.filter(|at| *at < read.ended).max() else { return false };
+    let gets_keys = story.incidents.iter().any(|incident| story.is_key_move(incident) && incident.ended > read.began);
     let has_lasted = |other: &&Exchange| {
-        let is_kept = appends(other).any(|(ledger, element, _)| story.is_kept(ledger, element));
+        // A single key can come back beside new writes to others.
+        let is_kept = appends(other)
+            .filter(|(ledger, ..)| !gets_keys || *ledger == missed)
+            .any(|(ledger, element, _)| story.is_kept(ledger, element));
         other.node == read.node && began < other.began && other.ended < read.ended && is_answered(other) && is_kept
     };
     let has_served = |node: usize| story.exchanges.iter().any(|one| one.node == Some(node) && is_answered(one));
     let is_rival = |other: &Takeover| Some(other.to) != read.node && (other.from == read.node || has_served(other.to));
-    let gets_keys = story.incidents.iter().any(|incident| story.is_key_move(incident) && incident.ended > read.began);
+
     (gets_keys || story.roles.takeovers.iter().any(is_rival)) && !story.exchanges.iter().any(has_lasted)
 }

@@ -31,7 +31,7 @@ impl SlotOwners {
         SlotOwners { owner: home.clone(), home, cores_count }
     }
 
-    /// Every slot belongs to core 0: standalone mode, where one command may name keys of any slots.
+    /// Every slot belongs to core 0.
     pub fn all_first() -> SlotOwners {
         SlotOwners::striped(1)
     }
@@ -39,6 +39,11 @@ impl SlotOwners {
     #[inline]
     pub fn owner(&self, slot: Slot) -> CoreId {
         self.owner[slot.index()]
+    }
+
+    /// The owner of each slot.
+    pub fn table(&self) -> Box<[CoreId; SLOTS_COUNT]> {
+        self.owner.clone()
     }
 
     /// The slot's home. Rules that clients can notice go by it, because it does not depend on the load.

@@ -3,6 +3,7 @@
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
+use crate::engine::loans;
 use crate::engine::memory_limit;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::engine::transactions::{out_of_memory, plan};
@@ -57,7 +58,9 @@ fn watch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
             core.keyspace.peek(db, key);
             core.settle();
         }
-        core.watches.add(&mut core.keyspace, db, key, client_id);
+        loans::as_owner(core, core.owners.owner(key.slot), |core| {
+            core.watches.add(&mut core.keyspace, db, key, client_id)
+        });
     }
     cx.reply.ok();
     Ok(())

@@ -2,6 +2,7 @@
 
 use super::core::Core;
 use super::journal::Journal;
+use super::loans;
 use super::tracking;
 use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Happening, Keyspace, Note, NotesWanted};
@@ -23,8 +24,9 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
     for Note { db, key, what } in core.keyspace.take_notes() {
         match what {
             Happening::Changed => {
-                core.watches.key_changed(db, &key);
-                core.blocked.key_changed(db, &key);
+                let (watches, blocked) = loans::users_of(core, &key);
+                watches.key_changed(db, &key);
+                blocked.key_changed(db, &key);
                 tracking::key_changed(core, db, &key);
             }
             Happening::Expired => {
@@ -48,7 +50,7 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
             Happening::Missed => publish(core, NotifyFlags::KEY_MISS, "keymiss", db, &key),
             Happening::Created => publish(core, NotifyFlags::NEW, "new", db, &key),
             Happening::Event { class, event } => publish(core, class, event, db, &key),
-            Happening::Stirred => core.blocked.key_changed(db, &key),
+            Happening::Stirred => loans::users_of(core, &key).1.key_changed(db, &key),
             Happening::Lapsed => tracking::key_changed(core, db, &key),
         }
     }

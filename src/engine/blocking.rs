@@ -18,6 +18,7 @@ use super::client::{Caller, CloseReason};
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
+use super::keys;
 use super::routing;
 use super::table::CommandId;
 use crate::base::clock::Clock;
@@ -282,6 +283,17 @@ impl Blocked {
             keys: self.by_key.len(),
             keys_or_removed: self.keys_or_removed,
         }
+    }
+
+    /// The slots of the requests that wait with keys of several slots. They must stay on this core.
+    pub fn tied_slots(&self) -> SlotSet {
+        let mut slots = SlotSet::new();
+        for (_, waiter) in self.waiters.iter().filter(|(_, waiter)| waiter.caller.needs_all_keys) {
+            let args = waiter.args.as_args();
+            let indexes = keys::indexes(waiter.command.spec(), &args).into_iter().flatten();
+            indexes.for_each(|index| _ = slots.insert(key_slot(&args[index])));
+        }
+        slots
     }
 
     /// Takes out who waits for keys of these slots. Nothing that they wait for may be ready.

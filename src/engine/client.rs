@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use super::accounts::UserId;
 use super::error::CommandError;
+use super::gate::order::Order;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::tracking::Tracking;
@@ -71,8 +72,8 @@ pub struct Caller {
     pub kind: ClientKind,
     /// A script asks that neither files nor replicas have what this call changes (`redis.set_repl`).
     pub is_muted: bool,
-    /// In a transaction with keys, the home of their slot. Otherwise core 0. A script without keys may use its slots.
-    pub home: CoreId,
+    /// The request may use any key of the node, so core 0 runs it when it has them all (`loans`).
+    pub needs_all_keys: bool,
     /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
     pub descriptor: i32,
 }
@@ -99,7 +100,7 @@ impl Caller {
             is_on_core_port: false,
             kind: ClientKind::default(),
             is_muted: false,
-            home: CoreId::FIRST,
+            needs_all_keys: false,
             descriptor: NO_DESCRIPTOR,
         }
     }
@@ -227,8 +228,8 @@ pub struct Client {
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
     pub wait: WaitState,
-    /// Its requests that are under way, if any, are scripts without declared keys (`gate::order`).
-    pub runs_keyless_scripts: bool,
+    /// The order of its last request, if only others of that kind may follow while it runs.
+    pub series: Option<Order>,
     /// It has sent a command that writes, or a script that may.
     pub has_written: bool,
     /// What it has said with REPLCONF.
@@ -314,7 +315,7 @@ impl Client {
             watched_count: 0,
             subscriptions: [0; 3],
             wait: WaitState::None,
-            runs_keyless_scripts: false,
+            series: None,
             has_written: false,
             replica_facts: None,
             is_upstream: false,
@@ -382,7 +383,7 @@ impl Client {
             is_on_core_port: self.is_on_core_port,
             kind: self.kind(),
             is_muted: false,
-            home: CoreId::FIRST,
+            needs_all_keys: false,
             descriptor: self.descriptor,
         }
     }

@@ -19,6 +19,7 @@ use super::journal::{Journal, JournalReader};
 use super::key_moves::KeyMoves;
 use super::keys::likely_key;
 use super::latency::LatencyEvents;
+use super::loans::Loans;
 use super::memory_limit::Ledger;
 use super::migration::{MigrationView, Order};
 use super::node::Node;
@@ -26,6 +27,8 @@ use super::own_expiries::OwnExpiries;
 use super::pause::Pause;
 use super::pubsub::{Delivery, Subscriptions};
 use super::relocation::Layout;
+use super::scripting::ScriptName;
+use super::scripting::reach::Reach;
 use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
 use super::stats::CoreStats;
@@ -139,6 +142,8 @@ pub struct Core {
     /// Keys that MIGRATE sends to other nodes, or that RESTORE is making of a large value.
     pub key_moves: KeyMoves,
     pub watches: Watches,
+    /// What this core has borrowed from the others, beside their keyspaces.
+    pub loans: Loans,
     pub scripting: Scripting,
     /// Whether a script has called the running command.
     pub in_script: bool,
@@ -320,6 +325,8 @@ pub enum Effect {
         digest: crate::script::Digest,
         code: Bytes,
     },
+    /// A run has shown this about the script or function with this name. The other cores must know it, too.
+    ScriptReach(Box<(ScriptName, Reach)>),
     /// Simulate this fault of the disk from now on. For tests only.
     DiskFault(DiskFault),
     /// Return free memory of this core's thread to the system.
@@ -459,9 +466,14 @@ impl Core {
         self.config.appendonly && !self.disk.replaces_files
     }
 
-    /// How many cores have keys, and so an append-only file.
+    /// How many cores have an append-only file.
     pub fn writers_count(&self) -> usize {
         if self.config.cluster_enabled { self.facts.cores_count } else { 1 }
+    }
+
+    /// Whether append-only files are wanted, and cannot begin before all slots have moved to the only core that has one.
+    pub fn files_await_slots(&self) -> bool {
+        self.config.appendonly && self.owners.cores_count() > self.writers_count()
     }
 
     /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is

@@ -10,6 +10,7 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::hot_keys;
 use super::key_moves;
+use super::loans;
 use super::memory_limit;
 use super::migration::Order;
 use super::own_expiries;
@@ -87,6 +88,9 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
 fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
     match call.command.spec().run {
         Run::OnKeys(handler) | Run::Anywhere(handler) => handler(&mut cx.data(), &call.args),
+        Run::OnOwner(handler) if cx.core.is_borrowing() && call.command.spec().group == Group::Cluster => {
+            handle_as_owner(cx, call, handler)
+        }
         Run::OnConnection(handler) | Run::ContainerOr(handler) | Run::OnOwner(handler) | Run::OnFirstCore(handler) => {
             handler(cx, &call.args)
         }
@@ -94,6 +98,22 @@ fn handle(cx: &mut Context<'_>, call: &Call<'_>) -> CommandResult {
             unreachable!("the gate sends these elsewhere")
         }
     }
+}
+
+/// Calls the handler of a command about a whole slot. The keyspace passes only single keys on to a lender.
+#[cold]
+fn handle_as_owner(
+    cx: &mut Context<'_>,
+    call: &Call<'_>,
+    handler: fn(&mut Context<'_>, &Args<'_>) -> CommandResult,
+) -> CommandResult {
+    let owner = call.slot.map_or(cx.core.id, |slot| cx.core.owners.owner(slot));
+    loans::as_owner(cx.core, owner, |core| {
+        let mut own = Context::new(core, call.caller, call.slot, cx.reply.reborrow());
+        let result = handler(&mut own, &call.args);
+        cx.is_recorded = own.is_recorded;
+        result
+    })
 }
 
 fn writes_on_primary(core: &Core, call: &Call<'_>) -> bool {
@@ -189,6 +209,18 @@ pub fn merge(core: &mut Core, call: &Call<'_>, shares: Vec<Share>, output: &mut 
     timed(core, call, slowest_ns, output, |cx| merge(cx, &call.args, parts?));
 }
 
+/// Runs a command of every core without the other cores: in a script or a transaction, or with their keys on loan. If
+/// it is about keys, this core must have them all.
+pub fn run_alone(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
+    let (spec, caller) = (call.command.spec(), Caller { needs_all_keys: true, is_on_core_port: false, ..call.caller });
+    let call = &Call { caller, ..*call };
+    let mut shares = vec![run_part(core, call)];
+    if spec.is_about_keyspace() || spec.group == Group::Cluster {
+        shares.extend(loans::lenders(core).map(|lender| loans::as_owner(core, lender, |core| run_part(core, call))));
+    }
+    merge(core, call, shares, output);
+}
+
 /// Runs a command from an append-only file, or this core's share of it. There is no client, and no statistics are
 /// updated.
 ///
@@ -281,7 +313,7 @@ fn timed(
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;
     core.stats.last_instant_ns = ended_ns;
-    if core.wait.is_some() || core.key_moves.has_begun() || core.is_busy() {
+    if core.wait.is_some() || core.key_moves.has_begun() || core.has_parked_script() {
         return; // counted when the reply is ready
     }
     core.stats.called(call.command, duration_ns, failed, core.config.latency_tracking);

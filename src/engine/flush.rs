@@ -18,10 +18,11 @@ pub fn drops_all_keys(spec: &CommandSpec) -> bool {
 /// Whether a flush must wait for the barrier: several cores have keys, and they do not stand there now.
 #[inline]
 pub fn needs_barrier(core: &Core) -> bool {
-    have_several_cores_keys(core) && !core.pause.is_at_barrier
+    is_flush_shared(core) && !core.pause.is_at_barrier
 }
 
-pub fn have_several_cores_keys(core: &Core) -> bool {
+/// Whether each core flushes by itself, and has its own append-only file. Without cluster mode, core 0 flushes for all.
+pub fn is_flush_shared(core: &Core) -> bool {
     core.config.cluster_enabled && core.facts.cores_count > 1
 }
 
@@ -87,13 +88,13 @@ pub fn tell_removals(core: &mut Core, db: usize, keys: &[Box<[u8]>], recorded_as
 }
 
 fn drop_all(core: &mut Core) {
-    if have_several_cores_keys(core) {
+    if is_flush_shared(core) {
         core.effects.push(Effect::Flushed { db: None });
     } else if core.journal.is_on() {
         core.journal.record(0, [&b"FLUSHALL"[..]].into_iter());
         core.journal.close_unit();
     }
-    tracking::flushed(core);
+    tracking::flushed(core, false);
     core.keyspace.flush(None, Disposal::Background);
     core.settle();
     if let Some(node) = core.node.as_mut() {

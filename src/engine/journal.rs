@@ -63,6 +63,8 @@ pub struct Journal {
     /// A transaction runs: what its commands record is one unit.
     held: bool,
     taps: Vec<Tap>,
+    /// Those of the cores whose keys this one has borrowed.
+    borrowed_taps: Vec<Tap>,
     /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
 }
@@ -124,7 +126,7 @@ impl Journal {
     /// Whether changes are to be recorded.
     #[inline]
     pub fn is_on(&self) -> bool {
-        (self.for_file | self.for_log | !self.taps.is_empty()) & !self.is_suspended
+        (self.for_file | self.for_log | self.has_taps()) & !self.is_suspended
     }
 
     /// Whether changes are recorded for anybody but a node that slots are on their way to.
@@ -167,7 +169,6 @@ impl Journal {
 
     /// Begins or ends what goes to another node, through `Core::set_tap`.
     pub(super) fn tap(&mut self, job: HexId, on: bool) {
-        assert!(self.unit_commands == 0, "recording begins and ends between units");
         self.taps.retain(|tap| tap.job != job);
         if on {
             self.taps.push(Tap {
@@ -177,6 +178,23 @@ impl Journal {
                 followed: FollowedKeys::default(),
             });
         }
+    }
+
+    pub(super) fn taps_mut(&mut self) -> &mut Vec<Tap> {
+        &mut self.taps
+    }
+
+    pub(super) fn borrowed_taps_mut(&mut self) -> &mut Vec<Tap> {
+        &mut self.borrowed_taps
+    }
+
+    #[inline]
+    fn has_taps(&self) -> bool {
+        self.taps.len() | self.borrowed_taps.len() != 0
+    }
+
+    fn all_taps(&mut self) -> impl Iterator<Item = &mut Tap> {
+        self.taps.iter_mut().chain(&mut self.borrowed_taps)
     }
 
     /// The tap of a migration.
@@ -214,7 +232,7 @@ impl Journal {
             write_select(&mut self.bytes, usize::from(db));
         }
         self.unit_commands += 1;
-        if self.taps.is_empty() {
+        if !self.has_taps() {
             return write_request(&mut self.bytes, words);
         }
         let words: Vec<&[u8]> = words.collect();
@@ -254,15 +272,15 @@ impl Journal {
 
     /// Gives a command to the taps of its slot.
     fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
-        if self.taps.is_empty() {
+        if !self.has_taps() {
             return;
         }
         let words: Vec<&[u8]> = words.collect();
-        for tap in self.taps.iter_mut().filter(|tap| !tap.followed.is_empty()) {
+        for tap in self.all_taps().filter(|tap| !tap.followed.is_empty()) {
             tap.followed.note(usize::from(db), &words);
         }
         if let Some(slot) = slot_of(&words) {
-            for tap in self.taps.iter_mut().filter(|tap| tap.slots.contains(slot)) {
+            for tap in self.all_taps().filter(|tap| tap.slots.contains(slot)) {
                 write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
             }
         }
@@ -271,13 +289,13 @@ impl Journal {
     /// Whether large values are followed, so that who changes elements that its command does not name says which ([`Journal::tell_elements`]).
     #[inline]
     pub fn follows_values(&self) -> bool {
-        self.taps.iter().any(|tap| !tap.followed.is_empty())
+        self.taps.iter().chain(&self.borrowed_taps).any(|tap| !tap.followed.is_empty())
     }
 
     /// The command that is about to be recorded has changed these elements of a key.
     pub fn tell_elements(&mut self, db: usize, key: &[u8], elements: Vec<Box<[u8]>>) {
         if !elements.is_empty() {
-            self.taps.iter_mut().for_each(|tap| tap.followed.add_elements(db, key, &elements));
+            self.all_taps().for_each(|tap| tap.followed.add_elements(db, key, &elements));
         }
     }
 
@@ -347,14 +365,15 @@ impl Journal {
         self.unit_begin == 0
     }
 
-    /// What was recorded and not given to the log; it is now.
-    ///
-    /// # Panics
-    /// Within a unit: it is given whole.
+    /// The database that is selected after the last whole unit, if that is known.
+    pub fn db_after_units(&self) -> Option<u16> {
+        self.db.filter(|_| self.unit_commands == 0)
+    }
+
+    /// Returns the whole units that the log has not been given yet.
     pub fn feed(&mut self) -> &[u8] {
-        assert!(self.unit_commands == 0, "a unit is given whole");
-        let fed = std::mem::replace(&mut self.fed_bytes, self.bytes.len());
-        if self.for_log { self.bytes.get(fed..).unwrap_or_default() } else { &[] }
+        let fed = std::mem::replace(&mut self.fed_bytes, self.unit_begin);
+        if self.for_log { self.bytes.get(fed..self.unit_begin).unwrap_or_default() } else { &[] }
     }
 
     /// Memory of what nobody has taken yet.

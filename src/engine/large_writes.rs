@@ -10,13 +10,15 @@ use super::client::Caller;
 use super::core::Core;
 use super::keys;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::keyspace::Key;
+use crate::keyspace::{Key, Keyspace};
 use crate::resp::Args;
 
 /// Whether writes of this caller may have to wait.
 #[inline]
 pub fn may_wait(core: &Core, caller: &Caller) -> bool {
-    core.keyspace.is_in_snapshot() && !caller.must_not_wait && !core.pause.is_at_barrier
+    let is_in_snapshot =
+        core.keyspace.is_in_snapshot() || core.is_borrowing() && core.keyspace.borrowed().any(Keyspace::is_in_snapshot);
+    is_in_snapshot && !caller.must_not_wait && !core.pause.is_at_barrier
 }
 
 /// The keys that a request would change, and whose large values a snapshot has still to take.

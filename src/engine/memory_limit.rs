@@ -15,6 +15,7 @@
 
 use super::core::{Core, Effect};
 use super::flush;
+use super::loans;
 use super::spec::Flags;
 use crate::base::core_id::CoreId;
 use crate::base::random::Random;
@@ -56,8 +57,8 @@ pub trait Ledger {
     /// What all cores keep that is no reason to evict.
     fn spared_bytes(&self) -> i64;
 
-    /// Enters what waits to be freed on this core.
-    fn enter_waste(&self, own_bytes: i64);
+    /// Enters what waits to be freed on this core, or on one whose keys it has borrowed.
+    fn enter_waste(&self, core: CoreId, bytes: i64);
 
     /// What waits to be freed on the other cores.
     fn waste_elsewhere(&self) -> i64;
@@ -68,8 +69,8 @@ pub trait Ledger {
     /// What all cores keep for a snapshot.
     fn held_bytes(&self) -> u64;
 
-    /// Enters how many keys this core could evict.
-    fn offer(&self, keys: u64);
+    /// Enters how many keys a core could evict.
+    fn offer(&self, core: CoreId, keys: u64);
 
     /// How many keys a core could evict.
     fn offered(&self, core: CoreId) -> u64;
@@ -80,14 +81,20 @@ pub trait Ledger {
     /// How many bytes a core is asked for and has not freed yet.
     fn asked(&self, core: CoreId) -> i64;
 
-    /// This core has freed so much, or will not.
-    fn answer(&self, bytes: i64);
+    /// A core has freed so much, or will not.
+    fn answer(&self, core: CoreId, bytes: i64);
 
     /// Enters how many changes this core has seen since its start.
     fn offer_changes(&self, changes: u64);
 
     /// The changes of all cores, as of the last time that each entered its own.
     fn changes(&self) -> u64;
+
+    /// Enters for how many keys a core remembers the clients that cache them.
+    fn enter_tracked_keys(&self, core: CoreId, count: u64);
+
+    /// The tracked keys of all cores.
+    fn tracked_keys(&self) -> u64;
 
     /// Enters whether this core has hashes with expiring fields.
     fn offer_expiring_fields(&self, has_any: bool);
@@ -159,7 +166,7 @@ fn relieve_slowly(core: &mut Core) -> Pressure {
     }
     if core.is_busy() {
         // Other cores give what this one was asked for.
-        core.ledger.answer(core.ledger.asked(core.id));
+        core.ledger.answer(core.id, core.ledger.asked(core.id));
         return Pressure::None;
     }
     let begun_ns = core.nanos.now_ns();
@@ -207,7 +214,9 @@ pub fn enter_spared(core: &mut Core) {
     let allocated_bytes = core.allocated_bytes();
     core.ledger.spare(i64::try_from(spared_bytes).unwrap_or(i64::MAX), allocated_bytes);
     core.ledger.hold(core.keyspace.held_for_snapshot_bytes());
-    core.ledger.enter_waste(i64::try_from(core.keyspace.garbage_bytes()).unwrap_or(i64::MAX));
+    for (owner, keyspace) in loans::keyspaces(core) {
+        core.ledger.enter_waste(owner, i64::try_from(keyspace.garbage_bytes()).unwrap_or(i64::MAX));
+    }
 }
 
 /// Frees what waits for that on this core, as long as the node is above its limit and there is time. False when there was not enough time.
@@ -244,14 +253,19 @@ fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
     }
     let rule = eviction_rule(core);
     let Some(rule) = rule.filter(|_| is_above) else {
-        core.ledger.answer(core.ledger.asked(core.id));
+        core.ledger.answer(core.id, core.ledger.asked(core.id));
         return if is_above { Pressure::Full } else { Pressure::None };
     };
     // A core that turns out to have nothing leaves what it was asked for to the others: hence a second time.
     for _ in 0..2 {
-        core.ledger.offer(core.keyspace.evictable_len(rule));
+        offer(core);
         if !share_out(core) {
             return Pressure::Full;
+        }
+        for lender in loans::lenders(core) {
+            if core.ledger.asked(lender) > 0 {
+                loans::as_owner(core, lender, |core| work_off(core, rule, core.nanos.now_ns()));
+            }
         }
         match work_off(core, rule, begun_ns) {
             Outcome::Enough => return Pressure::None,
@@ -346,7 +360,7 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
     loop {
         let asked = core.ledger.asked(core.id);
         if bytes_to_evict(core) <= 0 {
-            core.ledger.answer(asked);
+            core.ledger.answer(core.id, asked);
             return Outcome::Enough;
         }
         if asked <= 0 {
@@ -356,14 +370,14 @@ fn work_off(core: &mut Core, rule: EvictionRule, begun_ns: u64) -> Outcome {
         if core.keyspace.has_garbage() {
             core.keyspace.free_slice(FREED_AT_ONCE);
         } else if !evict_one(core, rule) {
-            core.ledger.answer(asked);
+            core.ledger.answer(core.id, asked);
             return Outcome::Nothing;
         }
         let freed = before.saturating_sub((core.memory)().allocated_bytes).clamp(0, asked);
         // Keys do not come in bytes: a rest that is less than half of one is left, so that on average nobody gives more than
         // it was asked for.
         let rest = asked - freed;
-        core.ledger.answer(if rest <= freed / 2 { asked } else { freed });
+        core.ledger.answer(core.id, if rest <= freed / 2 { asked } else { freed });
         keys += 1;
         if keys % KEYS_PER_LOOK == 0 && core.nanos.now_ns().saturating_sub(begun_ns) > time_ns {
             return Outcome::More;
@@ -424,7 +438,9 @@ fn eviction_rule(core: &Core) -> Option<EvictionRule> {
 /// Tells the other cores what could be evicted here: when a turn ends, and when the settings have changed.
 pub fn offer(core: &Core) {
     let rule = eviction_rule(core).filter(|_| !core.is_busy());
-    core.ledger.offer(rule.map_or(0, |rule| core.keyspace.evictable_len(rule)));
+    for (owner, keyspace) in loans::keyspaces(core) {
+        core.ledger.offer(owner, rule.map_or(0, |rule| keyspace.evictable_len(rule)));
+    }
 }
 
 /// The settings have changed.
@@ -498,7 +514,7 @@ mod tests {
         fn spared_bytes(&self) -> i64 {
             0
         }
-        fn enter_waste(&self, _: i64) {}
+        fn enter_waste(&self, _: CoreId, _: i64) {}
         fn waste_elsewhere(&self) -> i64 {
             0
         }
@@ -506,7 +522,7 @@ mod tests {
         fn held_bytes(&self) -> u64 {
             0
         }
-        fn offer(&self, _: u64) {}
+        fn offer(&self, _: CoreId, _: u64) {}
         fn offered(&self, core: CoreId) -> u64 {
             self.0[core.index()].0
         }
@@ -516,7 +532,7 @@ mod tests {
         fn asked(&self, core: CoreId) -> i64 {
             self.0[core.index()].1
         }
-        fn answer(&self, _: i64) {}
+        fn answer(&self, _: CoreId, _: i64) {}
         fn settle_clients(&mut self, own_bytes: i64) -> i64 {
             own_bytes
         }
@@ -528,6 +544,12 @@ mod tests {
             0
         }
         fn offer_changes(&self, _: u64) {}
+
+        fn enter_tracked_keys(&self, _: CoreId, _: u64) {}
+
+        fn tracked_keys(&self) -> u64 {
+            0
+        }
 
         fn offer_other_databases(&self, _: bool) {}
 

@@ -26,6 +26,7 @@ pub mod key_moves;
 pub mod keys;
 pub mod large_writes;
 pub mod latency;
+pub mod loans;
 pub mod memory_limit;
 pub mod migration;
 pub mod monitor;

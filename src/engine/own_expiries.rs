@@ -9,7 +9,9 @@ use super::attention;
 use super::core::Core;
 use super::execute::Call;
 use super::keys;
+use super::loans;
 use crate::base::hash::HashSet;
+use crate::base::slot::{SlotSet, key_slot};
 use crate::keyspace::Key;
 
 /// Keys that are looked at between two looks at the clock.
@@ -38,6 +40,20 @@ impl OwnExpiries {
         self.keys.is_empty()
     }
 
+    /// Takes out the keys of these slots, which move to another core.
+    pub fn take_slots(&mut self, slots: &SlotSet) -> OwnExpiries {
+        let (mut moved, all) = (OwnExpiries::default(), std::mem::take(self));
+        for name in all.queue {
+            if slots.contains(key_slot(&name.1)) { moved.add(name) } else { self.add(name) }
+        }
+        moved
+    }
+
+    /// Adds the keys of slots that have come from another core.
+    pub fn put_slots(&mut self, moved: OwnExpiries) {
+        moved.queue.into_iter().for_each(|name| self.add(name));
+    }
+
     fn add(&mut self, name: Name) {
         if self.keys.insert(name.clone()) {
             self.queue.push_back(name);
@@ -49,11 +65,12 @@ impl OwnExpiries {
 #[cold]
 pub fn written(core: &mut Core, call: &Call<'_>) {
     let db = call.caller.db;
-    let Core { keyspace, own_expiries, .. } = core;
+
     // What could not be found is in no key either.
     let _ = keys::for_each_key(call.command.spec(), &call.args, &mut |key| {
-        if keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
-            own_expiries.add((db, key.into()));
+        if core.keyspace.peek_info(usize::from(db), Key::new(key)).is_some_and(|info| info.expiry.is_some()) {
+            let owner = if core.is_borrowing() { core.owners.owner(key_slot(key)) } else { core.id };
+            loans::as_owner(core, owner, |core| core.own_expiries.add((db, key.into())));
         }
         Ok(())
     });

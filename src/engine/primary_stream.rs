@@ -186,6 +186,25 @@ impl Stream {
         whole[..unit_begin].iter().chain(whole.get(wrong))
     }
 
+    /// Whether a unit of the group that was just read has keys of several cores.
+    pub fn spans_cores(&self, routes: &Routes) -> bool {
+        let mut of_unit = None;
+        routes.owners.cores_count() > 1
+            && self.items[..self.whole_items].iter().any(|item| {
+                let spans = match item.action {
+                    Action::Data(Destination::Core { slot: None, .. } | Destination::EveryCore(_)) => {
+                        !routes.in_cluster
+                    }
+                    Action::Data(Destination::Core { core, .. }) => {
+                        item.in_transaction && *of_unit.get_or_insert(core) != core
+                    }
+                    _ => false,
+                };
+                of_unit.take_if(|_| item.ends_transaction);
+                spans
+            })
+    }
+
     /// The words of an item of that group. A write for another core has none: that core finds them itself.
     #[inline]
     pub fn args(&self, item: &Item) -> Args<'_> {

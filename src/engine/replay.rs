@@ -4,6 +4,7 @@
 //! or is about a connection, changes nothing and is passed over.
 
 use super::error::CommandError;
+use super::gate::span::{self, Span};
 use super::keys;
 use super::spec::{CommandSpec, Flags, Keys, Run};
 use super::table::{CommandId, table};
@@ -78,6 +79,12 @@ impl Routes {
         if is_write && spec.arity.accepts(args.len()) { self.owner(command, spec, args).ok() } else { None }
     }
 
+    /// Whether a command without a slot needs the keys of other cores.
+    #[inline]
+    pub fn is_spread_standalone(&self) -> bool {
+        !self.in_cluster && self.owners.cores_count() > 1
+    }
+
     /// A database that this node has.
     ///
     /// # Errors
@@ -106,7 +113,12 @@ impl Routes {
     #[inline]
     fn owner(&self, command: CommandId, spec: &CommandSpec, args: &Args<'_>) -> Result<Destination, String> {
         if !self.in_cluster {
-            return Ok(Destination::Core { command, core: CoreId::FIRST, slot: None });
+            return Ok(match self.is_spread_standalone().then(|| span::of_arguments(spec, args)) {
+                Some(Span::Slot(slot)) if !spec.runs_script() => {
+                    Destination::Core { command, core: self.owners.owner(slot), slot: Some(slot) }
+                }
+                _ => Destination::Core { command, core: CoreId::FIRST, slot: None },
+            });
         }
         if let Keys::At(at, _) = spec.keys {
             let slot = key_slot(args.get(at).unwrap_or_default());

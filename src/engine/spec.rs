@@ -542,6 +542,11 @@ impl CommandSpec {
         matches!(self.keys, Keys::At(_, access) if !access.is_key())
     }
 
+    /// Whether the command is about keys of any type, as SCAN and FLUSHALL are.
+    pub fn is_about_keyspace(&self) -> bool {
+        self.group == Group::Generic || self.flags.has(Flags::KEYSPACE)
+    }
+
     /// Whether the command runs a script, as EVAL and FCALL do.
     pub fn runs_script(&self) -> bool {
         self.group == Group::Scripting && self.flags.has(Flags::NO_MANDATORY_KEYS)

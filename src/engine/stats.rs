@@ -75,6 +75,9 @@ pub struct CoreStats {
     pub clients_relocated: u64,
     /// How often the number of active cores, or of those with slots, has changed. Kept by core 0.
     pub active_cores_changes: u64,
+    /// Requests of this core's clients that have needed all keys, and how often this core has borrowed those of the others.
+    pub requests_for_all_keys: u64,
+    pub loans: u64,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
     /// All calls' durations.
@@ -303,6 +306,8 @@ impl CoreStats {
         self.slots_relocated += other.slots_relocated;
         self.clients_relocated += other.clients_relocated;
         self.active_cores_changes += other.active_cores_changes;
+        self.requests_for_all_keys += other.requests_for_all_keys;
+        self.loans += other.loans;
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;
         self.turns += other.turns;

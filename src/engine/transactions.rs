@@ -2,7 +2,8 @@
 //!
 //! The gate queues requests in the client's [`Transaction`] on its connection's core. EXEC asks [`plan`] where they run:
 //! - on one core, the owner of their keys, as one message ([`Exec`], run by [`run`]). Commands about the connection find a copy
-//!   of the client there (`Core::guest`), whose settings go back with the reply;
+//!   of the client there (`Core::guest`), whose settings go back with the reply; if the keys may be on several cores,
+//!   core 0 runs it with all keys (`loans`);
 //! - or, where a command in it concerns every core of a node with several, one request after the other as if they had come
 //!   outside of a transaction. All cores stand at the barrier meanwhile.
 //!
@@ -17,6 +18,7 @@ use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
 use super::gate::{self, Place, Placed};
+use super::loans;
 use super::monitor;
 use super::routing::{self, Standing};
 use super::spec::{CommandSpec, Flags, Group, Keys, Run};
@@ -33,6 +35,8 @@ pub struct Queued {
     /// The command's, but for a script that says something of itself (`Scripting::flags_of`).
     pub flags: Flags,
     pub slot: Option<Slot>,
+    /// It may use keys of any slot.
+    pub needs_all_keys: bool,
     pub args: ArgsBuf,
 }
 
@@ -98,7 +102,7 @@ pub enum Plan {
 pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Result<Plan, CommandError> {
     let standing = Standing::of_transaction(caller, &transaction.queue);
     let mut common = None;
-    for queued in &mut transaction.queue {
+    for queued in transaction.queue.iter_mut().filter(|_| core.cluster.enabled) {
         let spec = queued.command.spec();
         let Placed { slot, is_slot_open, .. } = gate::place(core, spec, &queued.args.as_args(), standing)?;
         queued.slot = slot;
@@ -116,19 +120,33 @@ pub fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction) -> Resu
 /// Whether the commands of a transaction must run on several cores.
 fn has_pieces(core: &Core, queue: &[Queued]) -> bool {
     // A command that names a slot by its number may ask another core than that of the keys.
+    core.cluster.enabled && has_several_homes(core, queue)
+        || queue.iter().any(|queued| !queued.needs_all_keys && concerns_other_cores(core, queued.command.spec()))
+}
+
+fn has_several_homes(core: &Core, queue: &[Queued]) -> bool {
     let mut homes = slots(queue).map(|slot| core.owners.home(slot));
     homes.next().is_some_and(|first| homes.any(|home| home != first))
-        || queue.iter().any(|queued| concerns_other_cores(core, queued.command.spec()))
+}
+
+/// Whether core 0 must run the transaction's commands for keys, with all keys.
+pub fn needs_all_keys(core: &Core, queue: &[Queued]) -> bool {
+    let needs_first_core = |queued: &Queued| {
+        let spec = queued.command.spec();
+        spec.run.is_for_first_core() || matches!(spec.run, Run::OnEveryCore { .. }) && spec.is_about_keyspace()
+    };
+    // FUNCTION LOAD and the writes to keys must be recorded by the same core.
+    let writes_on_first = |queued: &Queued| {
+        queued.command.spec().run.is_for_first_core() && queued.flags.has(Flags::WRITE) && slots(queue).next().is_some()
+    };
+    core.facts.cores_count > 1
+        && (queue.iter().any(|queued| queued.needs_all_keys || writes_on_first(queued))
+            || !core.cluster.enabled && (has_several_homes(core, queue) || queue.iter().any(needs_first_core)))
 }
 
 /// The slots that the commands of a transaction name.
 fn slots(queue: &[Queued]) -> impl Iterator<Item = Slot> {
     queue.iter().filter(|queued| queued.command.spec().run.is_for_owner()).filter_map(|queued| queued.slot)
-}
-
-/// The home of the slots of a transaction that runs as a whole. Core 0 if it names none.
-pub fn home(core: &Core, queue: &[Queued]) -> CoreId {
-    slots(queue).next().map_or(CoreId::FIRST, |slot| core.owners.home(slot))
 }
 
 /// The core that runs a transaction as a whole: that of its keys, or core 0 if a command would run there alone. Any core
@@ -140,12 +158,10 @@ pub fn running_core(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> Co
     needed.or(watch_cores.first().copied()).unwrap_or(core.id)
 }
 
-/// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, that is core 0.
+/// Whether a command cannot run on the core that has a transaction's keys alone. Without cluster mode, core 0 can have them.
 fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
     match spec.run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            core.cluster.enabled || spec.group != Group::Generic && !spec.flags.has(Flags::KEYSPACE)
-        }
+        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => core.cluster.enabled || !spec.is_about_keyspace(),
         Run::OnFirstCore(_) => core.cluster.enabled,
         _ => false,
     }
@@ -154,7 +170,8 @@ fn concerns_other_cores(core: &Core, spec: &CommandSpec) -> bool {
 /// Whether a transaction must run at the barrier: its commands, or the keys that its client watches, concern several
 /// cores.
 pub fn needs_barrier(core: &Core, queue: &[Queued], watch_cores: &[CoreId]) -> bool {
-    has_pieces(core, queue) || watch_cores.iter().any(|other| *other != running_core(core, queue, watch_cores))
+    let watches_elsewhere = watch_cores.iter().any(|other| *other != running_core(core, queue, watch_cores));
+    has_pieces(core, queue) || watches_elsewhere && !needs_all_keys(core, queue)
 }
 
 /// Why a core does not let a transaction run at the barrier. Later variants are stronger.
@@ -191,10 +208,6 @@ pub fn objection(core: &Core, caller: &Caller, queue: &[Queued]) -> Option<Objec
         return Some(Objection::Refused(redirection));
     }
     let are_intact = core.watches.are_intact(&core.keyspace, caller.client.id)?;
-    if core.may_write_after_script() {
-        // The script has begun earlier, and may still change a watched key.
-        return Some(Objection::Refused(discarded(&core.busy_error())));
-    }
     (!are_intact).then_some(Objection::WatchedKeyChanged)
 }
 
@@ -221,8 +234,12 @@ pub struct Exec {
     /// A copy of the client, if commands about the connection are queued, or monitors want to know where they come from. The
     /// transaction runs on another core then, or has waited, so that its client may have gone.
     pub guest: Option<Box<Client>>,
+    /// Commands about the connection are queued.
+    pub uses_client: bool,
     /// The client watches keys of the core that runs it.
     pub watches: bool,
+    /// It also watches keys of other cores, which that core borrows.
+    pub watches_elsewhere: bool,
     /// The core's count of changes when the transaction began to run.
     pub dirty_before: u64,
 }
@@ -247,9 +264,19 @@ impl Exec {
         }
     }
 
-    /// The slot of the keys, in cluster mode.
+    /// The slot of the first key. In cluster mode, all keys have it.
     pub fn slot(&self) -> Option<Slot> {
         slot_of(&self.queue)
+    }
+
+    /// Ends the client's watches. Returns true if the keys are unchanged.
+    fn end_watches(&self, core: &mut Core) -> bool {
+        let client = self.caller.client;
+        if self.watches_elsewhere {
+            core.effects
+                .push(Effect::Unwatch { client, cores: (1..core.facts.cores_count).map(CoreId::new).collect() });
+        }
+        !self.watches || end_watches(core, client.id) && loans::are_watches_intact(core, client.id)
     }
 
     /// Whether a command that is left writes, or may.
@@ -297,9 +324,7 @@ pub fn feed_exec(core: &mut Core, exec: &Exec) {
 
 /// Refuses a transaction that has waited on the core that runs it.
 pub fn refuse_late(core: &mut Core, exec: &Exec, error: &CommandError, output: &mut ReplyBuffer) {
-    if exec.watches {
-        end_watches(core, exec.caller.client.id);
-    }
+    exec.end_watches(core);
     execute::refuse(core, Some(exec.command), error, output);
 }
 
@@ -316,13 +341,11 @@ pub fn run(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran {
     if exec.caller.is_slot_open
         && let Err(error) = routing::judge_transaction(core, &exec.caller, &exec.queue)
     {
-        if exec.watches {
-            end_watches(core, exec.caller.client.id);
-        }
+        exec.end_watches(core);
         execute::refuse(core, Some(exec.command), &error, output);
         return Ran::ToItsEnd;
     }
-    if exec.watches && !end_watches(core, exec.caller.client.id) {
+    if !exec.end_watches(core) {
         write_aborted(core, exec, output);
         return Ran::ToItsEnd;
     }
@@ -343,7 +366,7 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
             output.clear();
             core.effects.extend(exec.caller.wants_reply.then_some(Effect::Overran(exec.caller.client)));
         }
-        core.is_busy()
+        core.has_parked_script()
     });
     core.journal.end_transaction();
     exec.guest = core.guest.take();
@@ -357,7 +380,8 @@ pub fn go_on(core: &mut Core, exec: &mut Exec, output: &mut ReplyBuffer) -> Ran 
 
 fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyBuffer) {
     let mut caller = exec.caller;
-    if let Some(client) = core.own_client(exec.caller.client) {
+    // Otherwise the client may have gone on to its next requests, such as SELECT.
+    if let Some(client) = core.own_client(exec.caller.client).filter(|_| exec.uses_client) {
         let tracks = caller.tracks || client.tracks();
         caller =
             Caller { user: client.user, db: client.db, resp: client.resp, no_touch: client.no_touch, tracks, ..caller };
@@ -371,10 +395,7 @@ fn run_queued(core: &mut Core, exec: &Exec, queued: &Queued, output: &mut ReplyB
         monitor::feed_script(core, &call, None);
     }
     match call.command.spec().run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
-            let share = execute::run_part(core, &call);
-            execute::merge(core, &call, vec![share], output);
-        }
+        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, output),
         _ => {
             // Half of a transaction must not show. So a script stands still only if nothing was changed before it.
             core.scripting.may_park = core.keyspace.stats.dirty == exec.dirty_before;

@@ -161,6 +161,13 @@ impl Attention {
         &mut self.notes
     }
 
+    /// Moves the notes of `other` behind these.
+    pub fn take_notes_of(&mut self, other: &mut Attention) {
+        if other.has_notes() {
+            self.notes.append(&mut other.notes);
+        }
+    }
+
     pub fn take(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }

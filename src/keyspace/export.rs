@@ -94,7 +94,7 @@ impl Keyspace {
 
     /// An entry as it is, expired or not. Neither counts nor dates anything.
     pub fn entry_as_it_is(&self, db: usize, key: Key<'_>) -> Option<SnapshotEntry<'_>> {
-        let table = self.databases[db].table(key.slot.index())?;
+        let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
         let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
         Some(SnapshotEntry {
             db,

@@ -25,30 +25,32 @@ impl Keyspace {
     /// [`WrongKind`]: the value has another type.
     #[inline]
     pub fn read_hash(&mut self, db: usize, key: Key<'_>) -> Result<Option<LiveHash<'_>>, WrongKind> {
-        let hash = self.hasher.hash(key.bytes);
-        let Some(place) = self.look(db, key, hash) else {
-            self.missed(db, key);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let Some(place) = holder.look(db, key, hash) else {
+            holder.missed(db, key);
             return Ok(None);
         };
-        self.stats.hits += 1;
-        self.touch(db, key, place);
-        if self.databases[db].expiring_hashes() > 0 && !self.expire_for_reader(db, key, place) {
+        holder.stats.hits += 1;
+        holder.touch(db, key, place);
+        if holder.databases[db].expiring_hashes() > 0 && !holder.expire_for_reader(db, key, place) {
             return Ok(None);
         }
-        let hash = self.hash_at(db, key, place).ok_or(WrongKind)?;
-        Ok(Some(LiveHash::new(hash, self.time_of_fields())))
+        let hash = holder.hash_at(db, key, place).ok_or(WrongKind)?;
+        Ok(Some(LiveHash::new(hash, holder.time_of_fields())))
     }
 
     /// Removes one field of a hash if it has expired. A write that only reads the field needs this, because replicas and
     /// files would still find it.
     pub fn expire_field(&mut self, db: usize, key: Key<'_>, field: &[u8]) {
-        if self.keeps_expired || self.databases[db].expiring_hashes() == 0 {
+        let holder = self.holder_mut(key.slot);
+        if holder.keeps_expired || holder.databases[db].expiring_hashes() == 0 {
             return;
         }
-        let Some(place) = self.look(db, key, self.hasher.hash(key.bytes)) else { return };
-        let expiry = self.hash_at(db, key, place).and_then(|hash| hash.expiry(field));
-        if expiry.is_some_and(|expiry| expiry < self.time_of_fields()) {
-            self.expire_fields(db, key, place, std::iter::once(field), 0);
+        let Some(place) = holder.look(db, key, holder.hasher.hash(key.bytes)) else { return };
+        let expiry = holder.hash_at(db, key, place).and_then(|hash| hash.expiry(field));
+        if expiry.is_some_and(|expiry| expiry < holder.time_of_fields()) {
+            holder.expire_fields(db, key, place, std::iter::once(field), 0);
         }
     }
 

@@ -15,16 +15,17 @@
 //! Every change of any kind calls `Keyspace::changed`. The runtime sets the clock once per turn, and gives time to
 //! expiry and to the freeing of memory.
 //!
-//! Nothing here reads a clock, blocks, or knows about other cores, connections or commands. Callers must check the
+//! Nothing here reads a clock, blocks, or knows about connections or commands. Callers must check the
 //! index of a database: an invalid one causes a panic.
 //!
 //! In memory, `table` and `bucket` find entries, and `entry` defines their layout. Strings are part of their entry.
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set` or `stream`. Most of them use a `listpack` while
 //! they are small. `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
-//! have left this node. `attention` and `readers` know who must hear of changes.
+//! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
 
 mod access;
 mod attention;
+mod borrowed;
 mod bucket;
 mod compaction;
 mod database;
@@ -194,6 +195,7 @@ pub struct Keyspace {
     compaction: compaction::Compaction,
     snapshot: Snapshot,
     touched: Option<Box<export::Touched>>,
+    borrowed: Option<Box<borrowed::Borrowed>>,
     /// A buffer for strings that are being changed.
     scratch: Vec<u8>,
 }
@@ -223,6 +225,7 @@ impl Keyspace {
             compaction: compaction::Compaction::default(),
             snapshot: Snapshot::default(),
             touched: None,
+            borrowed: None,
             scratch: Vec::new(),
         }
     }
@@ -284,14 +287,15 @@ impl Keyspace {
     /// `no_touch` is set.
     #[inline]
     pub fn read(&mut self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
-        let hash = self.hasher.hash(key.bytes);
-        let Some(place) = self.look(db, key, hash) else {
-            self.missed(db, key);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let Some(place) = holder.look(db, key, hash) else {
+            holder.missed(db, key);
             return None;
         };
-        self.stats.hits += 1;
-        self.touch(db, key, place);
-        let table = self.databases[db].table(key.slot.index())?;
+        holder.stats.hits += 1;
+        holder.touch(db, key, place);
+        let table = holder.databases[db].table(key.slot.index())?;
         Some(table.entry(place).value())
     }
 
@@ -307,34 +311,37 @@ impl Keyspace {
     /// Reads the value and the properties of a key (EXISTS, TYPE, TTL, OBJECT). Removes the key if it has expired and
     /// counts a hit or a miss, but does not update the access time.
     pub fn inspect(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
-        let hash = self.hasher.hash(key.bytes);
-        let Some(place) = self.look(db, key, hash) else {
-            self.missed(db, key);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let Some(place) = holder.look(db, key, hash) else {
+            holder.missed(db, key);
             return None;
         };
-        self.stats.hits += 1;
-        self.info(db, key, place)
+        holder.stats.hits += 1;
+        holder.info(db, key, place)
     }
 
     /// Like [`Keyspace::inspect`], without counting (DEBUG OBJECT).
     pub fn peek_info(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.look(db, key, hash)?;
-        self.info(db, key, place)
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.look(db, key, hash)?;
+        holder.info(db, key, place)
     }
 
     /// Reads a value. Removes the key if it has expired, but counts nothing and does not update the access time.
     pub fn peek(&mut self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.look(db, key, hash)?;
-        let table = self.databases[db].table(key.slot.index())?;
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.look(db, key, hash)?;
+        let table = holder.databases[db].table(key.slot.index())?;
         Some(table.entry(place).value())
     }
 
     /// Reads a value without any change: counts nothing, does not update the access time, and leaves an expired key
     /// where it is. An expired key has no value.
     pub fn glance(&self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
-        let table = self.databases[db].table(key.slot.index())?;
+        let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
         let entry = table.entry(table.find(self.hasher.hash(key.bytes), key.bytes)?);
         (!entry.expiry().is_some_and(|expiry| self.is_due(expiry))).then(|| entry.value())
     }
@@ -369,57 +376,62 @@ impl Keyspace {
     /// removed first. The access time of an existing key is updated unless `no_touch` is set.
     #[inline]
     pub fn write<'a>(&'a mut self, db: usize, key: Key<'a>) -> Entry<'a> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.locate(db, key, hash);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.locate(db, key, hash);
         if let Some(place) = place {
-            self.keep(db, key.slot, place);
-            self.touch(db, key, place);
+            holder.keep(db, key.slot, place);
+            holder.touch(db, key, place);
         }
-        Entry::new(self, db, key, hash, place)
+        Entry::new(holder, db, key, hash, place)
     }
 
     /// Removes a key. Returns whether it existed. An expired key did not.
     pub fn remove(&mut self, db: usize, key: Key<'_>, disposal: Disposal) -> bool {
-        let hash = self.hasher.hash(key.bytes);
-        let Some(place) = self.locate(db, key, hash) else {
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let Some(place) = holder.locate(db, key, hash) else {
             return false;
         };
-        self.discard(db, key.slot, place, disposal);
-        self.changed(db, key, 1);
+        holder.discard(db, key.slot, place, disposal);
+        holder.changed(db, key, 1);
         true
     }
 
     /// Takes a key out with its value, expiry and access word, so that it can be put elsewhere. This does not count as
     /// a change. [`Keyspace::put`] does, so that RENAME and MOVE are one change each.
     pub fn take(&mut self, db: usize, key: Key<'_>) -> Option<OwnedEntry> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.locate(db, key, hash)?;
-        let entry = self.cut_out(db, key.slot, place);
-        self.changed(db, key, 0);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.locate(db, key, hash)?;
+        let entry = holder.cut_out(db, key.slot, place);
+        holder.changed(db, key, 0);
         Some(OwnedEntry(entry))
     }
 
     /// Copies a value and its expiry, with a new access word (COPY). Large values share their buffer until one is
     /// changed.
     pub fn copy(&mut self, db: usize, key: Key<'_>) -> Option<OwnedEntry> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.look(db, key, hash)?;
-        let table = self.databases[db].table(key.slot.index())?;
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.look(db, key, hash)?;
+        let table = holder.databases[db].table(key.slot.index())?;
         let mut entry = table.entry(place).duplicate(key.bytes);
-        entry.set_access(self.access.fresh());
+        entry.set_access(holder.access.fresh());
         Some(OwnedEntry(entry))
     }
 
     /// Stores what was taken or copied under a key. Replaces what is there.
     pub fn put(&mut self, db: usize, key: Key<'_>, owned: OwnedEntry) {
-        let hash = self.hasher.hash(key.bytes);
-        if let Some(place) = self.locate(db, key, hash) {
-            self.discard(db, key.slot, place, self.lazy_free.replaced);
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        if let Some(place) = holder.locate(db, key, hash) {
+            holder.discard(db, key.slot, place, holder.lazy_free.replaced);
         }
         let entry = owned.0.rekeyed(key.bytes);
-        self.put_in(db, key.slot, hash, entry);
-        self.created(db, key);
-        self.changed(db, key, 1);
+        holder.put_in(db, key.slot, hash, entry);
+        holder.created(db, key);
+        holder.changed(db, key, 1);
     }
 
     /// Notes every change of this key from now on, until [`Keyspace::unmark`] has been called as often as this.
@@ -442,24 +454,27 @@ impl Keyspace {
         self.attention.wanted()
     }
 
-    /// Whether anything was noted since the last call of [`Keyspace::take_notes`].
+    /// Whether anything may have been noted since the last call of [`Keyspace::take_notes`].
     #[inline]
     pub fn has_notes(&self) -> bool {
-        self.attention.has_notes()
+        self.attention.has_notes() || self.borrowed.is_some()
     }
 
     /// Adds a note behind those of the keyspace itself.
     pub fn note(&mut self, db: usize, key: &[u8], what: Happening) {
+        self.collect_borrowed();
         self.attention.note(db, key, what);
     }
 
     /// Returns the notes in order, and leaves them here.
     pub fn notes_mut(&mut self) -> &mut [Note] {
+        self.collect_borrowed();
         self.attention.notes_mut()
     }
 
     /// Returns the notes in order and removes them.
     pub fn take_notes(&mut self) -> Vec<Note> {
+        self.collect_borrowed();
         self.attention.take()
     }
 
@@ -527,9 +542,10 @@ impl Keyspace {
     /// The memory of a key in bytes: its entry, its value (see `Object::memory_bytes`) and its share of the table.
     /// Counts no hit or miss, and does not update the access time.
     pub fn memory_usage(&mut self, db: usize, key: Key<'_>, samples: usize) -> Option<usize> {
-        let hash = self.hasher.hash(key.bytes);
-        let place = self.look(db, key, hash)?;
-        let table = self.databases[db].table(key.slot.index())?;
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.hasher.hash(key.bytes);
+        let place = holder.look(db, key, hash)?;
+        let table = holder.databases[db].table(key.slot.index())?;
         let entry = table.entry(place);
         Some(entry.allocated_bytes() + entry.value().apart_bytes(samples) + table.share_bytes(place))
     }

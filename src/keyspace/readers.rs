@@ -233,17 +233,18 @@ impl Keyspace {
 
     /// Remembers that a client has read a key. Every change of the key is noted until its readers are taken.
     pub fn add_reader(&mut self, db: usize, key: Key<'_>, client: ClientRef) {
-        let hash = self.mark_of(db, key.bytes);
-        self.attention.change_readers(|readers| readers.add(db, key, hash, client));
+        let holder = self.holder_mut(key.slot);
+        let hash = holder.mark_of(db, key.bytes);
+        holder.attention.change_readers(|readers| readers.add(db, key, hash, client));
     }
 
     /// Forgets the readers of a key, and returns them.
     pub fn take_readers(&mut self, db: usize, key: &[u8]) -> Option<ReadKey> {
-        if self.readers().keys_count == 0 {
+        if self.readers().keys_count == 0 && self.borrowed.is_none() {
             return None;
         }
-        let hash = self.mark_of(db, key);
-        self.attention.change_readers(|readers| readers.remove(db, Key::new(key), hash))
+        let (hash, key) = (self.mark_of(db, key), Key::new(key));
+        self.holder_mut(key.slot).attention.change_readers(|readers| readers.remove(db, key, hash))
     }
 
     /// Forgets the readers of some key, and returns them.

@@ -8,7 +8,7 @@ impl Keyspace {
     /// access date, and an expired key stays where it is, though it is not shown. Callers have come by [`Keyspace::read`]
     /// before.
     pub fn view(&self, db: usize, key: Key<'_>) -> Option<Value<'_>> {
-        let table = self.databases[db].table(key.slot.index())?;
+        let table = self.holder(key.slot).databases[db].table(key.slot.index())?;
         let place = table.find(self.hasher.hash(key.bytes), key.bytes)?;
         let entry = table.entry(place);
         let expired = entry.expiry().is_some_and(|expiry| self.is_due(expiry));

@@ -62,7 +62,7 @@ impl Collector {
             clock: core.clock,
             share,
             durations: durations.collect(),
-            has_busy_script: core.is_busy(),
+            has_busy_script: core.has_parked_script(),
             node: core.node.as_ref().map(|node| Box::new(self.node_snapshot(core, node))),
         }
     }

@@ -117,6 +117,11 @@ impl Intake {
         place
     }
 
+    /// The number of the last cut. `None` while bytes may enter the log in another order than they come.
+    pub fn last_ended_cut(&self) -> Option<u64> {
+        (self.cut.is_none() && !self.has_flushes()).then_some(self.cuts)
+    }
+
     /// Whether some cores have flushed, and others have not. The log says nothing of it yet.
     pub fn has_flushes(&self) -> bool {
         !self.flushes.is_empty()

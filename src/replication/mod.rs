@@ -21,5 +21,6 @@ pub mod payload;
 pub mod replicas;
 mod role;
 pub mod screen;
+pub mod selection;
 pub mod state;
 pub mod upstream;

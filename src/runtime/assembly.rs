@@ -100,7 +100,7 @@ impl NodeSetup {
 
     /// The core that owns each slot at the start.
     pub fn slot_owners(&self) -> SlotOwners {
-        let mut owners = SlotOwners::striped(if self.config.cluster_enabled { self.facts.cores_count } else { 1 });
+        let mut owners = SlotOwners::striped(self.facts.cores_count);
         owners.spread_over(self.layout().slot_cores);
         owners
     }
@@ -259,6 +259,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         blocked: Default::default(),
         key_moves: Default::default(),
         watches: Default::default(),
+        loans: Default::default(),
         scripting: Default::default(),
         in_script: false,
         allows_all_in_scripts: false,

@@ -192,7 +192,7 @@ fn begin_append_only(
     Ok((folder, files))
 }
 
-/// How many cores own slots. Outside of cluster mode, core 0 owns them all.
+/// How many cores have an append-only file.
 fn writers_count(config: &Config, cores_count: usize) -> usize {
     if config.cluster_enabled { cores_count } else { 1 }
 }

@@ -35,6 +35,7 @@ mod stdlib;
 mod strings;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 mod values;
 mod watchdog;
 mod words;

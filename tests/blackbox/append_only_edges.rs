@@ -143,7 +143,7 @@ fn a_node_that_ends_without_a_file_for_what_came_after_a_flush_has_acknowledged_
     let mut other = server.connect();
     assert!(holds_within(LONG, || other.must("DBSIZE").integer() == 2));
     server.stop();
-    assert_eq!(client.read_until_closed(), b"*3\r\n");
+    assert_eq!(client.read_until_closed(), b"");
     fs::rename(server.dir.join("away"), server.dir.join("appendonlydir")).expect("the folder can be moved");
     check_aof(&server);
     check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":100")]);

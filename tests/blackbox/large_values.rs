@@ -169,7 +169,7 @@ fn a_killed_client_leaves_no_write_and_no_subscription() {
 #[test]
 fn a_waiting_transaction_does_not_run_without_its_watches() {
     with_held_write(|admin, mut writer| {
-        writer.must("WATCH watched");
+        writer.must("WATCH {b}watched");
         if !hold_write(admin, &mut writer, &["MULTI", "SADD {b}set new", "EXEC"]) {
             return false;
         }

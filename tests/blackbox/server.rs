@@ -602,7 +602,9 @@ fn used_memory_follows_the_data() {
         assert!(full - before > 5_000_000, "5 MB of values, {} of growth", full - before);
         assert!(full - before < 15_000_000, "5 MB of values, {} of growth", full - before);
         client.must("FLUSHALL");
-        let back = holds_within(Duration::from_secs(5), || client.info_number("used_memory") - before < 1_500_000);
+        // Each core with slots keeps its table of them, and spare buffers.
+        let kept = 700_000 + 800_000 * crate::support::server::cores() as i64;
+        let back = holds_within(Duration::from_secs(5), || client.info_number("used_memory") - before < kept);
         assert!(back, "{} of growth stay after FLUSHALL", client.info_number("used_memory") - before);
     });
 }

@@ -293,6 +293,20 @@ fn the_table_is_bounded() {
 }
 
 #[test]
+fn the_keys_of_one_core_may_fill_the_whole_table() {
+    on_both_with(&["--tracking-table-max-keys", "20"], |server| {
+        let (client, other) = (&mut server.connect(), &mut server.connect());
+        check(client, &[("HELLO 3", "..."), ("CLIENT TRACKING ON", "+OK")]);
+        (0..20).for_each(|number| drop(client.must(&format!("GET {{a}}{number}"))));
+        assert_eq!(other.info_number("tracking_total_keys"), 20);
+        client.send(b"GET b\r\n");
+        let pushes = [client.read(), client.read()].into_iter().filter(|reply| matches!(reply.value, Value::Push(_)));
+        assert_eq!(pushes.count(), 1);
+        assert_eq!(other.info_number("tracking_total_keys"), 20);
+    });
+}
+
+#[test]
 fn a_lower_limit_tells_of_each_key_once_without_further_requests() {
     const COUNT: usize = 3000;
     let server = Server::slotcore(&[]);

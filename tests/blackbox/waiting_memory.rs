@@ -229,8 +229,21 @@ fn what_a_busy_core_has_still_to_give_to_replicas_costs_no_key() {
         answers.is_some()
     }));
     let writer = &mut clients[answers.expect("just looked")];
-    (0..60).for_each(|_| assert_eq!(fill(writer, &free, BATCH), 0));
+    // The writes go on until the queue to core 0 is full, and get BUSY after the time limit.
+    assert!((0..60).take_while(|_| fill(writer, &free, BATCH) == 0).count() > 0);
     assert!(holds_within(SOON, || !writer.line("SCRIPT KILL").is_error()));
     assert!(caller.read().is_error());
     assert_eq!((writer.info_number("evicted_keys"), writer.must("DBSIZE").integer()), (0, BATCH as i64));
+}
+
+#[test]
+fn writes_that_need_all_keys_evict_on_all_cores() {
+    let server = Server::slotcore(&[]);
+    let client = &mut server.connect();
+    assert_eq!(fill(client, "first", BATCH), 0);
+    limit_to(client, "allkeys-lru", 4 << 20);
+    let script = "EVAL \"redis.call('SETRANGE', ARGV[1], 100000, 'x') return redis.call('DBSIZE')\" 0";
+    let sizes = client.pipeline(&(0..1000).map(|number| format!("{script} k{number}")).collect::<Vec<_>>());
+    let last = sizes[100..].iter().map(|size| size.integer()).max();
+    assert!(last < Some(BATCH as i64 + 80), "{last:?} keys of 100 kB were there at once");
 }

@@ -87,3 +87,48 @@ fn nodes_that_have_just_met_find_each_other_after_a_loss_of_power() {
         cluster.wait_until_settled();
     });
 }
+
+/// Each core of a cluster node has its own file, and a loss of power cuts each at another place.
+#[test]
+fn a_change_of_several_cores_is_whole_or_absent_after_a_loss_of_power() {
+    const CHANGES: [&[&str]; 4] = [
+        &["MULTI", "INFO", "EVAL \"for _, key in ipairs(ARGV) do redis.call('INCR', key) end\" 0 a b c", "EXEC"],
+        &["EVAL \"redis.call('INCR', 'a') redis.call('INCR', 'b') redis.call('INCR', 'c')\" 0"],
+        &["EVAL \"redis.call('FLUSHALL') for _, key in ipairs(ARGV) do redis.call('SET', key, 7) end\" 0 a b c"],
+        &["MULTI", "INCR {d}1", "INFO", "INCR {d}2", "EXEC"],
+    ];
+    simulate(6, |seed| {
+        let (mut random, fsync) = (Random::new(seed), ["always", "everysec"][seed as usize % 2]);
+        let options = format!("--cores 4 --active-cores all --appendonly yes --appendfsync {fsync}");
+        let [node] = Cluster::joined(1, &[], &options).first();
+        node.host.set_disk(Disk { sync_delay_max: Duration::from_millis(3), ..Disk::default() });
+        for _ in 0..8 {
+            let requests: Vec<&str> = (0..10).flat_map(|_| CHANGES[random.below(4) as usize]).copied().collect();
+            let mut client = node.client();
+            client.send(&requests).unwrap();
+            thread::sleep(Duration::from_millis(1 << random.below(12)));
+            node.lose_power();
+            node.restart();
+            wait_until("the node serves", || !node.ask("GET a").is_error());
+            let [a, b, c, one, two] = ["a", "b", "c", "{d}1", "{d}2"].map(|key| node.ask(&format!("GET {key}")));
+            assert!(a == b && b == c && one == two, "{a} {b} {c}, {one} {two}");
+        }
+        assert!(!node.ask("GET a").is_nil(), "no script has lasted");
+    });
+}
+
+#[test]
+fn without_cluster_mode_the_slots_gather_for_append_only_files() {
+    simulate(2, |_| {
+        let node = Node::new(0, &format!("{OPTIONS} --active-cores all --appendonly yes --appendfsync always"));
+        node.start();
+        node.wait_until_up();
+        node.must("CONFIG SET appendonly no");
+        wait_until("the slots spread", || node.field("INFO cores", "slot_cores").as_deref() == Some("2"));
+        node.must("MSET a 1 b 2 c 3");
+        node.client().ask_all(&["CONFIG SET appendonly yes", "INCR a", "INCR b", "RENAME b d", "WAITAOF 1 0 0"]);
+        node.lose_power();
+        node.restart();
+        assert_eq!(node.ask("MGET a c d"), "['2', '3', '3']");
+    });
+}

@@ -2,20 +2,38 @@
 //!
 //! - Nodes at the same offset of the same history have the same data.
 //! - `WAIT` counts only replicas that have the write, and `FAILOVER` loses none.
+//! - Commands, transactions and scripts with keys of several cores are whole on every node, also after a crash.
 //! - After the last fault, all replicas get the data of their primary.
 
-use std::thread::sleep;
+use std::thread::{JoinHandle, sleep};
 use std::time::Duration;
 
 use slotcore::base::random::Random;
 
-use crate::cluster::{Node, PORT, wait_until};
+use crate::cluster::{Node, PORT, Value, wait_until};
 use crate::linux::Link;
 use crate::run::simulate;
 
 const OPTIONS: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes --active-cores all \
     --repl-diskless-sync-delay 0 --repl-backlog-size 16kb --repl-timeout 4 --repl-ping-replica-period 1";
 const STEPS_COUNT: usize = 60;
+/// Counters whose sum is always 0. They are in both of the databases 3 and 4.
+const ACCOUNTS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+/// Pipelines that keep that sum. `$1` and `$2` are two of the accounts.
+const TRANSFERS: &[&[&str]] = &[
+    &["MULTI", "INCR $1", "DECR $2", "EXEC"],
+    &["MULTI", "INCR $1", "INFO keyspace", "DECR $2", "EXEC"],
+    &["MULTI", "FLUSHDB", "INCR $1", "DECR $2", "EXEC"],
+    &["EVAL \"redis.call('INCR', KEYS[1]) redis.call('DECR', ARGV[1])\" 1 $1 $2"],
+    &["MSET a 1 b 2 c 3 d -1 e -2 f -3"],
+    &["RENAMENX $1 $2"],
+    &["SWAPDB 3 4"],
+    &["RPUSH list:$1 x y", "LMOVE list:$1 list:$2 LEFT RIGHT", "RPUSH list:$2 z"],
+    &["RPUSH list:$1 w", "BLMOVE list:$1 list:$2 LEFT RIGHT 0.01"],
+    &["SORT list:$1 ALPHA LIMIT 0 3 GET # STORE list:$2"],
+    // The key has expired before any digest is taken.
+    &["PEXPIRE list:$1 1", "DEBUG SLEEP 0.003", "EXISTS list:$1 list:$2"],
+];
 
 struct Group {
     /// The primary is the first. Each other node follows one that is before it.
@@ -26,7 +44,9 @@ struct Group {
 impl Group {
     fn step(&mut self) {
         let place = self.random.below(3) as usize;
-        match self.random.below(10) {
+        let transfers = self.begin_transfers();
+        self.check_sums();
+        match self.random.below(12) {
             0 => self.set_links(&Link { cut_chance: 0.1, split_chance: 0.5, ..Link::default() }),
             1 => self.set_links(&Link { delay_max: Duration::from_millis(10), ..Link::default() }),
             2 => self.restart(place),
@@ -35,10 +55,39 @@ impl Group {
                 (0..3).for_each(|place| self.assign_role(place));
             }
             4 if place > 0 => self.fail_over(place),
+            5 => {
+                let (count, has_files) = (1 + self.random.below(4), ["yes", "no"][self.random.below(2) as usize]);
+                self.nodes[place].ask(&format!("CONFIG SET active-cores {count} appendonly {has_files}"));
+            }
+            6 => drop(self.nodes[place].ask("BGSAVE")),
             _ => self.write(),
         }
         sleep(Duration::from_millis(1 << self.random.below(11)));
+        transfers.join().unwrap();
         self.check_offsets();
+    }
+
+    /// Sends transfers, and does not wait for their replies.
+    fn begin_transfers(&mut self) -> JoinHandle<()> {
+        let mut requests = vec![format!("SELECT {}", 3 + self.random.below(2))];
+        for _ in 0..self.random.below(12) {
+            let [from, to] = [(); 2].map(|()| ACCOUNTS[self.random.below(6) as usize]);
+            let transfer = TRANSFERS[self.random.below(TRANSFERS.len() as u64) as usize];
+            requests.extend(transfer.iter().map(|line| line.replace("$1", from).replace("$2", to)));
+        }
+        let mut client = self.nodes[0].client();
+        std::thread::spawn(move || requests.iter().take_while(|request| client.try_ask(request).is_ok()).for_each(drop))
+    }
+
+    fn check_sums(&mut self) {
+        let requests = [format!("SELECT {}", 3 + self.random.below(2)), format!("MGET {}", ACCOUNTS.join(" "))];
+        for node in &self.nodes {
+            let Value::Array(values) = node.client().ask_all(&requests).remove(1) else { continue };
+            let numbers =
+                values.iter().filter(|value| !value.is_nil()).map(|value| value.text().parse::<i64>().unwrap());
+            assert_eq!(numbers.sum::<i64>(), 0, "{node} has half of a transfer: {values:?}");
+            assert_eq!(node.info("unexpected_error_replies"), "0", "{node} could not apply a command");
+        }
     }
 
     fn set_links(&self, link: &Link) {
@@ -131,5 +180,27 @@ fn replicas_get_the_data_of_their_primary_through_faults_and_changes_of_roles() 
         group.write();
         let digest = group.nodes[0].ask("DEBUG DIGEST");
         wait_until("all have the same data", || group.nodes.iter().all(|node| node.ask("DEBUG DIGEST") == digest));
+    });
+}
+
+#[test]
+fn a_replica_with_a_slow_core_takes_over_with_all_that_it_has_received() {
+    simulate(8, |seed| {
+        let [primary, replica] = [0, 1].map(|index| Node::new(index, &format!("{OPTIONS} --cores 4")));
+        [&primary, &replica].into_iter().for_each(Node::start);
+        [&primary, &replica].into_iter().for_each(Node::wait_until_up);
+        replica.must(&format!("REPLICAOF {} {PORT}", primary.host.ip()));
+        wait_until("the replica follows", || primary.client().ask_all(&["INCR c", "WAIT 1 100"])[1] == ":1");
+        // One on each core.
+        let mut clients = [(); 4].map(|()| replica.client());
+        clients.iter_mut().for_each(|client| drop(client.ask("PING")));
+        clients[seed as usize % 4].send(&["DEBUG SLEEP 2"]).unwrap();
+        sleep(Duration::from_millis(5));
+        primary.client().ask_all(&["MSET a 1 b 1", "INCR a"]);
+        sleep(Duration::from_millis(5));
+        primary.kill();
+        sleep(Duration::from_millis(1500 * (seed / 4)));
+        assert_eq!(clients[(seed as usize + 1) % 4].ask("REPLICAOF NO ONE"), "+OK");
+        assert_eq!(replica.ask("MGET a b"), "['2', '1']");
     });
 }

@@ -8,7 +8,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
-use crate::engine::flush::{RECORDED_KEYS_MAX, have_several_cores_keys, tell_removals};
+use crate::engine::flush::{RECORDED_KEYS_MAX, is_flush_shared, tell_removals};
 use crate::engine::journal::JournalReader;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::engine::tracking;
@@ -47,8 +47,10 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) -> Result<Par
         return Ok(Part::done());
     }
     record_flush(cx, args, db);
-    end_migrations(cx.core);
-    tracking::flushed(cx.core);
+    if cx.core.id == CoreId::FIRST {
+        end_migrations(cx.core);
+    }
+    tracking::flushed(cx.core, cx.caller.needs_all_keys);
     let removed = cx.core.keyspace.flush(db, disposal);
     if let Some(node) = cx.core.node.as_mut().filter(|_| db.is_none()) {
         node.persistence.saving.note_flush(&node.config);
@@ -87,11 +89,11 @@ fn end_migrations(core: &mut Core) {
 }
 
 /// A flush is recorded even where nothing was left to go, as in Redis, and once for all cores: by the share of the first one,
-/// which has all keys outside of cluster mode, so that the record stands among those of its commands where the flush took
+/// if that has all keys, so that the record stands among those of its commands where the flush took
 /// place. Where several cores have keys it must not stand in the file of one, where it would remove what a reader has read from the
 /// others': there each core goes on to a new file, and core 0 tells the log when all have flushed.
 fn record_flush(cx: &mut Context<'_>, args: &Args<'_>, db: Option<usize>) {
-    if have_several_cores_keys(cx.core) {
+    if is_flush_shared(cx.core) && !cx.caller.needs_all_keys {
         // What is loaded is recorded already.
         if !cx.core.journal.is_suspended() {
             let db = db.filter(|_| cx.core.config.has_cluster_databases()).map(|_| cx.caller.db);

@@ -1,5 +1,5 @@
-//! Walks over all keys of a database: SCAN, KEYS, RANDOMKEY, DBSIZE. Every core does its share; in standalone mode those
-//! of all cores but the first are empty. On a core's own port that core alone is asked.
+//! Walks over all keys of a database: SCAN, KEYS, RANDOMKEY, DBSIZE. Every core does its share.
+//! On a core's own port that core alone is asked.
 
 use crate::base::glob;
 use crate::base::number::parse_u64_lenient;

@@ -4,10 +4,11 @@ use crate::commands::data::keys::database;
 use crate::engine::arguments::int;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
+use crate::engine::loans;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
 
-/// SWAPDB index1 index2. Without cluster mode, only core 0 has keys.
+/// SWAPDB index1 index2. Core 0 runs it with all keys.
 fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.cluster.enabled {
         return Err(CommandError::text_static("ERR SWAPDB is not allowed in cluster mode"));
@@ -16,8 +17,14 @@ fn swapdb(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     let first = number(1, "ERR invalid first DB index")?;
     let second = number(2, "ERR invalid second DB index")?;
     let (first, second) = (database(&cx.data(), first)?, database(&cx.data(), second)?);
-    cx.core.keyspace.swap_databases(first, second);
-    cx.core.key_moves.databases_swapped(first, second);
+    let dirty = cx.core.keyspace.stats.dirty;
+    for owner in loans::lenders(cx.core).chain([cx.core.id]) {
+        loans::as_owner(cx.core, owner, |core| {
+            core.keyspace.swap_databases(first, second);
+            core.key_moves.databases_swapped(first, second);
+        });
+    }
+    cx.core.keyspace.stats.dirty = dirty + 1;
     cx.reply.ok();
     Ok(())
 }

@@ -252,7 +252,7 @@ fn wait(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 fn count_at_once(cx: &mut Context<'_>) -> usize {
     let has_written = cx.client().has_written;
     // What other cores have recorded may be on its way to the log.
-    let is_unknown = cx.core.journal.has_unfed() || cx.core.config.cluster_enabled && cx.core.facts.cores_count > 1;
+    let is_unknown = cx.core.journal.has_unfed() || cx.core.are_slots_spread();
     let Some(replication) = cx.core.node.as_ref().map(|node| &node.replication) else { return 0 };
     match has_written {
         true if is_unknown => 0,

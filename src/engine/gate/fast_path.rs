@@ -6,13 +6,16 @@
 
 use std::rc::Rc;
 
+use super::span::{self, Span};
 use super::{Place, Verdict, common_slot, rules};
 use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
 use crate::engine::accounts::Account;
 use crate::engine::accounts::rights::Request;
 use crate::engine::client::ReplyMode;
 use crate::engine::core::Core;
 use crate::engine::execute::Call;
+use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Keys, Run};
 use crate::engine::table::{CommandTable, table};
 use crate::keyspace::Key;
@@ -44,7 +47,7 @@ impl<'a> FastPath<'a> {
             && client.reply_mode == ReplyMode::On
             && !client.asking
             && !(client.follows_redirects && core.replication.role.is_replica())
-            && !client.runs_keyless_scripts
+            && client.series.is_none()
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)
             && core.cluster.ok
@@ -68,7 +71,7 @@ impl<'a> FastPath<'a> {
     /// Returns the call and the core that runs it, or `None` if the gate must judge the request. `known` is an argument
     /// of this request whose slot has been computed already.
     #[inline(always)]
-    pub fn admit(&mut self, core: &Core, args: Args<'a>, known: Option<Key<'_>>) -> Option<(&Call<'a>, CoreId)> {
+    pub fn admit(&mut self, core: &mut Core, args: Args<'a>, known: Option<Key<'_>>) -> Option<(&Call<'a>, CoreId)> {
         self.call.args = args;
         let args = &self.call.args;
         let command = self.commands.find(args.get(0)?)?;
@@ -82,10 +85,12 @@ impl<'a> FastPath<'a> {
         let slot = match (spec.keys, known) {
             (Keys::At(at, _), Some(key)) if std::ptr::eq(key.bytes, args.get(at)?) => Some(key.slot),
             _ if core.cluster.enabled => common_slot(core, spec, args).ok()?,
-            _ => None,
+            _ if core.facts.cores_count == 1 => None,
+            _ => only_slot(core, spec, args),
         };
         let owner = match core.cluster.enabled {
             true => core.owners.owner(slot.filter(|slot| core.cluster.is_settled_here(*slot))?),
+            false if core.are_slots_spread() => core.owners.owner(slot?),
             false => CoreId::FIRST,
         };
         (self.call.command, self.call.slot) = (command, slot);
@@ -93,10 +98,21 @@ impl<'a> FastPath<'a> {
     }
 }
 
+/// The slot of all keys of a request without cluster mode. Counts a request that has none, unless the gate will.
+#[inline(never)]
+fn only_slot(core: &mut Core, spec: &CommandSpec, args: &Args<'_>) -> Option<Slot> {
+    let Span::Slot(slot) = span::of_arguments(spec, args) else {
+        core.stats.requests_for_all_keys += u64::from(!core.are_slots_spread());
+        return None;
+    };
+    Some(slot)
+}
+
 /// Whether the whole gate comes to the same result as a pass has.
 pub fn gate_agrees(core: &mut Core, call: &Call<'_>, owner: CoreId) -> bool {
     let verdict = super::check(core, call.caller.client.index, &call.args);
     let Verdict::Run { command, place, slot, is_slot_open: false } = verdict else { return false };
-    // Outside of cluster mode, the gate computes no slot.
+    let place = if place == Place::AllKeys && !core.are_slots_spread() { Place::Core(CoreId::FIRST) } else { place };
+    // With one core and without cluster mode, the gate computes no slot.
     command == call.command && place == Place::Core(owner) && (slot == call.slot || !core.cluster.enabled)
 }

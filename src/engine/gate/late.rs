@@ -6,7 +6,7 @@
 //! `routing`), or is the error that the gate would return now.
 
 use super::rules::{self, Asked};
-use crate::base::core_id::CoreId;
+
 use crate::base::slot::Slot;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -46,7 +46,7 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
 /// The error that the gate would return now.
 #[cold]
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
-    let has_keys = core.cluster.enabled || core.id == CoreId::FIRST;
+    let has_keys = core.cluster.enabled || core.id.index() < core.owners.cores_count();
     let uses_keys = call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY));
     match has_keys && uses_keys && !core.pause.is_at_barrier {
         true => rules::data_refusal(core, asked_by(call)).map_or(Ok(()), Err),
@@ -54,14 +54,15 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     }
 }
 
-/// Judges a transaction, or what is left of one.
+/// Judges a transaction, or what is left of one that `has_begun`. A slow script of another core does not stop that.
 ///
 /// # Errors
 /// The error that the gate would return for EXEC now.
-pub fn judge_transaction(core: &Core, exec: &Exec) -> Result<bool, CommandError> {
+pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bool, CommandError> {
     let is_slot_open = route(core, exec.slot(), Standing::of_transaction(&exec.caller, &exec.queue))?;
-    let asked = Asked { spec: exec.command.spec(), queue: &exec.queue, is_on_core_port: exec.caller.is_on_core_port };
-    refusal(core, asked).map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
+    let asked = Asked { spec: exec.command.spec(), queue: &exec.queue };
+    let refusal = if has_begun { rules::data_refusal(core, asked) } else { refusal(core, asked) };
+    refusal.map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }
 
 fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
@@ -69,7 +70,7 @@ fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 }
 
 fn asked_by(call: &Call<'_>) -> Asked<'static> {
-    Asked { spec: call.command.spec(), queue: &[], is_on_core_port: call.caller.is_on_core_port }
+    Asked { spec: call.command.spec(), queue: &[] }
 }
 
 /// A command that names a slot by its number may ask about any slot.

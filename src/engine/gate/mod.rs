@@ -8,6 +8,7 @@ pub mod fast_path;
 pub mod late;
 pub mod order;
 pub mod rules;
+pub mod span;
 
 use rules::Asked;
 
@@ -31,6 +32,7 @@ use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, key_slot};
 use crate::cluster::view::Serving;
 use crate::resp::{Args, ArgsBuf, RespVersion};
+use span::Span;
 
 /// What happens to a request.
 pub enum Verdict {
@@ -69,6 +71,8 @@ pub enum Place {
     /// On the connection's core, with access to the client.
     Connection,
     Core(CoreId),
+    /// On core 0, when it has all keys (`loans`).
+    AllKeys,
     Every,
     /// EXEC of a transaction that may run. `transactions::plan` decides where.
     Transaction,
@@ -105,7 +109,10 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                     // do not matter either.
                     if !transaction.failed {
                         let flags = core.scripting.flags_of(command.spec(), args);
-                        let queued = Queued { command: *command, flags, slot: *slot, args: ArgsBuf::from(args) };
+                        let flushes = flush::drops_all_keys(command.spec()) && !client.is_on_core_port;
+                        let needs_all_keys = *place == Place::AllKeys || flushes;
+                        let queued =
+                            Queued { command: *command, flags, slot: *slot, needs_all_keys, args: ArgsBuf::from(args) };
                         transaction.add(queued, core.config.databases_count());
                     }
                     Verdict::Queued
@@ -121,12 +128,14 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                 false => Verdict::Run { command: *command, place: *place, slot: *slot, is_slot_open: *is_slot_open },
             }
         }
-        Verdict::Run { command, place: Place::Core(core), .. } if is_watch(command.spec()) => {
+        Verdict::Run { command, .. } if is_watch(command.spec()) => {
             client.watched_count += args.len() - 1;
-            if !client.watch_cores.contains(core) {
-                client.watch_cores.push(*core);
-                client.has_footprint = true;
+            for owner in args.iter().skip(1).map(|key| core.owners.owner(key_slot(key))) {
+                if !client.watch_cores.contains(&owner) {
+                    client.watch_cores.push(owner);
+                }
             }
+            client.has_footprint = true;
             verdict
         }
         Verdict::Run { place: Place::Every, .. } => or_barrier(core, index, verdict),
@@ -139,12 +148,10 @@ fn or_barrier(core: &Core, index: u32, verdict: Verdict) -> Verdict {
     let Verdict::Run { command, .. } = &verdict else { return verdict };
     let client = &core.clients[index as usize];
     let queue = queue_of_exec(client, command.spec());
-    let flushes =
-        || queue.iter().map(|queued| queued.command).chain([*command]).any(|id| flush::drops_all_keys(id.spec()));
     let needs_barrier = core.facts.cores_count > 1
         && !core.pause.is_at_barrier
         && (command.spec().flags.has(Flags::AT_BARRIER)
-            || flush::have_several_cores_keys(core) && !client.is_on_core_port && flushes()
+            || flush::is_flush_shared(core) && !client.is_on_core_port && flush::drops_all_keys(command.spec())
             || is_exec(command.spec()) && transactions::needs_barrier(core, queue, &client.watch_cores));
     if needs_barrier { Verdict::Wait(Awaited::Barrier) } else { verdict }
 }
@@ -207,7 +214,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    let asked = Asked { spec, queue: queue_of_exec(client, spec), is_on_core_port: client.is_on_core_port };
+    let asked = Asked { spec, queue: queue_of_exec(client, spec) };
     if client.follows_redirects
         && let Some(error) = rules::redirection(core, asked, client.readonly)
     {
@@ -403,15 +410,28 @@ pub(super) fn place(
         let slot = args.get(at).and_then(parse_i64).and_then(Slot::checked);
         return settled(slot.map_or(place, |slot| Place::Core(core.owners.owner(slot))), slot);
     }
+    let roams = core.is_roaming_script(spec, args);
     if !core.cluster.enabled {
-        return settled(place, None);
+        let span = match place {
+            _ if core.facts.cores_count == 1 => Span::NoKeys,
+            Place::Every if core.are_slots_spread() && flush::drops_all_keys(spec) => Span::AllKeys,
+            _ if roams => Span::AllKeys,
+            _ => span::of_arguments(spec, args),
+        };
+        return match span {
+            Span::NoKeys => settled(place, None),
+            Span::Slot(slot) => settled(Place::Core(core.owners.owner(slot)), Some(slot)),
+            Span::AllKeys => settled(Place::AllKeys, None),
+        };
     }
-    let Some(slot) = common_slot(core, spec, args)? else {
-        return settled(place, None);
+    let slot = common_slot(core, spec, args)?;
+    let is_slot_open = slot.map_or(Ok(false), |slot| routing::serve(core, slot, standing))?;
+    let place = match slot {
+        _ if roams => Place::AllKeys,
+        Some(slot) if spec.run.is_for_owner() => Place::Core(core.owners.owner(slot)),
+        _ => place,
     };
-    let is_slot_open = routing::serve(core, slot, standing)?;
-    let place = if spec.run.is_for_owner() { Place::Core(core.owners.owner(slot)) } else { place };
-    Ok(Placed { place, slot: Some(slot), is_slot_open })
+    Ok(Placed { place, slot, is_slot_open })
 }
 
 /// Returns the slot that all keys share, or `None` for a command without keys. If nobody serves the first key's slot,

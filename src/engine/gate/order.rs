@@ -4,12 +4,18 @@
 //! *fence*: it begins when all earlier requests of its connection have run, and later ones begin when it has run. A
 //! command opts out with `Flags::UNORDERED`.
 
+use super::span;
 use super::{find, queue_of_exec};
 use crate::engine::client::Client;
 use crate::engine::core::Core;
-use crate::engine::flush;
+use crate::engine::spec::Run;
+use crate::engine::transactions;
+
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::resp::Args;
+
+/// A command with one of these flags may outlast a loan.
+const MAY_WAIT: Flags = Flags::BLOCKING.and(Flags::LATE).and(Flags::SLICED);
 
 /// How a request is ordered with the other requests of its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +26,9 @@ pub enum Order {
     ByKeys,
     /// A script without declared keys. It is a fence, except towards other such scripts: core 0 runs them all in order.
     KeylessScript,
+    /// It waits on core 0 for the keys of other cores. It is a fence, except towards other such requests. Data commands
+    /// that follow it run there too ([`joins_series`]), so that a pipeline needs one loan.
+    AllKeys,
     Fence,
     /// A fence that also waits until earlier writes are acknowledged. Administrative commands may end the node or give
     /// its slots away, so they must not overtake a write that still waits for the disk.
@@ -37,10 +46,14 @@ impl Order {
         let order = match spec.name {
             "exec" if !client.watch_cores.is_empty() => Order::Fence,
             "exec" => {
-                let mut queue = queue_of_exec(client, spec).iter();
-                let has_only_keys =
-                    queue.all(|one| Order::of_command(core, one.command.spec(), &one.args.as_args()) == Order::ByKeys);
-                if has_only_keys { Order::ByKeys } else { Order::Fence }
+                let queue = queue_of_exec(client, spec);
+                let mut orders =
+                    queue.iter().map(|one| Order::of_command(core, one.command.spec(), &one.args.as_args()));
+                match orders.all(|order| matches!(order, Order::ByKeys | Order::AllKeys)) {
+                    true if core.are_slots_spread() && transactions::needs_all_keys(core, queue) => Order::AllKeys,
+                    true => Order::ByKeys,
+                    false => Order::Fence,
+                }
             }
             _ => Order::of_command(core, spec, args),
         };
@@ -54,19 +67,29 @@ impl Order {
             () if spec.flags.has(Flags::UNORDERED) => Order::Unordered,
             () if spec.flags.has(Flags::ADMIN) => Order::FenceAfterReplies,
             () if !spec.run.is_for_owner() => Order::Fence,
-            () if spec.runs_script() && flush::have_several_cores_keys(core) => Order::of_script(core, spec, args),
+            () if core.are_slots_spread() => Order::with_spread_slots(core, spec, args),
             () => Order::ByKeys,
         }
     }
 
-    fn of_script(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
+    fn with_spread_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
         let has_code = matches!(spec.name, "eval" | "eval_ro");
         match () {
             // The core that runs new code gives it to the others. A later EVALSHA must find it there.
             () if has_code && args.get(1).and_then(|code| core.scripting.digest_of(code)).is_none() => Order::Fence,
-            () if args.get(2) == Some(b"0") => Order::KeylessScript,
+            () if span::needs_all_keys(core, spec, args) => {
+                // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
+                if spec.flags.has_any(MAY_WAIT) || super::is_watch(spec) { Order::Fence } else { Order::AllKeys }
+            }
+            () if spec.runs_script() && args.get(2) == Some(b"0") => Order::KeylessScript,
             () => Order::ByKeys,
         }
+    }
+
+    /// This order, if only requests of the same kind may begin while such a one runs.
+    #[inline]
+    pub fn series(self) -> Option<Order> {
+        matches!(self, Order::KeylessScript | Order::AllKeys).then_some(self)
     }
 
     /// Whether no later request may begin before this one has run.
@@ -76,15 +99,22 @@ impl Order {
     }
 }
 
+/// Whether a request runs with all keys like the one before it, if that one has not run yet.
+#[inline]
+pub fn joins_series(client: &Client, spec: &CommandSpec) -> bool {
+    client.series == Some(Order::AllKeys) && matches!(spec.run, Run::OnKeys(_)) && !spec.flags.has_any(MAY_WAIT)
+}
+
 /// If a request must not begin while earlier ones of its client are under way, returns its order.
 #[inline]
 pub fn conflict(core: &Core, client: &Client, args: &Args<'_>) -> Option<Order> {
     // A request that the gate cannot read gets an error, and does nothing.
-    let order = Order::of(core, client, find(args).ok()?.spec(), args);
+    let spec = find(args).ok()?.spec();
+    let order = Order::of(core, client, spec, args);
     let may_begin = match order {
         Order::Unordered => true,
-        Order::ByKeys => !client.runs_keyless_scripts,
-        Order::KeylessScript => client.runs_keyless_scripts,
+        Order::ByKeys => client.series.is_none() || joins_series(client, spec),
+        Order::KeylessScript | Order::AllKeys => client.series == Some(order),
         Order::Fence | Order::FenceAfterReplies => false,
     };
     (!may_begin).then_some(order)

@@ -5,7 +5,7 @@
 
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
-use crate::engine::spec::{CommandSpec, Flags, Run};
+use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::transactions::Queued;
 use crate::persistence::state::WriteRefusal;
 use crate::replication::state::Role;
@@ -20,7 +20,6 @@ pub(super) struct Asked<'a> {
     pub spec: &'a CommandSpec,
     /// The commands that EXEC is to run. Empty for other requests.
     pub queue: &'a [Queued],
-    pub is_on_core_port: bool,
 }
 
 impl Asked<'_> {
@@ -32,14 +31,6 @@ impl Asked<'_> {
 
     fn writes(&self) -> bool {
         self.any(|flags| flags.has(Flags::WRITE))
-    }
-
-    fn concerns_all_cores(&self) -> bool {
-        match self.spec.run {
-            Run::OnEveryCore { .. } => !(self.is_on_core_port && self.spec.flags.has(Flags::BY_CORE)),
-            Run::OnFirstCoreAfterAll { .. } => true,
-            _ => false,
-        }
     }
 }
 
@@ -57,7 +48,7 @@ pub(super) fn refusal(
     asked: Asked<'_>,
     of_client: impl FnOnce() -> Option<CommandError>,
 ) -> Option<CommandError> {
-    if accept_data_commands(core) && !is_read_only(core) && !asked.concerns_all_cores() {
+    if accept_data_commands(core) && !is_read_only(core) {
         return of_client();
     }
     disk_refusal(core, asked)
@@ -105,17 +96,12 @@ fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     (core.disk.loading && asked.any(|flags| !passes(flags))).then_some(CommandError::Loading)
 }
 
-/// Refuses nearly everything while a script of this core takes too long. A command that all cores take part in is
-/// refused while a script of any core does, before any of them has done its share.
+/// Refuses nearly everything while a script of any core takes too long.
 #[inline]
 pub(super) fn busy_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    match asked.spec.flags.has(Flags::ALLOW_BUSY) {
-        true => None,
-        // A redis-server would take BUSY to mean that PSYNC is unknown here. It would use SYNC, and never acknowledge.
-        false if core.is_busy() => (asked.spec.name != "psync").then(|| core.busy_error()),
-        false if asked.concerns_all_cores() => core.busy_error_of_any(),
-        false => None,
-    }
+    // A redis-server would take BUSY to mean that PSYNC is unknown here. It would use SYNC, and never acknowledge.
+    (core.is_busy() && !asked.spec.flags.has(Flags::ALLOW_BUSY) && asked.spec.name != "psync")
+        .then(|| core.busy_error())
 }
 
 /// Why a script must not begin to write. Redis checks the role first here.

@@ -29,6 +29,7 @@ pub mod scaling;
 
 use super::blocking::MovedWaiters;
 use super::core::Core;
+use super::own_expiries::OwnExpiries;
 use super::slot_usage::SlotCost;
 use super::watch::MovedWatches;
 use crate::base::client_ref::ClientRef;
@@ -43,20 +44,26 @@ use crate::keyspace::MovedTables;
 pub struct Layout {
     /// How many cores get clients, at least 1.
     pub active_cores: usize,
-    /// How many of these own slots. Always 1 without cluster mode.
+    /// How many of these own slots.
     pub slot_cores: usize,
 }
 
 impl Layout {
-    /// So many cores are active, and own slots if the mode allows it.
+    /// So many cores are active, and own slots if the settings allow it.
     pub fn of(active_cores: usize, config: &Config) -> Layout {
-        Layout { active_cores, slot_cores: if config.cluster_enabled { active_cores } else { 1 } }
+        Layout { active_cores, slot_cores: if Layout::may_spread_slots(config) { active_cores } else { 1 } }
+    }
+
+    /// Whether several cores may have slots. Without cluster mode a command can change keys of any cores. Then there is
+    /// one append-only file, which core 0 writes.
+    pub fn may_spread_slots(config: &Config) -> bool {
+        config.cluster_enabled || !config.appendonly
     }
 
     /// Whether the load may move slots between cores. That adds append-only files, so not while these are not rewritten
     /// automatically: they would pile up, and operators turn rewrites off in order to copy the folder.
     pub fn may_move_slots(config: &Config) -> bool {
-        config.cluster_enabled && !(config.appendonly && config.auto_aof_rewrite_percentage == 0)
+        Layout::may_spread_slots(config) && !(config.appendonly && config.auto_aof_rewrite_percentage == 0)
     }
 
     /// The layout that the settings prescribe for a node with so many cores. `None` if the load decides.
@@ -97,6 +104,7 @@ pub struct Moved {
     tables: MovedTables,
     waiters: MovedWaiters,
     watches: MovedWatches,
+    own_expiries: OwnExpiries,
     /// What each of the slots has cost, where that is measured.
     costs: Vec<(Slot, SlotCost)>,
 }
@@ -110,6 +118,10 @@ impl Relocation {
     /// Works out which slots change their core. `None` if the relocation concerns no slots.
     pub fn transfers(&self, core: &Core) -> Option<Transfers> {
         let mut owners = self.concerns_slots(core).then(|| core.owners.clone())?;
+        if !core.cluster.enabled && !core.are_slots_spread() && self.layout.is_some() {
+            // The clients for which slots had been tied to core 0 may have gone.
+            owners = SlotOwners::striped(core.facts.cores_count);
+        }
         self.layout.inspect(|layout| owners.spread_over(layout.slot_cores));
         self.homes.iter().for_each(|(slot, home)| owners.set_home(*slot, *home));
         let mut takers = vec![CoreSet::default(); core.facts.cores_count];
@@ -174,6 +186,7 @@ impl Moved {
             slots_count: slots.count(),
             costs: costs.filter(|(_, cost)| *cost != SlotCost::default()).collect(),
             tables: core.keyspace.take_slots(slots),
+            own_expiries: core.own_expiries.take_slots(slots),
             waiters: core.blocked.take_slots(&mut core.keyspace, slots),
             watches: core.watches.take_slots(&mut core.keyspace, slots),
         }
@@ -183,6 +196,7 @@ impl Moved {
     pub fn put(self, core: &mut Core) {
         core.stats.slots_relocated += self.slots_count as u64;
         core.keyspace.put_slots(self.tables);
+        core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(&mut core.keyspace, self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.slot_usage.add(slot, cost));
         core.blocked.put_slots(&mut core.keyspace, self.waiters);
@@ -193,9 +207,12 @@ impl Moved {
 pub fn obstacle_of_giver(core: &Core, slots: &SlotSet) -> Option<&'static str> {
     match () {
         () if !core.keyspace.has_walked(slots) => Some("a snapshot has not been through it"),
+        () if core.blocked.tied_slots().iter().any(|slot| slots.contains(slot)) => {
+            Some("a client waits for it and for others")
+        }
         () if core.key_moves.locks_in(slots) => Some("keys of it are on their way"),
         () if core.keyspace.leaving_slots().any(|slot| slots.contains(slot)) => Some("its old keys are being removed"),
-        () if !core.own_expiries.is_empty() => Some("clients of this replica have set expiries"),
+
         () => None,
     }
 }

@@ -95,6 +95,12 @@ impl<T> Orders<T> {
         self.queue.front().map(|order| &order.relocation)
     }
 
+    /// The last relocation in the line, if no attempt at it is under way and no client waits for it.
+    pub fn last_waiting(&mut self) -> Option<&mut Relocation> {
+        let waits = self.queue.len() > 1 || matches!(self.stage, Stage::Waits { .. });
+        self.queue.back_mut().filter(|order| waits && order.client.is_none()).map(|order| &mut order.relocation)
+    }
+
     /// Whether a relocation is under way, or is about to begin.
     #[inline]
     pub fn is_busy(&self) -> bool {

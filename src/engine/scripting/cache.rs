@@ -16,7 +16,7 @@ pub const NO_SCRIPT: CommandError = CommandError::text_static("NOSCRIPT No match
 /// Redis's text for one that does not.
 pub fn add(core: &mut Core, digest: Digest, code: Bytes) -> Result<(), CommandError> {
     let shebang = Shebang::of_script(&code).map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
-    core.scripting.keep(digest, Script { code, flags: shebang.flags });
+    core.scripting.keep(digest, Script::new(code, &shebang));
     let outcome = compiled(core, digest);
     if outcome.is_err()
         && let Some(script) = core.scripting.scripts.remove(&digest)

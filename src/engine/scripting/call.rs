@@ -2,8 +2,10 @@
 
 use std::rc::Rc;
 
+use super::reach::Reach;
 use super::run::Order;
-use crate::base::core_id::CoreId;
+use crate::engine::flush;
+
 use crate::base::slot::Slot;
 use crate::engine::accounts::log::Place as LogPlace;
 use crate::engine::accounts::rights::Request;
@@ -44,6 +46,8 @@ pub(super) struct Run {
     allows_oom: bool,
     allows_cross_slot: bool,
     has_written: bool,
+    /// It has called a command that may concern another core than that of its declared keys.
+    has_roamed: bool,
     /// The node was above `maxmemory` when the script or its transaction began, and nothing could go.
     lacks_memory: bool,
 }
@@ -72,8 +76,9 @@ impl Run {
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
-            allows_cross_slot: flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
+            allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
             has_written: false,
+            has_roamed: false,
             lacks_memory,
         })
     }
@@ -112,6 +117,14 @@ impl Run {
 
     pub fn has_written(&self) -> bool {
         self.has_written
+    }
+
+    /// What this run has shown about the script, if the gate may have to know it.
+    pub fn seen_reach(&self, core: &Core) -> Option<Reach> {
+        match self.has_roamed {
+            true => Some(Reach::WholeNode),
+            false => (core.cluster.enabled && self.caller.needs_all_keys).then_some(Reach::OwnSlot),
+        }
     }
 
     /// `redis.acl_check_cmd`: whether the user may run this.
@@ -164,10 +177,7 @@ impl Run {
         let db = self.db(core);
         let call = Call { command, caller: Caller { db, resp: version, is_muted, ..self.caller }, slot, args };
         match command.spec().run {
-            Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => {
-                let share = execute::run_part(core, &call);
-                execute::merge(core, &call, vec![share], reply);
-            }
+            Where::OnEveryCore { .. } | Where::OnFirstCoreAfterAll { .. } => execute::run_alone(core, &call, reply),
             _ => execute::run(core, &call, reply),
         }
         if !core.monitors.is_empty() {
@@ -206,7 +216,7 @@ impl Run {
             return refused(format!("-{}", CommandError::OutOfMemory.text()));
         }
         // Scripts that name their keys have waited.
-        if core.key_moves.is_active() && core.key_moves.is_written(spec, args) {
+        if core.active_key_moves().any(|moves| moves.is_written(spec, args)) {
             return refused("-TRYAGAIN the script writes a key that is on its way to another node".to_owned());
         }
         let slot = match self.place(core, spec, args) {
@@ -242,10 +252,10 @@ impl Run {
         refusal.map_or(Ok(()), |error| Err(format!("-{}", error.text())))
     }
 
-    /// The slot of the command's keys, which this core must own.
+    /// The slot of the command's keys, which this core must have.
     fn place(&mut self, core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, String> {
         let Some(client) = core.guest.as_deref() else { unreachable!("the script's client is in place") };
-        if core.obeys() && !core.cluster.enabled {
+        if !core.cluster.enabled && core.has_all_keys() && !matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
             return Ok(None);
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
@@ -267,33 +277,36 @@ impl Run {
             }
             Err(_) => return Err(FOREIGN_KEY.to_owned()),
         };
-        // What depends on all cores cannot ask them from here.
-        let concerns_all = matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) && core.facts.cores_count > 1;
-        let is_elsewhere = match place {
-            _ if concerns_all => true,
-            // By homes, so that it does not depend on how many cores are active.
-            Place::Core(owner) => {
-                let home_of = |slot| core.owners.home(slot);
-                owner != core.id
-                    || slot.map_or(CoreId::FIRST, home_of) != self.named_slot.map_or(self.caller.home, home_of)
-            }
-            // Without cluster mode all keys are here, and what else concerns other cores does not concern scripts.
-            Place::Every => core.cluster.enabled && core.facts.cores_count > 1 && spec.group != Group::PubSub,
-            Place::Connection | Place::Transaction => false,
-        };
-        if is_elsewhere {
-            return Err(if slot.is_some() && !concerns_all { FOREIGN_KEY } else { ELSEWHERE }.to_owned());
-        }
         if let Some(slot) = slot
             && !self.allows_cross_slot
             && *self.slot.get_or_insert(slot) != slot
         {
             return Err("Script attempted to access keys that do not hash to the same slot".to_owned());
         }
+        if core.facts.cores_count > 1 && (slot.is_none() || slot != self.named_slot || place == Place::Every) {
+            self.leave_own_slot(core, spec, place)?;
+        }
         Ok(slot)
+    }
+
+    /// Judges a command that is not about the slot of the declared keys, on a node with several cores.
+    fn leave_own_slot(&mut self, core: &Core, spec: &CommandSpec, place: Place) -> Result<(), String> {
+        if place == Place::Connection || spec.group == Group::PubSub {
+            return Ok(());
+        }
+        // These change the slots of the node, which every core must do by itself.
+        let drops_slots = place == Place::Every && spec.flags.has(Flags::WRITE) && !flush::drops_all_keys(spec);
+        if drops_slots || matches!(spec.run, Where::OnFirstCoreAfterAll { .. }) {
+            return Err(ELSEWHERE.to_owned());
+        }
+        self.has_roamed = true;
+        if core.has_all_keys() || place == Place::Core(core.id) { Ok(()) } else { Err(UNFORESEEN.to_owned()) }
     }
 }
 
+/// No TRYAGAIN: clients would repeat what the script has written so far.
+const UNFORESEEN: &str =
+    "Script attempted to access keys of another core for the first time. Its next run may use them";
 const ELSEWHERE: &str = "This Redis command is not allowed from script: it concerns other cores of this node";
 
 /// What the script says of itself against how the node stands: as if the script were a command with these flags

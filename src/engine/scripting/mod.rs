@@ -1,7 +1,7 @@
 //! EVAL, FCALL and their like: which scripts and libraries there are, and how one runs among the other commands of its core.
 //!
-//! The way of a script: the gate sends EVAL to the core that owns its keys (in cluster mode all have one slot; without keys, and outside of
-//! cluster mode, it is the first core), whose handler has the engine of that core run it (`script`). Every command that the script calls is
+//! The way of a script: the gate sends EVAL to the core that owns its keys (the first core if it has none, or may use any key:
+//! see `reach`), whose handler has the engine of that core run it (`script`). Every command that the script calls is
 //! judged and run in `call` as one of its client's would be, and answered to the script. What all of them have changed is one unit of the
 //! journal, so that replicas and files get the effects of the script, whole, and never the script.
 //!
@@ -17,6 +17,7 @@ mod call;
 pub mod libraries;
 mod machine;
 pub mod parked;
+pub mod reach;
 pub mod run;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Digest, FunctionFacts, FunctionFlags, Shebang};
+use reach::Reach;
 
 /// One core's scripts.
 #[derive(Default)]
@@ -53,6 +55,8 @@ pub struct Scripting {
     libraries: Libraries,
     /// For the name of a function in lower case: the name of its library, and its index there.
     by_function: HashMap<Vec<u8>, (Vec<u8>, usize)>,
+    /// What runs have shown about functions, by their registered names.
+    function_reach: HashMap<Vec<u8>, Reach>,
     /// For the next library (core 0).
     next_generation: u64,
     /// The script that has been running for too long.
@@ -70,6 +74,31 @@ struct Script {
     code: Bytes,
     /// Of scripts that say something of themselves.
     flags: Option<FunctionFlags>,
+    reach: Reach,
+}
+
+impl Script {
+    fn new(code: Bytes, shebang: &Shebang) -> Script {
+        Script { reach: reach_of_code(&code, shebang), code, flags: shebang.flags }
+    }
+}
+
+fn reach_of_code(code: &[u8], shebang: &Shebang) -> Reach {
+    match Reach::of_source(code.get(shebang.length_bytes..).unwrap_or_default()) {
+        Reach::Unknown => shebang.flags.map_or(Reach::Unknown, reach_of_flags),
+        reach => reach,
+    }
+}
+
+fn reach_of_flags(flags: FunctionFlags) -> Reach {
+    if flags.has(FunctionFlags::ALLOW_CROSS_SLOT) { Reach::WholeNode } else { Reach::Unknown }
+}
+
+/// A script, or a function with its name as it was registered.
+#[derive(Clone)]
+pub enum ScriptName {
+    Script(Digest),
+    Function(Vec<u8>),
 }
 
 /// Libraries by their names.
@@ -130,6 +159,7 @@ impl Scripting {
         };
         for (_, gone) in self.libraries.iter().filter(|(name, library)| lacks(&libraries, name, library)) {
             gone.functions.iter().for_each(|facts| _ = self.by_function.remove(&facts.name.to_ascii_lowercase()));
+            gone.functions.iter().for_each(|facts| _ = self.function_reach.remove(&facts.name));
         }
         for (name, new) in libraries.iter().filter(|(name, library)| lacks(&self.libraries, name, library)) {
             let functions = new.functions.iter().enumerate();
@@ -207,10 +237,40 @@ impl Scripting {
         }
     }
 
+    /// Which keys the script or function of a request may use. `None` if this core does not know it.
+    pub fn reach_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Reach> {
+        let named = args.get(1)?;
+        let of_digest = |digest: Digest| self.scripts.get(&digest).map(|script| script.reach);
+        match spec.name {
+            "evalsha" | "evalsha_ro" => of_digest(Digest::named(named)?),
+            "eval" | "eval_ro" => match self.digest_of(named) {
+                Some(digest) => of_digest(digest),
+                None => Some(reach_of_code(named, &Shebang::of_script(named).ok()?)),
+            },
+            _ => self.reach_of_function(named),
+        }
+    }
+
+    fn reach_of_function(&self, name: &[u8]) -> Option<Reach> {
+        let (_, facts) = self.find(name)?;
+        Some(self.function_reach.get(&facts.name).copied().unwrap_or(reach_of_flags(facts.flags)))
+    }
+
+    /// Notes what a run has shown. Returns false if that is nothing new.
+    pub fn note_reach(&mut self, name: &ScriptName, seen: Reach) -> bool {
+        let known = match name {
+            ScriptName::Script(digest) => self.scripts.get_mut(digest).map(|script| &mut script.reach),
+            ScriptName::Function(name) => {
+                self.reach_of_function(name).map(|reach| self.function_reach.entry(name.clone()).or_insert(reach))
+            }
+        };
+        known.filter(|known| **known < seen).map(|known| *known = seen).is_some()
+    }
+
     /// Another core has learnt this script.
     pub fn learn(&mut self, digest: Digest, code: Bytes) {
         let Ok(shebang) = Shebang::of_script(&code) else { return };
-        self.keep(digest, Script { code, flags: shebang.flags });
+        self.keep(digest, Script::new(code, &shebang));
     }
 
     /// Keeps a script, unless it is there already.

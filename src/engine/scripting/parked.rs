@@ -4,7 +4,7 @@
 //! whoever comes: with BUSY, but for the few commands that are allowed then. Only scripts that have not written are parked: others
 //! could not be killed anyway, and what they have changed would show half done.
 //!
-//! Until the script ends, no key of its core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
+//! Until the script ends, no key of any core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
 
 use super::run::{Came, Failure, Script, now_us, reply_of};
 use super::{Running, Scripting};
@@ -69,10 +69,16 @@ impl Scripting {
 }
 
 impl Core {
-    /// Whether a script has been running for too long: nearly everything is refused. Expiry, eviction and the ends of MIGRATE and
+    /// Whether a script of any core has been running for too long: nearly everything is refused. Expiry, eviction and the ends of MIGRATE and
     /// RESTORE and what a primary sends wait, so that the script finds the same keys as when it began.
     #[inline]
     pub fn is_busy(&self) -> bool {
+        self.has_parked_script() || !self.scripting.busy_elsewhere.is_empty()
+    }
+
+    /// Whether such a script runs on this core.
+    #[inline]
+    pub fn has_parked_script(&self) -> bool {
         self.scripting.parked.is_some()
     }
 
@@ -97,21 +103,10 @@ impl Core {
         }
     }
 
-    /// Whether a script stands still that may write, or whose transaction may.
-    pub fn may_write_after_script(&self) -> bool {
-        let may_write = |parked: &Parked| !parked.script.run.only_reads() || parked.caller.must_not_wait;
-        self.scripting.parked.as_deref().is_some_and(may_write)
-    }
-
-    /// What a core refuses requests with because of a script that takes too long.
-    pub fn busy_error_on(&self, core: CoreId) -> Option<CommandError> {
-        match core == self.id {
-            true => self.is_busy().then(|| self.busy_error()),
-            false => {
-                let busy = self.scripting.busy_elsewhere.iter().find(|(other, _)| *other == core);
-                busy.map(|(_, error)| error.clone())
-            }
-        }
+    /// Whether the script that stands still cannot go on before this core has all keys.
+    pub fn does_parked_script_lack_keys(&self) -> bool {
+        let needs_keys = |parked: &Parked| parked.caller.needs_all_keys && parked.killed != Some(GIVEN_UP);
+        self.scripting.parked.as_deref().is_some_and(needs_keys) && !self.has_all_keys()
     }
 
     /// Whether a script of this client has been running for too long.
@@ -129,7 +124,7 @@ impl Core {
     /// What the script has read will not hold any more: it is to end.
     pub fn give_parked_script_up(&mut self) {
         if let Some(parked) = &mut self.scripting.parked {
-            parked.killed.get_or_insert(GIVEN_UP);
+            parked.killed = Some(GIVEN_UP);
         }
     }
 
@@ -138,7 +133,8 @@ impl Core {
     pub fn busy_error(&self) -> CommandError {
         match &self.scripting.parked {
             Some(parked) if parked.running.is_function => BUSY_WITH_FUNCTION,
-            _ => BUSY_WITH_SCRIPT,
+            Some(_) => BUSY_WITH_SCRIPT,
+            None => self.scripting.busy_elsewhere.first().map_or(BUSY_WITH_SCRIPT, |(_, error)| error.clone()),
         }
     }
 
@@ -146,14 +142,7 @@ impl Core {
     pub fn note_busy(&mut self, core: CoreId, error: Option<CommandError>) {
         self.scripting.busy_elsewhere.retain(|(busy, _)| *busy != core);
         self.scripting.busy_elsewhere.extend(error.map(|error| (core, error)));
-    }
-
-    /// What a command that all cores take part in is refused with while one of them is busy. It is refused as a whole.
-    pub fn busy_error_of_any(&self) -> Option<CommandError> {
-        match self.is_busy() {
-            true => Some(self.busy_error()),
-            false => self.scripting.busy_elsewhere.first().map(|(_, error)| error.clone()),
-        }
+        self.set_time_of_keys(self.keyspace.now());
     }
 
     /// Goes on with the script that is parked, for a while. Its reply, if it is done, is an effect. The time of keys
@@ -169,6 +158,9 @@ impl Core {
             Came::ToAnEnd(outcome) => {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
                 let Script { machine, run } = script;
+                if let Some(seen) = run.seen_reach(self) {
+                    super::run::share_reach(self, &running.name, running.is_function, seen);
+                }
                 self.scripting.put_back(machine);
                 self.scripting.unload_gone();
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });

@@ -1,15 +1,19 @@
 //! Driving the engine: a job is begun, what it demands is done, until it is done itself.
 
 use super::Running;
+use super::ScriptName;
 use super::call::Run;
 use super::machine::Interpreter;
+use super::reach::Reach;
 use crate::base::user_data;
 use crate::engine::client::Caller;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
+use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::resp::{Args, ArgsBuf, ReplyBuffer};
+use crate::script::Digest;
 use crate::script::{Demand, Engine, FunctionFlags, Job, Outcome, ReplyFormat, Supply};
 
 /// How long the code of a library may run (FUNCTION LOAD).
@@ -140,8 +144,12 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
     let begun_us = now_us();
     let until_us = may_park.then(|| begun_us.saturating_add(core.config.busy_reply_threshold.saturating_mul(1000)));
     let came = script.go_on(core, Supply::Start(Box::new(job)), until_us);
+
     match came {
         Came::ToAnEnd(outcome) => {
+            if let Some(seen) = script.run.seen_reach(core) {
+                share_reach(core, name, is_function, seen);
+            }
             core.scripting.put_back(script.machine);
             script.run.end(core);
             let mut reply = reply_of(core, &cx.caller, outcome).map_err(|failure| {
@@ -156,6 +164,16 @@ pub fn run(cx: &mut Context<'_>, args: &Args<'_>, order: Order<'_>) -> Result<()
         }
     }
     Ok(())
+}
+
+/// Tells all cores what a run has shown, if that is new.
+#[cold]
+pub(super) fn share_reach(core: &mut Core, name: &[u8], is_function: bool, seen: Reach) {
+    let digest = Digest::named(name).filter(|_| !is_function);
+    let name = digest.map_or_else(|| ScriptName::Function(name.to_vec()), ScriptName::Script);
+    if core.scripting.note_reach(&name, seen) {
+        core.effects.push(Effect::ScriptReach(Box::new((name, seen))));
+    }
 }
 
 /// The error reply of a script.

@@ -117,11 +117,11 @@ pub fn broadcast(core: &mut Core) {
 }
 
 /// Tells tracking clients that databases of this core are about to be flushed. Each must be told after its last read.
-pub fn flushed(core: &mut Core) {
+/// `has_all_keys` says that core 0 flushes for all cores.
+pub fn flushed(core: &mut Core, has_all_keys: bool) {
     let mut readers = core.keyspace.take_all_readers();
     core.keyspace.free_readers(FREED_AT_ONCE);
-    if !core.config.cluster_enabled {
-        // Core 0 has all keys, and flushes alone in a script or a transaction. So it speaks for all cores.
+    if has_all_keys || !core.config.cluster_enabled && !core.are_slots_spread() {
         core.effects.extend((core.id == CoreId::FIRST).then_some(Effect::InvalidateAll));
         return;
     }
@@ -155,13 +155,18 @@ pub fn invalidate_all_here(core: &mut Core, told: &[u64]) {
     }
 }
 
-/// How many keys this core remembers beyond its share of tracking-table-max-keys.
+/// How many keys this core must forget. `tracking-table-max-keys` is the node's limit. When the node is above it, only
+/// cores with more than an even share forget keys. This also tells the other cores the count.
 #[inline]
 fn excess(core: &Core) -> usize {
-    match (core.keyspace.readers().keys_count(), core.config.tracking_table_max_keys) {
-        (0, _) | (_, 0) => 0,
-        (count, max) => count.saturating_sub((max / core.owners.cores_count() as u64).max(1) as usize),
+    let (count, max) = (core.keyspace.readers().keys_count() as u64, core.config.tracking_table_max_keys);
+    core.ledger.enter_tracked_keys(core.id, count);
+    if count == 0 || max == 0 {
+        return 0;
     }
+    // The shares of all cores add up to the limit.
+    let share = max.saturating_sub(core.id.index() as u64).div_ceil(core.owners.cores_count() as u64);
+    if count <= share { 0 } else { (count - share).min(core.ledger.tracked_keys().saturating_sub(max)) as usize }
 }
 
 /// Makes clients forget keys that are too many, but only a few at a time. [`tidy`] does the rest.

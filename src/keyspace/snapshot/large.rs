@@ -139,16 +139,18 @@ impl Walk {
 impl Keyspace {
     /// Whether a write to this key would stall the core: its value is large, and a snapshot has still to take it.
     pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
-        let Some(walk) = &self.snapshot.walk else { return false };
-        let Some(table) = self.databases[db].table(key.slot.index()) else { return false };
-        let found = table.find(self.hasher.hash(key.bytes), key.bytes).map(|place| table.entry(place));
-        found.is_some_and(|entry| entry.cut() != self.snapshot.parity && walk.is_large(entry))
+        let holder = self.holder(key.slot);
+        let Some(walk) = &holder.snapshot.walk else { return false };
+        let Some(table) = holder.databases[db].table(key.slot.index()) else { return false };
+        let found = table.find(holder.hasher.hash(key.bytes), key.bytes).map(|place| table.entry(place));
+        found.is_some_and(|entry| entry.cut() != holder.snapshot.parity && walk.is_large(entry))
     }
 
     /// A write waits until the snapshot has the value of this key. The next slices hand it out before anything else.
     pub fn hurry_snapshot(&mut self, db: usize, key: Key<'_>) {
-        if let Some(walk) = &mut self.snapshot.walk {
-            let name = Name { db: self.databases[db].cut_number, slot: key.slot, key: key.bytes.into() };
+        let holder = self.holder_mut(key.slot);
+        if let Some(walk) = &mut holder.snapshot.walk {
+            let name = Name { db: holder.databases[db].cut_number, slot: key.slot, key: key.bytes.into() };
             if walk.large.awaited.back() != Some(&name) {
                 walk.large.awaited.push_back(name);
             }

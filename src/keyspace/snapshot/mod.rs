@@ -319,10 +319,11 @@ impl Keyspace {
         self.snapshot.walk.as_ref().is_none_or(|walk| slots.iter().all(|slot| walk.has_passed(slot)))
     }
 
-    /// Goes on in one bucket of a slot that is walked through out of turn. Slots move only in cluster mode, where
-    /// databases are never swapped.
+    /// Goes on in one bucket of a slot that is walked through out of turn.
     fn urgent_step(&mut self, walk: &mut Walk, slot: Slot, left: &mut usize) {
-        let Some(db) = (walk.urgent_db..self.databases.len()).find(|db| self.slot_len(*db, slot) > 0) else {
+        let with_keys = (0..self.databases.len()).filter(|db| self.slot_len(*db, slot) > 0);
+        let numbers_at_cut = with_keys.map(|db| self.databases[db].cut_number);
+        let Some(db) = numbers_at_cut.filter(|db| *db >= walk.urgent_db).min() else {
             (walk.urgent_db, walk.urgent_hash) = (0, 0);
             walk.urgent.pop_front();
             walk.walked.insert(slot);

@@ -171,6 +171,11 @@ impl<T> Loader<T> {
         !self.asked.is_empty()
     }
 
+    /// Whether one of those reloads is that of the append-only files.
+    pub fn is_asked_for_commands(&self) -> bool {
+        self.asked.iter().any(|(_, order)| order.append_only)
+    }
+
     /// Whether a reload has been accepted, and does not load yet.
     pub fn is_preparing(&self) -> bool {
         self.accepted.is_some()

@@ -35,10 +35,12 @@ pub struct Report {
     pub wanted_by: Option<CoreId>,
     /// That core is in the middle of a request, so it goes before all others.
     pub is_mid_request: bool,
+    /// Core 0 waits for the keys of the others. That goes before everything else.
+    pub wants_loan: bool,
 }
 
 impl Report {
-    const BITS: u32 = 11;
+    const BITS: u32 = 12;
 
     fn plus(self, other: Report) -> Report {
         let (is_mid_request, wanted_by) =
@@ -48,6 +50,7 @@ impl Report {
             has_transaction: self.has_transaction || other.has_transaction,
             wanted_by,
             is_mid_request,
+            wants_loan: self.wants_loan || other.wants_loan,
         }
     }
 
@@ -58,7 +61,8 @@ impl Report {
 
     fn pack(self) -> u64 {
         let wanted_by = self.wanted_by.map_or(0, |core| core.index() as u64 + 1);
-        u64::from(self.is_mid_request) << 10
+        u64::from(self.wants_loan) << 11
+            | u64::from(self.is_mid_request) << 10
             | wanted_by << 2
             | u64::from(self.has_transaction) << 1
             | u64::from(self.has_messages)
@@ -70,6 +74,7 @@ impl Report {
             has_transaction: bits & 2 != 0,
             wanted_by: (bits >> 2 & 0xff).checked_sub(1).map(|index| CoreId::new(index as usize)),
             is_mid_request: bits >> 10 & 1 != 0,
+            wants_loan: bits >> 11 & 1 != 0,
         }
     }
 }
@@ -88,7 +93,7 @@ pub enum Meeting {
 /// The state of the barrier, which fits one atomic word.
 ///
 /// ```text
-/// bits  0..11 reports   11..22 result   22..30 present   30..38 came   38..46 round   46 is_odd   47 is_open
+/// bits  0..12 reports   12..24 result   24..32 present   32..40 came   40..48 round   48 is_odd   49 is_open
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
@@ -108,23 +113,23 @@ struct State {
 }
 
 const _: () = assert!(CoreId::COUNT_MAX < 0xff, "a number of cores fits a byte");
-const OPEN_BIT: u64 = 1 << 47;
+const OPEN_BIT: u64 = 1 << 49;
 
 impl State {
     fn pack(self) -> u64 {
         let counts = u64::from(self.round) << 16 | u64::from(self.came) << 8 | u64::from(self.present);
         let flags = u64::from(self.is_open) << 1 | u64::from(self.is_odd);
-        flags << 46 | counts << 22 | self.result.pack() << Report::BITS | self.reports.pack()
+        flags << 48 | counts << 24 | self.result.pack() << Report::BITS | self.reports.pack()
     }
 
     fn unpack(word: u64) -> State {
         State {
             reports: Report::unpack(word),
             result: Report::unpack(word >> Report::BITS),
-            present: (word >> 22) as u8,
-            came: (word >> 30) as u8,
-            round: (word >> 38) as u8,
-            is_odd: word >> 46 & 1 != 0,
+            present: (word >> 24) as u8,
+            came: (word >> 32) as u8,
+            round: (word >> 40) as u8,
+            is_odd: word >> 48 & 1 != 0,
             is_open: word & OPEN_BIT != 0,
         }
     }
@@ -279,8 +284,13 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
-    const GOES_ON: Report =
-        Report { has_messages: true, has_transaction: false, wanted_by: None, is_mid_request: false };
+    const GOES_ON: Report = Report {
+        has_messages: true,
+        has_transaction: false,
+        wanted_by: None,
+        is_mid_request: false,
+        wants_loan: false,
+    };
 
     fn ends(count: usize) -> Vec<Barrier> {
         Barrier::build(count, &Wakers::new(count).unwrap())
@@ -289,7 +299,8 @@ mod tests {
     #[test]
     fn a_state_fits_its_word() {
         let wanted_by = Some(CoreId::new(CoreId::COUNT_MAX - 1));
-        let all = Report { has_messages: true, has_transaction: true, wanted_by, is_mid_request: true };
+        let all =
+            Report { has_messages: true, has_transaction: true, wanted_by, is_mid_request: true, wants_loan: true };
         let count = CoreId::COUNT_MAX as u8;
         let full =
             State { reports: all, result: all, present: count, came: 1, round: 0xff, is_odd: true, is_open: true };

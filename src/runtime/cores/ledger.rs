@@ -37,6 +37,7 @@ struct CoreLine {
     largest_client_bytes: AtomicU64,
     /// Changes since its start.
     changes: AtomicU64,
+    tracked_keys: AtomicU64,
     has_expiring_fields: AtomicBool,
     uses_other_databases: AtomicBool,
 }
@@ -114,13 +115,25 @@ impl Ledger for CoreLedger {
         self.node.spared_bytes.load(Ordering::Relaxed)
     }
 
-    fn enter_waste(&self, own_bytes: i64) {
-        self.line(self.id).waste_bytes.store(own_bytes, Ordering::Relaxed);
+    fn enter_waste(&self, core: CoreId, bytes: i64) {
+        self.line(core).waste_bytes.store(bytes, Ordering::Relaxed);
     }
 
     fn waste_elsewhere(&self) -> i64 {
         let others = self.node.cores.iter().enumerate().filter(|(core, _)| *core != self.id.index());
         others.map(|(_, line)| line.waste_bytes.load(Ordering::Relaxed)).sum()
+    }
+
+    fn enter_tracked_keys(&self, core: CoreId, count: u64) {
+        let entry = &self.line(core).tracked_keys;
+        // This runs in every turn, and a store would take the line out of the other cores' caches.
+        if entry.load(Ordering::Relaxed) != count {
+            entry.store(count, Ordering::Relaxed);
+        }
+    }
+
+    fn tracked_keys(&self) -> u64 {
+        self.node.cores.iter().map(|line| line.tracked_keys.load(Ordering::Relaxed)).sum()
     }
 
     fn hold(&self, own_bytes: u64) {
@@ -131,8 +144,8 @@ impl Ledger for CoreLedger {
         self.node.cores.iter().map(|line| line.held_bytes.load(Ordering::Relaxed)).sum()
     }
 
-    fn offer(&self, keys: u64) {
-        self.line(self.id).offered.store(keys, Ordering::Relaxed);
+    fn offer(&self, core: CoreId, keys: u64) {
+        self.line(core).offered.store(keys, Ordering::Relaxed);
     }
 
     fn offered(&self, core: CoreId) -> u64 {
@@ -148,9 +161,9 @@ impl Ledger for CoreLedger {
         self.line(core).asked_bytes.load(Ordering::Relaxed)
     }
 
-    fn answer(&self, bytes: i64) {
+    fn answer(&self, core: CoreId, bytes: i64) {
         if bytes != 0 {
-            self.line(self.id).asked_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.line(core).asked_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 
@@ -248,20 +261,20 @@ mod tests {
     #[test]
     fn waste_is_what_the_other_cores_have() {
         let cores = handles(3);
-        cores[0].enter_waste(100);
-        cores[1].enter_waste(30);
-        cores[1].enter_waste(20);
+        cores[0].enter_waste(CoreId::new(0), 100);
+        cores[1].enter_waste(CoreId::new(1), 30);
+        cores[1].enter_waste(CoreId::new(1), 20);
         assert_eq!([0, 1, 2].map(|core: usize| cores[core].waste_elsewhere()), [20, 100, 120]);
     }
 
     #[test]
     fn what_a_core_is_asked_for_adds_up_until_it_answers() {
         let cores = handles(2);
-        cores[1].offer(7);
+        cores[1].offer(CoreId::new(1), 7);
         assert_eq!((cores[0].offered(CoreId::new(1)), cores[0].offered(CoreId::FIRST)), (7, 0));
         assert_eq!(cores[0].ask(CoreId::new(1), 100), 100);
         assert_eq!(cores[1].ask(CoreId::new(1), 50), 150);
-        cores[1].answer(120);
+        cores[1].answer(CoreId::new(1), 120);
         assert_eq!((cores[0].asked(CoreId::new(1)), cores[0].asked(CoreId::FIRST)), (30, 0));
     }
 

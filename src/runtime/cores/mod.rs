@@ -5,4 +5,5 @@ pub mod batch;
 pub mod census;
 pub mod heartbeat;
 pub mod ledger;
+pub mod loans;
 pub mod mesh;

@@ -1,6 +1,6 @@
 //! Requests that run at one moment for all cores: FLUSHALL in a cluster node, from a client or from the primary,
 //! CLIENT PAUSE, SCRIPT FLUSH, and transactions whose commands or watched keys concern several cores (`exec`).
-//! Relocations take their steps here too.
+//! Relocations and loans (`lending`) take their steps here too.
 //!
 //! ```text
 //! one core    has such a request, and calls the barrier
@@ -39,6 +39,8 @@ pub struct AtBarrier {
     pub amid: Option<Amid>,
     /// A transaction to which no core has objected, and that this core runs as a whole before it does anything else.
     pub checked: Option<Work>,
+    /// During a transaction in pieces that writes: its messages, which replicas must get after its writes.
+    pub after_unit: Option<Vec<u8>>,
     /// When this core stopped serving its clients. `None` while it serves them.
     stopped_at: Option<Clock>,
     /// How often this core has polled the current meeting.
@@ -79,6 +81,7 @@ impl CoreServer {
             || self.at_barrier.amid.is_some()
             || replication::stream::is_flush_due(self)
             || relocation::wants_barrier(self)
+            || self.wants_loan()
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -96,16 +99,23 @@ impl CoreServer {
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
-        match self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier) {
+        let is_lent = self.lending.is_under_way();
+        let meeting =
+            self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier && !is_lent);
+        if is_lent && meeting != Meeting::Waiting && self.step_loan() {
+            // If nothing else wants the barrier, the messages of core 0 can be opened in the next turn.
+            return self.meet(false, clock);
+        }
+        match meeting {
             Meeting::Waiting => {
                 self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
                 if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
             }
             Meeting::Complete(all) if !all.ends_call() => {
-                if !all.has_messages {
+                if !all.has_messages && !is_lent {
                     self.begin_step(all);
                 }
-                self.arrive(false, clock)
+                if self.lending.is_under_way() { self.meet(true, clock) } else { self.arrive(false, clock) }
             }
             Meeting::Complete(_) | Meeting::Left => {
                 self.at_barrier.stopped_at = None;
@@ -117,11 +127,19 @@ impl CoreServer {
 
     /// No message is in flight, so the core that `all` names runs its request, or the next step of it.
     fn begin_step(&mut self, all: Report) {
+        let ends_request = self.core.pause.is_at_barrier && !all.is_mid_request;
         if !all.is_mid_request {
             self.end_moment();
         }
         if all.has_transaction {
             // The others may leave if it takes long, which they could not in the middle of the next request.
+            return;
+        }
+        if all.wants_loan {
+            // The end of a request may have served blocked clients. What they have changed must reach the log first.
+            if !ends_request {
+                self.begin_loan();
+            }
             return;
         }
         self.core.pause.is_at_barrier = true;
@@ -136,8 +154,14 @@ impl CoreServer {
         self.take_messages();
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
+        self.meet(has_served || self.mesh.has_outgoing(), clock)
+    }
+
+    /// Sends this core's messages, and arrives at the next meeting.
+    fn meet(&mut self, has_messages: bool, clock: &mut TurnClock) -> BarrierStep {
         let report = Report {
-            has_messages: has_served || self.mesh.has_outgoing(),
+            has_messages,
+            wants_loan: self.wants_loan(),
             has_transaction: self.at_barrier.checked.is_some(),
             wanted_by: self.wants_barrier().then_some(self.core.id),
             is_mid_request: self.at_barrier.amid.is_some(),
@@ -193,6 +217,13 @@ impl CoreServer {
         let Some(transaction) = &mut own.transaction else { return self.run_first_parsed(client) };
         transaction.objection = None;
         let check = Box::new((caller, transaction.queue.clone()));
+        if self.core.are_slots_spread() && !self.core.may_borrow() && transactions::needs_all_keys(&self.core, &check.1)
+        {
+            // Slots cannot move between two pieces.
+            relocation::gathering::request_all(self);
+            self.stop_waiting(client);
+            return self.wait(client, Until::NextTick);
+        }
         self.at_barrier.amid = Some(Amid::Checking(client));
         self.mesh.send_to_others(|| Message::CheckTransaction(check.clone()));
         if let Some(objection) = transactions::objection(&self.core, &caller, &check.1) {

@@ -1,13 +1,14 @@
 //! A script that is suspended after `busy-reply-threshold` (`engine::scripting::parked`), and its transaction.
 //!
-//! The busy core tells all others when the script is suspended and when it ends. Meanwhile their gates refuse commands
-//! of all cores, before any core has done its share. A share that had passed a gate before waits for the script, if it
+//! The busy core tells all others when the script is suspended and when it ends. Meanwhile their gates refuse nearly
+//! every command. A share that had passed a gate before waits for the script, if it
 //! would disturb it. So does what a replica gets from its primary.
 
 use super::CoreServer;
 use super::exec::RunningExec;
 use super::message::{Message, Progress};
 use crate::base::client_ref::ClientRef;
+
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
@@ -57,18 +58,22 @@ impl CoreServer {
         if !self.core.has_script_to_go_on_with() {
             return false;
         }
+        if self.core.does_parked_script_lack_keys() {
+            self.lending.is_slice_due = true;
+            return true;
+        }
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running),
             None => {
                 self.core.go_on_with_script();
-                if !self.core.is_busy() {
+                if !self.core.has_parked_script() {
                     // The reply is the last effect. It must precede the invalidations of keys that the script has read.
                     self.core.effects.rotate_right(1);
                 }
             }
         }
         self.core.set_time_of_keys(self.core.clock.unix());
-        let has_ended = !self.core.is_busy();
+        let has_ended = !self.core.has_parked_script();
         if has_ended {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
             self.mesh.send_to_others(|| Message::Busy(None));
@@ -84,7 +89,7 @@ impl CoreServer {
 
     /// Ends the suspended script, because this core is about to get other data.
     pub(super) fn abort_script(&mut self) {
-        if self.core.is_busy() {
+        if self.core.has_parked_script() {
             self.core.give_parked_script_up();
             self.busy_script.is_stale = true;
             self.resume_script();
@@ -104,7 +109,7 @@ impl CoreServer {
         let dirty = core.keyspace.stats.dirty;
         core.go_on_with_script();
         own.has_written |= core.keyspace.stats.dirty != dirty;
-        if core.is_busy() {
+        if core.has_parked_script() {
             core.journal.end_transaction();
             own.transaction = Some(running);
             return;
@@ -121,9 +126,10 @@ impl CoreServer {
             exec.dirty_before = core.keyspace.stats.dirty;
         }
         // It does not matter whether the slot is open: no key has left this core while the script was suspended.
-        let verdict = match (own.is_stale || core.is_handing_over()) && exec.may_write() {
+        let lacks_keys = exec.caller.needs_all_keys && !core.has_all_keys();
+        let verdict = match lacks_keys || (own.is_stale || core.is_handing_over()) && exec.may_write() {
             true => Err(CommandError::STATE_CHANGED),
-            false => late::judge_transaction(core, exec),
+            false => late::judge_transaction(core, exec, true),
         };
         match verdict {
             Ok(_) => {}

@@ -10,6 +10,7 @@ use crate::base::core_id::CoreId;
 use crate::engine::accounts::UserId;
 use crate::engine::client::{Client, CloseReason, Endpoint};
 use crate::runtime::features;
+use crate::runtime::features::replication;
 use crate::runtime::net::connection::{Connection, Encryption};
 use crate::runtime::net::listen::Accepted;
 use crate::runtime::net::transport::Transport;
@@ -99,7 +100,16 @@ impl CoreServer {
 
     /// Removes a client if its socket is shut down and its operations have completed.
     pub fn remove_if_finished(&mut self, index: u32) {
-        if let Some((client, _)) = self.remove_client(index, |c| c.is_shut && !c.receiving && !c.is_sending) {
+        let is_finished =
+            |connection: &Connection| connection.is_shut && !connection.receiving && !connection.is_sending;
+        if !self.connections.get(index).is_some_and(is_finished) {
+            return;
+        }
+        if replication::stream::outlasts_link(self, index) {
+            self.ended_link = Some(index);
+            return;
+        }
+        if let Some((client, _)) = self.remove_client(index, is_finished) {
             features::client_left(self, &client);
             self.census.leave(self.core.id);
         }

@@ -16,7 +16,9 @@ use crate::engine::gate::fast_path::{self, FastPath};
 use crate::engine::gate::order::{self, Order};
 use crate::engine::gate::{self, Awaited, Place, Verdict};
 use crate::engine::keys::likely_key;
+use crate::engine::loans::{self, Lack};
 use crate::engine::monitor;
+use crate::engine::spec::Run;
 use crate::engine::spec::{Flags, Group};
 use crate::keyspace::Key;
 use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersion};
@@ -139,7 +141,13 @@ impl CoreServer {
             Verdict::Run { command, place, slot, is_slot_open } => {
                 // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
                 let wants_reply = is_wanted || command.spec().is_subscription();
-                let caller = Caller { wants_reply, is_slot_open, is_import, must_not_wait: is_import, ..caller };
+                let joins =
+                    order::joins_series(own, command.spec()) && self.connections.at(index).pending.has_running();
+                self.core.stats.requests_for_all_keys += u64::from(place == Place::AllKeys);
+                let place = if joins { Place::AllKeys } else { place };
+                let needs_all_keys = place == Place::AllKeys;
+                let caller =
+                    Caller { wants_reply, is_slot_open, needs_all_keys, is_import, must_not_wait: is_import, ..caller };
                 self.begin(&Call { command, caller, slot, args: *args }, place);
             }
             Verdict::Refused { error, command } if is_wanted => {
@@ -180,7 +188,8 @@ impl CoreServer {
         (own.last_command, own.asking) = (Some(spec), false);
         own.has_written |= spec.flags.has_any(Flags::REPLICATES);
         if order != Order::Unordered {
-            own.runs_keyless_scripts = order == Order::KeylessScript;
+            let has_joined = order == Order::ByKeys && call.caller.needs_all_keys;
+            own.series = if has_joined { own.series } else { order.series() };
         }
         if let (Place::Core(core), Some(_)) = (place, call.slot) {
             own.affinity.note(core);
@@ -225,8 +234,9 @@ impl CoreServer {
             Place::Transaction => self.begin_exec(call, sequence),
             Place::Every => self.begin_gather(call, sequence),
             Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
+            Place::AllKeys if self.core.id != CoreId::FIRST => self.forward(CoreId::FIRST, call, sequence),
             _ if awaits_keys(&self.core, call) => self.admit(Work::call(call, sequence), false),
-            Place::Core(_) => self.run_call(call, sequence, None),
+            Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
             Place::Connection => {
                 self.report_buffers(call);
                 self.run_call(call, sequence, None);
@@ -291,7 +301,24 @@ impl CoreServer {
                 self.core.scripting.may_park = !call.caller.must_not_wait;
                 execute::run(&mut self.core, call, &mut reply);
                 self.core.scripting.may_park = false;
-                !self.core.is_busy()
+                !self.core.has_parked_script()
+            } else if matches!(spec.run, Run::OnEveryCore { .. }) {
+                execute::run_alone(&mut self.core, call, &mut reply);
+                true
+            } else if let Some(slots) = (self.core.is_borrowing() && call.may_block())
+                .then(|| loans::slots_to_gather(&self.core, call))
+                .flatten()
+            {
+                execute::run(&mut self.core, call, &mut reply);
+                if self.core.wait.take().is_some() {
+                    let work = Work::Call {
+                        call: Box::new(OwnedCall::new(call)),
+                        sequence,
+                        peer: peer.cloned().map(Box::new),
+                    };
+                    return self.await_keys(work, Lack::Slots(slots));
+                }
+                true
             } else if call.may_wait() {
                 blocking::run(&mut self.core, call, sequence, &mut reply)
             } else {

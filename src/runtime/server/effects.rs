@@ -80,6 +80,7 @@ impl CoreServer {
             Effect::Script { digest, code } => {
                 self.mesh.send_to_others(|| Message::Script { digest, code: code.clone() });
             }
+            Effect::ScriptReach(seen) => self.mesh.send_to_others(|| Message::ScriptReach(seen.clone())),
             Effect::Close { index, reason } => self.close(index, reason),
             Effect::Log { client, entry } => self.log_command(client, entry),
             Effect::Refused { client, refusal } => self.log_refusal(client, refusal, None),
@@ -105,7 +106,10 @@ impl CoreServer {
             Effect::AskReplicas(question) => replication::replicas::ask(self, question),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
-            Effect::ForReplicas(bytes) => replication::feed::append(self, bytes),
+            Effect::ForReplicas(bytes) => match &mut self.at_barrier.after_unit {
+                Some(later) => later.extend(bytes),
+                None => replication::feed::append(self, bytes),
+            },
             Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
             Effect::DiskFault(fault) => writer::add_fault(self, fault),
             Effect::PurgeMemory => crate::runtime::process::allocator::purge(),

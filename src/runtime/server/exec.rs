@@ -2,7 +2,7 @@
 //!
 //! Most transactions run as a whole on one core. One with commands for several cores runs at the barrier, in *pieces*:
 //! the client's core sends each command on its own way. Commands for one core's keys follow each other at once. Any
-//! other piece waits until all cores are done with those before it.
+//! other piece waits until all cores are done with those before it. One core runs all writes, and records them as one unit.
 
 use super::CoreServer;
 use super::at_barrier::Amid;
@@ -20,6 +20,7 @@ use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Tran
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::replication;
 use crate::runtime::features::replies::ReplyScope;
 
 /// A transaction that has begun to run on this core.
@@ -38,6 +39,8 @@ pub struct Pieces {
     queue: std::vec::IntoIter<Queued>,
     /// The sequence number of the next piece.
     sequence: u32,
+    /// The core that records the writes, and the head of the reply. That leaves last, so that nothing is acknowledged before.
+    unit: Option<(CoreId, ReplyTarget, Box<ReplyBuffer>)>,
 }
 
 impl CoreServer {
@@ -52,18 +55,17 @@ impl CoreServer {
         client.has_written |= transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
+        let needs_all_keys = transactions::needs_all_keys(core, &transaction.queue);
+        core.stats.requests_for_all_keys += u64::from(needs_all_keys);
         let mut exec = Box::new(Exec {
-            caller: Caller {
-                is_slot_open: transaction.is_slot_open,
-                lacks_memory,
-                home: transactions::home(core, &transaction.queue),
-                ..call.caller
-            },
+            caller: Caller { is_slot_open: transaction.is_slot_open, lacks_memory, needs_all_keys, ..call.caller },
             command: call.command,
             spelling: call.args[0].try_into().unwrap_or(*b"exec"),
+            uses_client: Exec::needs_client(&transaction.queue),
             queue: transaction.queue,
             guest: None,
             watches: false,
+            watches_elsewhere: false,
             dirty_before: 0,
         });
         if plan.is_ok() {
@@ -73,6 +75,11 @@ impl CoreServer {
         match plan {
             Err(error) => execute::refuse(core, Some(call.command), &error, &mut reply),
             Ok(_) if transaction.objection.is_some() => transactions::write_aborted(core, &exec, &mut reply),
+            Ok(Plan::OneCore) if needs_all_keys => {
+                exec.watches = !watch_cores.is_empty();
+                exec.watches_elsewhere = watch_cores.iter().any(|other| *other != CoreId::FIRST);
+                return self.send_exec(CoreId::FIRST, exec, sequence);
+            }
             Ok(Plan::OneCore) => {
                 let runs_on = transactions::running_core(core, &exec.queue, &watch_cores);
                 exec.watches = watch_cores.extract_if(.., |other| *other == runs_on).count() > 0;
@@ -84,9 +91,18 @@ impl CoreServer {
                 let pending = &mut self.connections.at(target.client.index).pending;
                 let sequence = pending.reserve_elements(exec.queue.len(), call.caller.wants_reply);
                 Reply::new(&mut reply, call.caller.resp).array(exec.queue.len());
-                self.answer(target, reply);
+                let unit = match recording_core(&self.core, &exec) {
+                    Some(core) => {
+                        self.begin_unit(core);
+                        Some((core, target, reply))
+                    }
+                    None => {
+                        self.answer(target, reply);
+                        None
+                    }
+                };
                 let queue = std::mem::take(&mut exec.queue).into_iter();
-                return self.send_pieces(Pieces { exec, queue, sequence });
+                return self.send_pieces(Pieces { exec, queue, sequence, unit });
             }
         }
         self.unwatch(target.client.id, &watch_cores);
@@ -100,7 +116,7 @@ impl CoreServer {
             self.take_work(Work::Exec { exec, sequence });
         } else {
             // Monitors are shown where a command came from.
-            if Exec::needs_client(&exec.queue) || !self.core.monitors.is_empty() {
+            if exec.uses_client || !self.core.monitors.is_empty() {
                 exec.copy_client(&mut self.core);
             }
             self.core.stats.requests_forwarded += 1;
@@ -155,6 +171,30 @@ impl CoreServer {
         self.finish_for_node(running.scope, target, running.reply);
     }
 
+    /// Makes one unit of what `core` records until [`CoreServer::end_unit`].
+    pub(super) fn begin_unit(&mut self, core: CoreId) {
+        self.at_barrier.after_unit = Some(Vec::new());
+        if core != self.core.id {
+            return self.mesh.send(core, Message::BeginUnit);
+        }
+        // The unit reaches the log later than what stands before it, so it must select its database itself.
+        replication::feed::flush_journal(self);
+        self.core.journal.begin_transaction();
+    }
+
+    /// Ends that unit. The reply leaves when the append-only file has it.
+    pub(super) fn end_unit(&mut self, core: CoreId, target: ReplyTarget, reply: Box<ReplyBuffer>) {
+        let for_replicas = self.at_barrier.after_unit.take().unwrap_or_default();
+        if core != self.core.id {
+            return self.mesh.send(core, Message::EndUnit { target, reply, for_replicas });
+        }
+        self.core.journal.end_transaction();
+        if !for_replicas.is_empty() {
+            replication::feed::append(self, for_replicas);
+        }
+        self.finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
+    }
+
     /// Sends the next pieces of a transaction. All cores are done with the earlier ones.
     pub(super) fn send_pieces(&mut self, mut pieces: Pieces) {
         let Caller { client, asking, lacks_memory, wants_reply, .. } = pieces.exec.caller;
@@ -167,9 +207,11 @@ impl CoreServer {
                 self.close_for_output(client);
             }
             let now = self.core.clients[client.index as usize].caller(self.core.id);
-            let caller = Caller { must_not_wait: true, asking, lacks_memory, wants_reply, ..now };
+            let (place, sequence) = (place_of(&self.core, &pieces.exec, &queued), pieces.sequence);
+            let needs_all_keys = place == Place::AllKeys;
+            let caller = Caller { must_not_wait: true, needs_all_keys, asking, lacks_memory, wants_reply, ..now };
             let call = Call { command: queued.command, caller, slot: queued.slot, args: queued.args.as_args() };
-            let (place, sequence) = (place_of(&self.core, &queued), pieces.sequence);
+
             pieces.sequence = sequence.wrapping_add(1);
             match transactions::admit_queued(&mut self.core, &call) {
                 Ok(()) => self.send_to(place, &call, sequence),
@@ -183,14 +225,18 @@ impl CoreServer {
             let follows_at_once = |next: &Queued| {
                 let are_for_owner = [next, &queued].iter().all(|piece| piece.command.spec().run.is_for_owner());
                 // With an output limit, each reply is counted before the next piece runs.
-                max_bytes.is_none() && are_for_owner && place_of(&self.core, next) == place
+                max_bytes.is_none() && are_for_owner && place_of(&self.core, &pieces.exec, next) == place
             };
-            // Monitors see EXEC after the last piece.
-            let is_done = pieces.queue.as_slice().first().map_or(self.core.monitors.is_empty(), follows_at_once);
+            // Monitors see EXEC after the last piece, and the unit ends there.
+            let may_end = self.core.monitors.is_empty() && pieces.unit.is_none();
+            let is_done = pieces.queue.as_slice().first().map_or(may_end, follows_at_once);
             if place != Place::Connection && !is_done {
                 self.at_barrier.amid = Some(Amid::Pieces(pieces));
                 return;
             }
+        }
+        if let Some((core, target, reply)) = pieces.unit {
+            self.end_unit(core, target, reply);
         }
         transactions::feed_exec(&mut self.core, &pieces.exec);
         self.core.clients[client.index as usize].end_caching();
@@ -207,19 +253,29 @@ fn plan(core: &Core, caller: &Caller, transaction: &mut Transaction, lacks_memor
     if lacks_memory && transaction.needs_memory() {
         return Err(transactions::out_of_memory());
     }
-    // Any core may have to run a piece.
-    if let Some(busy) = matches!(plan, Plan::Pieces).then(|| core.busy_error_of_any()).flatten() {
-        return Err(transactions::discarded(&busy));
-    }
     match &transaction.objection {
         Some(Objection::Refused(error)) => Err(error.clone()),
         _ => Ok(plan),
     }
 }
 
-fn place_of(core: &Core, piece: &Queued) -> Place {
+/// The core that runs the writes of a transaction in pieces.
+fn recording_core(core: &Core, exec: &Exec) -> Option<CoreId> {
+    let writes = || exec.queue.iter().filter(|queued| queued.command.spec().may_write());
+    // A script without keys only seems to write, unless it has all keys.
+    writes().filter(|queued| queued.slot.is_some()).chain(writes()).find_map(|queued| {
+        match place_of(core, exec, queued) {
+            Place::Core(core) => Some(core),
+            Place::AllKeys => Some(CoreId::FIRST),
+            _ => None,
+        }
+    })
+}
+
+fn place_of(core: &Core, exec: &Exec, piece: &Queued) -> Place {
     let run = piece.command.spec().run;
     match piece.slot.filter(|_| run.is_for_owner()) {
+        _ if exec.caller.needs_all_keys && (piece.needs_all_keys || run.is_for_owner()) => Place::AllKeys,
         Some(slot) => Place::Core(core.owners.owner(slot)),
         None => gate::place_without_keys(run),
     }

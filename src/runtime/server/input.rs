@@ -111,7 +111,7 @@ impl CoreServer {
     }
 
     #[inline]
-    fn begin_run(&mut self, client: ClientRef) -> InputRun {
+    pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
         self.mesh.take_filled();
         InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
     }
@@ -261,6 +261,7 @@ impl CoreServer {
     pub fn connection_broke(&mut self, index: u32) {
         encryption::peer_ended(self, index);
         let Some(own) = self.core.clients.get(index as usize) else { return };
+
         let connection = self.connections.at(index);
         if own.closing.is_none()
             && own.wait == WaitState::None

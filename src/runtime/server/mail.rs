@@ -106,6 +106,12 @@ impl CoreServer {
             Message::Published { ticket } => self.published(ticket),
             Message::Script { digest, code } => self.core.scripting.learn(digest, code),
             Message::Busy(error) => self.core.note_busy(from, error),
+            Message::ScriptReach(seen) => _ = self.core.scripting.note_reach(&seen.0, seen.1),
+            Message::BeginUnit => self.begin_unit(self.core.id),
+            Message::EndUnit { target, reply, for_replicas } => {
+                self.at_barrier.after_unit.get_or_insert_default().extend(for_replicas);
+                self.end_unit(self.core.id, target, reply);
+            }
             Message::RunDeferred => self.run_deferred(),
             Message::Log { client, entry } => self.log_command(client, entry),
             Message::Refused { client, refusal, client_line } => self.log_refusal(client, refusal, client_line),

@@ -12,6 +12,8 @@ use crate::engine::core::StateUpdate;
 use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
+use crate::engine::scripting::ScriptName;
+use crate::engine::scripting::reach::Reach;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
 use crate::resp::{ArgsBuf, ReplyBuffer};
@@ -85,6 +87,8 @@ pub enum Message {
         digest: crate::script::Digest,
         code: Bytes,
     },
+    /// A run on the sender has shown this about a script.
+    ScriptReach(Box<(ScriptName, Reach)>),
     /// About a request of a client of the receiver.
     Progress(ReplyTarget, Progress),
     /// A client of the sender is leaving.
@@ -109,6 +113,15 @@ pub enum Message {
     /// At the barrier: this client is about to run this transaction. The receiver sends its `Objection`, if it has one.
     CheckTransaction(Box<(Caller, Vec<Queued>)>),
     Objection(Objection),
+    /// At the barrier: what the receiver records from now on is one unit.
+    BeginUnit,
+    /// That unit ends. The receiver releases this reply when its file has the unit.
+    EndUnit {
+        target: ReplyTarget,
+        reply: Box<ReplyBuffer>,
+        /// What the log must get after the unit.
+        for_replicas: Vec<u8>,
+    },
     /// A client of the sender no longer watches any keys.
     Unwatch {
         client_id: u64,

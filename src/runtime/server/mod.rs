@@ -7,7 +7,7 @@
 //! - `input`: parsing
 //! - `dispatch`: the order among a connection's requests, the gate, and the step after every request
 //! - `mail`, `message`, `work`: requests that run on another core, and their second check
-//! - `gather`, `state_updates`, `exec`, `at_barrier`: requests that concern several cores
+//! - `gather`, `state_updates`, `exec`, `at_barrier`, `lending`: requests that concern several cores
 //! - `waits`, `waiting`, `busy_script`: requests that cannot go on at once
 //! - `effects`, `pushes`: what handlers leave to the runtime
 //! - `replies`, `output`: what clients are sent, and how much may wait for them
@@ -27,6 +27,7 @@ mod feature_host;
 mod gather;
 pub mod host;
 mod input;
+mod lending;
 mod limits;
 mod mail;
 mod maintenance;
@@ -52,6 +53,7 @@ use at_barrier::AtBarrier;
 use busy_script::BusyScript;
 use connections::Connections;
 use gather::Gather;
+use lending::Lending;
 use limits::Limits;
 use maintenance::Maintenance;
 use message::Message;
@@ -91,6 +93,9 @@ pub struct CoreServer {
     gathers: Slab<Gather>,
     publishing: Slab<Publishing>,
     at_barrier: AtBarrier,
+    lending: Lending,
+    /// The closed connection to the primary, until all that has come over it is applied.
+    ended_link: Option<u32>,
     busy_script: BusyScript,
     /// By core: the pushes for its clients that have gone into a full queue since it last confirmed envelopes.
     tallies: Vec<Tally>,
@@ -122,6 +127,8 @@ impl CoreServer {
             gathers: Slab::new(),
             publishing: Slab::new(),
             at_barrier: AtBarrier::default(),
+            lending: Lending::default(),
+            ended_link: None,
             busy_script: BusyScript::default(),
             limits: Limits::default(),
             maintenance: Maintenance::default(),
@@ -142,6 +149,9 @@ impl CoreServer {
     /// Does what is due after the requests of a turn: resumes the clients whose wait is over, and sends the
     /// invalidations that are collected for a turn.
     pub fn settle(&mut self) {
+        if let Some(index) = self.ended_link.take() {
+            self.remove_if_finished(index);
+        }
         features::after_poll(self);
         self.resume_clients();
         self.send_collected_invalidations();

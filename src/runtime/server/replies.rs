@@ -90,7 +90,7 @@ impl CoreServer {
 pub fn replies_at_once(server: &CoreServer, call: &Call<'_>) -> bool {
     let spec = call.command.spec();
     let awaits_disk = writer::holds_replies(server) && may_await_disk(server, call);
-    !(awaits_disk || spec.run.is_for_first_core() || spec.runs_script())
+    !(awaits_disk || call.caller.needs_all_keys || spec.run.is_for_first_core() || spec.runs_script())
 }
 
 fn may_await_disk(server: &CoreServer, call: &Call<'_>) -> bool {
@@ -131,7 +131,7 @@ fn only_slot(call: &Call<'_>) -> Option<Slot> {
     let spec = call.command.spec();
     match spec.keys {
         _ if spec.runs_script() || spec.flags.has_any(Flags::SORTS.and(Flags::TOUCHES_ARBITRARY_KEYS)) => None,
-        // Outside of cluster mode, the gate computes no slot.
+        // With one core and without cluster mode, the gate computes no slot.
         Keys::At(at, _) => call.slot.or_else(|| call.args.get(at).map(key_slot)),
         _ => call.slot,
     }

@@ -70,6 +70,10 @@ impl CoreServer {
 
     /// Applies a state update that core 0 has published.
     pub fn apply_state_update(&mut self, update: StateUpdate) {
+        if matches!(update, StateUpdate::Replication(_) | StateUpdate::Migration(_)) {
+            // A transaction in pieces may have asked for a failover, which counts on the writes so far being in the log.
+            self.core.journal.break_unit();
+        }
         if let StateUpdate::Replication(view) = &update {
             if self.core.id == CoreId::FIRST {
                 log::set_role(view.role.is_replica());

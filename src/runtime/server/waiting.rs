@@ -12,6 +12,7 @@ use crate::base::sparse::Sparse;
 use crate::engine::blocking;
 use crate::engine::client::{CloseReason, WaitState};
 use crate::runtime::cores::batch::ReplyTarget;
+use crate::runtime::features::relocation;
 
 impl CoreServer {
     /// Lets no further request of a client begin on this core until the wait ends.
@@ -30,6 +31,10 @@ impl CoreServer {
     pub(super) fn hold(&mut self, mut work: Work, until: Until) {
         let client = work.client();
         work.prepare_to_wait(&mut self.core);
+        if self.waits.get(client.id).is_some_and(|wait| wait.until.is_own() && wait.work.is_empty()) {
+            // The client has waited for this very work, which was queued for a loan.
+            self.waits.remove(client.id);
+        }
         self.wait(client, until);
         let (target, wait) = (work.target(), self.waits.begin(client, until));
         wait.work.push_back(work);
@@ -84,10 +89,11 @@ impl CoreServer {
     pub(super) fn resume_clients(&mut self) {
         let has_pause_changed = std::mem::take(&mut self.has_pause_changed);
         if self.waits.has_lines() {
-            let (core, mesh) = (&self.core, &self.mesh);
+            let (core, mesh, has_orders) = (&self.core, &self.mesh, relocation::has_orders(self));
             self.waits.end_all(|until| match until {
                 Until::PauseEnds => has_pause_changed || !core.has_pause_or_hold(),
                 Until::ValuesAreSaved => !core.keyspace.is_snapshot_awaited(),
+                Until::SlotsHaveMoved => !has_orders,
                 Until::ScriptEnds => !core.is_busy(),
                 Until::QueueHasRoom(other) => !mesh.is_full(other),
                 _ => false,
@@ -180,6 +186,7 @@ impl CoreServer {
 
     /// Cancels what a client of any core, which is leaving, waits for on this core.
     pub(super) fn on_departure(&mut self, client: ClientRef, departure: Departure) {
+        self.lending.on_departure(client, departure);
         let gets_reply = departure == Departure::InputEnded && blocking::is_satisfied(&self.core, client.id);
         let mut has_cancelled = !gets_reply && blocking::forget(&mut self.core, client.id);
         if let Some(wait) = self.waits.get_mut(client.id) {

@@ -28,7 +28,9 @@ pub enum Until {
     KeysAreUnlocked,
     /// A snapshot has saved the large values that writes wait for.
     ValuesAreSaved,
-    /// The suspended script of this core ends.
+    /// The relocations have ended that bring slots to core 0, or the next tick.
+    SlotsHaveMoved,
+    /// No core has a suspended script any more.
     ScriptEnds,
     /// The queue to this core, which the client has filled, has room again.
     QueueHasRoom(CoreId),
@@ -44,7 +46,7 @@ impl Until {
     }
 
     /// Whether the client's own requests end the wait. Otherwise it ends with all others of its kind.
-    fn is_own(self) -> bool {
+    pub fn is_own(self) -> bool {
         matches!(self, Until::RequestsHaveRun | Until::RepliesHaveArrived)
     }
 }

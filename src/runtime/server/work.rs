@@ -17,10 +17,13 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call, Share};
 use crate::engine::gate::late;
 use crate::engine::large_writes;
+use crate::engine::loans::{self, Lack};
+use crate::engine::spec::CommandSpec;
 use crate::engine::spec::{Flags, Group};
 use crate::engine::transactions::Exec;
 use crate::keyspace::Key;
 use crate::persistence::aof::recorder::KeyScope;
+use crate::resp::ArgsBuf;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::replies::ReplyScope;
@@ -76,6 +79,11 @@ impl Work {
     pub fn concerns(&self, core: &Core, slots: &SlotSet) -> bool {
         let is_among = |slot: Option<Slot>| slot.is_some_and(|slot| slots.contains(slot));
         match self {
+            // The gate has let later requests follow it, which would not wait for its loan.
+            _ if self.caller().needs_all_keys && !core.are_slots_spread() => !slots.is_empty(),
+            Work::Call { call, .. } if call.caller.needs_all_keys => false,
+            // The fast path lets keys of several slots pass while these are not spread.
+            Work::Call { call, .. } if call.slot.is_none() => self.is_for_keys() && !slots.is_empty(),
             Work::Call { call, .. } => is_among(call.slot),
             Work::Exec { exec, .. } => {
                 exec.queue.iter().any(|queued| is_among(queued.slot))
@@ -99,10 +107,12 @@ impl Work {
     /// it that need the client.
     pub fn survives(&mut self, departure: Departure, until: Until) -> bool {
         // Redis serves nobody during MIGRATE or a script. So it would have run the work before it read a CLIENT KILL.
-        let precedes_kill = matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds);
+        let precedes_kill = matches!(until, Until::KeysAreUnlocked | Until::ScriptEnds | Until::SlotsHaveMoved);
         match (self, departure) {
             // Other cores have done their shares.
             (Work::Share { .. }, _) | (_, Departure::Reset) => true,
+            // So have the other pieces of its transaction.
+            (Work::Call { call, .. }, _) if call.caller.must_not_wait && call.caller.needs_all_keys => true,
             (_, Departure::Killed) if !precedes_kill => false,
             (Work::Call { call, .. }, _) if call.as_call().may_block() => false,
             (_, Departure::InputEnded) => true,
@@ -159,17 +169,35 @@ impl Work {
     /// What else the work must wait for, if the gate's rules accept it.
     fn obstacle(&self, core: &Core, has_waited: bool) -> Option<Until> {
         let is_locked = match self {
-            Work::Call { call, .. } => core.key_moves.is_active() && core.key_moves.holds(&call.as_call()),
-            Work::Exec { exec, .. } => core.key_moves.is_active() && core.key_moves.holds_transaction(exec),
+            Work::Call { call, .. } => core.active_key_moves().any(|moves| moves.holds(&call.as_call())),
+            Work::Exec { exec, .. } => core.active_key_moves().any(|moves| moves.holds_transaction(exec)),
             Work::Share { .. } => return None,
         };
         // A pause begins when all work between the cores has run, but does not wait for work that waits.
-        let writes = self.may_write();
+        let writes = |spec: &CommandSpec, args: &ArgsBuf| {
+            spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args.as_args()))
+        };
+        let writes = has_waited
+            && match self {
+                Work::Call { call, .. } | Work::Share { call, .. } => writes(call.command.spec(), &call.args),
+                Work::Exec { exec, .. } => exec.queue.iter().any(|queued| writes(queued.command.spec(), &queued.args)),
+            };
         let is_paused = core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some();
         match () {
             () if has_waited && is_paused => Some(Until::PauseEnds),
+            // Another core does not tell this one when it unlocks keys.
+            () if is_locked && core.is_borrowing() => Some(Until::NextTick),
             () if is_locked => Some(Until::KeysAreUnlocked),
             () => (!self.unsaved_keys(core).1.is_empty()).then_some(Until::ValuesAreSaved),
+        }
+    }
+
+    /// What core 0 lacks to run work that needs all keys.
+    fn lack(&self, core: &Core) -> Option<Lack> {
+        match self {
+            _ if !(self.caller().needs_all_keys && core.are_slots_spread()) => None,
+            Work::Call { call, .. } => loans::lack(core, Some(&call.as_call())),
+            Work::Exec { .. } | Work::Share { .. } => loans::lack(core, None),
         }
     }
 
@@ -177,16 +205,18 @@ impl Work {
     fn judge(&self, core: &Core) -> Result<bool, CommandError> {
         match self {
             Work::Call { call, .. } => late::judge_call(core, &call.as_call()),
-            Work::Exec { exec, .. } => late::judge_transaction(core, exec),
+            Work::Exec { exec, .. } => late::judge_transaction(core, exec, false),
             Work::Share { call, .. } => late::judge_share(core, &call.as_call()).map(|()| false),
         }
     }
 }
 
-/// Whether a call must wait for keys that MIGRATE or RESTORE has locked, or that a snapshot has to save first.
+/// Whether a call may have to wait for keys: those of other cores, those that MIGRATE or RESTORE has locked, or
+/// those that a snapshot has to save first.
 #[inline]
 pub fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
-    core.key_moves.is_active() && core.key_moves.holds(call)
+    call.caller.needs_all_keys && core.are_slots_spread()
+        || core.key_moves.is_active() && core.key_moves.holds(call)
         || large_writes::may_wait(core, &call.caller)
             && !large_writes::awaited_keys(core, call.caller.db, call.command.spec(), call.args).is_empty()
 }
@@ -202,16 +232,19 @@ impl CoreServer {
 
     /// Runs the work, refuses it, or lets it wait. `has_waited` is true if it has waited on this core before.
     pub(super) fn admit(&mut self, work: Work, has_waited: bool) {
-        let caller = *work.caller();
+        let (caller, lack) = (*work.caller(), work.lack(&self.core));
         if let Some(wait) = self.waits.get(caller.client.id) {
             // All cores wait for work at the barrier.
-            let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier;
+            let may_slow_down = work.is_for_keys() && !self.core.pause.is_at_barrier && lack.is_none();
             if !wait.work.is_empty() || wait.until.is_backpressure() && !wait.is_over() && may_slow_down {
                 let until = wait.until;
                 return self.hold(work, until);
             }
         }
-        if self.core.is_busy() && work.follows_script(&self.core, has_waited) {
+        if let Some(lack) = lack {
+            return self.await_keys(work, lack);
+        }
+        if self.core.is_busy() && work.follows_script(&self.core, has_waited && !self.core.is_borrowing()) {
             return self.hold(work, Until::ScriptEnds);
         }
         let verdict = work.judge(&self.core);

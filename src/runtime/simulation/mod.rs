@@ -299,7 +299,7 @@ impl Node {
                 ("subscriptions", core.subscriptions.is_anyone_listening()),
                 ("tracked prefixes", core.tracking.has_prefixes()),
                 ("redirects", !core.redirects.is_empty()),
-                ("a slow script", core.busy_error_of_any().is_some()),
+                ("a slow script", core.is_busy()),
                 ("a relocation", relocation::is_under_way(server)),
                 ("moved clients", !core.moved_clients.is_empty()),
                 ("waits", server.has_waits()),

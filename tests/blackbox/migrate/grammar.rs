@@ -137,7 +137,9 @@ fn names_of_hosts_are_looked_up() {
 #[test]
 fn connections_are_kept_and_made_anew_as_in_redis() {
     for kind in kinds() {
-        let server = Server::start(kind, &[]);
+        // Each core keeps its own connections.
+        let server =
+            Server::start(kind, if kind == crate::support::Kind::Slotcore { &["--active-cores", "1"] } else { &[] });
         let target = Target::start();
         let mut client = server.connect();
         client.must("MSET a 1 b 2 c 3");

@@ -360,10 +360,10 @@ fn many_moves_to_one_target_take_turns() {
     let mut movers: Vec<Client> = (0..40).map(|_| source.connect()).collect();
     let mut client = source.connect();
     for number in 0..40 {
-        client.must(&format!("SET k:{number} v"));
+        client.must(&format!("SET {{k}}:{number} v"));
     }
     for (number, mover) in movers.iter_mut().enumerate() {
-        send(mover, &[&format!("MIGRATE 127.0.0.1 {} k:{number} 0 20000", target.port)]);
+        send(mover, &[&format!("MIGRATE 127.0.0.1 {} {{k}}:{number} 0 20000", target.port)]);
     }
     movers.iter_mut().for_each(|mover| assert_eq!(mover.read().to_string(), "+OK"));
     assert_eq!(target.connect().must("DBSIZE").integer(), 40);

@@ -375,3 +375,27 @@ fn a_client_that_asks_only_for_a_snapshot_gets_all_of_it_and_is_disconnected() {
         }
     }
 }
+
+#[test]
+fn changes_of_several_cores_are_one_unit_and_select_no_database_twice() {
+    for kind in kinds() {
+        let primary = node(kind, &[]);
+        let mut client = primary.connect();
+        client.must("SET before file");
+        let (mut link, ..) = attach(&primary, "capa eof capa psync2");
+        let script = "EVAL \"redis.call('INCR', 'a') redis.call('INCR', 'b')\" 0";
+        for (requests, stream) in [
+            ("SELECT 2;SET a 1;SET b 1;SET c 1", "SELECT 2;SET a 1;SET b 1;SET c 1"),
+            ("SELECT 3;SET a 1;SELECT 2;INCR b;RENAME b c", "SELECT 3;SET a 1;SELECT 2;INCR b;RENAME b c"),
+            (script, "MULTI;INCR a;INCR b;EXEC"),
+            ("MULTI;INCR a;INFO;INCR b;FLUSHDB;EXEC", "MULTI;INCR a;INCR b;FLUSHDB;EXEC"),
+            ("MULTI;EVAL return 0;INCR a;INFO;INCR a;EXEC", "MULTI;INCR a;INCR a;EXEC"),
+            ("MULTI;INCR b;INFO;INCR b;EXEC", "MULTI;INCR b;INCR b;EXEC"),
+        ] {
+            requests.split(';').for_each(|request| _ = client.must(request));
+            stream.split(';').for_each(|command| assert_eq!(shown(&link.news()), command, "{kind:?}: {requests}"));
+        }
+        client.pipeline(&["MULTI", "INCR a", "PUBLISH news a", "INFO", "EXEC"]);
+        assert!(!shown(&link.news()).starts_with("PUBLISH"), "{kind:?}");
+    }
+}

@@ -23,7 +23,8 @@ fn wait_until_halted(replica: &Server, command: &str) {
 
 #[test]
 fn a_replica_applies_and_acknowledges_nothing_from_a_failed_command_on() {
-    let replica = node(Kind::Slotcore, &[]);
+    // Other cores may have applied later commands, which they never acknowledge.
+    let replica = node(Kind::Slotcore, &["--active-cores", "1"]);
     let primary = FakePrimary::start();
     for (lines, command) in [
         (&["NOSUCH k"][..], "NOSUCH"),

@@ -3,6 +3,7 @@
 //! `oracle` compares random runs with a node that has one core. The other tests are scripts for single orders of events.
 
 mod accepting;
+mod all_keys;
 mod barrier;
 mod large_arguments;
 mod oracle;

@@ -21,9 +21,10 @@ fn an_invalidation_does_not_wait_for_the_end_of_a_call_of_the_barrier() {
 
 #[test]
 fn a_redirected_invalidation_does_not_wait_for_the_core_of_the_tracking_client() {
-    for (directives, write, keys) in
-        [("", "SET {k} 1", "['{k}']"), ("cluster-enabled no", "EVAL \"redis.call('FLUSHDB')\" 0", "null")]
-    {
+    for (directives, write, keys) in [
+        ("", "SET {k} 1", "['{k}']"),
+        ("cluster-enabled no\nactive-cores 1", "EVAL \"redis.call('FLUSHDB')\" 0", "null"),
+    ] {
         let mut node = TestNode::new(3, directives);
         let (writer, reader, receiver, key) = (node.client(0), node.client(1), node.client(2), node.key(0, "k"));
         node.call(receiver, "HELLO 3");

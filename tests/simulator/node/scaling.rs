@@ -8,7 +8,7 @@ use slotcore::runtime::simulation::ClientId;
 use super::script::TestNode;
 
 /// The values of a field of `INFO cores`: one for each core, or the node's.
-fn info(node: &mut TestNode, client: ClientId, field: &str) -> Vec<u64> {
+pub fn info(node: &mut TestNode, client: ClientId, field: &str) -> Vec<u64> {
     let text = node.call(client, "INFO cores").text();
     let values = text.split(['\n', ',']).filter_map(|part| {
         let (name, value) = part.trim().rsplit_once([':', '='])?;
@@ -17,7 +17,7 @@ fn info(node: &mut TestNode, client: ClientId, field: &str) -> Vec<u64> {
     values.collect()
 }
 
-fn set_active(node: &mut TestNode, admin: ClientId, count: u64) {
+pub fn set_active(node: &mut TestNode, admin: ClientId, count: u64) {
     node.expect(admin, &format!("CONFIG SET active-cores {count}"), &["+OK"]);
     node.advance(Duration::from_millis(300));
     assert_eq!(info(node, admin, "active_cores"), [count]);
@@ -111,12 +111,14 @@ fn what_a_script_may_touch_does_not_depend_on_the_active_cores() {
     let (near, far, of_first) = (node.key(2, "near"), node.key(3, "far"), node.key(0, "first"));
     for count in [4, 2, 1] {
         set_active(&mut node, client, count);
-        for (key, with_own, without_keys) in [(&near, true, false), (&far, false, false), (&of_first, false, true)] {
+        for key in [&near, &far, &of_first] {
             let script = format!("EVAL \"return redis.call('EXISTS', '{key}')\"");
-            assert_eq!(!node.call(client, &format!("{script} 1 {own}")).is_error(), with_own);
-            assert_eq!(!node.call(client, &format!("{script} 0")).is_error(), without_keys);
-            node.expect(client, &format!("MULTI\nGET {own}\n{script} 0"), &["+OK", "+QUEUED", "+QUEUED"]);
-            assert_eq!(!node.call(client, "EXEC").to_string().contains("non local"), with_own);
+            node.expect(client, &format!("SET {key} 1\n{script} 1 {own}\n{script} 0"), &["+OK", ":1", ":1"]);
+            node.expect(
+                client,
+                &format!("MULTI\nGET {own}\n{script} 0\nEXEC"),
+                &["+OK", "+QUEUED", "+QUEUED", "[nil, :1]"],
+            );
         }
     }
 }

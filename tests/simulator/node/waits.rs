@@ -23,6 +23,10 @@ const WAITS: &[(&str, Wait)] = &[
         node.hold(1);
         node.send(client, &format!("SET {key} 1\nDBSIZE"));
     }),
+    ("a loan behind a slow core", |node, _, client, _| {
+        node.hold(1);
+        node.send(client, "EVAL \"redis.call('DBSIZE')\" 0");
+    }),
     ("the barrier behind a slow core", |node, _, client, _| {
         node.hold(1);
         node.send(client, "FLUSHALL");
@@ -46,8 +50,10 @@ fn waiting(wait: Wait) -> (TestNode, ClientId, ClientId) {
 
 #[test]
 fn a_push_reaches_a_client_that_waits() {
-    // A pause holds PUBLISH, and a request on a slow core may have run already.
-    for (name, wait) in WAITS.iter().filter(|(name, _)| !matches!(*name, "paused" | "a fence behind a slow core")) {
+    // A pause holds PUBLISH, a slow script refuses it, and a request on a slow core may have run already.
+    for (name, wait) in WAITS.iter().filter(|(name, _)| {
+        !matches!(*name, "paused" | "a loan behind a slow core" | "its own slow script" | "a fence behind a slow core")
+    }) {
         let (mut node, admin, client) = waiting(*wait);
         node.expect(admin, "PUBLISH news hello", &[":1"]);
         assert_eq!(node.frames(client), [">['message', 'news', 'hello']"], "{name}");

@@ -42,7 +42,7 @@ fn push_event(end: End) -> &'static str {
 
 /// Counts one change less: of a change that counts for two keys but is one, or for none though it touches a key.
 fn uncount_one(cx: &mut DataContext<'_>) {
-    let dirty = &mut cx.keyspace.stats.dirty;
+    let dirty = cx.keyspace.dirty_mut();
     *dirty = dirty.saturating_sub(1);
 }
 

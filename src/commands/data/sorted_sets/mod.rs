@@ -114,9 +114,9 @@ pub fn store_and_journal_members(
             words.extend([text, member.to_vec()]);
         }
     }
-    let changes_before = cx.keyspace.stats.dirty;
+    let changes_before = *cx.keyspace.dirty_mut();
     store(cx, destination, result, event, changes);
-    if cx.keyspace.stats.dirty != changes_before {
+    if *cx.keyspace.dirty_mut() != changes_before {
         cx.journal_as_removal(destination, true);
     }
     for some in words.chunks(2 * MEMBERS_PER_COMMAND) {

@@ -13,7 +13,7 @@ use crate::engine::scripting::ScriptFigures;
 use crate::engine::spec::Part;
 use crate::engine::stats::CoreStats;
 use crate::engine::table::table;
-use crate::keyspace::KeyspaceStats;
+use crate::keyspace::{Keyspace, KeyspaceStats};
 use crate::persistence::aof::books::{AppendFigures, RewriteFigures};
 use crate::persistence::loading::Loading;
 use crate::persistence::snapshots::saving::SavingFigures;
@@ -188,7 +188,17 @@ impl Share {
             cx.core.scripting.collect_if_small();
         }
         let clients = if wanted.clients { ClientFigures::of(cx.core) } else { ClientFigures::default() };
-        Share::with_clients(cx.core, wanted, clients)
+        let mut share = Share::with_clients(cx.core, wanted, clients);
+        if cx.caller.needs_all_keys && cx.core.facts.cores_count > 1 {
+            // A script gets no other share.
+            share.memory.allocated_bytes = cx.core.ledger.settle(cx.core.allocated_bytes());
+            for keyspace in cx.core.keyspace.borrowed() {
+                for (db, figures) in share.databases.iter_mut().enumerate() {
+                    figures.add(DatabaseFigures::of(keyspace, db, wanted.tables));
+                }
+            }
+        }
+        share
     }
 
     /// A core's share, for a caller that has the sums over its clients. Changes nothing, and visits no client.
@@ -226,7 +236,9 @@ impl Share {
             migrate_sockets: core.key_moves.sockets_count,
             append: core.append_figures,
             scripts: core.scripting.figures(),
-            databases: (0..core.keyspace.databases()).map(|db| DatabaseFigures::of(core, db, wanted.tables)).collect(),
+            databases: (0..core.keyspace.databases())
+                .map(|db| DatabaseFigures::of(&core.keyspace, db, wanted.tables))
+                .collect(),
             node,
         }
     }
@@ -307,15 +319,15 @@ impl ClientFigures {
 }
 
 impl DatabaseFigures {
-    fn of(core: &Core, db: usize, tables: bool) -> DatabaseFigures {
-        let keys = core.keyspace.len(db);
-        let volatile_keys = core.keyspace.volatile_len(db);
+    fn of(keyspace: &Keyspace, db: usize, tables: bool) -> DatabaseFigures {
+        let keys = keyspace.len(db);
+        let volatile_keys = keyspace.volatile_len(db);
         DatabaseFigures {
             keys,
             volatile_keys,
-            expiring_hashes: core.keyspace.expiring_hashes(db),
-            average_ttl_ms: if volatile_keys > 0 { core.keyspace.average_ttl_ms(db) } else { 0 },
-            table_bytes: if tables && keys > 0 { core.keyspace.overhead_bytes(db) as u64 } else { 0 },
+            expiring_hashes: keyspace.expiring_hashes(db),
+            average_ttl_ms: if volatile_keys > 0 { keyspace.average_ttl_ms(db) } else { 0 },
+            table_bytes: if tables && keys > 0 { keyspace.overhead_bytes(db) as u64 } else { 0 },
         }
     }
 

@@ -42,6 +42,10 @@ const COLLAPSE: f64 = 0.33;
 /// long saturation, because the node may be entitled to that time.
 const IDLE_CPUS_MIN: f64 = 0.3;
 const CROWDED_AFTER_MS: u64 = 5000;
+/// Slots do not spread while this part of the commands needs all keys, and gather at twice as much. Fewer such requests
+/// a second than the minimum never matter.
+const ALL_KEYS_SHARE_MAX: f64 = 0.005;
+const ALL_KEYS_PER_S_MIN: f64 = 500.0;
 /// Cores gather when they have been calm for so long. The time doubles whenever they must spread again soon.
 const GATHER_AFTER_MS: u64 = 2000;
 const GATHER_DOUBLINGS_MAX: u32 = 5;
@@ -61,6 +65,8 @@ pub struct CoreLoad {
     pub in_commands: f64,
     pub commands_per_s: f64,
     pub turns_per_s: f64,
+    /// Requests that stop all cores if the slots are spread.
+    pub all_keys_requests_per_s: f64,
     /// The clients that could move. An active core leaves out those that were idle.
     pub clients: Vec<ClientLoad>,
 }
@@ -97,6 +103,7 @@ struct Load {
     most_in_commands: f64,
     in_commands: f64,
     commands_per_s: f64,
+    all_keys_requests_per_s: f64,
     /// Grows with the queue.
     commands_per_turn: f64,
     clients_count: f64,
@@ -112,6 +119,7 @@ impl Load {
             most_in_commands: most(|core| core.in_commands),
             in_commands: sum(|core| core.in_commands),
             commands_per_s: sum(|core| core.commands_per_s),
+            all_keys_requests_per_s: sum(|core| core.all_keys_requests_per_s),
             commands_per_turn: sum(|core| core.commands_per_s) / sum(|core| core.turns_per_s).max(1.0),
             clients_count: sum(|core| core.clients.iter().filter(|client| client.bytes > 0).count() as f64),
         }
@@ -125,9 +133,15 @@ impl Load {
             most_in_commands: mean(|load| load.most_in_commands),
             in_commands: mean(|load| load.in_commands),
             commands_per_s: mean(|load| load.commands_per_s),
+            all_keys_requests_per_s: mean(|load| load.all_keys_requests_per_s),
             commands_per_turn: mean(|load| load.commands_per_turn),
             clients_count: mean(|load| load.clients_count),
         }
+    }
+
+    /// Whether more than this share of the commands needs all keys.
+    fn needs_all_keys(&self, share: f64) -> bool {
+        self.all_keys_requests_per_s > ALL_KEYS_PER_S_MIN.max(share * self.commands_per_s)
     }
 
     /// Whether two loads on the same layout differ by more than noise.
@@ -237,6 +251,9 @@ impl Scaler {
 
     fn begin_trial(&mut self, cx: &Context<'_>) -> Option<Step> {
         let load = Load::mean(&self.periods);
+        if cx.may_move_slots && cx.layout.slot_cores > 1 && load.needs_all_keys(2.0 * ALL_KEYS_SHARE_MAX) {
+            return Some(Step { layout: Layout { slot_cores: 1, ..cx.layout }, reason: "many requests need all keys" });
+        }
         let step = self.spread(cx, &load).or_else(|| self.gather(cx, &load))?;
         let is_spread = load.busiest >= SATURATED;
         if is_spread {
@@ -259,7 +276,8 @@ impl Scaler {
             return None;
         }
         let Layout { active_cores, slot_cores } = cx.layout;
-        let may_spread_slots = cx.may_move_slots && cx.now_ms >= self.slots_resume_ms;
+        let may_spread_slots =
+            cx.may_move_slots && cx.now_ms >= self.slots_resume_ms && !load.needs_all_keys(ALL_KEYS_SHARE_MAX);
         let is_at_limit = active_cores >= cx.cores_max;
         if may_spread_slots && slot_cores < active_cores && (is_at_limit || load.most_in_commands >= FULL_OF_COMMANDS) {
             let layout = Layout { active_cores, slot_cores: active_cores.min(2 * slot_cores) };

@@ -14,6 +14,7 @@ struct World {
     cores_max: usize,
     capacity: fn(usize) -> f64,
     commands_share: f64,
+    all_keys_share: f64,
     idle_cpus: f64,
     /// Whether relocations that move slots fail.
     are_slots_stuck: bool,
@@ -29,6 +30,7 @@ impl World {
             cores_max,
             capacity,
             commands_share: 0.7,
+            all_keys_share: 0.0,
             idle_cpus: 64.0,
             are_slots_stuck: false,
             random: Random::new(7),
@@ -48,6 +50,7 @@ impl World {
                 in_commands: busy * self.commands_share,
                 commands_per_s: demand.min(capacity) * noise / count as f64,
                 turns_per_s: 1000.0,
+                all_keys_requests_per_s: demand.min(capacity) * self.all_keys_share / count as f64,
                 clients: vec![ClientLoad { client: ClientRef::default(), bytes: 1, keys_core: None }; 64 / count],
             };
             let cx = Context {
@@ -91,6 +94,20 @@ fn cores_spread_within_a_second_up_to_the_cpus_and_gather_when_the_load_ends() {
     assert_eq!(world.layout.slot_cores, 12);
     let steps = world.run(60, 1e5);
     assert!(matches!(steps[..], [(2000..=3000, 1)]), "{steps:?}");
+}
+
+#[test]
+fn slots_are_on_one_core_while_many_requests_need_all_keys() {
+    let mut world = World::new(4, scales);
+    for (all_keys_share, slot_cores) in [(0.5, 1), (0.007, 1), (0.001, 4), (0.007, 4), (0.05, 1)] {
+        world.all_keys_share = all_keys_share;
+        // This world gains nothing from slots alone, so only the beginning of a load spreads them.
+        if slot_cores > world.layout.slot_cores {
+            world.run(60, 0.0);
+        }
+        world.run(10, 1e9);
+        assert_eq!(world.layout, Layout { active_cores: 4, slot_cores }, "{all_keys_share}");
+    }
 }
 
 #[test]

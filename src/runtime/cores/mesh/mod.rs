@@ -33,6 +33,7 @@ use rtrb::{Consumer, Producer, RingBuffer};
 use super::barrier::Barrier;
 use super::batch::{ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
+use super::loans::LoanLink;
 use crate::base::clock::monotonic_ns;
 use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::execute::Call;
@@ -115,6 +116,7 @@ pub struct Mesh<M> {
     filled: Option<CoreId>,
     wakers: Wakers,
     pub barrier: Barrier,
+    pub loans: Vec<LoanLink>,
     heartbeat: Heartbeat,
     /// Core 0: it is to say that it was there at this moment, and whether it has replicas.
     beats: Option<(u64, bool)>,
@@ -139,7 +141,7 @@ impl<M: Mail> Mesh<M> {
         let heartbeat = Heartbeat::new(count);
         let freed_bytes: Arc<[AtomicI64]> = (0..count).map(|_| AtomicI64::new(0)).collect();
         let senders: Arc<[Senders]> = (0..count).map(|_| Senders::default()).collect();
-        let end = |(index, (barrier, links))| Mesh {
+        let end = |(index, ((barrier, links), loans))| Mesh {
             me: CoreId::new(index),
             cut: Cut::default(),
             state_version: 0,
@@ -153,12 +155,19 @@ impl<M: Mail> Mesh<M> {
             filled: None,
             wakers: wakers.clone(),
             barrier,
+            loans,
             heartbeat: heartbeat.clone(),
             beats: None,
             gained_bytes: 0,
             freed_bytes: freed_bytes.clone(),
         };
-        Barrier::build(count, &wakers).into_iter().zip(link_all(count)).enumerate().map(end).collect()
+        Barrier::build(count, &wakers)
+            .into_iter()
+            .zip(link_all(count))
+            .zip(LoanLink::build(count))
+            .enumerate()
+            .map(end)
+            .collect()
     }
 
     pub fn wakers(&self) -> Wakers {

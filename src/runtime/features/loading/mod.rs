@@ -93,7 +93,7 @@ impl Feature for LoadingDriver {
             LoadingMessage::Load(order) => take_order(host, order),
             LoadingMessage::Loaded(slots) => step(host, |loader| loader.part_loaded(slots.as_deref())),
             LoadingMessage::Empty => {
-                tracking::flushed(host.core_mut());
+                tracking::flushed(host.core_mut(), false);
                 host.core_mut().keyspace.flush(None, Disposal::Background);
                 host.core_mut().settle();
             }
@@ -170,7 +170,7 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
     let core = host.core_mut();
     let dirty = core.keyspace.stats.dirty;
     if order.empties {
-        tracking::flushed(core);
+        tracking::flushed(core, false);
         if core.id == CoreId::FIRST {
             libraries::forget_all(core);
         }
@@ -236,7 +236,17 @@ pub fn is_preparing(host: &impl Host) -> bool {
 
 /// Whether nothing is loaded, and no client has asked for it.
 pub fn is_idle(host: &impl Host) -> bool {
-    !is_under_way(host) && !is_preparing(host) && !state(host).loader.is_asked()
+    !is_under_way(host) && !is_preparing(host) && (!state(host).loader.is_asked() || awaits_slots(host))
+}
+
+/// Whether a client has asked for DEBUG LOADAOF, which has not begun.
+pub fn is_asked_for_commands(host: &impl Host) -> bool {
+    state(host).loader.is_asked_for_commands()
+}
+
+/// Without cluster mode a command of a file can have keys of any slots, so all slots move to core 0 first.
+fn awaits_slots(host: &impl Host) -> bool {
+    !host.core().cluster.enabled && host.core().are_slots_spread() && is_asked_for_commands(host)
 }
 
 /// Handles the end of the snapshot that a reload has asked for.
@@ -257,7 +267,8 @@ pub fn cancel_reload(host: &mut impl Host) {
 pub fn load_primarys(host: &mut impl Host, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
     let replaces = !host.core().config.replica_read_only;
-    let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
+    let has_files = host.core().config.appendonly && !host.core().files_await_slots();
+    let opened = has_files.then(|| Folder::open(&host.core().config));
     let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
     let prepared = prepare(host, plan, folder, replaces)?;
     begin(host, prepared, LoadFor::Primary, true);
@@ -273,6 +284,7 @@ pub fn empty_all(host: &mut impl Host) {
 #[inline]
 fn is_reload_due(host: &impl Host) -> bool {
     state(host).loader.is_asked()
+        && !awaits_slots(host)
         && !manager::are_pending(host)
         && manager::rewrite(host).is_none()
         && !Condition::ShutdownRequested.holds(host)

@@ -1,5 +1,6 @@
 //! The driver of relocations (`engine::relocation`): slots and clients that move to other cores.
 
+pub mod gathering;
 mod parking;
 
 use std::collections::VecDeque;
@@ -31,6 +32,8 @@ pub enum RelocationMessage {
     // To core 0.
     /// A client of the sender wants this, and waits for the reply.
     Ask(Relocation, ReplyTarget),
+    /// A request needs all slots on core 0.
+    GatherAll,
     Ready(u64),
     /// With `has_any`, some of the sender's clients can move.
     Parked {
@@ -74,6 +77,8 @@ pub struct RelocationDriver {
     /// Core 0 only: the orders, and by relocation how many givers are not safe yet.
     orders: Orders<ReplyTarget>,
     unsafe_givers: HashMap<u64, usize>,
+    /// Core 0 only: until when all slots must be on core 0, in monotonic milliseconds.
+    gathered_until_ms: u64,
 }
 
 impl Feature for RelocationDriver {
@@ -82,6 +87,7 @@ impl Feature for RelocationDriver {
     fn receive(host: &mut impl Host, _: CoreId, message: RelocationMessage) {
         match message {
             RelocationMessage::Ask(relocation, client) => order(host, relocation, Some(client)),
+            RelocationMessage::GatherAll => gathering::gather_all(host),
             RelocationMessage::Ready(number) => step(host, |orders, cx| orders.on_ready(cx, number)),
             RelocationMessage::Parked { number, has_any } => {
                 step(host, |orders, cx| orders.on_parked(cx, number, has_any));
@@ -108,6 +114,9 @@ impl Feature for RelocationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
+        if host.core().are_slots_spread() && host.core().id == CoreId::FIRST {
+            gathering::order_if_due(host);
+        }
         Self::needs_short_timer(host)
             && (state(host).orders.is_busy() && step(host, Orders::attend))
                 | go_on_preparing(host)
@@ -202,6 +211,11 @@ fn check(host: &mut impl Host) {
     let why = match () {
         // Also without slots: a command of all cores that is half done could miss a client.
         () if host.has_pending(Pending::ForSlots(&attempt.leaving)) => Some("requests wait for its keys"),
+        () if core.id == CoreId::FIRST
+            && attempt.relocation.layout.is_some_and(|layout| gathering::limit(host, layout) != layout) =>
+        {
+            Some("all slots must be on core 0")
+        }
         () if !attempt.transfers.as_ref().is_some_and(is_concerned) => None,
         () if core.is_busy() => Some("a script runs"),
         () if attempt.leaving.is_empty() => None,
@@ -232,6 +246,8 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     if id == CoreId::FIRST && transfers.givers_count() > 0 {
         state_mut(host).unsafe_givers.insert(number, transfers.givers_count());
     }
+    // From now on, other cores may select databases in the log.
+    host.core_mut().journal.restart();
     for (taker, moved) in transfers.apply(host.core_mut()) {
         RelocationDriver::send(host, taker, RelocationMessage::Tables(moved));
     }
@@ -291,9 +307,11 @@ fn step<T>(
     event: impl FnOnce(&mut Orders<ReplyTarget>, &mut Context<'_, ReplyTarget>) -> T,
 ) -> T {
     let (of_all, of_slots, now_ms) = (obstacle_of_all(host), obstacle_of_slots(host), host.now_ms());
+    let is_forced = host.core().id == CoreId::FIRST && gathering::reason(host).is_some();
     let (core, own) = host.split::<RelocationDriver>();
     let obstacle = |relocation: &Relocation| {
-        let is_by_load = relocation.layout.is_some() && Layout::fixed(&core.config, core.facts.cores_count).is_none();
+        let is_by_load =
+            !is_forced && relocation.layout.is_some() && Layout::fixed(&core.config, core.facts.cores_count).is_none();
         let of_slots = of_slots.or((is_by_load && !Layout::may_move_slots(&core.config)).then_some("rewrites are off"));
         of_all.or(of_slots.filter(|_| relocation.concerns_slots(core))).or_else(|| migration_of(core, relocation))
     };
@@ -309,6 +327,7 @@ fn carry_out(host: &mut impl Host, action: Action<ReplyTarget>) {
     match action {
         Action::Prepare(number) => {
             let relocation = state(host).orders.current().cloned().expect("an attempt has its order");
+            let relocation = gathering::restrict(host, relocation);
             RelocationDriver::send_to_all(host, || RelocationMessage::Prepare(number, relocation.clone()));
         }
         Action::Park(cores) => {
@@ -342,7 +361,8 @@ fn obstacle_of_slots(host: &impl Host) -> Option<&'static str> {
     match () {
         () if core.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
         () if snapshots::has_next(host) => Some("a snapshot begins"),
-        () if rewrites => Some("a rewrite of the append-only files begins"),
+        // Without cluster mode, the files wait for the slots instead.
+        () if rewrites && core.cluster.enabled => Some("a rewrite of the append-only files begins"),
         // The records of those takers wait in their memory meanwhile.
         () if manager::does_taker_wait(host) => Some("the file of the last one is made"),
         () => None,

@@ -122,7 +122,7 @@ pub(super) struct Applier {
 
 /// Applies a batch, unless it must wait for a script.
 pub(super) fn batch_or_put_off(host: &mut impl Host, batch: ApplyBatch) {
-    match host.core().is_busy() {
+    match host.core().has_parked_script() {
         true => state_mut(host).applier.put_off.push(batch),
         false => apply_batch(host, batch),
     }
@@ -207,8 +207,9 @@ pub(super) fn call(
 ) -> Result<(), Box<Halt>> {
     let scope = holds_reads_for_disk(host).then(|| host.scope_of(call));
     host.core_mut().keyspace.expires_nothing = true;
-    let failed = match call.command.spec().run {
-        Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. } => {
+    let is_for_all = matches!(call.command.spec().run, Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. });
+    let failed = match is_for_all && !super::stream::has_loan(host) {
+        true => {
             let share = host.run_share(call);
             let failed = share.part.err().map(|error| error.line().into_owned());
             if host.core().id == CoreId::FIRST {
@@ -216,9 +217,12 @@ pub(super) fn call(
             }
             failed
         }
-        _ => {
+        false => {
             let mark = scratch.mark();
-            execute::run(host.core_mut(), call, scratch);
+            match is_for_all {
+                true => execute::run_alone(host.core_mut(), call, scratch),
+                false => execute::run(host.core_mut(), call, scratch),
+            }
             let line = scratch.slices(1).next().and_then(|reply| reply.strip_prefix(b"-")).map(<[u8]>::to_vec);
             scratch.truncate_to(mark);
             line

@@ -18,6 +18,7 @@ use crate::persistence::aof::orders::SwitchKind;
 use crate::replication::log::{BLOCK_BYTES, Block, Piece};
 use crate::replication::machine::{self, Outputs};
 use crate::replication::replicas::{Replica, ReplicaState};
+use crate::replication::selection::Selection;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, Host, snapshots};
@@ -32,16 +33,25 @@ pub fn flush_journal(host: &mut impl Host) {
 }
 
 fn flush_journal_now(host: &mut impl Host) {
-    let Core { journal, node, .. } = host.core_mut();
-    match node {
-        Some(node) => node.replication.intake.put(&mut node.replication.log, 0, journal.feed()),
+    let core = host.core_mut();
+    let is_interleaved = !core.cluster.enabled && core.are_slots_spread();
+    // What other cores put in between may select other databases.
+    let selects_again = is_interleaved || core.config.has_cluster_databases() && core.facts.cores_count > 1;
+    let last_db = core.journal.db_after_units();
+    let mut bytes = core.journal.feed();
+    let selection = is_interleaved.then(|| Selection::split_off(&mut bytes, last_db));
+    match &mut core.node {
+        Some(node) => {
+            let books = &mut node.replication;
+            books.select(CoreId::FIRST.index(), selection);
+            books.intake.put(&mut books.log, CoreId::FIRST.index(), bytes);
+        }
         None => {
-            let blocks = journal.feed().chunks(BLOCK_BYTES).map(|bytes| Uncounted::from(bytes.to_vec())).collect();
-            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(blocks));
+            let blocks = bytes.chunks(BLOCK_BYTES).map(|bytes| Uncounted::from(bytes.to_vec())).collect();
+            ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(blocks, selection));
         }
     }
-    // What other cores put in between may select other databases.
-    if host.core().config.has_cluster_databases() && host.core().facts.cores_count > 1 {
+    if selects_again {
         host.core_mut().journal.restart();
     }
 }
@@ -50,7 +60,7 @@ fn flush_journal_now(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         flush_journal(host);
-        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)]));
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)], None));
     }
 }
 
@@ -79,8 +89,11 @@ pub fn core_flushed(host: &mut impl Host, db: Option<u16>) {
 }
 
 /// Gives the log the blocks of a core. They count as memory of core 0 from now on, which also frees them.
-pub(super) fn fed(host: &mut impl Host, from: CoreId, blocks: Vec<Uncounted>) {
+pub(super) fn fed(host: &mut impl Host, from: CoreId, blocks: Vec<Uncounted>, selection: Option<Selection>) {
     let books = &mut host.core_mut().node().replication;
+    if selection.is_some() {
+        books.select(from.index(), selection);
+    }
     for bytes in blocks {
         books.intake.put(&mut books.log, from.index(), Block::from(bytes.into_counted()));
     }

@@ -29,6 +29,7 @@ use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
     Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
 };
+use crate::replication::selection::Selection;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -36,8 +37,8 @@ use crate::runtime::process::allocator::{Uncounted, counted_list};
 
 /// What the cores tell each other about replication.
 pub enum ReplicationMessage {
-    /// What the sender has recorded, for the log. The blocks together are whole units.
-    Feed(Vec<Uncounted>),
+    /// What the sender has recorded, for the log. The blocks together are whole units, less their `Selection`.
+    Feed(Vec<Uncounted>, Option<Selection>),
     /// The sender has removed all its keys in this term. What it records from now on comes after the flush.
     FlushPassed {
         /// The database, unless it has flushed all.
@@ -89,16 +90,16 @@ impl Feature for ReplicationDriver {
     type Message = ReplicationMessage;
 
     fn queued_bytes(message: &ReplicationMessage) -> usize {
-        if let ReplicationMessage::Feed(blocks) = message { blocks.iter().map(|block| block.len()).sum() } else { 0 }
+        if let ReplicationMessage::Feed(blocks, _) = message { blocks.iter().map(|block| block.len()).sum() } else { 0 }
     }
 
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
-        if let ReplicationMessage::Feed(blocks) = message { counted_list(blocks) } else { 0 }
+        if let ReplicationMessage::Feed(blocks, _) = message { counted_list(blocks) } else { 0 }
     }
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
-            ReplicationMessage::Feed(blocks) => feed::fed(host, from, blocks),
+            ReplicationMessage::Feed(blocks, selection) => feed::fed(host, from, blocks, selection),
             ReplicationMessage::FlushPassed { term, db } => feed::flush_passed(host, from, term, db),
             ReplicationMessage::MarkLog(mark) => {
                 feed::flush_journal(host);

@@ -4,13 +4,15 @@
 //! block, which the log refers to. Each other core gets one batch that says where its commands begin in the block. Cores
 //! apply their batches in order, and send them back.
 //!
-//! Only a primary without slots can send a transaction over keys of several cores. Each core applies its part as one.
+//! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
+//! apply their parts there. Otherwise core 0 applies it, and all that has come behind it, with the keys on loan.
 
 use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::cluster::machine::FailoverKind;
+use crate::cluster::view::SlotOwners;
 use crate::engine::client::{Caller, CloseReason};
 use crate::engine::execute::Call;
 use crate::engine::primary_stream::{Action, Item, Stream};
@@ -34,12 +36,14 @@ const KEPT_COMMANDS_MAX: usize = 1024;
 pub(super) struct Dealer {
     stream: Stream,
     routes: Option<Routes>,
+    /// The routes while core 0 has borrowed all keys. Only without cluster mode.
+    routes_with_loan: Option<Routes>,
     origin: Origin,
     gathered: Gathered,
     /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
     /// node's own files, for a slow script of core 0, or for the barrier.
     aside_bytes: usize,
-    /// Those bytes begin with a flush, which waits for the barrier.
+    /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
     awaits_barrier: bool,
     /// The offset after the primary's order that this node take over.
     takeover_offset: Option<u64>,
@@ -50,6 +54,10 @@ impl Dealer {
     pub fn cut_off(&mut self) {
         self.stream = Stream::new(self.stream.db());
         (self.aside_bytes, self.awaits_barrier) = (0, false);
+    }
+
+    fn routes_mut(&mut self, has_loan: bool) -> &mut Option<Routes> {
+        if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
     }
 
     #[inline]
@@ -111,6 +119,7 @@ pub(super) fn begin(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
+    dealer.routes_with_loan = (!in_cluster).then(|| Routes { owners: SlotOwners::all_first(), in_cluster, databases });
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
     dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
@@ -211,22 +220,41 @@ pub fn apply_with_flush(host: &mut impl Host) {
 }
 
 /// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
-/// to lead or to end.
+/// to lead or to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
 pub fn apply_now(host: &mut impl Host) {
     if !host.core().disk.loading {
         deal_put_aside(host, false);
     }
 }
 
-/// Whether a flush of the primary waits only for the barrier. A slow script of another core is no obstacle: that core
-/// serves nobody until the script has ended, and flushes first then.
+/// Whether a flush of the primary waits only for the barrier. In a cluster, a slow script of another core is no
+/// obstacle: that core serves nobody until the script has ended, and flushes first then.
 #[inline]
 pub fn is_flush_due(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier && may_apply(host)
+    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().cluster.enabled || !host.core().is_busy())
+}
+
+/// Whether the stream waits only for the keys of the other cores.
+#[inline]
+pub fn wants_loan(host: &impl Host) -> bool {
+    is_flush_due(host) && !host.core().cluster.enabled
+}
+
+/// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
+/// then: the primary may have failed, and have acknowledged these writes.
+pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
+    let (core, is_link) = (host.core(), primary::following(host).client().is_some_and(|link| link.index == index));
+    is_link
+        && state(host).dealer.aside_bytes > 0
+        && !core.cluster.enabled
+        && core.are_slots_spread()
+        && !core.disk.loading
 }
 
 fn may_apply(host: &impl Host) -> bool {
-    !host.core().disk.loading && !host.core().is_busy()
+    let core = host.core();
+    // In a cluster the cores apply their own parts, for which they need their keys.
+    !(core.disk.loading || core.has_parked_script() || core.is_borrowing() && core.cluster.enabled)
 }
 
 fn deal_put_aside(host: &mut impl Host, may_wait: bool) {
@@ -242,16 +270,22 @@ fn deal_put_aside(host: &mut impl Host, may_wait: bool) {
 /// Runs the complete units that have come, or sends them to their cores. With `may_wait`, a flush and everything behind
 /// it are put aside until all cores stand at the barrier. Returns false if the stream has ended with an error.
 fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
-    let Some(routes) = dealer(host).routes.take() else { return false };
+    let has_loan = has_loan(host);
+    let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
     let begin = host.core_mut().node().replication.place_of_all();
     let mut stream = std::mem::take(&mut dealer(host).stream);
+    // A half received transaction has been read by the other routes.
+    has_loan.then(|| stream.rewind());
+    // Monitors must see the commands in their order.
+    let all_wait = may_wait && routes.is_spread_standalone() && !host.core().monitors.is_empty();
+    let unit_waits = flush_waits || routes.is_spread_standalone();
     dealer(host).aside_bytes = 0;
     let (mut halt, mut scratch) = (None, ReplyBuffer::new());
     let mut is_readable = true;
     loop {
         match stream.read(&routes) {
-            Ok(group) if flush_waits && group.has_flush => {
+            Ok(group) if all_wait || flush_waits && group.has_flush || unit_waits && stream.spans_cores(&routes) => {
                 stream.rewind();
                 let dealer = dealer(host);
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);
@@ -271,11 +305,13 @@ fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
             }
         }
     }
+    has_loan.then(|| stream.rewind());
     hand_on(host, client, &mut stream, begin);
     let limit = host.core().config.client_query_buffer_limit.max(UNIT_BYTES_MAX);
     let is_too_long = stream.pending_bytes() as u64 > limit;
     let dealer = dealer(host);
-    (dealer.stream, dealer.routes) = (stream, Some(routes));
+    dealer.stream = stream;
+    *dealer.routes_mut(has_loan) = Some(routes);
     let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && halt.is_none());
     if !goes_on {
         dealer.cut_off();
@@ -295,6 +331,11 @@ fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
     note_applied(host);
     host.carry_out_effects();
     goes_on
+}
+
+/// Whether core 0 applies the commands for all cores now.
+pub(super) fn has_loan(host: &impl Host) -> bool {
+    host.core().is_borrowing() && !host.core().cluster.enabled
 }
 
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
@@ -363,6 +404,9 @@ fn run_item(
     match &item.action {
         Action::Data(Destination::Core { command, .. }) | Action::Node(command) => {
             apply::call(host, &call(*command), None, scratch)?;
+        }
+        Action::Data(Destination::EveryCore(command)) if has_loan(host) => {
+            apply::call(host, &call(*command), None, scratch)?
         }
         Action::Data(Destination::EveryCore(command)) => {
             apply::call(host, &call(*command), None, scratch)?;

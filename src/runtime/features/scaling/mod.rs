@@ -1,6 +1,7 @@
 //! Measures the load of the cores, and orders the relocations that it calls for: more or fewer active cores, clients that
 //! change their core, and with `slots-rebalance` single slots.
 
+use super::relocation::gathering;
 use super::relocation::{self, can_move};
 use super::{Driver, Feature, Host};
 use crate::base::clock::thread_cpu_ns;
@@ -37,6 +38,7 @@ struct Reading {
     commands_ns: u64,
     commands_count: u64,
     turns_count: u64,
+    all_keys_count: u64,
 }
 
 /// One core's state.
@@ -96,7 +98,7 @@ impl Feature for ScalingDriver {
             return collect_memory(host);
         }
         let (now_ms, (core, own)) = (host.now_ms(), host.split::<Self>());
-        let is_wanted = core.config.slots_rebalance && !core.replication.role.is_replica();
+        let is_wanted = core.config.slots_rebalance && core.cluster.enabled && !core.replication.role.is_replica();
         let slot_cores = core.owners.cores_count();
         if own.rebalancing.tick(is_wanted, now_ms, slot_cores) {
             (0..slot_cores).for_each(|core| Self::send(host, CoreId::new(core), ScalingMessage::AskCosts));
@@ -143,6 +145,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         commands_ns: core.stats.commands_ns,
         commands_count: core.stats.commands_processed,
         turns_count: core.stats.turns,
+        all_keys_count: core.stats.requests_for_all_keys,
     };
     let before = std::mem::replace(&mut own.reading, now);
     let elapsed_ns = now.at_ns.saturating_sub(before.at_ns).max(1) as f64;
@@ -165,6 +168,7 @@ fn measure(host: &mut impl Host) -> CoreLoad {
         busy,
         in_commands: per_ns(|reading| reading.commands_ns).min(busy),
         commands_per_s: per_ns(|reading| reading.commands_count) * 1e9,
+        all_keys_requests_per_s: per_ns(|reading| reading.all_keys_count) * 1e9,
         turns_per_s: per_ns(|reading| reading.turns_count) * 1e9,
         clients,
     }
@@ -178,10 +182,11 @@ fn end_period(host: &mut impl Host) -> bool {
     if state(host).missing_count > 0 || relocation::has_orders(host) {
         return false;
     }
+    let fixed = fixed_layout(host);
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     (own.asked_ms, own.setting) = (now_ms, core.config.active_cores);
     let (layout, cores_count) = (core.layout(), core.facts.cores_count);
-    if Layout::fixed(&core.config, cores_count) == Some(layout) && layout.active_cores == cores_count {
+    if fixed == Some(layout) && layout.active_cores == cores_count {
         return false;
     }
     let is_asked = |core: &CoreId| core.index() < layout.active_cores || host.has_clients(*core);
@@ -192,18 +197,25 @@ fn end_period(host: &mut impl Host) -> bool {
     true
 }
 
+/// The layout that the node must have now. `None` if the load decides.
+fn fixed_layout(host: &impl Host) -> Option<Layout> {
+    Layout::fixed(&host.core().config, host.core().facts.cores_count).map(|layout| gathering::limit(host, layout))
+}
+
 /// All cores have answered. Orders what follows from the period.
 fn decide(host: &mut impl Host) {
+    let (fixed, is_gathered) = (fixed_layout(host), gathering::reason(host).is_some());
     let (now_ms, (core, own)) = (host.now_ms(), host.split::<ScalingDriver>());
     let (layout, cores) = (core.layout(), std::mem::take(&mut own.loads));
-    let fixed = Layout::fixed(&core.config, core.facts.cores_count);
+
     let step = match fixed {
         Some(fixed) => {
             own.scaler = Scaler::default();
             (fixed != layout).then_some(Step { layout: fixed, reason: "the settings say so" })
         }
         None => {
-            let (cores_max, may_move_slots) = (core.facts.usable_cores_count, Layout::may_move_slots(&core.config));
+            let (cores_max, may_move_slots) =
+                (core.facts.usable_cores_count, Layout::may_move_slots(&core.config) && !is_gathered);
             let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus();
             let idle_cpus = own.idle_cpus.measure(is_of_interest);
             own.scaler.decide(&Context { now_ms, layout, cores_max, may_move_slots, cores: &cores, idle_cpus })

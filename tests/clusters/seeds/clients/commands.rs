@@ -129,6 +129,8 @@ pub const FAMILIES: &[Family] = &[
         ],
         others: &[
             "EVAL \"redis.call('SET', KEYS[1], redis.call('TIME')[2]) return redis.call('SPOP', KEYS[2])\" 2 @text @set",
+            "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('LPUSH', ARGV[1], ARGV[2])\" 1 @count @list %v",
+            "EVAL \"return redis.call('SET', KEYS[1], redis.call('DBSIZE'))\" 1 @text",
         ],
     },
     Family {

@@ -106,7 +106,12 @@ impl<'p> Generator<'p> {
                     true => Call::append(slot, ledger, element),
                     false => Call::read(slot, ledger),
                 };
-                return (ledgers.len() > 1).then(|| ledgers.into_iter().map(call).collect());
+                let mut calls: Vec<Call> = (ledgers.len() > 1).then(|| ledgers.into_iter().map(call).collect())?;
+                if random.chance(10) {
+                    // All cores stop for such a transaction.
+                    calls.insert(1, Call { command: "DBSIZE".to_owned(), meaning: Meaning::Free });
+                }
+                return Some(calls);
             }
             11..15 => {
                 let mut calls = vec![Call::append(slot, Ledger::List, element)];

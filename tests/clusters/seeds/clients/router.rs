@@ -198,7 +198,11 @@ fn answer(request: &Request, replies: &[(Duration, Value)]) -> Answer {
     };
     assert_eq!(results.len(), request.calls.len(), "a transaction has too few replies: {request:?}");
     // As in Redis, a transaction that writes only through scripts runs on a failing disk, and each script is refused.
-    let mut writes = request.calls.iter().zip(&results).filter(|(call, _)| !matches!(call.meaning, Meaning::Read(_)));
+    let mut writes = request
+        .calls
+        .iter()
+        .zip(&results)
+        .filter(|(call, _)| !matches!(call.meaning, Meaning::Read(_)) && call.command != "DBSIZE");
     let is_refused = |result: &Value| matches!(result, Value::Error(error) if is_one_of(&["MISCONF"], error));
     if results.iter().any(is_refused) && writes.all(|(_, result)| is_refused(result)) {
         return Answer::Refused("MISCONF in each script".to_owned());

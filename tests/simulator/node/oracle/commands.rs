@@ -5,6 +5,7 @@
 //! | Word | Becomes |
 //! |---|---|
 //! | `$s` `$l` `$h` `$e` `$z` `$x` `$p` `$g` | A key for a string, list, hash, set, sorted set, stream, HyperLogLog, places |
+//! | `$foreign` | A key for a string in any slot, which a script does not declare |
 //! | `$k` | Any of these keys |
 //! | `$v`, `$n`, `$m` | A value that no other request has; a small number; one of a few members |
 //! | `$c`, `$id`, `$t` | A channel; the id of a client; the timeout of a blocking command, in seconds |
@@ -149,6 +150,12 @@ pub const ANYWHERE: &[(Feature, &str)] = &[
     (Scripts, r#"EVAL_RO "return redis.call('GET', KEYS[1])" 1 $s"#),
     (Scripts, r#"EVAL "return redis.call('PUBLISH', ARGV[1], ARGV[2])" 1 $s $c $v"#),
     (Scripts, r#"EVAL "return ARGV[1]" 0 $v"#),
+    (
+        Scripts,
+        r#"EVAL "redis.call('APPEND', KEYS[1], ARGV[2]) return redis.call('APPEND', ARGV[1], redis.call('DBSIZE'))" 1 $s $foreign $v"#,
+    ),
+    (Scripts, r#"EVAL "return {redis.call('GET', ARGV[1]), redis.call('GETDEL', ARGV[2])}" 0 $foreign $foreign"#),
+    (Scripts, r#"EVAL "redis.call('FLUSHDB') return redis.call('SET', ARGV[1], ARGV[2])" 0 $foreign $v"#),
     (Scripts, "SCRIPT LOAD $script"),
     (Scripts, "SCRIPT EXISTS $digest"),
     (Scripts, "SCRIPT FLUSH"),

@@ -6,11 +6,10 @@ pub enum Exception {
     PipelineOrder,
     PushOrder,
     Invalidations,
-    Busy,
 }
 
 /// The subject of each exception, and what a client can see.
-const TABLE: [(Exception, &str, &str); 4] = [
+const TABLE: [(Exception, &str, &str); 3] = [
     (
         Exception::PipelineOrder,
         "Pipelines",
@@ -28,12 +27,6 @@ const TABLE: [(Exception, &str, &str); 4] = [
         "Invalidations",
         "A client can be told of a flush more than once. With `BCAST`, each core groups its own keys. Invalidations \
          that are in flight when a client begins or ends its tracking are dropped",
-    ),
-    (
-        Exception::Busy,
-        "`BUSY`",
-        "During a slow script, only requests that need its core get `BUSY`: those of that core's clients, those for \
-         its keys, and commands for all cores",
     ),
 ];
 

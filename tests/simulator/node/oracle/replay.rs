@@ -151,7 +151,7 @@ fn without_delay(op: &Op) -> Vec<String> {
     words
 }
 
-/// What to send instead of a request whose reply depends on the cores or on a slow script (`Exception::Busy`). It has
+/// What to send instead of a request whose reply depends on the cores or on a slow script. It has
 /// the same effect, and its reply is not compared.
 fn stand_in(history: &History, op: &Op, is_dropped: bool) -> Option<Vec<String>> {
     let words = |words: &[&str]| Some(words.iter().map(ToString::to_string).collect());

@@ -3,6 +3,8 @@
 //! A workload is a row of *bursts*. In a burst all clients send a few requests at the same time. Then the node comes to
 //! rest, and an observer asks for its state. So a difference shows in the burst that has caused it.
 
+use std::collections::BTreeSet;
+
 use sha1::{Digest, Sha1};
 use slotcore::base::random::Random;
 use slotcore::base::slot::key_slot;
@@ -83,7 +85,7 @@ struct Generator {
 impl Workload {
     pub fn draw(seed: u64) -> Workload {
         let mut random = Random::new(seed);
-        let is_cluster = random.below(4) > 0;
+        let is_cluster = random.below(2) > 0;
         // With few features, their rare combinations come often.
         let end = [100, 100, 200][random.below(3) as usize];
         let mut features: Vec<Feature> =
@@ -252,15 +254,21 @@ impl Generator {
         for word in split_words(template.as_bytes()).expect("a template has balanced quotes") {
             let word = String::from_utf8(word).expect("a template is text");
             let choice = self.pick(&word.split('|').collect::<Vec<_>>());
+            // Without cluster mode, one request may have keys of any slots.
+            let is_foreign = choice == "$foreign" || !self.workload.is_cluster && !tag.is_empty() && self.chance(30);
+            let tag = if is_foreign { &self.pick(&self.tags.clone()) } else { tag };
             words.push(self.fill(choice, tag));
         }
-        let has_keys = !tag.is_empty() && words.iter().any(|word| word.starts_with(tag));
+        let tags: BTreeSet<&String> =
+            self.tags.iter().filter(|tag| words.iter().any(|word| word.starts_with(*tag))).collect();
+        // A request that needs all keys keeps its place in a pipeline.
+        let has_keys = tags.len() == 1 && !template.contains("$foreign");
+        let tag = tags.first().map_or(tag, |tag| tag);
         let is_plain = has_keys && !template.contains("$shard");
         let slot = key_slot(tag.as_bytes());
-        let lane = match self.has(Feature::Relocation) {
+        let lane = match self.has(Feature::Relocation) || !self.workload.is_cluster {
             true => slot.index(),
-            false if self.workload.is_cluster => self.owners.owner(slot).index(),
-            false => 0,
+            false => self.owners.owner(slot).index(),
         };
         self.push(client, Action::Request(words), is_plain.then_some(lane));
     }
@@ -275,6 +283,7 @@ impl Generator {
             "$s" | "$l" | "$h" | "$e" | "$z" | "$x" | "$p" | "$g" => {
                 format!("{tag}{}{}", &word[1..], self.pick(&["", "", "", "2"]))
             }
+            "$foreign" => format!("{tag}s"),
             "$k" => format!("{tag}{}", self.pick(&["s", "s", "s2", "l", "l", "h", "z", "x"])),
             "$v" => {
                 self.values_count += 1;

@@ -1,0 +1,49 @@
+//! Whether one core can run a request with its own keys. If not, core 0 runs it with all keys (`loans`).
+//!
+//! The answer does not depend on how many cores have slots. So it still holds for a request that has waited.
+
+use crate::base::slot::{Slot, key_slot};
+use crate::engine::arguments::is_word;
+use crate::engine::core::Core;
+use crate::engine::keys;
+use crate::engine::spec::{CommandSpec, Flags, Keys};
+use crate::resp::Args;
+
+/// The keys that a request may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Span {
+    NoKeys,
+    Slot(Slot),
+    AllKeys,
+}
+
+/// The span of a command that runs on one core, by its arguments. A script may use more.
+#[inline]
+pub fn of_arguments(spec: &CommandSpec, args: &Args<'_>) -> Span {
+    match spec.keys {
+        // A replica needs the keys to apply what it has received, before it takes over.
+        Keys::None if matches!(spec.name, "swapdb" | "replicaof" | "slaveof") => Span::AllKeys,
+        _ if !spec.run.is_for_owner() => Span::NoKeys,
+        Keys::At(at, _) => args.get(at).map_or(Span::NoKeys, |key| Span::Slot(key_slot(key))),
+        _ => of_several_keys(spec, args),
+    }
+}
+
+fn of_several_keys(spec: &CommandSpec, args: &Args<'_>) -> Span {
+    let names_keys = |word: &[u8]| ["BY", "GET", "STORE"].iter().any(|option| is_word(word, option));
+    if spec.flags.has(Flags::SORTS) && args.iter().skip(2).any(names_keys) {
+        return Span::AllKeys;
+    }
+    let Ok(indexes) = keys::indexes(spec, args) else { return Span::AllKeys };
+    let mut slots = indexes.map(|index| key_slot(&args[index]));
+    match slots.next() {
+        None => Span::NoKeys,
+        Some(first) if slots.all(|slot| slot == first) => Span::Slot(first),
+        Some(_) => Span::AllKeys,
+    }
+}
+
+/// Whether core 0 must run this request with all keys.
+pub fn needs_all_keys(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    !core.cluster.enabled && of_arguments(spec, args) == Span::AllKeys || core.is_roaming_script(spec, args)
+}

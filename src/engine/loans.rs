@@ -1,0 +1,205 @@
+//! Requests whose keys may be on any core: core 0 runs them while it has all keys.
+//!
+//! Core 0 has all keys while the slots are not spread. Otherwise the other cores *lend* it theirs at the barrier
+//! (`runtime::server::lending`), with everything that belongs to keys. Handlers notice nothing: the keyspace of core 0
+//! leads to the others (`keyspace::borrowed`). The journal of core 0 records the changes, so they are one unit.
+//!
+//! A loan ends within its step of the barrier. So it is of no use to a command that waits, such as BLPOP. And it cannot
+//! serve where each core has an append-only file. In these cases the slots move to core 0 ([`Lack`]).
+
+use std::mem::{replace, swap, take};
+
+use super::blocking::{self, Blocked};
+use super::core::Core;
+use super::execute::Call;
+use super::journal::Tap;
+use super::key_moves::KeyMoves;
+use super::keys;
+use super::own_expiries::OwnExpiries;
+use super::watch::Watches;
+use crate::base::core_id::CoreId;
+use crate::base::slot::{Slot, key_slot};
+use crate::keyspace::Keyspace;
+
+/// What one core lends.
+pub struct Loan {
+    keyspace: Keyspace,
+    taps: Vec<Tap>,
+    users: KeyUsers,
+}
+
+/// Who watches the keys of one core, waits for them, has locked them, or has set their expiries on a replica.
+#[derive(Default)]
+struct KeyUsers {
+    watches: Watches,
+    blocked: Blocked,
+    key_moves: KeyMoves,
+    own_expiries: OwnExpiries,
+}
+
+/// What core 0 has borrowed beside the keyspaces: from core 1, core 2 and so on, with the number of each one's taps.
+#[derive(Default)]
+pub struct Loans(Vec<(KeyUsers, usize)>);
+
+/// What must happen before core 0 can run a request that needs all keys.
+pub enum Lack {
+    /// The other cores lend it their keys.
+    Loan,
+    /// These slots move to core 0.
+    Slots(Vec<Slot>),
+    /// All slots move to core 0.
+    AllSlots,
+}
+
+impl KeyUsers {
+    fn swap_with(&mut self, core: &mut Core) {
+        swap(&mut self.watches, &mut core.watches);
+        swap(&mut self.blocked, &mut core.blocked);
+        swap(&mut self.key_moves, &mut core.key_moves);
+        swap(&mut self.own_expiries, &mut core.own_expiries);
+    }
+}
+
+impl Loan {
+    /// Takes the keys out of a core. It must run nothing until [`Loan::put_back`].
+    pub fn take(core: &mut Core) -> Loan {
+        let mut users = KeyUsers::default();
+        users.swap_with(core);
+        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users }
+    }
+
+    /// Gives the keys back to the core that they were taken from.
+    pub fn put_back(mut self, core: &mut Core) {
+        let now = core.keyspace.now().max(self.keyspace.now());
+        (core.keyspace, *core.journal.taps_mut()) = (self.keyspace, self.taps);
+        self.users.swap_with(core);
+        core.set_clock(core.clock);
+        core.set_time_of_keys(now);
+    }
+}
+
+impl Core {
+    /// Whether more than one core has slots.
+    #[inline]
+    pub fn are_slots_spread(&self) -> bool {
+        self.owners.cores_count() > 1
+    }
+
+    /// Whether this is core 0, and the others have lent it their keys.
+    #[inline]
+    pub fn is_borrowing(&self) -> bool {
+        !self.loans.0.is_empty()
+    }
+
+    /// Whether this core can use every key of the node now.
+    #[inline]
+    pub fn has_all_keys(&self) -> bool {
+        self.id == CoreId::FIRST && (!self.are_slots_spread() || self.is_borrowing())
+    }
+
+    /// Whether core 0 may record changes of other cores' keys. It may not if these have append-only files of their own:
+    /// files are read one after the other, so the changes of a key must stand in one.
+    pub fn may_borrow(&self) -> bool {
+        !(self.cluster.enabled && self.journal.has_file())
+    }
+
+    /// The jobs that have locked keys which this core can use.
+    pub fn active_key_moves(&self) -> impl Iterator<Item = &KeyMoves> {
+        let borrowed = self.loans.0.iter().map(|(users, _)| &users.key_moves);
+        [&self.key_moves].into_iter().chain(borrowed).filter(|moves| moves.is_active())
+    }
+}
+
+/// What keeps core 0 from running a request that needs all keys. `call` is the request, unless it is a transaction.
+pub fn lack(core: &Core, call: Option<&Call<'_>>) -> Option<Lack> {
+    if let Some(call) = call.filter(|call| call.may_wait() && !call.caller.must_not_wait) {
+        let slots = slots_to_gather(core, call)?;
+        // A blocking command is tried first: it may not have to wait.
+        if !call.may_block() {
+            return Some(Lack::Slots(slots));
+        }
+    }
+    (!core.has_all_keys()).then(|| if core.may_borrow() { Lack::Loan } else { Lack::AllSlots })
+}
+
+/// The slots of a request's keys, unless this core owns them all.
+pub fn slots_to_gather(core: &Core, call: &Call<'_>) -> Option<Vec<Slot>> {
+    // A request with wrong keys fails by itself.
+    let indexes = keys::indexes(call.command.spec(), &call.args).into_iter().flatten();
+    let slots: Vec<Slot> = indexes.map(|index| key_slot(&call.args[index])).collect();
+    slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(slots)
+}
+
+/// Gives core 0 the loans of all other cores that have slots, in their order.
+pub fn borrow(core: &mut Core, loans: Vec<Loan>) {
+    let mut keyspaces = Vec::with_capacity(loans.len());
+    for Loan { keyspace, mut taps, users } in loans {
+        keyspaces.push(keyspace);
+        core.loans.0.push((users, taps.len()));
+        core.journal.borrowed_taps_mut().append(&mut taps);
+    }
+    core.keyspace.borrow_all(core.owners.table(), keyspaces);
+    super::attention::settings_changed(core);
+}
+
+/// Takes from core 0 what [`borrow`] has given it.
+pub fn end(core: &mut Core) -> Vec<Loan> {
+    // What a flush has left to be freed is no reason to evict keys.
+    super::memory_limit::enter_spared(core);
+    let all = core.keyspace.return_all().into_iter().zip(take(&mut core.loans.0));
+    let taps = core.journal.borrowed_taps_mut();
+    let loan = |(keyspace, (users, count))| Loan { keyspace, taps: taps.drain(..count).collect(), users };
+    let loans = all.map(loan).collect();
+    super::attention::settings_changed(core);
+    loans
+}
+
+/// The cores whose keys this one has borrowed.
+pub fn lenders(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
+    (1..=core.loans.0.len()).map(CoreId::new)
+}
+
+/// This core's keyspace and those that it has borrowed, with their owners.
+#[inline]
+pub fn keyspaces(core: &Core) -> impl Iterator<Item = (CoreId, &Keyspace)> {
+    [(core.id, &core.keyspace)].into_iter().chain(lenders(core).zip(core.keyspace.borrowed()))
+}
+
+/// Runs `work` as the core `owner` would, with its number and only its keys. That is this core or a lender.
+pub fn as_owner<T>(core: &mut Core, owner: CoreId, work: impl FnOnce(&mut Core) -> T) -> T {
+    if owner == core.id {
+        return work(core);
+    }
+    let (borrowed, mut loans) = (core.keyspace.enter_borrowed(owner), take(&mut core.loans));
+    let id = replace(&mut core.id, owner);
+    let users = &mut loans.0[owner.index() - 1].0;
+    users.swap_with(core);
+    let result = work(core);
+    users.swap_with(core);
+    (core.id, core.loans) = (id, loans);
+    core.keyspace.leave_borrowed(borrowed);
+    result
+}
+
+/// The watches and the blocked clients that may concern a key.
+pub(super) fn users_of<'c>(core: &'c mut Core, key: &[u8]) -> (&'c mut Watches, &'c mut Blocked) {
+    let lender = core.is_borrowing().then(|| core.owners.owner(key_slot(key)).index().checked_sub(1)).flatten();
+    match lender.map(|index| &mut core.loans.0[index].0) {
+        Some(users) => (&mut users.watches, &mut users.blocked),
+        None => (&mut core.watches, &mut core.blocked),
+    }
+}
+
+/// Whether the borrowed keys that a client watches are unchanged.
+pub(super) fn are_watches_intact(core: &Core, client_id: u64) -> bool {
+    core.loans.0.iter().all(|(users, _)| users.watches.are_intact(&core.keyspace, client_id) != Some(false))
+}
+
+/// Serves the clients that wait for borrowed keys which have changed, so that they come before the next request.
+pub fn serve_blocked_clients(core: &mut Core) {
+    for lender in lenders(core) {
+        if core.loans.0[lender.index() - 1].0.blocked.has_ready() {
+            as_owner(core, lender, blocking::serve);
+        }
+    }
+}

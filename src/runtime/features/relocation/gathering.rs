@@ -1,0 +1,64 @@
+//! Slots that must be on core 0, whatever the load and `active-cores` say. Core 0 decides that.
+
+use super::{has_orders, order, state, state_mut};
+use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
+use crate::engine::relocation::{Layout, Relocation};
+use crate::runtime::features::aof::manager;
+use crate::runtime::features::host::Host;
+use crate::runtime::features::loading;
+
+/// After a request has needed all slots on core 0, they stay there for so long. Each move adds append-only files.
+const GATHERED_MS: u64 = 60_000;
+
+/// Why all slots must be on core 0 now, for the log and INFO.
+pub fn reason(host: &impl Host) -> Option<&'static str> {
+    let core = host.core();
+    if core.cluster.enabled {
+        return (host.now_ms() < state(host).gathered_until_ms).then_some("a request needs all keys");
+    }
+    let has_file = core.journal.has_file() || manager::rewrite(host).is_some_and(|rewrite| rewrite.begins_files);
+    let must_gather = has_file || loading::is_asked_for_commands(host) || !Layout::may_spread_slots(&core.config);
+    must_gather.then_some("the settings say so")
+}
+
+/// `layout`, with no more cores for slots than there may be now.
+pub fn limit(host: &impl Host, layout: Layout) -> Layout {
+    if reason(host).is_some() { Layout { slot_cores: 1, ..layout } } else { layout }
+}
+
+/// Orders that these slots move to core 0, and stay there.
+pub fn gather_slots(host: &mut impl Host, slots: &[Slot]) {
+    let homes = slots.iter().map(|slot| (*slot, CoreId::FIRST));
+    match state_mut(host).orders.last_waiting() {
+        Some(relocation) => relocation.homes.extend(homes),
+        None => order(host, Relocation { homes: homes.collect(), ..Relocation::default() }, None),
+    }
+}
+
+/// Asks core 0 to take all slots, and to keep them for a while. Any core may call this.
+pub fn request_all(host: &mut impl Host) {
+    super::tell_first(host, super::RelocationMessage::GatherAll);
+}
+
+pub(super) fn gather_all(host: &mut impl Host) {
+    state_mut(host).gathered_until_ms = host.now_ms() + GATHERED_MS;
+    order_if_due(host);
+}
+
+/// Orders a relocation if the slots are spread, and must not be.
+pub(super) fn order_if_due(host: &mut impl Host) {
+    if let Some(reason) = reason(host).filter(|_| host.core().are_slots_spread() && !has_orders(host)) {
+        let layout = Some(Layout { slot_cores: 1, ..host.core().layout() });
+        order(host, Relocation { layout, reason, ..Relocation::default() }, None);
+    }
+}
+
+/// Returns `relocation` without the moves that must not happen now. A blocked client needs all its keys on one core.
+pub(super) fn restrict(host: &impl Host, mut relocation: Relocation) -> Relocation {
+    relocation.layout = relocation.layout.map(|layout| limit(host, layout));
+    if relocation.layout.is_some_and(|layout| layout.slot_cores > 1) {
+        relocation.homes.extend(host.core().blocked.tied_slots().iter().map(|slot| (slot, CoreId::FIRST)));
+    }
+    relocation
+}

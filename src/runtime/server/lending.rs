@@ -1,0 +1,175 @@
+//! Runs the requests that need all keys (`engine::loans`) on core 0. If the slots are spread, these requests queue up
+//! there, and one loan serves all of them:
+//!
+//! ```text
+//! each core   stops at the barrier, and handles messages until none is in flight
+//! the others  lend their keys
+//! core 0      runs the queue, gives the log what it has recorded, and sends the keys back
+//! the others  take their keys back
+//! ```
+//!
+//! A meeting of the barrier stands between these steps. Because no request is in flight, these requests never see the
+//! later write of a pipeline without the earlier one, and they stand in the log where they have run.
+
+#![allow(unsafe_code)]
+
+use std::collections::VecDeque;
+
+use super::CoreServer;
+use super::input::InputRun;
+use super::message::Departure;
+use super::waits::Until;
+use super::work::Work;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::engine::loans::{self, Lack, Loan};
+use crate::runtime::cores::loans::LoanLink;
+use crate::runtime::features::{relocation, replication};
+
+/// One core's part in loans.
+#[derive(Default)]
+pub struct Lending {
+    /// The step that follows the next meeting. Until the last one, the core does nothing else.
+    next_step: Option<Step>,
+    /// Core 0: the work for the next loan. It is newer than any work of its client that has a `Wait`.
+    queue: VecDeque<Work>,
+    /// Core 0: the clients with queued work whose input has ended. If their last command blocks, they are closed.
+    ended: Vec<ClientRef>,
+    /// Core 0: the suspended script needs a loan for its next slice.
+    pub is_slice_due: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Step {
+    Run,
+    TakeBack,
+}
+
+impl Lending {
+    /// Whether the keys of some cores are away.
+    pub fn is_under_way(&self) -> bool {
+        self.next_step.is_some()
+    }
+
+    /// Drops the queued work that must not run for a client that is leaving.
+    pub fn on_departure(&mut self, client: ClientRef, departure: Departure) {
+        if departure == Departure::InputEnded {
+            return self.ended.extend(self.queue.iter().any(|work| work.client().id == client.id).then_some(client));
+        }
+        self.queue.retain_mut(|work| work.client().id != client.id || work.survives(departure, Until::SlotsHaveMoved));
+    }
+}
+
+impl CoreServer {
+    /// Whether this is core 0, and it waits for a loan.
+    #[inline]
+    pub(super) fn wants_loan(&self) -> bool {
+        !self.lending.queue.is_empty() || self.lending.is_slice_due || replication::stream::wants_loan(self)
+    }
+
+    /// Lets work wait until core 0 has the keys that it lacks.
+    pub(super) fn await_keys(&mut self, mut work: Work, lack: Lack) {
+        match lack {
+            Lack::Loan => {
+                work.prepare_to_wait(&mut self.core);
+                return self.lending.queue.push_back(work);
+            }
+            Lack::Slots(slots) => relocation::gathering::gather_slots(self, &slots),
+            Lack::AllSlots => relocation::gathering::request_all(self),
+        }
+        self.hold(work, Until::SlotsHaveMoved);
+    }
+
+    /// Begins a loan. All cores stand at the barrier, and no message is in flight.
+    pub(super) fn begin_loan(&mut self) {
+        self.lending.next_step = Some(Step::Run);
+        if self.is_lender() {
+            // SAFETY: while `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
+            unsafe { self.mesh.loans[0].send(Loan::take(&mut self.core)) };
+        }
+    }
+
+    /// Takes the next step of the loan. Returns false after the last one.
+    pub(super) fn step_loan(&mut self) -> bool {
+        if let Some(Step::Run) = self.lending.next_step {
+            if self.core.id == CoreId::FIRST {
+                self.run_with_loans();
+            }
+            self.lending.next_step = Some(Step::TakeBack);
+            return true;
+        }
+        if self.is_lender() {
+            self.mesh.loans[0].receive().put_back(&mut self.core);
+        }
+        self.lending.next_step = None;
+        false
+    }
+
+    fn is_lender(&self) -> bool {
+        (1..self.core.owners.cores_count()).contains(&self.core.id.index())
+    }
+
+    fn run_with_loans(&mut self) {
+        let links = &mut self.mesh.loans[..self.core.owners.cores_count() - 1];
+        let mut lent: Vec<Loan> = links.iter_mut().map(LoanLink::receive).collect();
+        if self.core.may_borrow() && !lent.is_empty() {
+            self.core.stats.loans += 1;
+            loans::borrow(&mut self.core, lent);
+            self.run_queue();
+            lent = loans::end(&mut self.core);
+        } else {
+            // Append-only files have begun meanwhile, so the work must wait for its slots.
+            self.run_queue();
+        }
+        for (link, loan) in self.mesh.loans.iter_mut().zip(lent) {
+            // SAFETY: each lender waits for the next meeting.
+            unsafe { link.send(loan) };
+        }
+        self.send_collected_invalidations();
+        replication::feed::flush_journal(self);
+        self.mesh.flush();
+    }
+
+    fn run_queue(&mut self) {
+        if std::mem::take(&mut self.lending.is_slice_due) {
+            // The slots cannot move while the script is suspended.
+            if self.core.has_all_keys() {
+                _ = self.resume_script()
+            } else {
+                self.abort_script()
+            }
+            self.serve_clients_of_lenders();
+        }
+        if replication::stream::wants_loan(self) {
+            replication::stream::apply_with_flush(self);
+            self.serve_clients_of_lenders();
+        }
+        // The pieces of a transaction must not wait for a pause that has begun since the gate.
+        let is_piece = self.core.pause.is_at_barrier;
+        let mut run: Option<InputRun> = None;
+        for work in std::mem::take(&mut self.lending.queue) {
+            // As in a turn, the output limits apply before a pipeline can exceed them by far.
+            let client = work.client();
+            let unsent_bytes =
+                self.connections.of(&self.core, client).filter(|_| !is_piece).map(|own| own.unsent_bytes());
+            run =
+                unsent_bytes.map(|_| run.filter(|run| run.client == client).unwrap_or_else(|| self.begin_run(client)));
+            if unsent_bytes > run.map(|run| run.output_max_bytes) {
+                self.hold(work, Until::NextTurn);
+                continue;
+            }
+            self.admit(work, !is_piece);
+            self.serve_clients_of_lenders();
+        }
+        for client in std::mem::take(&mut self.lending.ended) {
+            self.on_departure(client, Departure::InputEnded);
+        }
+    }
+
+    fn serve_clients_of_lenders(&mut self) {
+        if !self.core.pause.is_at_barrier {
+            loans::serve_blocked_clients(&mut self.core);
+            self.carry_out_effects();
+        }
+    }
+}

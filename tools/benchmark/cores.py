@@ -16,7 +16,7 @@ from benchmark.programs import BASELINE
 from benchmark.rounds import Report, in_order, median_and_range, ratios
 from benchmark.server import Failure, Server, replica_of
 
-GROUPS = ("default", "two-cores", "many-cores", "all-active", "core-0", "one-core")
+GROUPS = ("default", "two-cores", "standalone", "many-cores", "all-active", "core-0", "one-core")
 THROUGHPUT, CPU = "requests/s", "CPU us"
 NOW, BEFORE, SYSTEM_REDIS = "slotcore", "before", "redis on PATH"
 
@@ -99,6 +99,10 @@ def all_rows(peers: list[str], base: Load) -> Iterator[Row]:
     for its_load, goal in light + heavy:
         yield Row("two-cores", its_load, THROUGHPUT, Setup(cores=2, cluster=True), one_core_cluster, goal)
         yield Row("two-cores", its_load, THROUGHPUT, two_nodes, one_core_cluster)
+
+    for its_load, goal in light + heavy + [(load(kind, 8), 0.95) for kind in ("MGET", "MSET", "queue script")]:
+        yield Row("standalone", its_load, THROUGHPUT, Setup(cores=2), one_core, goal)
+    yield Row("standalone", load("MGET", 8), CPU, Setup(cores=2, all_active=True), redis, 1.0)
 
     for cores, cluster in ((16, True), (64, True), (16, False)):
         for pipeline in (1, 16, 256):

@@ -17,6 +17,11 @@ from benchmark.programs import CPUS, ROOT, TARGET
 from benchmark.server import VALUE, Failure, Server, request, wait_until
 
 COUNT_TO_8000 = "local sum = 0 for i = 1, 8000 do sum = sum + 1 end"
+# Adds a job and takes one, as the scripts of a job queue do.
+QUEUE_SCRIPT = (
+    "local id = redis.call('INCR', KEYS[1]) redis.call('HSET', ARGV[1] .. id, 'data', 'x') "
+    "redis.call('LPUSH', KEYS[2], id) return redis.call('DEL', ARGV[1] .. redis.call('RPOP', KEYS[2]))"
+)
 # Lists and sorted sets: the number of keys, and of elements in each.
 COLLECTIONS_COUNT, ELEMENTS_COUNT = 1000, 100
 # The values of one load take at most this much memory.
@@ -35,6 +40,7 @@ class Load:
     """Each connection sends `pipeline` requests for random keys, waits for their replies, and repeats that."""
 
     # GET, SET, script, writing script, ZADD or LRANGE.
+    # MGET and MSET have ten keys. A queue script has undeclared keys.
     kind: str
     pipeline: int = 1
     connections: int = 50
@@ -62,6 +68,9 @@ class Load:
             "SET": ["SET", f"key:{key}", f"<bytes:{self.value_bytes}>"],
             "script": ["EVAL", f"{COUNT_TO_8000} return sum", "1", f"key:{key}"],
             "writing script": ["EVAL", f"{COUNT_TO_8000} return redis.call('SET', KEYS[1], sum)", "1", f"key:{key}"],
+            "MGET": ["MGET", *[f"key:{key}"] * 10],
+            "MSET": ["MSET", *[f"key:{key}", f"<bytes:{self.value_bytes}>"] * 10],
+            "queue script": ["EVAL", QUEUE_SCRIPT, "2", "queue:id", "queue:wait", "queue:job:"],
             "ZADD": ["ZADD", f"zset:{key}", "<random:1000000>", f"<random:{ELEMENTS_COUNT}>"],
             "LRANGE": ["LRANGE", f"list:{key}", "0", str(ELEMENTS_COUNT - 1)],
         }[self.kind]
@@ -70,7 +79,7 @@ class Load:
         """Makes all keys that the load uses, so that the data does not grow during a measurement."""
         count = self.keys_count(len(nodes))
         for node in nodes:
-            if self.kind in ("GET", "SET"):
+            if self.kind in ("GET", "SET", "MGET", "MSET"):
                 node.load(count, b"v" * self.value_bytes)
             elif self.kind in ("ZADD", "LRANGE"):
                 node.send_all(collection_requests(self.kind)[:count])

@@ -441,7 +441,12 @@ impl Client {
 
     /// Whether INFO and CLIENT LIST count it as blocked.
     pub fn shows_as_blocked(&self) -> bool {
-        matches!(self.wait, WaitState::Paused | WaitState::Blocked)
+        matches!(self.wait, WaitState::Paused | WaitState::Blocked) && !self.is_gone()
+    }
+
+    /// Whether it has been closed. It is removed some turns later.
+    pub fn is_gone(&self) -> bool {
+        self.closing.is_some_and(|reason| reason != CloseReason::AfterReply)
     }
 
     /// Whether its last request may wait for ever.

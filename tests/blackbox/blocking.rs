@@ -48,6 +48,7 @@ fn nothing_is_taken_for_a_client_that_has_gone() {
             let id = waiter.must("CLIENT ID").integer();
             begin(&mut waiter, &mut other, &format!("BLPOP killed:{round} 0"));
             other.must(&format!("CLIENT KILL ID {id}"));
+            assert_eq!(other.info_number("blocked_clients"), 0, "{round}");
             other.must(&format!("RPUSH killed:{round} job"));
             assert_eq!(other.must(&format!("LLEN killed:{round}")).integer(), 1, "{round}");
         }

@@ -1,7 +1,6 @@
 //! CLIENT KILL: every core ends those of its clients that the filters match.
 
 use super::filter::{Filter, Purpose};
-use super::listing::is_gone;
 use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
@@ -14,7 +13,7 @@ pub(super) fn kill_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, C
     let (caller, now) = (cx.caller.client.id, cx.core.clock.monotonic());
     let mut killed_count = 0usize;
     for (index, client) in &cx.core.clients {
-        if is_gone(client) || !filter.matches(client, caller, now) {
+        if client.is_gone() || !filter.matches(client, caller, now) {
             continue;
         }
         // Who ends itself still gets the answer.

@@ -5,7 +5,7 @@
 use super::filter::{Filter, Purpose};
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
-use crate::engine::client::{Client, CloseReason};
+use crate::engine::client::Client;
 use crate::engine::context::Context;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -29,7 +29,7 @@ pub(super) fn list_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, C
     let core = &*cx.core;
     let (filter, now, own) = (filter(core, args)?, core.clock.monotonic(), cx.caller.client.id);
     let mut lines = Lines::new();
-    for (_, client) in core.clients.iter().filter(|(_, client)| !is_gone(client) && filter.matches(client, own, now)) {
+    for (_, client) in core.clients.iter().filter(|(_, client)| !client.is_gone() && filter.matches(client, own, now)) {
         let mut line = Vec::with_capacity(512);
         let (user, request) = (&core.accounts.get(client.user).name, (client.id == own).then_some(args));
         describe(client, core.id, user, now, request, &mut line);
@@ -54,11 +54,6 @@ pub(super) fn list_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>
     }
     cx.reply.verbatim("txt", &text);
     Ok(())
-}
-
-/// On its way out: it still has a place, but is no client any more.
-pub(super) fn is_gone(client: &Client) -> bool {
-    client.closing.is_some_and(|reason| reason != CloseReason::AfterReply)
 }
 
 /// Writes a client's line. `request`: the arguments of the request that asks, when it is the client's own.

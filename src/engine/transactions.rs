@@ -288,14 +288,16 @@ impl Exec {
     pub fn client_has_left(&mut self) {
         self.queue.retain(|queued| {
             let spec = queued.command.spec();
-            let is_about_client = spec.group == Group::Connection || spec.is_subscription() || spec.name == "monitor";
-            spec.name == "select" || !is_about_client && !is_about_connection(spec)
+            spec.name == "select" || !is_about_connection(spec)
         });
     }
 }
 
 fn is_about_connection(spec: &CommandSpec) -> bool {
     matches!(spec.run, Run::OnConnection(_) | Run::ContainerOr(_))
+        || spec.group == Group::Connection
+        || spec.is_subscription()
+        || spec.name == "monitor"
 }
 
 /// Ends the watches of a client on this core. Returns true if the keys are unchanged.

@@ -67,12 +67,12 @@ fn reads_go_on_and_writes_wait_in_their_order() {
     // Of many clients, so that some are on every core.
     let mut writers: Vec<Client> = (0..8).map(|_| moving.server.connect()).collect();
     for (number, writer) in writers.iter_mut().enumerate() {
-        send(writer, &[&format!("APPEND k {number}"), "GET k", &format!("SET other:{number} x"), "DBSIZE"]);
+        send(writer, &[&format!("APPEND k {number}"), "GET k", &format!("SET {{k}}:{number} x"), "DBSIZE"]);
     }
     for writer in &mut writers {
         assert!(is_silent(writer));
     }
-    assert_eq!(reader.must("EXISTS other:0 other:7").integer(), 0);
+    assert_eq!(reader.must("EXISTS {k}:0 {k}:7").integer(), 0);
     assert_eq!(reader.must("INCR other").integer(), 2);
     assert_eq!(moving.end("+OK\r\n"), "+OK");
     // Each has its own write behind it, and what it asked next comes after.

@@ -229,16 +229,17 @@ fn a_script_finds_what_its_transaction_has_set() {
     on_both(|server| {
         let client = &mut server.connect();
         limit_to(client, "volatile-ttl", 2 << 20);
+        // One slot, because a write does not wait for another core to evict.
         check(
             client,
             &[
                 ("MULTI", "+OK"),
-                ("SET lock mine EX 100", "+QUEUED"),
-                ("SETRANGE large 3000000 x", "+QUEUED"),
-                ("EVAL \"return redis.call('get', KEYS[1])\" 1 lock", "+QUEUED"),
+                ("SET {a}lock mine EX 100", "+QUEUED"),
+                ("SETRANGE {a}large 3000000 x", "+QUEUED"),
+                ("EVAL \"return redis.call('get', KEYS[1])\" 1 {a}lock", "+QUEUED"),
                 ("EXEC", "[+OK, :3000001, 'mine']"),
-                ("SET other 1", OOM),
-                ("EXISTS lock", ":0"),
+                ("SET {a}other 1", OOM),
+                ("EXISTS {a}lock", ":0"),
             ],
         );
     });

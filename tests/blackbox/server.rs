@@ -597,7 +597,8 @@ fn used_memory_follows_the_data() {
         let before = client.info_number("used_memory");
         let value = "x".repeat(1000);
         let lines: Vec<String> = (0..5000).map(|n| format!("SET key:{n} {value}")).collect();
-        client.pipeline(&lines);
+        // A long pipeline would leave large spare buffers between the cores, which INFO keeps in use.
+        lines.chunks(20).for_each(|batch| drop(client.pipeline(batch)));
         let full = client.info_number("used_memory");
         assert!(full - before > 5_000_000, "5 MB of values, {} of growth", full - before);
         assert!(full - before < 15_000_000, "5 MB of values, {} of growth", full - before);

@@ -68,7 +68,8 @@ fn a_reply_beyond_the_output_limit_closes_the_connection() {
             runner.send(&request);
             let received = String::from_utf8_lossy(&runner.read_until_closed()).into_owned();
             assert!(["", "+OK\r\n", "+OK\r\n+QUEUED\r\n"].contains(&&*received), "{received:.200}");
+            // The connection can close before all cores know that the script has ended.
+            assert!(holds_within(LIMIT, || client.cmd(&["EVAL", "return 1", "0"]).to_string() == ":1"));
         }
-        assert_eq!(client.cmd(&["EVAL", "return 1", "0"]).to_string(), ":1");
     }
 }

@@ -141,7 +141,8 @@ fn active_expiry_frees_keys_that_nobody_reads() {
 #[test]
 fn active_expiry_needs_no_further_tick_while_most_keys_are_due() {
     const KEYS: i64 = 100_000;
-    let server = Server::slotcore(&["--enable-debug-command", "yes", "--hz", "1"]);
+    // Each core with keys would need its own first tick.
+    let server = Server::slotcore(&["--enable-debug-command", "yes", "--hz", "1", "--active-cores", "1"]);
     let (client, limit) = (&mut server.connect(), Duration::from_secs(60));
     client.must("DEBUG SET-ACTIVE-EXPIRE 0");
     client.cmd(&["EVAL", "for key = 1, ARGV[1] do redis.call('SET', key, 'v', 'PX', 1) end", "0", &KEYS.to_string()]);

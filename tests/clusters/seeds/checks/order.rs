@@ -11,6 +11,7 @@ use checker::{Outcome, Step, Transaction};
 
 use super::super::clients::Ledger;
 use super::super::history::{Answer, Exchange, IncidentKind};
+use super::super::plan::Persistence;
 use super::super::roles::Takeover;
 use super::{Story, appends, is_answered, reads};
 
@@ -90,13 +91,17 @@ pub fn may_be_stale(story: &Story<'_>, read: &Exchange, write: &Exchange) -> boo
 }
 
 /// Whether the node of `read` had lost writes, in a takeover or a crash, and no new write of it has lasted. The lost writes
-/// can then come back: with another takeover, or with keys that another node still has (docs/cluster.md, "Repair").
+/// can then come back: with another takeover, with keys that another node still has (docs/cluster.md, "Repair"), or with a
+/// snapshot that a synchronisation through memory has not replaced (docs/replication.md, "Full synchronisation").
 fn is_of_lost_term(story: &Story<'_>, read: &Exchange, missed: Ledger) -> bool {
     let takeovers = story.roles.takeovers.iter().filter(|one| Some(one.to) == read.node && !one.is_orderly);
     let crashes = story.incidents.iter().filter(|incident| match incident.kind {
         IncidentKind::Restart(node, ending) => Some(node) == read.node && !story.plan.persistence().survives(ending),
         _ => false,
     });
+    let loads_old_snapshot = story.plan.persistence() == Persistence::Snapshots
+        && story.plan.has("diskless-load")
+        && crashes.clone().any(|crash| crash.ended > read.ended);
     let losses = takeovers.map(|takeover| takeover.at).chain(crashes.map(|crash| crash.ended));
     let Some(began) = losses.filter(|at| *at < read.ended).max() else { return false };
     let gets_keys = story.incidents.iter().any(|incident| story.is_key_move(incident) && incident.ended > read.began);
@@ -110,5 +115,6 @@ fn is_of_lost_term(story: &Story<'_>, read: &Exchange, missed: Ledger) -> bool {
     let has_served = |node: usize| story.exchanges.iter().any(|one| one.node == Some(node) && is_answered(one));
     let is_rival = |other: &Takeover| Some(other.to) != read.node && (other.from == read.node || has_served(other.to));
 
-    (gets_keys || story.roles.takeovers.iter().any(is_rival)) && !story.exchanges.iter().any(has_lasted)
+    (gets_keys || loads_old_snapshot || story.roles.takeovers.iter().any(is_rival))
+        && !story.exchanges.iter().any(has_lasted)
 }

@@ -103,6 +103,29 @@ impl<'a> Context<'a> {
 }
 
 impl DataContext<'_> {
+    /// Calls `work` with the index and the key of every `step`th argument from the first one on. Keys are loaded into the
+    /// CPU's cache in groups, so that the command does not wait for the memory of each by itself.
+    #[inline]
+    pub fn for_each_key<'k>(
+        &mut self,
+        args: &'k Args<'_>,
+        step: usize,
+        mut work: impl FnMut(&mut Self, usize, Key<'k>),
+    ) {
+        const GROUP_KEYS: usize = 16;
+        // The runtime has loaded the first key.
+        if args.len() <= 1 + 2 * step {
+            return (1..args.len()).step_by(step).for_each(|index| work(self, index, self.key(&args[index])));
+        }
+        let mut keys = [Key { bytes: &[], slot: Slot::new(0) }; GROUP_KEYS];
+        for first in (1..args.len()).step_by(step * GROUP_KEYS) {
+            let indexes = (first..args.len()).step_by(step);
+            let count = keys.iter_mut().zip(indexes.clone()).map(|(key, index)| *key = self.key(&args[index])).count();
+            self.keyspace.prefetch(self.db(), &keys[..count]);
+            indexes.zip(&keys).for_each(|(index, key)| work(self, index, *key));
+        }
+    }
+
     /// Returns a key with its slot, which is computed only if the gate has not done that.
     #[inline]
     pub fn key<'k>(&self, bytes: &'k [u8]) -> Key<'k> {

@@ -350,14 +350,15 @@ impl Keyspace {
     /// before the commands of a pipeline run one after the other. Changes nothing. Keys beyond [`PREFETCH_MAX_KEYS`]
     /// are ignored.
     pub fn prefetch(&self, db: usize, keys: &[Key<'_>]) {
-        let Some(database) = self.databases.get(db) else {
+        if db >= self.databases.len() {
             return;
-        };
+        }
         let mut found = [(0, None); PREFETCH_MAX_KEYS];
         // Three passes (tables, words, entries), so that the CPU waits for the memory of all keys at the same time.
         for (key, (hash, table)) in keys.iter().zip(&mut found) {
-            *hash = self.hasher.hash(key.bytes);
-            *table = database.table(key.slot.index());
+            let holder = self.holder(key.slot);
+            *hash = holder.hasher.hash(key.bytes);
+            *table = holder.databases[db].table(key.slot.index());
             table.inspect(|table| bucket::prefetch(std::ptr::from_ref(*table).cast()));
         }
         for (hash, table) in found.iter().take(keys.len()) {

@@ -24,15 +24,14 @@ fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> Comm
     let is_spelled_as_move = cx.is_spelled_as_move(args);
     let has_moved = is_spelled_as_move && cx.obeys();
     let mut removed = 0;
-    for name in args.iter().skip(1) {
-        let key = cx.key(name);
+    cx.for_each_key(args, 1, |cx, _, key| {
         if cx.keyspace.remove(cx.db(), key, disposal) {
             removed += 1;
             if !has_moved {
-                cx.notify(NotifyFlags::GENERIC, "del", name);
+                cx.notify(NotifyFlags::GENERIC, "del", key.bytes);
             }
         }
-    }
+    });
     if is_spelled_as_move && !has_moved && removed > 0 {
         // A client has deleted the keys, which replicas must announce.
         cx.journal_with(args, &[(0, b"UNLINK")]);
@@ -44,10 +43,7 @@ fn remove(cx: &mut DataContext<'_>, args: &Args<'_>, disposal: Disposal) -> Comm
 /// EXISTS key [key ...]: a key named twice counts twice.
 fn exists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
-    for name in args.iter().skip(1) {
-        let key = cx.key(name);
-        found += i64::from(cx.keyspace.inspect(cx.db(), key).is_some());
-    }
+    cx.for_each_key(args, 1, |cx, _, key| found += i64::from(cx.keyspace.inspect(cx.db(), key).is_some()));
     cx.reply.integer(found);
     Ok(())
 }
@@ -57,10 +53,7 @@ fn touch(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut found = 0;
     // The command is there to date accesses, whatever CLIENT NO-TOUCH says.
     cx.keyspace.no_touch = false;
-    for name in args.iter().skip(1) {
-        let key = cx.key(name);
-        found += i64::from(cx.keyspace.read(cx.db(), key).is_some());
-    }
+    cx.for_each_key(args, 1, |cx, _, key| found += i64::from(cx.keyspace.read(cx.db(), key).is_some()));
     cx.reply.integer(found);
     Ok(())
 }

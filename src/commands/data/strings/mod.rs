@@ -231,13 +231,10 @@ fn getset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 /// MGET key [key ...]: null for what is not there or no string.
 fn mget(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     cx.reply.array(args.len() - 1);
-    for name in args.iter().skip(1) {
-        let key = cx.key(name);
-        match cx.keyspace.read(cx.db(), key) {
-            Some(value) => reply_string(&mut cx.reply, value).unwrap_or_else(|_| cx.reply.null()),
-            None => cx.reply.null(),
-        }
-    }
+    cx.for_each_key(args, 1, |cx, _, key| match cx.keyspace.read(cx.db(), key) {
+        Some(value) => reply_string(&mut cx.reply, value).unwrap_or_else(|_| cx.reply.null()),
+        None => cx.reply.null(),
+    });
     Ok(())
 }
 
@@ -306,13 +303,12 @@ fn check_pairs(args: &Args<'_>, command: &'static str) -> CommandResult {
 }
 
 fn store_pairs(cx: &mut DataContext<'_>, args: &Args<'_>) {
-    for index in (1..args.len()).step_by(2) {
-        let key = cx.key(&args[index]);
+    cx.for_each_key(args, 2, |cx, index, key| {
         let mut entry = cx.keyspace.write(cx.db(), key);
         store(&mut entry, args, index + 1);
         entry.set_expiry(None);
-        cx.notify(NotifyFlags::STRING, "set", &args[index]);
-    }
+        cx.notify(NotifyFlags::STRING, "set", key.bytes);
+    });
 }
 
 /// Stores an argument as the value: as an integer when it is one, shared when it was received into a buffer of its own.

@@ -112,6 +112,8 @@ def all_rows(peers: list[str], base: Load) -> Iterator[Row]:
     all_active = Setup(cores=16, cluster=True, all_active=True)
     yield Row("all-active", load("GET", 256), CPU, all_active, one_core_cluster, 2)
 
+    for kind in ("GET", "SET"):
+        yield Row("core-0", load(kind, 16), "primary", Setup(cores=16, all_active=True), None, 8)
     replicated = dataclasses.replace(all_active, has_replica=True)
     for role, value_bytes, goal in (("primary", 1 << 10, 12), ("replica", 16, 6), ("replica", 1 << 10, 6)):
         yield Row("core-0", load("SET", 16, value_bytes), role, replicated, None, goal)

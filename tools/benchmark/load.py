@@ -185,7 +185,7 @@ def measure(
 ) -> dict[str, float]:
     """Fills `nodes`, warms them up with `load`, and measures it for `seconds` on the same connections.
 
-    Returns "requests/s", "CPU us" per request of all nodes, and the "longest ms" of a pipeline. With a replica it
+    Returns "requests/s", "CPU us" per request of all nodes, and the "longest ms" of a pipeline. For slotcore it
     also returns, for "primary" and "replica", all CPU time divided by that of core 0.
     """
     load.fill(nodes)
@@ -194,7 +194,9 @@ def measure(
         name == "core-1" for name, _ in first_node.threads_cpu_ns()
     )
     warm_up_s = SPREAD_S if may_spread else WARM_UP_S
-    roles = {"primary": first_node, "replica": replica} if replica else {}
+    roles = {"primary": first_node, "replica": replica} if replica else {"primary": first_node}
+    # Other servers have no core 0.
+    roles = {role: node for role, node in roles.items() if "core-0" in dict(node.threads_cpu_ns())}
 
     def cpu_ns() -> dict[str, int]:
         used = {"nodes": sum(node.cpu_ns() for node in nodes)}

@@ -34,9 +34,10 @@ pub fn flush_journal(host: &mut impl Host) {
 
 fn flush_journal_now(host: &mut impl Host) {
     let core = host.core_mut();
-    let is_interleaved = !core.cluster.enabled && core.are_slots_spread();
+    let is_interleaved = core.are_slots_spread() && !core.config.has_cluster_databases();
     // What other cores put in between may select other databases.
-    let selects_again = is_interleaved || core.config.has_cluster_databases() && core.facts.cores_count > 1;
+    let selects_again =
+        is_interleaved && !core.cluster.enabled || core.config.has_cluster_databases() && core.facts.cores_count > 1;
     let last_db = core.journal.db_after_units();
     let mut bytes = core.journal.feed();
     let selection = is_interleaved.then(|| Selection::split_off(&mut bytes, last_db));

@@ -471,9 +471,10 @@ impl Core {
         if self.config.cluster_enabled { self.facts.cores_count } else { 1 }
     }
 
-    /// Whether append-only files are wanted, and cannot begin before all slots have moved to the only core that has one.
-    pub fn files_await_slots(&self) -> bool {
-        self.config.appendonly && self.owners.cores_count() > self.writers_count()
+    /// Whether this core never has an append-only file, and sends its records to that of core 0.
+    #[inline]
+    pub fn relays_records(&self) -> bool {
+        self.id != CoreId::FIRST && !self.config.cluster_enabled
     }
 
     /// Whether append-only files are on but do not contain the data yet. Until they do, nothing that is recorded is

@@ -67,6 +67,17 @@ pub struct Journal {
     borrowed_taps: Vec<Tap>,
     /// Commands in `bytes` that only the log gets, in their order, and what the file gets in their place.
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
+    /// The database that is selected at the start of `bytes`.
+    first_db: Option<u16>,
+}
+
+/// What the reader of some units must know about their databases.
+#[derive(Clone, Copy)]
+pub struct Databases {
+    /// It must be selected before the units. `None` if they select one themselves.
+    first: Option<u16>,
+    /// It is selected after the units, if that is known.
+    last: Option<u16>,
 }
 
 /// What goes to another node with some slots.
@@ -359,6 +370,12 @@ impl Journal {
         self.unit_commands = 0;
     }
 
+    /// Whether a unit has commands, and has not ended.
+    #[inline]
+    pub fn has_open_unit(&self) -> bool {
+        self.unit_commands > 0
+    }
+
     /// Whether there is something to take.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -414,11 +431,43 @@ impl Journal {
         self.let_go();
     }
 
+    /// Takes what was recorded since the last time, for [`Journal::append_relayed`] on another core.
+    ///
+    /// # Panics
+    /// As [`Journal::take_into`].
+    pub fn take_relayed(&mut self) -> (Vec<u8>, Databases) {
+        assert!(self.stand_ins.is_empty(), "only a cluster node has commands for one reader");
+        let relayed = (self.bytes.clone(), Databases { first: self.first_db, last: self.db });
+        self.discard();
+        relayed
+    }
+
+    /// Adds another core's units for the file. That core gives them to the log itself.
+    ///
+    /// # Panics
+    /// As [`Journal::take_into`].
+    pub fn append_relayed(&mut self, units: &[u8], databases: Databases) {
+        assert!(self.unit_commands == 0 && !self.has_unfed(), "the log has all that stands before");
+        if let Some(db) = databases.first.filter(|db| self.db != Some(*db)) {
+            write_select(&mut self.bytes, usize::from(db));
+        }
+        self.bytes.extend_from_slice(units);
+        self.position += (self.bytes.len() - self.unit_begin) as u64;
+        (self.unit_begin, self.fed_bytes) = (self.bytes.len(), self.bytes.len());
+        // The log may have another database selected than the file.
+        self.db = databases.last.filter(|_| !self.for_log);
+    }
+
+    /// Advances the position without a record, so that replies can wait for something that another core has recorded.
+    pub fn skip_position(&mut self) {
+        self.position += 1;
+    }
+
     fn let_go(&mut self) {
         if self.bytes.capacity() > KEPT_BYTES_MAX {
             self.bytes = Vec::new();
         }
-        (self.unit_begin, self.fed_bytes) = (0, 0);
+        (self.unit_begin, self.fed_bytes, self.first_db) = (0, 0, self.db);
     }
 }
 

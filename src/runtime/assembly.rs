@@ -95,7 +95,10 @@ impl NodeSetup {
     fn layout(&self) -> Layout {
         let is_spread = self.config.cluster_enabled && (self.loads_much || !Layout::may_move_slots(&self.config));
         let active_cores = if is_spread { self.facts.usable_cores_count } else { 1 };
-        Layout::fixed(&self.config, self.facts.cores_count).unwrap_or(Layout::of(active_cores, &self.config))
+        let layout = Layout::fixed(&self.config, self.facts.cores_count).unwrap_or(Layout::of(active_cores));
+        // Without cluster mode, a command of a file can have keys of any slots. The slots spread after the load.
+        let loads_commands = self.loads && self.config.appendonly && !self.config.cluster_enabled;
+        if loads_commands { Layout { slot_cores: 1, ..layout } } else { layout }
     }
 
     /// The core that owns each slot at the start.

@@ -1,5 +1,7 @@
 //! Whole clusters on a simulated Linux. docs/simulation.md says how to run, replay and shrink a seed.
 
+#[path = "../blackbox/history/checker.rs"]
+mod checker;
 mod clocks;
 mod cluster;
 mod discovery;
@@ -20,3 +22,4 @@ mod resharding;
 mod run;
 mod seeds;
 mod standalone;
+mod units;

@@ -49,21 +49,15 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// So many cores are active, and own slots if the settings allow it.
-    pub fn of(active_cores: usize, config: &Config) -> Layout {
-        Layout { active_cores, slot_cores: if Layout::may_spread_slots(config) { active_cores } else { 1 } }
+    /// So many cores are active, and all of them own slots.
+    pub fn of(active_cores: usize) -> Layout {
+        Layout { active_cores, slot_cores: active_cores }
     }
 
-    /// Whether several cores may have slots. Without cluster mode a command can change keys of any cores. Then there is
-    /// one append-only file, which core 0 writes.
-    pub fn may_spread_slots(config: &Config) -> bool {
-        config.cluster_enabled || !config.appendonly
-    }
-
-    /// Whether the load may move slots between cores. That adds append-only files, so not while these are not rewritten
-    /// automatically: they would pile up, and operators turn rewrites off in order to copy the folder.
+    /// Whether the load may move slots between cores. In cluster mode that adds append-only files, so not while these are
+    /// not rewritten automatically: they would pile up, and operators turn rewrites off in order to copy the folder.
     pub fn may_move_slots(config: &Config) -> bool {
-        Layout::may_spread_slots(config) && !(config.appendonly && config.auto_aof_rewrite_percentage == 0)
+        !(config.cluster_enabled && config.appendonly && config.auto_aof_rewrite_percentage == 0)
     }
 
     /// The layout that the settings prescribe for a node with so many cores. `None` if the load decides.
@@ -74,7 +68,7 @@ impl Layout {
             ActiveCores::Auto if cores_count > 1 && !(config.slots_rebalance && config.cluster_enabled) => return None,
             ActiveCores::All | ActiveCores::Auto => cores_count,
         };
-        Some(Layout::of(active_cores, config))
+        Some(Layout::of(active_cores))
     }
 }
 

@@ -2,6 +2,15 @@
 
 use std::fs::File;
 
+use crate::base::core_id::CoreId;
+
+/// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    pub core: CoreId,
+    pub ticket: u32,
+}
+
 /// An incremental file that a core writes to. A simulation has another `F`.
 #[derive(Debug)]
 pub struct AppendFile<F = File> {
@@ -54,7 +63,7 @@ pub enum RecorderMessage {
     },
     /// The receiver sends `Durable` when everything that it has recorded so far is on the disk.
     AwaitDurable {
-        ticket: u32,
+        asker: Asker,
         /// It begins an fsync for that at once, whatever `appendfsync` says.
         is_urgent: bool,
     },

@@ -12,6 +12,7 @@
 
 use std::collections::VecDeque;
 
+pub use super::orders::Asker;
 pub use super::writer::{Conditions, Operation, Source, buffer_bytes_max};
 
 use super::books::AppendFigures;
@@ -19,16 +20,9 @@ use super::changed_slots::ChangedSlots;
 use super::orders::{AppendFile, FileReport, Order, SwitchKind};
 use super::writer::{News, Writer};
 use crate::base::clock::Clock;
-use crate::base::core_id::CoreId;
+
 use crate::base::slot::Slot;
 use crate::config::{AppendFsync, Config};
-
-/// Who wants to know when everything is durable that has been recorded so far (WAITAOF).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asker {
-    pub core: CoreId,
-    pub ticket: u32,
-}
 
 /// What the caller must do. `R` is a reply.
 #[derive(Debug)]
@@ -234,6 +228,11 @@ impl<F, R> Recorder<F, R> {
         }
     }
 
+    /// The greatest position that a reply waits for, or 0.
+    pub fn last_awaited_position(&self) -> u64 {
+        self.replies.back().map_or(0, |(position, _)| *position)
+    }
+
     // ---- events ------------------------------------------------------------------------------------------------------
 
     /// A turn ends: carries out the orders, and takes what the journal has recorded.
@@ -265,6 +264,12 @@ impl<F, R> Recorder<F, R> {
         }
         let news = self.writer.turn_ends(journal, clock, config, node);
         self.conclude(news, journal.position());
+    }
+
+    /// This core has no file, and core 0 has confirmed its records up to this position.
+    pub fn confirmed(&mut self, position: u64) {
+        self.released_position = self.released_position.max(position);
+        self.release_replies();
     }
 
     /// The write under way has ended. `result` is a number of bytes, or a negated error number. The core has waited
@@ -405,7 +410,11 @@ impl<F, R> Recorder<F, R> {
         while let Some((_, number)) = self.switches.ends.pop_front_if(|(end, _)| *end <= durable_position) {
             self.report(FileReport::IsSafe { number });
         }
-        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= released_position) {
+        self.release_replies();
+    }
+
+    fn release_replies(&mut self) {
+        while let Some((_, reply)) = self.replies.pop_front_if(|(wanted, _)| *wanted <= self.released_position) {
             self.actions.push_back(Action::Release(reply));
         }
     }
@@ -414,6 +423,7 @@ impl<F, R> Recorder<F, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::core_id::CoreId;
 
     const NODE: Conditions = Conditions { spares_disk: false, writers_count: 1 };
 

@@ -55,6 +55,8 @@ pub struct Facts {
     pub is_behind: bool,
     /// A slow script runs on some core.
     pub has_slow_script: bool,
+    /// Records of other cores may be on their way to core 0's append-only file. The cut of a rewrite would overtake them.
+    pub may_have_relayed_records: bool,
 }
 
 /// What the caller must do, in this order. `W` is a client that waits, and `B` a buffer.
@@ -120,12 +122,14 @@ pub struct Snapshots<W, B> {
     asked: VecDeque<(SaveFor, Option<W>)>,
     /// Since when the next snapshot waits for a slow script, in monotonic milliseconds.
     waits_since_ms: Option<u64>,
+    /// Only `Facts::may_have_relayed_records` has kept the next snapshot from beginning.
+    awaits_records: bool,
     current: Option<Box<Current<W, B>>>,
 }
 
 impl<W, B> Default for Snapshots<W, B> {
     fn default() -> Self {
-        Snapshots { asked: VecDeque::new(), waits_since_ms: None, current: None }
+        Snapshots { asked: VecDeque::new(), waits_since_ms: None, awaits_records: false, current: None }
     }
 }
 
@@ -144,6 +148,7 @@ impl<W, B: Deref<Target = [u8]>> Snapshots<W, B> {
     /// Begins the next snapshot if nothing is in its way.
     pub fn begin_next(&mut self, cx: &mut Context<'_, W, B>) {
         let facts = cx.facts;
+        self.awaits_records = false;
         if !self.has_next() || facts.are_cores_tied {
             return;
         }
@@ -154,9 +159,17 @@ impl<W, B: Deref<Target = [u8]>> Snapshots<W, B> {
             cx.actions.push(Action::HoldStream);
             // What a core has put off may wait for a script without end.
             cx.actions.extend((facts.is_ending || facts.has_slow_script).then_some(Action::HurryCores));
+        } else if facts.may_have_relayed_records && matches!(self.asked.front(), Some((SaveFor::Rewrite, _))) {
+            self.awaits_records = true;
         } else if let Some((purpose, waiting)) = self.asked.pop_front() {
             cx.actions.extend([Action::Open { purpose, waiting }, Action::ReleaseStream]);
         }
+    }
+
+    /// Whether the next snapshot waits for a moment at which no record is relayed.
+    #[inline]
+    pub fn awaits_records(&self) -> bool {
+        self.awaits_records
     }
 
     /// Takes back the snapshots with such a purpose that have not begun.

@@ -3,9 +3,10 @@
 //! The two tables here route them. An event is handled before `emit` returns, so its place among the emitter's other
 //! steps is the order in which things happen. Handlers may call the emitter's driver again.
 
-use super::aof::{manager, writer};
+use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
 use super::{Host, loading, migration, relocation, replication, shutdown};
+use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::persistence::aof::orders::FileReport;
@@ -74,6 +75,8 @@ pub enum Event<'a> {
     FileChanged(FileReport),
     /// This core's file is safe up to this position of the journal (any core).
     JournalFsynced(u64),
+    /// What the core `from` has relayed up to this position of its journal is as safe as replies require.
+    RelayedRecordsSafe { from: CoreId, position: u64 },
     /// All cores have fsynced what they had applied of the primary's stream, or there are no files.
     StreamFsynced { has_files: bool },
     /// All cores have fsynced what this import had brought when its driver asked.
@@ -98,6 +101,8 @@ pub enum Event<'a> {
     FullSyncLoaded(Result<HistoryFacts, String>),
 
     // ---- from replication
+    /// A transaction of the primary has keys of several cores, each with its own append-only file.
+    UnitSpansFiles,
     /// A replica has acknowledged an offset.
     ReplicaAcked,
     /// For a shutdown, all cores have stopped writing, and the backlog has what they have written.
@@ -109,7 +114,10 @@ pub enum Event<'a> {
 /// Delivers an event to the driver that handles it.
 pub fn emit(host: &mut impl Host, event: Event<'_>) {
     match event {
-        Event::JournalBoundary => replication::feed::flush_journal(host),
+        Event::JournalBoundary => {
+            replication::feed::flush_journal(host);
+            relay::flush(host);
+        }
 
         Event::ClusterTick => replication::holds::release_if_late(host),
         Event::PrimaryAssigned { ip, port, is_heir } => replication::cluster::follow(host, ip, port, is_heir),
@@ -142,6 +150,7 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::AppendDue => manager::end_unwanted(host),
         Event::FileChanged(report) => manager::report(host, report),
         Event::JournalFsynced(position) => relocation::on_fsynced(host, position),
+        Event::RelayedRecordsSafe { from, position } => relay::confirm(host, from, position),
         Event::StreamFsynced { has_files } => replication::primary::on_stream_fsynced(host, has_files),
         Event::ImportFsynced(job) => migration::safeguard::on_fsynced(host, job),
 
@@ -154,6 +163,7 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::Started => migration::import::on_started(host),
         Event::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
 
+        Event::UnitSpansFiles => relocation::gathering::request_all(host),
         Event::ReplicaAcked => {
             migration::safeguard::poll(host);
             shutdown::leave_if_replicas_follow(host);

@@ -343,4 +343,6 @@ features! {
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,
     metrics: metrics::MetricsDriver,
+    // Last, because the journal is discarded after its `end_turn`.
+    aof_relay: aof::relay::RelayDriver,
 }

@@ -26,7 +26,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::{Clock, TurnClock};
 use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
-use crate::runtime::features::aof::writer;
+use crate::runtime::features::aof::{relay, writer};
 use crate::runtime::features::{self, relocation, replication};
 
 /// How often a core polls a meeting before it sleeps. Most meetings take less time than a wake-up.
@@ -79,7 +79,7 @@ impl CoreServer {
     fn wants_barrier(&self) -> bool {
         self.waits.first(Until::Barrier).is_some()
             || self.at_barrier.amid.is_some()
-            || replication::stream::is_flush_due(self)
+            || replication::stream::wants_barrier(self)
             || relocation::wants_barrier(self)
             || self.wants_loan()
     }
@@ -103,8 +103,8 @@ impl CoreServer {
         let meeting =
             self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier && !is_lent);
         if is_lent && meeting != Meeting::Waiting && self.step_loan() {
-            // If nothing else wants the barrier, the messages of core 0 can be opened in the next turn.
-            return self.meet(false, clock);
+            // The messages of core 0 can wait for the next turn, unless they begin a cut.
+            return self.meet(self.connections.is_output_held, clock);
         }
         match meeting {
             Meeting::Waiting => {
@@ -154,6 +154,7 @@ impl CoreServer {
         self.take_messages();
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
+        relay::flush(self);
         self.meet(has_served || self.mesh.has_outgoing(), clock)
     }
 
@@ -210,7 +211,7 @@ impl CoreServer {
         // The wait may have been longer than this core may go without core 0.
         features::begin_turn(self);
         let Some(client) = self.waits.first(Until::Barrier) else {
-            return replication::stream::apply_with_flush(self);
+            return replication::stream::apply_held_units(self);
         };
         let own = &mut self.core.clients[client.index as usize];
         let caller = own.caller(self.core.id);

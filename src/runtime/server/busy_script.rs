@@ -82,7 +82,7 @@ impl CoreServer {
         if has_ended {
             self.busy_script = BusyScript::default();
             self.run_deferred();
-            replication::stream::apply_with_flush(self);
+            replication::stream::apply_held_units(self);
         }
         true
     }

@@ -24,7 +24,8 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::loans::{self, Lack, Loan};
 use crate::runtime::cores::loans::LoanLink;
-use crate::runtime::features::{relocation, replication};
+use crate::runtime::features::aof::writer;
+use crate::runtime::features::{relocation, replication, snapshots};
 
 /// One core's part in loans.
 #[derive(Default)]
@@ -64,7 +65,10 @@ impl CoreServer {
     /// Whether this is core 0, and it waits for a loan.
     #[inline]
     pub(super) fn wants_loan(&self) -> bool {
-        !self.lending.queue.is_empty() || self.lending.is_slice_due || replication::stream::wants_loan(self)
+        !self.lending.queue.is_empty()
+            || self.lending.is_slice_due
+            || replication::stream::wants_loan(self)
+            || snapshots::wants_loan(self)
     }
 
     /// Lets work wait until core 0 has the keys that it lacks.
@@ -100,6 +104,7 @@ impl CoreServer {
         }
         if self.is_lender() {
             self.mesh.loans[0].receive().put_back(&mut self.core);
+            writer::on_keys_arrived(self);
         }
         self.lending.next_step = None;
         false
@@ -115,6 +120,7 @@ impl CoreServer {
         if self.core.may_borrow() && !lent.is_empty() {
             self.core.stats.loans += 1;
             loans::borrow(&mut self.core, lent);
+            writer::on_keys_arrived(self);
             self.run_queue();
             lent = loans::end(&mut self.core);
         } else {
@@ -124,6 +130,9 @@ impl CoreServer {
         for (link, loan) in self.mesh.loans.iter_mut().zip(lent) {
             // SAFETY: each lender waits for the next meeting.
             unsafe { link.send(loan) };
+        }
+        if snapshots::wants_loan(self) {
+            snapshots::begin_in_loan(self);
         }
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
@@ -141,7 +150,7 @@ impl CoreServer {
             self.serve_clients_of_lenders();
         }
         if replication::stream::wants_loan(self) {
-            replication::stream::apply_with_flush(self);
+            replication::stream::apply_held_units(self);
             self.serve_clients_of_lenders();
         }
         // The pieces of a transaction must not wait for a pause that has begun since the gate.

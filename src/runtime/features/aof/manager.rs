@@ -227,7 +227,6 @@ fn step<T>(host: &mut impl Host, event: impl FnOnce(&mut Files, &mut Context<'_>
         may_save: snapshots::is_idle(host)
             && !Condition::ShuttingDown.holds(host)
             && core.has_whole_data()
-            && !core.files_await_slots()
             && !Condition::FullSyncReceived.holds(host),
     };
     let (core, own) = host.split::<ManagerDriver>();

@@ -34,6 +34,11 @@ pub enum Unreleased {
         gather: u32,
         share: Share,
     },
+    /// The confirmation of what the core `from` has relayed, up to this position of its journal.
+    Relayed {
+        from: CoreId,
+        position: u64,
+    },
 }
 
 /// This core's part in the append-only files.
@@ -61,16 +66,14 @@ pub struct WriterDriver {
 impl Feature for WriterDriver {
     type Message = RecorderMessage;
 
-    fn receive(host: &mut impl Host, from: CoreId, message: RecorderMessage) {
+    fn receive(host: &mut impl Host, _: CoreId, message: RecorderMessage) {
         match message {
             RecorderMessage::Open(file) => {
                 let position = record_for_file(host);
                 recorder(host).open(file, position);
             }
             RecorderMessage::Order { begun_at, order } => recorder(host).take_order(begun_at, order),
-            RecorderMessage::AwaitDurable { ticket, is_urgent } => {
-                tell_when_durable(host, Asker { core: from, ticket }, is_urgent);
-            }
+            RecorderMessage::AwaitDurable { asker, is_urgent } => tell_when_durable(host, asker, is_urgent),
             RecorderMessage::Durable { ticket, has_files } => on_core_fsynced(host, ticket, has_files),
         }
     }
@@ -170,6 +173,7 @@ pub fn recorder(host: &mut impl Host) -> &mut Recorder<File, Unreleased> {
 pub fn holds_replies(host: &impl Host) -> bool {
     host.core().journal.is_for(JournalReader::File)
         && state(host).recorder.holds_replies(host.core().config.appendfsync)
+        && (!host.core().relays_records() || host.core().id.index() < host.core().owners.cores_count())
 }
 
 /// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
@@ -216,6 +220,24 @@ pub fn hold(host: &mut impl Host, position: u64, reply: Unreleased) {
     recorder(host).hold(position, reply);
 }
 
+/// Releases the replies of a relaying core up to this position of its journal.
+pub fn release_relayed(host: &mut impl Host, position: u64) {
+    recorder(host).confirmed(position);
+    act(host);
+}
+
+/// This core has got keys from another one, with a loan or with their slots. If both share a file, replies must now wait
+/// for what the other has changed.
+pub fn on_keys_arrived(host: &mut impl Host) {
+    let (core, own) = host.split::<WriterDriver>();
+    if core.journal.has_file() && !core.cluster.enabled {
+        if core.relays_records() {
+            core.journal.skip_position();
+        }
+        own.recorder.note_change(core.config.appendfsync, None, core.journal.position());
+    }
+}
+
 // ---- files -----------------------------------------------------------------------------------------------------------
 
 /// Sends a message to the recorder of a core.
@@ -225,11 +247,13 @@ pub fn tell(host: &mut impl Host, core: CoreId, message: RecorderMessage) {
 
 /// Switches to another file, or begins to record, if the cut says so.
 pub fn on_cut(host: &mut impl Host, cut: Cut) {
-    let has_keys = host.core().config.cluster_enabled || host.core().id == CoreId::FIRST;
-    if cut.plan.switches_files && has_keys {
+    if host.core().relays_records() {
+        return;
+    }
+    if cut.plan.switches_files {
         switch_file(host, SwitchKind::Cut);
     }
-    if cut.plan.begins_files && has_keys {
+    if cut.plan.begins_files {
         begin_file(host, cut.number);
     }
 }
@@ -268,7 +292,7 @@ pub fn switch_file(host: &mut impl Host, kind: SwitchKind) {
 #[inline]
 fn is_active(host: &impl Host) -> bool {
     let own = state(host);
-    host.core().journal.is_for(JournalReader::File)
+    host.core().journal.is_for(JournalReader::File) && !host.core().relays_records()
         || host.core().append_figures.is_open
         || own.recorder.has_orders()
         || !own.faults.is_empty()
@@ -276,7 +300,9 @@ fn is_active(host: &impl Host) -> bool {
 
 /// DEBUG DISK-FAULT: the disk must have this fault from the end of this turn on.
 pub fn add_fault(host: &mut impl Host, fault: DiskFault) {
-    state_mut(host).faults.push(fault);
+    if !host.core().relays_records() {
+        state_mut(host).faults.push(fault);
+    }
 }
 
 /// Ends a turn with append-only files.
@@ -336,6 +362,9 @@ fn act(host: &mut impl Host) {
         match action {
             Action::Release(Unreleased::Reply { target, reply }) => host.answer(target, reply),
             Action::Release(Unreleased::Share { to, gather, share }) => host.send_share(to, gather, share),
+            Action::Release(Unreleased::Relayed { from, position }) => {
+                emit(host, Event::RelayedRecordsSafe { from, position })
+            }
             Action::Tell { asker, is_durable } => tell_durable(host, asker, is_durable),
             Action::Report(report) => emit(host, Event::FileChanged(report)),
             Action::Reached(position) => emit(host, Event::JournalFsynced(position)),
@@ -371,7 +400,8 @@ pub fn fsync_now(host: &mut impl Host, waiter: Waiter) {
 fn ask_all_cores(host: &mut impl Host, waiter: Waiter, is_urgent: bool) {
     let cores_count = host.core().facts.cores_count;
     let ticket = state_mut(host).waits.begin(waiter, cores_count);
-    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { ticket, is_urgent });
+    let asker = Asker { core: host.core().id, ticket };
+    WriterDriver::send_to_all(host, || RecorderMessage::AwaitDurable { asker, is_urgent });
 }
 
 /// Answers the asker when everything is durable that this core has recorded so far.
@@ -384,6 +414,11 @@ fn tell_when_durable(host: &mut impl Host, asker: Asker, is_urgent: bool) {
     if !host.core().journal.is_for(JournalReader::File) {
         // Core 0 has a file whenever there are any.
         return tell_durable(host, asker, !is_first);
+    }
+    if host.core().relays_records() {
+        // Core 0 gets this core's records, and then answers in its place.
+        emit(host, Event::JournalBoundary);
+        return tell(host, CoreId::FIRST, RecorderMessage::AwaitDurable { asker, is_urgent });
     }
     let position = host.core().journal.position();
     if is_urgent {

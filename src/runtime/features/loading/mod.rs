@@ -267,8 +267,7 @@ pub fn cancel_reload(host: &mut impl Host) {
 pub fn load_primarys(host: &mut impl Host, plan: Plan) -> Result<(), String> {
     // On a replica that takes writes, what clients have sent before may still come.
     let replaces = !host.core().config.replica_read_only;
-    let has_files = host.core().config.appendonly && !host.core().files_await_slots();
-    let opened = has_files.then(|| Folder::open(&host.core().config));
+    let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
     let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
     let prepared = prepare(host, plan, folder, replaces)?;
     begin(host, prepared, LoadFor::Primary, true);

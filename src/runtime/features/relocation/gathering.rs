@@ -4,7 +4,6 @@ use super::{has_orders, order, state, state_mut};
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::engine::relocation::{Layout, Relocation};
-use crate::runtime::features::aof::manager;
 use crate::runtime::features::host::Host;
 use crate::runtime::features::loading;
 
@@ -17,9 +16,7 @@ pub fn reason(host: &impl Host) -> Option<&'static str> {
     if core.cluster.enabled {
         return (host.now_ms() < state(host).gathered_until_ms).then_some("a request needs all keys");
     }
-    let has_file = core.journal.has_file() || manager::rewrite(host).is_some_and(|rewrite| rewrite.begins_files);
-    let must_gather = has_file || loading::is_asked_for_commands(host) || !Layout::may_spread_slots(&core.config);
-    must_gather.then_some("the settings say so")
+    loading::is_asked_for_commands(host).then_some("append-only files are loaded")
 }
 
 /// `layout`, with no more cores for slots than there may be now.

@@ -186,7 +186,7 @@ fn prepare(host: &mut impl Host, number: u64, relocation: Relocation) {
         AppendFsync::EverySecond => all.is_giver(core.id) || all.is_taker(core.id),
         AppendFsync::No => all.is_taker(core.id),
     };
-    let syncs_ahead = core.journal.is_for(JournalReader::File) && transfers.as_ref().is_some_and(is_awaited);
+    let syncs_ahead = has_own_file(core) && transfers.as_ref().is_some_and(is_awaited);
     let position = if syncs_ahead { core.journal.position() } else { 0 };
     if syncs_ahead {
         writer::recorder(host).sync_until(position);
@@ -241,7 +241,7 @@ fn apply(host: &mut impl Host) {
 }
 
 fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
-    let (id, has_file) = (host.core().id, host.core().journal.is_for(JournalReader::File));
+    let (id, has_file) = (host.core().id, has_own_file(host.core()));
     let (is_giver, is_taker) = (transfers.is_giver(id), transfers.is_taker(id));
     if id == CoreId::FIRST && transfers.givers_count() > 0 {
         state_mut(host).unsafe_givers.insert(number, transfers.givers_count());
@@ -263,7 +263,14 @@ fn move_slots(host: &mut impl Host, number: u64, transfers: Transfers) {
     }
     if is_taker && has_file {
         writer::switch_file(host, SwitchKind::HandOver(number));
+    } else if is_taker {
+        writer::on_keys_arrived(host);
     }
+}
+
+/// Whether each core records in a file of its own, so that a slot changes its file with its core.
+fn has_own_file(core: &Core) -> bool {
+    core.cluster.enabled && core.journal.is_for(JournalReader::File)
 }
 
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
@@ -361,7 +368,7 @@ fn obstacle_of_slots(host: &impl Host) -> Option<&'static str> {
     match () {
         () if core.disk.loading || !loading::is_idle(host) => Some("data are loaded"),
         () if snapshots::has_next(host) => Some("a snapshot begins"),
-        // Without cluster mode, the files wait for the slots instead.
+        // Without cluster mode, a move does not concern the file.
         () if rewrites && core.cluster.enabled => Some("a rewrite of the append-only files begins"),
         // The records of those takers wait in their memory meanwhile.
         () if manager::does_taker_wait(host) => Some("the file of the last one is made"),

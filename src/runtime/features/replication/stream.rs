@@ -5,7 +5,8 @@
 //! apply their batches in order, and send them back.
 //!
 //! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
-//! apply their parts there. Otherwise core 0 applies it, and all that has come behind it, with the keys on loan.
+//! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
+//! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
 
 use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
@@ -22,12 +23,14 @@ use crate::engine::{flush, monitor};
 use crate::replication::log::{Block, Piece};
 use crate::replication::upstream::Halt;
 use crate::resp::{Args, ReplyBuffer, write_request};
-use crate::runtime::features::events::Condition;
+use crate::runtime::features::events::{Condition, Event, emit};
 use crate::runtime::features::{Driver, Host, bus};
 use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 
 /// A command or transaction of the primary may be so large, even if `client-query-buffer-limit` is lower.
 const UNIT_BYTES_MAX: u64 = 2 << 30;
+/// A unit of several cores waits so long for its slots. Their move may itself wait for the stream, as during a migration.
+const SLOTS_WAIT_MAX_MS: u64 = 2000;
 /// The list of one core keeps room for so many commands from one block to the next.
 const KEPT_COMMANDS_MAX: usize = 1024;
 
@@ -45,6 +48,8 @@ pub(super) struct Dealer {
     aside_bytes: usize,
     /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
     awaits_barrier: bool,
+    /// Until this time in monotonic milliseconds, such a unit waits for all slots to move to core 0.
+    awaits_slots_until_ms: Option<u64>,
     /// The offset after the primary's order that this node take over.
     takeover_offset: Option<u64>,
 }
@@ -143,6 +148,7 @@ pub(super) fn take_over_if_ordered(host: &mut impl Host) {
 /// Call this on core 0 at the barrier, when no batch is in flight, right after `Core::owners` has changed.
 pub fn owners_changed(host: &mut impl Host) {
     let (core, ReplicationDriver { dealer, .. }) = host.split();
+    dealer.awaits_slots_until_ms = None;
     if let Some(routes) = &mut dealer.routes {
         routes.owners = core.owners.clone();
         dealer.stream.rewind();
@@ -210,9 +216,9 @@ pub fn apply_if_due(host: &mut impl Host) -> bool {
     is_due
 }
 
-/// Applies what was put aside, also a flush. Either all cores stand at the barrier, or a slow script of this core has
+/// Applies all that was put aside. Either all cores stand at the barrier, or a slow script of this core has
 /// ended. The next script might begin before the barrier does, and the one after that too.
-pub fn apply_with_flush(host: &mut impl Host) {
+pub fn apply_held_units(host: &mut impl Host) {
     if dealer(host).aside_bytes > 0 && may_apply(host) {
         deal_put_aside(host, false);
         primary::resume_if_caught_up(host);
@@ -227,17 +233,20 @@ pub fn apply_now(host: &mut impl Host) {
     }
 }
 
-/// Whether a flush of the primary waits only for the barrier. In a cluster, a slow script of another core is no
+/// Whether a flush or a unit of several cores waits only for the barrier. In a cluster, a slow script of another core is no
 /// obstacle: that core serves nobody until the script has ended, and flushes first then.
 #[inline]
-pub fn is_flush_due(host: &impl Host) -> bool {
-    state(host).dealer.awaits_barrier && may_apply(host) && (host.core().cluster.enabled || !host.core().is_busy())
+pub fn wants_barrier(host: &impl Host) -> bool {
+    state(host).dealer.awaits_barrier
+        && may_apply(host)
+        && !awaits_slots(host)
+        && (host.core().cluster.enabled || !host.core().is_busy())
 }
 
 /// Whether the stream waits only for the keys of the other cores.
 #[inline]
 pub fn wants_loan(host: &impl Host) -> bool {
-    is_flush_due(host) && !host.core().cluster.enabled
+    wants_barrier(host) && !host.core().cluster.enabled
 }
 
 /// Whether this is the connection to the primary, and what was put aside of it may need a loan. It must not be removed
@@ -249,6 +258,19 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
         && !core.cluster.enabled
         && core.are_slots_spread()
         && !core.disk.loading
+}
+
+/// Asks core 0 to take all slots, if the parts of a unit would otherwise go to several files.
+fn request_slots(host: &mut impl Host) {
+    if !host.core().may_borrow() {
+        let until_ms = host.now_ms() + SLOTS_WAIT_MAX_MS;
+        dealer(host).awaits_slots_until_ms.get_or_insert(until_ms);
+        emit(host, Event::UnitSpansFiles);
+    }
+}
+
+fn awaits_slots(host: &impl Host) -> bool {
+    state(host).dealer.awaits_slots_until_ms.is_some_and(|until_ms| host.now_ms() < until_ms)
 }
 
 fn may_apply(host: &impl Host) -> bool {
@@ -286,6 +308,9 @@ fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
     loop {
         match stream.read(&routes) {
             Ok(group) if all_wait || flush_waits && group.has_flush || unit_waits && stream.spans_cores(&routes) => {
+                if stream.spans_cores(&routes) && !group.has_flush {
+                    request_slots(host);
+                }
                 stream.rewind();
                 let dealer = dealer(host);
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);

@@ -150,7 +150,7 @@ impl Feature for SnapshotsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        let can_begin = has_next(host) && !Condition::ApplyingStream.holds(host);
+        let can_begin = has_next(host) && !wants_loan(host) && !Condition::ApplyingStream.holds(host);
         let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
         can_begin || is_due || machine(host).is_over()
     }
@@ -230,6 +230,20 @@ pub fn register_and_ask(host: &mut impl Host, purpose: SaveFor) {
     let now_s = host.core().clock.unix().seconds();
     host.core_mut().node().persistence.saving.begin(purpose, now_s);
     ask(host, purpose, None);
+}
+
+/// Whether the next snapshot waits for [`begin_in_loan`].
+#[inline]
+pub fn wants_loan(host: &impl Host) -> bool {
+    machine(host).awaits_records()
+}
+
+/// Begins the next snapshot if it may. The other cores have sent all their records, and record nothing before its cut.
+pub fn begin_in_loan(host: &mut impl Host) {
+    step(host, |machine, cx| {
+        cx.facts.may_have_relayed_records = false;
+        machine.begin_next(cx);
+    });
 }
 
 /// Keeps the reply to BGSAVE until the cut has begun, so that no later request of its client reaches the snapshot.
@@ -363,6 +377,7 @@ fn facts(host: &impl Host) -> Facts {
         is_replica: core.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.is_busy(),
+        may_have_relayed_records: !core.cluster.enabled && core.are_slots_spread(),
     }
 }
 

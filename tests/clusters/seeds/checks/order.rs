@@ -3,17 +3,12 @@
 //! Two things are taken out of the history first: the writes that `losses` has excused, with the reads that saw them,
 //! and reads on a node that has just lost the slot (docs/cluster.md, "Fail over").
 
-#[path = "../../../blackbox/history/checker.rs"]
-#[allow(dead_code, reason = "no seed flushes")]
-mod checker;
-
-use checker::{Outcome, Step, Transaction};
-
 use super::super::clients::Ledger;
 use super::super::history::{Answer, Exchange, IncidentKind};
 use super::super::plan::Persistence;
 use super::super::roles::Takeover;
 use super::{Story, appends, is_answered, reads};
+use crate::checker::{self, Outcome, Step, Transaction};
 
 /// With `is_torn`, each ledger is checked by itself.
 pub fn check(story: &Story<'_>, is_torn: bool) {

@@ -16,10 +16,12 @@ use super::journal::Tap;
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
+use super::spec::{CommandSpec, Flags, Keys, Run};
 use super::watch::Watches;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, key_slot};
 use crate::keyspace::Keyspace;
+use crate::resp::Args;
 
 /// What one core lends.
 pub struct Loan {
@@ -37,9 +39,15 @@ struct KeyUsers {
     own_expiries: OwnExpiries,
 }
 
-/// What core 0 has borrowed beside the keyspaces: from core 1, core 2 and so on, with the number of each one's taps.
+/// What core 0 has borrowed beside the keyspaces.
 #[derive(Default)]
-pub struct Loans(Vec<(KeyUsers, usize)>);
+pub struct Loans {
+    /// From core 1, core 2 and so on, with the number of each one's taps. It is empty for a core that is no lender.
+    parts: Vec<(KeyUsers, usize)>,
+    lenders: CoreSet,
+    /// Some cores with slots are no lenders.
+    is_partial: bool,
+}
 
 /// What must happen before core 0 can run a request that needs all keys.
 pub enum Lack {
@@ -68,6 +76,11 @@ impl Loan {
         Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users }
     }
 
+    /// What stands for a core that is no lender. Any use of its keys panics.
+    fn nothing() -> Loan {
+        Loan { keyspace: Keyspace::without_databases(), taps: Vec::new(), users: KeyUsers::default() }
+    }
+
     /// Gives the keys back to the core that they were taken from.
     pub fn put_back(mut self, core: &mut Core) {
         let now = core.keyspace.now().max(self.keyspace.now());
@@ -85,16 +98,16 @@ impl Core {
         self.owners.cores_count() > 1
     }
 
-    /// Whether this is core 0, and the others have lent it their keys.
+    /// Whether this is core 0, and others have lent it their keys.
     #[inline]
     pub fn is_borrowing(&self) -> bool {
-        !self.loans.0.is_empty()
+        !self.loans.parts.is_empty()
     }
 
     /// Whether this core can use every key of the node now.
     #[inline]
     pub fn has_all_keys(&self) -> bool {
-        self.id == CoreId::FIRST && (!self.are_slots_spread() || self.is_borrowing())
+        self.id == CoreId::FIRST && (!self.are_slots_spread() || self.is_borrowing() && !self.loans.is_partial)
     }
 
     /// Whether core 0 may record changes of other cores' keys. It may not if these have append-only files of their own:
@@ -105,13 +118,14 @@ impl Core {
 
     /// The jobs that have locked keys which this core can use.
     pub fn active_key_moves(&self) -> impl Iterator<Item = &KeyMoves> {
-        let borrowed = self.loans.0.iter().map(|(users, _)| &users.key_moves);
+        let borrowed = self.loans.parts.iter().map(|(users, _)| &users.key_moves);
         [&self.key_moves].into_iter().chain(borrowed).filter(|moves| moves.is_active())
     }
 }
 
 /// What keeps core 0 from running a request that needs all keys. `call` is the request, unless it is a transaction.
-pub fn lack(core: &Core, call: Option<&Call<'_>>) -> Option<Lack> {
+/// `owners` returns the cores of its keys, if these are known.
+pub fn lack(core: &Core, call: Option<&Call<'_>>, owners: impl FnOnce() -> Option<CoreSet>) -> Option<Lack> {
     if let Some(call) = call.filter(|call| call.may_wait() && !call.caller.must_not_wait) {
         let slots = slots_to_gather(core, call)?;
         // A blocking command is tried first: it may not have to wait.
@@ -119,7 +133,29 @@ pub fn lack(core: &Core, call: Option<&Call<'_>>) -> Option<Lack> {
             return Some(Lack::Slots(slots));
         }
     }
-    (!core.has_all_keys()).then(|| if core.may_borrow() { Lack::Loan } else { Lack::AllSlots })
+    let are_here = |owners: CoreSet| owners.iter().all(|owner| owner == core.id || core.loans.lenders.contains(owner));
+    let has_keys = core.has_all_keys() || core.is_borrowing() && owners().is_some_and(are_here);
+    (!has_keys).then(|| if core.may_borrow() { Lack::Loan } else { Lack::AllSlots })
+}
+
+/// The cores that own the keys of a command. `None` unless it uses only keys, and only those at fixed places.
+pub fn owners_of(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Option<CoreSet> {
+    use Keys::{At, Counted, CountedPairs, Into, IntoCounted, Pair, Range};
+    let has_fixed_places = matches!(
+        spec.keys,
+        At(..) | Pair(..) | Into(..) | Range { .. } | Counted { .. } | CountedPairs { .. } | IntoCounted { .. }
+    );
+    if !has_fixed_places || !matches!(spec.run, Run::OnKeys(_)) || spec.flags.has(Flags::SORTS) {
+        return None;
+    }
+    let mut owners = CoreSet::default();
+    for index in keys::indexes(spec, args).ok()? {
+        owners.insert(core.owners.owner(key_slot(&args[index])));
+        if owners.iter().count() == core.owners.cores_count() {
+            break;
+        }
+    }
+    Some(owners)
 }
 
 /// The slots of a request's keys, unless this core owns them all.
@@ -130,12 +166,18 @@ pub fn slots_to_gather(core: &Core, call: &Call<'_>) -> Option<Vec<Slot>> {
     slots.iter().any(|slot| core.owners.owner(*slot) != core.id).then_some(slots)
 }
 
-/// Gives core 0 the loans of all other cores that have slots, in their order.
-pub fn borrow(core: &mut Core, loans: Vec<Loan>) {
+/// Gives core 0 the loans of the other cores that have slots, in their order. Those with `None` keep their keys.
+pub fn borrow(core: &mut Core, loans: Vec<Option<Loan>>) {
     let mut keyspaces = Vec::with_capacity(loans.len());
-    for Loan { keyspace, mut taps, users } in loans {
+    for (loan, owner) in loans.into_iter().zip((1..).map(CoreId::new)) {
+        if loan.is_some() {
+            core.loans.lenders.insert(owner)
+        } else {
+            core.loans.is_partial = true
+        }
+        let Loan { keyspace, mut taps, users } = loan.unwrap_or_else(Loan::nothing);
         keyspaces.push(keyspace);
-        core.loans.0.push((users, taps.len()));
+        core.loans.parts.push((users, taps.len()));
         core.journal.borrowed_taps_mut().append(&mut taps);
     }
     core.keyspace.borrow_all(core.owners.table(), keyspaces);
@@ -143,20 +185,22 @@ pub fn borrow(core: &mut Core, loans: Vec<Loan>) {
 }
 
 /// Takes from core 0 what [`borrow`] has given it.
-pub fn end(core: &mut Core) -> Vec<Loan> {
+pub fn end(core: &mut Core) -> Vec<Option<Loan>> {
     // What a flush has left to be freed is no reason to evict keys.
     super::memory_limit::enter_spared(core);
-    let all = core.keyspace.return_all().into_iter().zip(take(&mut core.loans.0));
+    let Loans { parts, lenders, .. } = take(&mut core.loans);
+    let all = core.keyspace.return_all().into_iter().zip(parts);
     let taps = core.journal.borrowed_taps_mut();
     let loan = |(keyspace, (users, count))| Loan { keyspace, taps: taps.drain(..count).collect(), users };
-    let loans = all.map(loan).collect();
+    let loans =
+        all.map(loan).zip(1..).map(|(loan, owner)| lenders.contains(CoreId::new(owner)).then_some(loan)).collect();
     super::attention::settings_changed(core);
     loans
 }
 
 /// The cores whose keys this one has borrowed.
 pub fn lenders(core: &Core) -> impl Iterator<Item = CoreId> + use<> {
-    (1..=core.loans.0.len()).map(CoreId::new)
+    core.loans.lenders.iter()
 }
 
 /// This core's keyspace and those that it has borrowed, with their owners.
@@ -172,7 +216,7 @@ pub fn as_owner<T>(core: &mut Core, owner: CoreId, work: impl FnOnce(&mut Core) 
     }
     let (borrowed, mut loans) = (core.keyspace.enter_borrowed(owner), take(&mut core.loans));
     let id = replace(&mut core.id, owner);
-    let users = &mut loans.0[owner.index() - 1].0;
+    let users = &mut loans.parts[owner.index() - 1].0;
     users.swap_with(core);
     let result = work(core);
     users.swap_with(core);
@@ -184,7 +228,7 @@ pub fn as_owner<T>(core: &mut Core, owner: CoreId, work: impl FnOnce(&mut Core) 
 /// The watches and the blocked clients that may concern a key.
 pub(super) fn users_of<'c>(core: &'c mut Core, key: &[u8]) -> (&'c mut Watches, &'c mut Blocked) {
     let lender = core.is_borrowing().then(|| core.owners.owner(key_slot(key)).index().checked_sub(1)).flatten();
-    match lender.map(|index| &mut core.loans.0[index].0) {
+    match lender.map(|index| &mut core.loans.parts[index].0) {
         Some(users) => (&mut users.watches, &mut users.blocked),
         None => (&mut core.watches, &mut core.blocked),
     }
@@ -192,13 +236,13 @@ pub(super) fn users_of<'c>(core: &'c mut Core, key: &[u8]) -> (&'c mut Watches, 
 
 /// Whether the borrowed keys that a client watches are unchanged.
 pub(super) fn are_watches_intact(core: &Core, client_id: u64) -> bool {
-    core.loans.0.iter().all(|(users, _)| users.watches.are_intact(&core.keyspace, client_id) != Some(false))
+    core.loans.parts.iter().all(|(users, _)| users.watches.are_intact(&core.keyspace, client_id) != Some(false))
 }
 
 /// Serves the clients that wait for borrowed keys which have changed, so that they come before the next request.
 pub fn serve_blocked_clients(core: &mut Core) {
     for lender in lenders(core) {
-        if core.loans.0[lender.index() - 1].0.blocked.has_ready() {
+        if core.loans.parts[lender.index() - 1].0.blocked.has_ready() {
             as_owner(core, lender, blocking::serve);
         }
     }

@@ -25,9 +25,14 @@ struct Lent {
 }
 
 impl Keyspace {
-    /// Takes everything out. What is left has no database, so any use of a key panics.
+    /// What stands in the place of a keyspace that is elsewhere. Any use of a key panics.
+    pub fn without_databases() -> Keyspace {
+        Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru })
+    }
+
+    /// Takes everything out, and leaves a keyspace [`Keyspace::without_databases`].
     pub fn lend(&mut self) -> Keyspace {
-        let mut empty = Keyspace::new(KeyspaceOptions { databases: 0, hash_seeds: [0; 4], access: AccessPolicy::Lru });
+        let mut empty = Keyspace::without_databases();
         empty.now = self.now;
         std::mem::replace(self, empty)
     }
@@ -57,7 +62,8 @@ impl Keyspace {
 
     /// The keyspaces that this one has borrowed.
     pub fn borrowed(&self) -> impl Iterator<Item = &Keyspace> {
-        self.borrowed.iter().flat_map(|borrowed| &borrowed.keyspaces).map(|lent| &lent.keyspace)
+        let all = self.borrowed.iter().flat_map(|borrowed| &borrowed.keyspaces).map(|lent| &lent.keyspace);
+        all.filter(|keyspace| keyspace.databases() > 0)
     }
 
     /// Puts the keyspace of `lender` in the place of this one, until [`Keyspace::leave_borrowed`] gets the result.

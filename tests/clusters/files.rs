@@ -118,7 +118,7 @@ fn a_change_of_several_cores_is_whole_or_absent_after_a_loss_of_power() {
 }
 
 #[test]
-fn without_cluster_mode_the_slots_gather_for_append_only_files() {
+fn without_cluster_mode_append_only_files_begin_while_the_slots_are_spread() {
     simulate(2, |_| {
         let node = Node::new(0, &format!("{OPTIONS} --active-cores all --appendonly yes --appendfsync always"));
         node.start();
@@ -127,6 +127,7 @@ fn without_cluster_mode_the_slots_gather_for_append_only_files() {
         wait_until("the slots spread", || node.field("INFO cores", "slot_cores").as_deref() == Some("2"));
         node.must("MSET a 1 b 2 c 3");
         node.client().ask_all(&["CONFIG SET appendonly yes", "INCR a", "INCR b", "RENAME b d", "WAITAOF 1 0 0"]);
+        assert_eq!(node.field("INFO cores", "slot_cores").as_deref(), Some("2"));
         node.lose_power();
         node.restart();
         assert_eq!(node.ask("MGET a c d"), "['2', '3', '3']");

@@ -1,6 +1,7 @@
 //! Whole clusters on a simulated Linux. docs/simulation.md says how to run, replay and shrink a seed.
 
 #[path = "../blackbox/history/checker.rs"]
+#[allow(dead_code, reason = "the black-box tests use the rest")]
 mod checker;
 mod clocks;
 mod cluster;

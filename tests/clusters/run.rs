@@ -88,7 +88,8 @@ pub fn simulate(seeds_count: u64, simulation: impl FnOnce(u64) + Send + 'static)
     let simulation = Simulation::new(|seed, _| simulation(seed));
     let chosen: Option<u64> = std::env::var("SLOTCORE_SIM_SEED").ok().map(|seed| seed.parse().expect("a seed"));
     let seeds_count = std::env::var("SLOTCORE_SIM_SEEDS").map_or(seeds_count, |count| count.parse().expect("a count"));
-    for seed in chosen.map_or(0..seeds_count, |seed| seed..seed + 1) {
+    let first = std::env::var("SLOTCORE_SIM_FIRST").map_or(0, |first| first.parse().expect("a seed"));
+    for seed in chosen.map_or(first..first + seeds_count, |seed| seed..seed + 1) {
         let Outcome { is_passed, log } = simulation.run(seed, "");
         if chosen.is_some() {
             print!("{log}");

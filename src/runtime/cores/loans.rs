@@ -1,5 +1,5 @@
-//! The way of loans (`engine::loans`) between core 0 and each other core. The meetings of the barrier say when a loan
-//! is there. It cannot travel in an envelope, because a core without its keys must open none.
+//! The way of loans (`engine::loans`) between core 0 and each other core. A loan
+//! cannot travel in an envelope, because a core without its keys must open none.
 
 #![allow(unsafe_code)]
 
@@ -39,9 +39,14 @@ impl LoanLink {
         assert!(self.to.push(Parcel(Box::new(loan))).is_ok(), "a core has one loan");
     }
 
+    /// Whether [`LoanLink::receive`] has something to return.
+    pub fn has_arrived(&self) -> bool {
+        !self.from.is_empty()
+    }
+
     /// # Panics
     /// The other core has sent nothing.
     pub fn receive(&mut self) -> Loan {
-        *self.from.pop().expect("the loan was sent before the last meeting").0
+        *self.from.pop().expect("the loan has arrived").0
     }
 }

@@ -77,11 +77,15 @@ impl CoreServer {
 
     #[inline]
     fn wants_barrier(&self) -> bool {
+        self.has_request_for_barrier() || self.wants_loan()
+    }
+
+    #[inline]
+    fn has_request_for_barrier(&self) -> bool {
         self.waits.first(Until::Barrier).is_some()
             || self.at_barrier.amid.is_some()
             || replication::stream::wants_barrier(self)
             || relocation::wants_barrier(self)
-            || self.wants_loan()
     }
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
@@ -99,23 +103,30 @@ impl CoreServer {
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
+        if self.lending.is_outside_of_barrier() {
+            return self.leave_with_keys();
+        }
         let is_lent = self.lending.is_under_way();
         let meeting =
             self.mesh.barrier.poll(self.core.clock.monotonic_us(), !self.core.pause.is_at_barrier && !is_lent);
+        if is_lent && matches!(meeting, Meeting::Complete(all) if all.ends_call()) && self.run_loan_outside() {
+            return self.leave_with_keys();
+        }
         if is_lent && meeting != Meeting::Waiting && self.step_loan() {
             // The messages of core 0 can wait for the next turn, unless they begin a cut.
             return self.meet(self.connections.is_output_held, clock);
         }
         match meeting {
-            Meeting::Waiting => {
-                self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
-                if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
-            }
+            Meeting::Waiting => self.spin_or_sleep(),
             Meeting::Complete(all) if !all.ends_call() => {
                 if !all.has_messages && !is_lent {
                     self.begin_step(all);
                 }
-                if self.lending.is_under_way() { self.meet(true, clock) } else { self.arrive(false, clock) }
+                if self.lending.is_under_way() {
+                    self.meet(self.loan_needs_all_cores(), clock)
+                } else {
+                    self.arrive(false, clock)
+                }
             }
             Meeting::Complete(_) | Meeting::Left => {
                 self.at_barrier.stopped_at = None;
@@ -123,6 +134,25 @@ impl CoreServer {
                 BarrierStep::Left
             }
         }
+    }
+
+    /// Announces that this core is about to sleep after [`BarrierStep::Sleep`]. Returns false if it must not.
+    pub fn begin_wait_at_barrier(&mut self) -> bool {
+        if self.lending.is_outside_of_barrier() { self.mesh.begin_wait_for_loan() } else { self.mesh.begin_wait() }
+    }
+
+    /// The call has ended during a loan. This core goes on as soon as it has its keys.
+    fn leave_with_keys(&mut self) -> BarrierStep {
+        if !self.try_end_loan() {
+            return self.spin_or_sleep();
+        }
+        self.at_barrier.stopped_at = None;
+        BarrierStep::Left
+    }
+
+    fn spin_or_sleep(&mut self) -> BarrierStep {
+        self.at_barrier.polls_count = SPINS_MAX.min(self.at_barrier.polls_count + 1);
+        if self.at_barrier.polls_count < SPINS_MAX { BarrierStep::Spin } else { BarrierStep::Sleep }
     }
 
     /// No message is in flight, so the core that `all` names runs its request, or the next step of it.
@@ -160,11 +190,12 @@ impl CoreServer {
 
     /// Sends this core's messages, and arrives at the next meeting.
     fn meet(&mut self, has_messages: bool, clock: &mut TurnClock) -> BarrierStep {
+        let wants_loan = self.wants_loan() && !self.lending.is_about_to_run();
         let report = Report {
             has_messages,
-            wants_loan: self.wants_loan(),
+            wants_loan,
             has_transaction: self.at_barrier.checked.is_some(),
-            wanted_by: self.wants_barrier().then_some(self.core.id),
+            wanted_by: (wants_loan || self.has_request_for_barrier()).then_some(self.core.id),
             is_mid_request: self.at_barrier.amid.is_some(),
         };
         self.mesh.flush();

@@ -10,6 +10,9 @@
 //!
 //! A meeting of the barrier stands between these steps. Because no request is in flight, these requests never see the
 //! later write of a pipeline without the earlier one, and they stand in the log where they have run.
+//!
+//! If all requests of the queue name their keys, the barrier ends as soon as the keys are lent. Core 0 returns those that
+//! it does not need before it runs the queue, and only the owners of the others wait for it.
 
 #![allow(unsafe_code)]
 
@@ -21,9 +24,9 @@ use super::message::Departure;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::engine::loans::{self, Lack, Loan};
-use crate::runtime::cores::loans::LoanLink;
+
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::{relocation, replication, snapshots};
 
@@ -34,6 +37,8 @@ pub struct Lending {
     next_step: Option<Step>,
     /// Core 0: the work for the next loan. It is newer than any work of its client that has a `Wait`.
     queue: VecDeque<Work>,
+    /// Core 0: the cores whose keys the loan under way needs. `None` if all cores must stand still.
+    owners: Option<CoreSet>,
     /// Core 0: the clients with queued work whose input has ended. If their last command blocks, they are closed.
     ended: Vec<ClientRef>,
     /// Core 0: the suspended script needs a loan for its next slice.
@@ -44,12 +49,24 @@ pub struct Lending {
 enum Step {
     Run,
     TakeBack,
+    /// No meeting follows. The core waits only for its keys.
+    AwaitKeys,
 }
 
 impl Lending {
     /// Whether the keys of some cores are away.
     pub fn is_under_way(&self) -> bool {
         self.next_step.is_some()
+    }
+
+    /// Whether core 0 runs the queue after the next meeting.
+    pub fn is_about_to_run(&self) -> bool {
+        matches!(self.next_step, Some(Step::Run))
+    }
+
+    /// Whether the barrier has ended, and this core has not got its keys back.
+    pub fn is_outside_of_barrier(&self) -> bool {
+        matches!(self.next_step, Some(Step::AwaitKeys))
     }
 
     /// Drops the queued work that must not run for a client that is leaving.
@@ -65,10 +82,12 @@ impl CoreServer {
     /// Whether this is core 0, and it waits for a loan.
     #[inline]
     pub(super) fn wants_loan(&self) -> bool {
-        !self.lending.queue.is_empty()
-            || self.lending.is_slice_due
-            || replication::stream::wants_loan(self)
-            || snapshots::wants_loan(self)
+        !self.lending.queue.is_empty() || self.wants_loan_beside_queue()
+    }
+
+    #[inline]
+    fn wants_loan_beside_queue(&self) -> bool {
+        self.lending.is_slice_due || replication::stream::wants_loan(self) || snapshots::wants_loan(self)
     }
 
     /// Lets work wait until core 0 has the keys that it lacks.
@@ -87,36 +106,73 @@ impl CoreServer {
     /// Begins a loan. All cores stand at the barrier, and no message is in flight.
     pub(super) fn begin_loan(&mut self) {
         self.lending.next_step = Some(Step::Run);
+        self.lending.owners = self.owners_for_loan();
         if self.is_lender() {
             // SAFETY: while `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
             unsafe { self.mesh.loans[0].send(Loan::take(&mut self.core)) };
         }
     }
 
-    /// Takes the next step of the loan. Returns false after the last one.
+    /// Whether the loan that has just begun must keep all cores at the barrier.
+    pub(super) fn loan_needs_all_cores(&self) -> bool {
+        self.lending.owners.is_none()
+    }
+
+    /// Takes the step of the loan that follows a meeting. Returns false after the last one.
     pub(super) fn step_loan(&mut self) -> bool {
-        if let Some(Step::Run) = self.lending.next_step {
-            if self.core.id == CoreId::FIRST {
-                self.run_with_loans();
-            }
-            self.lending.next_step = Some(Step::TakeBack);
-            return true;
+        if !self.lending.is_about_to_run() {
+            assert!(self.try_end_loan(), "the keys were sent back before the meeting");
+            return false;
         }
+        if self.core.id == CoreId::FIRST {
+            self.run_with_loans();
+        }
+        self.lending.next_step = Some(Step::TakeBack);
+        true
+    }
+
+    /// A meeting has ended the barrier. Returns true if that was before core 0 ran the queue, which it does now.
+    pub(super) fn run_loan_outside(&mut self) -> bool {
+        let was_due = self.lending.is_about_to_run() && self.step_loan();
+        if was_due {
+            self.lending.next_step = Some(Step::AwaitKeys);
+        }
+        was_due
+    }
+
+    /// Takes this core's keys back. Returns false if they have not come yet.
+    pub(super) fn try_end_loan(&mut self) -> bool {
         if self.is_lender() {
+            if !self.mesh.loans[0].has_arrived() {
+                return false;
+            }
             self.mesh.loans[0].receive().put_back(&mut self.core);
             writer::on_keys_arrived(self);
         }
         self.lending.next_step = None;
-        false
+        true
     }
 
     fn is_lender(&self) -> bool {
         (1..self.core.owners.cores_count()).contains(&self.core.id.index())
     }
 
+    fn owners_for_loan(&self) -> Option<CoreSet> {
+        if self.wants_loan_beside_queue() || self.core.pause.is_at_barrier {
+            return None;
+        }
+        self.lending.queue.iter().try_fold(CoreSet::default(), |mut all, work| {
+            all.extend(work.owners(&self.core)?);
+            Some(all)
+        })
+    }
+
     fn run_with_loans(&mut self) {
         let links = &mut self.mesh.loans[..self.core.owners.cores_count() - 1];
-        let mut lent: Vec<Loan> = links.iter_mut().map(LoanLink::receive).collect();
+        let mut lent: Vec<Option<Loan>> = links.iter_mut().map(|link| Some(link.receive())).collect();
+        if let Some(owners) = self.lending.owners {
+            self.send_back(&mut lent, owners);
+        }
         if self.core.may_borrow() && !lent.is_empty() {
             self.core.stats.loans += 1;
             loans::borrow(&mut self.core, lent);
@@ -127,16 +183,25 @@ impl CoreServer {
             // Append-only files have begun meanwhile, so the work must wait for its slots.
             self.run_queue();
         }
-        for (link, loan) in self.mesh.loans.iter_mut().zip(lent) {
-            // SAFETY: each lender waits for the next meeting.
-            unsafe { link.send(loan) };
-        }
-        if snapshots::wants_loan(self) {
+        if snapshots::wants_loan(self) && self.loan_needs_all_cores() {
             snapshots::begin_in_loan(self);
         }
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
+        // Before the lenders go on, so that their messages about the same keys come later.
         self.mesh.flush();
+        self.send_back(&mut lent, CoreSet::default());
+    }
+
+    /// Returns the loans of all cores but `kept`.
+    fn send_back(&mut self, lent: &mut [Option<Loan>], kept: CoreSet) {
+        for (loan, owner) in lent.iter_mut().zip((1..).map(CoreId::new)) {
+            if let Some(loan) = loan.take_if(|_| !kept.contains(owner)) {
+                // SAFETY: the lender has done nothing but wait for it.
+                unsafe { self.mesh.loans[owner.index() - 1].send(loan) };
+                self.mesh.wake(owner);
+            }
+        }
     }
 
     fn run_queue(&mut self) {
@@ -149,7 +214,7 @@ impl CoreServer {
             }
             self.serve_clients_of_lenders();
         }
-        if replication::stream::wants_loan(self) {
+        if replication::stream::wants_loan(self) && self.loan_needs_all_cores() {
             replication::stream::apply_held_units(self);
             self.serve_clients_of_lenders();
         }

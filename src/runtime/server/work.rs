@@ -8,7 +8,7 @@ use super::message::Departure;
 use super::replies::scope_of_call;
 use super::waits::Until;
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
+use crate::base::core_id::{CoreId, CoreSet};
 use crate::base::slot::{Slot, SlotSet};
 use crate::engine::accounts;
 use crate::engine::client::{Caller, Endpoint};
@@ -192,12 +192,26 @@ impl Work {
         }
     }
 
+    /// The cores whose keys the work uses. `None` if it may use any key, or more than keys.
+    pub fn owners(&self, core: &Core) -> Option<CoreSet> {
+        match self {
+            Work::Call { call, .. } => loans::owners_of(core, call.command.spec(), &call.args.as_args()),
+            Work::Exec { exec, .. } if !exec.watches => {
+                exec.queue.iter().try_fold(CoreSet::default(), |mut all, one| {
+                    all.extend(loans::owners_of(core, one.command.spec(), &one.args.as_args())?);
+                    Some(all)
+                })
+            }
+            Work::Exec { .. } | Work::Share { .. } => None,
+        }
+    }
+
     /// What core 0 lacks to run work that needs all keys.
     fn lack(&self, core: &Core) -> Option<Lack> {
         match self {
             _ if !(self.caller().needs_all_keys && core.are_slots_spread()) => None,
-            Work::Call { call, .. } => loans::lack(core, Some(&call.as_call())),
-            Work::Exec { .. } | Work::Share { .. } => loans::lack(core, None),
+            Work::Call { call, .. } => loans::lack(core, Some(&call.as_call()), || self.owners(core)),
+            Work::Exec { .. } | Work::Share { .. } => loans::lack(core, None, || self.owners(core)),
         }
     }
 

@@ -181,7 +181,7 @@ impl<B: Backend> Worker<B> {
                 if naps.count() > 0 || !self.is_napping {
                     self.start_nap_timer(NAP);
                 }
-                self.is_waiting = self.server.mesh.begin_wait();
+                self.is_waiting = self.server.begin_wait_at_barrier();
                 self.backend.submit(usize::from(self.is_waiting))?;
             }
         }

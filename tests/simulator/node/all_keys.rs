@@ -35,6 +35,20 @@ fn requests_for_one_slot_need_no_other_core() {
 }
 
 #[test]
+fn a_core_does_not_wait_for_the_end_of_a_loan_that_needs_none_of_its_keys() {
+    for first in 0..4 {
+        let (mut node, [writer, reader], [a, b, c, _]) = standalone("");
+        node.send(writer, &format!("MSET {a} 1 {b} 2"));
+        let has_run = (first..1000).any(|turn| node.step(turn % 4) && node.changes_count() > 0);
+        assert!(has_run);
+        [0, 1, 3].into_iter().for_each(|core| node.hold(core));
+        node.expect(reader, &format!("INCR {c}"), &[":1"]);
+        [0, 1, 3].into_iter().for_each(|core| node.release(core));
+        node.expect(writer, &format!("MGET {a} {b} {c}"), &["+OK", "['1', '2', '1']"]);
+    }
+}
+
+#[test]
 fn a_transaction_sees_that_an_earlier_one_of_the_same_loan_has_changed_its_watched_key() {
     let (mut node, clients, [_, b, c, d]) = standalone("");
     for client in clients {

@@ -491,6 +491,21 @@ impl<M: Mail> Mesh<M> {
         quiet
     }
 
+    /// As [`Mesh::begin_wait`], for a core that waits only for the return of its loan.
+    pub fn begin_wait_for_loan(&mut self) -> bool {
+        self.wakers.begin_wait(self.me);
+        let has_arrived = self.loans[0].has_arrived();
+        if has_arrived {
+            self.end_wait();
+        }
+        !has_arrived
+    }
+
+    /// Wakes a core if it sleeps.
+    pub fn wake(&self, core: CoreId) {
+        self.wakers.wake(core);
+    }
+
     /// Notes that this core is awake and looks into its queues by itself.
     pub fn end_wait(&mut self) {
         self.wakers.end_wait(self.me);

@@ -22,6 +22,7 @@ pub mod random;
 pub mod simulated;
 pub mod slot;
 pub mod sparse;
+pub mod system_memory;
 pub mod tally;
 pub mod text;
 pub mod user_data;

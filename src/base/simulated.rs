@@ -31,7 +31,7 @@ pub fn declare_simulated_system() {
 
 /// Whether the current thread must repeat its run exactly, in either kind of simulation.
 #[inline]
-pub(super) fn must_repeat() -> bool {
+pub fn must_repeat() -> bool {
     is_active() || IS_SYSTEM_SIMULATED.load(Ordering::Relaxed)
 }
 

@@ -27,7 +27,6 @@ const LONG: i128 = i64::MAX as i128;
 
 /// What a group of directives waits for.
 const CRASH: Applies = Later("crash reports");
-const DEFRAG: Applies = Never("the allocator has no defragmentation");
 const ARRAYS: Applies = Never("there are no arrays and no vector sets");
 const RDMA: Applies = Never("there is no RDMA");
 const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
@@ -216,14 +215,14 @@ directives! {
     lazyfree_lazy_user_flush: bool = false; "lazyfree-lazy-user-flush", YesNo, [DEBUG], Now;
     activerehashing: bool = true; "activerehashing", YesNo, [], Never("each slot has a small table of its own");
     jemalloc_bg_thread: bool = true; "jemalloc-bg-thread", YesNo, [], Never("the allocator is not jemalloc");
-    activedefrag: bool = false; "activedefrag", YesNo, [DEBUG], Refused(NO_DEFRAG);
-    active_defrag_ignore_bytes: u64 = 100 << 20; "active-defrag-ignore-bytes", memory(1, LONG), [], DEFRAG;
-    active_defrag_threshold_lower: u32 = 10; "active-defrag-threshold-lower", integer(0, 1000), [], DEFRAG;
-    active_defrag_threshold_upper: u32 = 100; "active-defrag-threshold-upper", integer(0, 1000), [], DEFRAG;
-    active_defrag_cycle_min: u32 = 1; "active-defrag-cycle-min", integer(1, 99), [], DEFRAG;
-    active_defrag_cycle_max: u32 = 25; "active-defrag-cycle-max", integer(1, 99), [], DEFRAG;
-    active_defrag_max_scan_fields: u64 = 1000; "active-defrag-max-scan-fields", integer(1, LONG), [], DEFRAG;
-    active_defrag_cycle_us: u32 = 500; "active-defrag-cycle-us", integer(0, 100_000), [], DEFRAG;
+    activedefrag: bool = true; "activedefrag", YesNo, [DEBUG], Now;
+    active_defrag_ignore_bytes: u64 = 4 << 20; "active-defrag-ignore-bytes", memory(1, LONG), [], Now;
+    active_defrag_threshold_lower: u32 = 10; "active-defrag-threshold-lower", integer(0, 1000), [], Now;
+    active_defrag_threshold_upper: u32 = 30; "active-defrag-threshold-upper", integer(0, 1000), [], Now;
+    active_defrag_cycle_min: u32 = 1; "active-defrag-cycle-min", integer(1, 99), [], Now;
+    active_defrag_cycle_max: u32 = 25; "active-defrag-cycle-max", integer(1, 99), [], Now;
+    active_defrag_max_scan_fields: u64 = 1000; "active-defrag-max-scan-fields", integer(1, LONG), [], Never("every collection is defragmented in slices");
+    active_defrag_cycle_us: u32 = 500; "active-defrag-cycle-us", integer(0, 100_000), [], Now;
     /// Of Valkey 8.1: a primary neither removes expired keys nor evicts, while a tool copies another server into it.
     import_mode: bool = false; "import-mode", YesNo, [], Now;
     hash_seed: String = String::new(); "hash-seed", text_or_unset(), [IMMUTABLE, SENSITIVE], Refused(NO_HASH_SEED);
@@ -443,7 +442,6 @@ directives! {
 }
 
 /// Redis's reason where its allocator cannot move memory either.
-const NO_DEFRAG: &str = "Active defragmentation cannot be enabled: it requires a Redis server compiled with a modified Jemalloc like the one shipped by default with the Redis source distribution";
 
 const NO_HASH_SEED: &str = "Each node chooses a random seed, so a cursor of SCAN is valid on one node only";
 

@@ -12,6 +12,7 @@ pub mod client;
 pub mod command_log;
 pub mod context;
 pub mod core;
+pub mod defragmentation;
 pub mod durations;
 pub mod error;
 mod events;

@@ -1,6 +1,7 @@
 //! What a core counts: calls per command, errors per code, traffic. Merged over cores when INFO asks.
 
 use super::accounts::log::Reason;
+use super::defragmentation::DefragStats;
 use super::durations::{Buckets, Durations};
 use super::table::CommandId;
 use crate::base::hash::HashMap;
@@ -78,6 +79,7 @@ pub struct CoreStats {
     /// Requests of this core's clients that have needed all keys, and how often this core has borrowed those of the others.
     pub requests_for_all_keys: u64,
     pub loans: u64,
+    pub defrag: DefragStats,
     /// When the last call ended or the turn began, monotonic: calls are timed back to back with one clock reading each.
     pub last_instant_ns: u64,
     /// All calls' durations.
@@ -308,6 +310,7 @@ impl CoreStats {
         self.active_cores_changes += other.active_cores_changes;
         self.requests_for_all_keys += other.requests_for_all_keys;
         self.loans += other.loans;
+        self.defrag.merge(&other.defrag);
         self.clients_peak = self.clients_peak.max(other.clients_peak);
         self.commands_ns += other.commands_ns;
         self.turns += other.turns;

@@ -27,6 +27,7 @@ use std::ptr::{self, NonNull};
 
 use bytes::Bytes;
 
+use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::object::Object;
 use super::value::{StringValue, Value};
@@ -202,6 +203,16 @@ fn allocate(layout: Layout) -> NonNull<u8> {
     // SAFETY: the layout has the size of a header at least, so it is not empty.
     let pointer = unsafe { alloc(layout) };
     NonNull::new(pointer).unwrap_or_else(|| handle_alloc_error(layout))
+}
+
+/// Moves the content of a box to a new allocation.
+pub(super) fn reallocate<T>(boxed: &mut Box<T>) {
+    let new = Box::new_uninit();
+    // SAFETY: the old box is read once and overwritten without a drop. Nothing between the two can panic.
+    unsafe {
+        let content = *ptr::read(boxed);
+        ptr::write(boxed, Box::write(new, content));
+    }
 }
 
 /// A borrowed entry. `'a` is the borrow of its owner.
@@ -559,6 +570,30 @@ impl EntryBox {
                     self.at(header.key_offset() + key_len).as_ptr(),
                     bytes.len(),
                 ),
+            }
+        }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        let header = self.borrow().header();
+        let key_len = self.borrow().key_len(header);
+        let layout = header.layout(key_len);
+        if mover.picks(self.pointer.as_ptr(), layout.size()) {
+            let old = std::mem::replace(&mut self.pointer, allocate(layout));
+            // SAFETY: two distinct allocations of this layout. A Bytes and a Box may be moved bit by bit.
+            unsafe {
+                ptr::copy_nonoverlapping(old.as_ptr(), self.pointer.as_ptr(), header.used_bytes(key_len));
+                dealloc(old.as_ptr(), layout);
+            }
+        }
+        let payload = self.at(header.payload_offset());
+        // SAFETY: the payload of each kind is initialised and aligned, and nobody else uses it while the box is borrowed.
+        unsafe {
+            match header.kind() {
+                Kind::Embedded | Kind::Integer => {}
+                Kind::Heap => mover.shared(payload.cast::<Bytes>().as_mut()),
+                Kind::Object => mover.boxed(payload.cast::<Box<Object>>().as_mut()),
             }
         }
     }

@@ -14,6 +14,7 @@ pub use expiring::FIELD_EXPIRY_MAX;
 pub(super) use live::BEFORE_ALL;
 pub use live::LiveHash;
 
+use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
 use crate::base::clock::UnixMillis;
@@ -362,6 +363,20 @@ impl Hash {
             map.insert(field.as_bytes(&mut Default::default()), value.as_bytes(&mut Default::default()));
         }
         self.form = Form::Large(Box::new(map), None);
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(super) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.form {
+            Form::Small(listpack) => {
+                listpack.move_blocks(mover);
+                false
+            }
+            Form::Large(map, expiring) => {
+                mover.with_first(part, map).move_part(part, mover)
+                    | expiring.as_mut().is_some_and(|expiring| mover.with_first(part, expiring).move_part(part, mover))
+            }
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! The width is that of the widest integer ever added: removing does not narrow. Used by sets, which decide when an intset
 //! is too long to stay one.
 
+use super::defragmentation::Mover;
 use super::listpack::Damaged;
 
 const HEADER_BYTES: usize = 8;
@@ -186,6 +187,11 @@ impl IntSet {
         let count = u32::try_from(len).expect("sets keep intsets far below 2^32 integers");
         bytes[4..8].copy_from_slice(&count.to_le_bytes());
         self.bytes = bytes.into_boxed_slice();
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        mover.bytes(&mut self.bytes);
     }
 }
 

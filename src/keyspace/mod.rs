@@ -29,6 +29,7 @@ mod borrowed;
 mod bucket;
 mod compaction;
 mod database;
+mod defragmentation;
 mod dropped;
 mod entry;
 mod eviction;
@@ -81,6 +82,7 @@ use crate::base::slot::{Slot, SlotSet, key_slot};
 
 pub use access::{AccessPolicy, StoredAccess};
 pub use attention::{Happening, Note, NotesWanted};
+pub use defragmentation::MoveCounts;
 pub use eviction::{Evicted, EvictionOrder, EvictionRule};
 pub use export::SlotPlace;
 pub use garbage::{Disposal, LazyFree};
@@ -193,6 +195,7 @@ pub struct Keyspace {
     attention: Attention,
     expire_cursor: maintenance::ExpireCursor,
     compaction: compaction::Compaction,
+    defragmentation: defragmentation::Cursor,
     snapshot: Snapshot,
     touched: Option<Box<export::Touched>>,
     borrowed: Option<Box<borrowed::Borrowed>>,
@@ -223,6 +226,7 @@ impl Keyspace {
             attention: Attention::default(),
             expire_cursor: maintenance::ExpireCursor::default(),
             compaction: compaction::Compaction::default(),
+            defragmentation: defragmentation::Cursor::default(),
             snapshot: Snapshot::default(),
             touched: None,
             borrowed: None,

@@ -1,5 +1,6 @@
 //! Collections as the value of one key: what all kinds have in common.
 
+use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::list::List;
 use super::set::Set;
@@ -137,6 +138,18 @@ impl Object {
             Object::SortedSet(set) => set.dismantle(budget),
             Object::Hash(hash) => hash.dismantle(budget),
             Object::Stream(stream) => stream.dismantle(budget),
+        }
+    }
+
+    /// Moves the allocations of one small part that `mover` picks. Parts are numbered from 0, and any number is allowed.
+    /// Returns true if there may be a later part.
+    pub(super) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        match self {
+            Object::List(list) => list.move_part(part, mover),
+            Object::Set(set) => set.move_part(part, mover),
+            Object::SortedSet(set) => set.move_part(part, mover),
+            Object::Hash(hash) => hash.move_part(part, mover),
+            Object::Stream(stream) => stream.move_part(part, mover),
         }
     }
 }

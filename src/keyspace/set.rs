@@ -3,6 +3,7 @@
 //! Called by the set commands, by SORT, and by the sorted sets that are made from sets. The limits of the small forms come
 //! with every call that adds: the keyspace knows no configuration. A set never changes its form by itself to a smaller one.
 
+use super::defragmentation::Mover;
 use super::hash::LISTPACK_MAX_BYTES;
 use super::intset::{INTSET_MAX_LEN, IntSet};
 use super::listpack::{self, Digits, Element, Listpack, Needle};
@@ -336,6 +337,16 @@ impl Set {
             }
             (Form::Integers(_), _) => unreachable!("an intset changes its form first"),
         }
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(super) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.form {
+            Form::Integers(integers) => integers.move_blocks(mover),
+            Form::Small(listpack) => listpack.move_blocks(mover),
+            Form::Large(map) => return mover.with_first(part, map).move_part(part, mover),
+        }
+        false
     }
 }
 

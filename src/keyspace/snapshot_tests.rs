@@ -117,6 +117,7 @@ proptest! {
                 }
             }
             apply(&mut keyspace, &mut model, db, &key_name(key), operation);
+            keyspace.defragment(budget % 20, &mut |_| key % 3 != 0, &mut MoveCounts::default());
             if budget < 100 && !keyspace.snapshot_slice(budget)
                 && let Some((seen, expected)) = current.take()
             {

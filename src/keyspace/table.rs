@@ -10,6 +10,7 @@
 //! table owns its entries and is moved between cores as a whole: all cores hash with the same seeds.
 
 use super::bucket::{BUCKET_MAX_ENTRIES, Bucket};
+use super::defragmentation::Mover;
 use super::entry::{EntryBox, EntryRef};
 use super::expiry::NEVER;
 use super::hash::Hash;
@@ -414,6 +415,14 @@ impl SlotTable {
             && let Some(only) = directory.merge_around(index)
         {
             self.root = Root::One(only);
+        }
+    }
+
+    /// Moves the allocations of the directory that `mover` picks.
+    pub(super) fn move_directory(&mut self, mover: &mut Mover<'_>) {
+        if let Root::Many(directory) = &mut self.root {
+            mover.boxed(directory);
+            mover.list(&mut directory.buckets);
         }
     }
 }

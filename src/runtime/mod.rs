@@ -79,7 +79,7 @@ pub fn start(
     prepared: impl FnOnce(),
 ) -> Result<(), String> {
     end_with_the_first_panic();
-    process::allocator::configure();
+    process::pages::configure();
     // This may fork a child process that tries out a system call, so it must come before the first thread.
     priority::find_out();
     let cpus = placement::cpus(&config.server_cpulist)?;

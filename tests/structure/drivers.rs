@@ -12,6 +12,7 @@ const ORDER: &[&str] = &[
     "retired",
     "tls",
     "tracking",
+    "defragmentation",
     "busy_script",
     "key_moves",
     "bus",

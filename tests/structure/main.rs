@@ -47,6 +47,7 @@ const UNSAFE_FILES: &[&str] = &[
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
     "runtime/process/allocator.rs",
+    "runtime/process/pages.rs",
     "runtime/net/connection/mod.rs",
     "runtime/net/connection/receive.rs",
     "runtime/process/forbidden.rs",

@@ -75,6 +75,13 @@ const SUBS: &[Sub] = &[
         cluster::kill,
         ("KILL <to|from|all> <node-id>", "Close the bus's connections to a node, from it, or both."),
     ),
+    sub(
+        "DEFRAGMENT",
+        (3, 3),
+        defragment,
+        ok,
+        ("<count>", "On each core, move some of the next so many allocations of keys, at random."),
+    ),
     sub("DIGEST", (2, 2), keys::digest_part, keys::digest, ("", "Show a digest of all data.")),
     sub(
         "DIGEST-VALUE",
@@ -264,6 +271,12 @@ fn pause_cron(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
 fn sleep(_: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let seconds = parse_f64(&args[2]).unwrap_or(0.0);
     crate::base::clock::sleep(Duration::try_from_secs_f64(seconds).unwrap_or_default());
+    Ok(Part::done())
+}
+
+fn defragment(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    let (budget, core) = (usize::try_from(integer(&args[2])?).unwrap_or(0), &mut *cx.core);
+    core.keyspace.defragment(budget, &mut |_| core.random.below(4) > 0, &mut core.stats.defrag.counts);
     Ok(Part::done())
 }
 

@@ -9,6 +9,7 @@
 
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::packed_map::{self, PackedMap};
 
 /// The latest expiry of a field, in the year 4199. Redis has the same limit.
@@ -166,6 +167,14 @@ impl ExpiringFields {
         } else if run.capacity() > 2 * run.len() + RUN_GROWTH_WORDS {
             run.shrink_to_fit();
         }
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        if part == 0 {
+            mover.list(&mut self.order);
+        }
+        self.order.get_mut(part).map(|run| mover.list(run)).is_some() | self.map.move_part(part, mover)
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::node::Node;
+use crate::keyspace::defragmentation::Mover;
 
 /// Nodes between two marks.
 const STRIDE: u64 = if cfg!(test) { 4 } else { 64 };
@@ -130,6 +131,11 @@ impl Index {
             assert!(before <= begin && from <= at && at - from < STRIDE as usize, "a few nodes are counted through");
             begin += node.len();
         }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        mover.queue(&mut self.marks);
     }
 }
 

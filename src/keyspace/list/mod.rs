@@ -21,6 +21,7 @@ mod tests;
 use bytes::Bytes;
 
 use super::listpack::{Digits, Element, Listpack, Needle};
+use crate::keyspace::defragmentation::Mover;
 use fill::Fill;
 use quicklist::Quicklist;
 
@@ -368,6 +369,15 @@ impl List {
             }
             Form::Large(quicklist) => quicklist.remove_matching(needle, nearest, max),
         }
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.form {
+            Form::Small(listpack) => listpack.move_blocks(mover),
+            Form::Large(quicklist) => return mover.with_first(part, quicklist).move_part(part, mover),
+        }
+        false
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::super::listpack::{At, Listpack, Needle};
 use super::fill::Fill;
 use super::{End, Incoming, Item, Part};
+use crate::keyspace::defragmentation::Mover;
 
 /// An element of so many bytes that has a node of its own is kept as it came: coming and going, it is not copied.
 pub(super) const PLAIN_MIN_BYTES: usize = 64 << 10;
@@ -261,6 +262,17 @@ impl Node {
         match &mut self.body {
             Body::Packed(listpack) => listpack,
             Body::Plain(_) => unreachable!("a plain element is alone: whoever asks has checked"),
+        }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        match &mut self.body {
+            Body::Packed(listpack) => listpack.move_blocks(mover),
+            Body::Plain(bytes) => {
+                mover.boxed(bytes);
+                mover.shared(bytes);
+            }
         }
     }
 }

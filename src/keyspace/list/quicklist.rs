@@ -11,6 +11,7 @@ use super::index::Index;
 use super::iter::{Iter, NodeIter};
 use super::node::Node;
 use super::{End, Incoming, Item, Part, Side};
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
 
 /// Only above so many nodes are neighbours merged where Redis would leave them apart: it must not show in the encoding of a
@@ -438,5 +439,14 @@ impl Quicklist {
                 assert_eq!(listpack.len(), node.len(), "a node's count is its listpack's");
             }
         }
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        if part == 0 {
+            mover.queue(&mut self.nodes);
+            self.index.move_blocks(mover);
+        }
+        self.nodes.get_mut(part).map(|node| node.move_blocks(mover)).is_some()
     }
 }

@@ -33,6 +33,7 @@ use encoding::{
 };
 
 use crate::base::number::parse_i64;
+use crate::keyspace::defragmentation::Mover;
 use room::Room;
 
 const HEADER_BYTES: usize = 6;
@@ -548,6 +549,11 @@ impl Listpack {
             COUNT_UNKNOWN => self.finish_length(),
             count => self.finish(usize::from(count) + added),
         }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        self.bytes.move_blocks(mover);
     }
 }
 

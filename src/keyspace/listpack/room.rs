@@ -10,6 +10,7 @@
 
 use std::ops::{Deref, DerefMut};
 
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::room_for;
 
 /// Bytes that grow and shrink anywhere.
@@ -132,6 +133,11 @@ impl Room {
             self.memory = self[..].into();
             self.start = 0;
         }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        mover.bytes(&mut self.memory);
     }
 }
 

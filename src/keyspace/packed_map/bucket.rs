@@ -14,6 +14,7 @@
 
 use std::mem::take;
 
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::entry::{room_for, size_class};
 
 /// Key and value of at most so many bytes together stand in the buffer.
@@ -433,6 +434,16 @@ impl Bucket {
     /// How many large entries stand in front.
     fn large_before(&self, index: usize) -> usize {
         self.key_lengths()[..index].iter().filter(|length| **length == LARGE).count()
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        mover.bytes(&mut self.bytes);
+        if let Some(large) = &mut self.large {
+            mover.boxed(large);
+            mover.list(&mut large.0);
+            large.0.iter_mut().for_each(|entry| mover.bytes(entry));
+        }
     }
 }
 

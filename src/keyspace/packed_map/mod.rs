@@ -21,6 +21,7 @@ use std::hash::{BuildHasher, Hasher};
 use super::object::extrapolate;
 use crate::base::hash::SeededState;
 use crate::base::random::Random;
+use crate::keyspace::defragmentation::Mover;
 use bucket::{Bucket, LargeFigures};
 
 /// Entries per bucket, on average over all buckets, from which on the map grows: those about to be split hold up to twice
@@ -356,6 +357,21 @@ impl PackedMap {
             None => self.segments = vec![vec![bucket]],
         }
         self.buckets_count += 1;
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        if part >= self.buckets_count {
+            return false;
+        }
+        if part == 0 {
+            mover.list(&mut self.segments);
+        }
+        if part.is_multiple_of(SEGMENT_BUCKETS) {
+            mover.list(&mut self.segments[part / SEGMENT_BUCKETS]);
+        }
+        self.bucket_mut(part).move_blocks(mover);
+        true
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::packed_map::PackedMap;
 
 use super::leaf::order;
@@ -141,5 +142,10 @@ impl Large {
         self.tree.check();
         assert_eq!(self.index.len(), self.tree.len());
         self.tree.walk(0, usize::MAX, false).for_each(|(score, member)| assert_eq!(self.score(member), Some(score)));
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        self.index.move_part(part, mover) | self.tree.move_part(part, mover)
     }
 }

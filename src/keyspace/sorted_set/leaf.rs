@@ -6,6 +6,8 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use crate::keyspace::defragmentation::Mover;
+
 /// Entries that a leaf holds at most: one bit each in `is_long`.
 pub const LEAF_MAX: usize = 64;
 /// Longest member that lies among the others.
@@ -190,6 +192,15 @@ impl Leaf {
     /// Members with an allocation of their own.
     pub fn long_count(&self) -> usize {
         self.long.len()
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        mover.list(&mut self.scores);
+        mover.list(&mut self.ends);
+        mover.list(&mut self.bytes);
+        mover.list(&mut self.long);
+        self.long.iter_mut().for_each(|member| mover.bytes(member));
     }
 }
 

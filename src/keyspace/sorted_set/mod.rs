@@ -15,6 +15,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use super::listpack::{Digits, Element, Listpack};
+use crate::keyspace::defragmentation::Mover;
 
 pub use range::{LexBound, LexRange, ScoreRange};
 
@@ -359,6 +360,15 @@ impl SortedSet {
     /// Frees parts, for `Object::dismantle`.
     pub(in crate::keyspace) fn dismantle(&mut self, budget: &mut usize) -> bool {
         if let Form::Large(large) = &mut self.form { large.dismantle(budget) } else { true }
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.form {
+            Form::Packed(packed) => packed.move_blocks(mover),
+            Form::Large(large) => return mover.with_first(part, large).move_part(part, mover),
+        }
+        false
     }
 }
 

@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use crate::base::number::{format_double, format_i64, parse_f64};
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{At, Digits, Element, Listpack, Needle, compare};
 
 use super::range::LexRange;
@@ -173,6 +174,11 @@ impl Packed {
     /// Up to `count` members from a rank on, downwards when `reverse`.
     pub fn walk(&self, rank: usize, count: usize, reverse: bool) -> Walk<'_> {
         Walk { listpack: &self.listpack, at: self.seek(rank), left: count, reverse }
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        self.listpack.move_blocks(mover);
     }
 }
 

@@ -6,6 +6,7 @@
 //! twice.
 
 use super::leaf::{LEAF_MAX, Leaf, order};
+use crate::keyspace::defragmentation::Mover;
 
 /// Children that an inner node has at most.
 const INNER_MAX: usize = 32;
@@ -197,6 +198,31 @@ impl Node {
             }
         }
         true
+    }
+
+    /// Defragments the nodes whose first entry has one of these ranks. That of this node has `first_rank`.
+    fn move_blocks(&mut self, mut first_rank: usize, ranks: &std::ops::Range<usize>, mover: &mut Mover<'_>) {
+        let is_due = ranks.contains(&first_rank);
+        match self {
+            Node::Leaf(leaf) if is_due => {
+                mover.boxed(leaf);
+                leaf.move_blocks(mover);
+            }
+            Node::Leaf(_) => {}
+            Node::Inner(inner) => {
+                if is_due {
+                    mover.boxed(inner);
+                    mover.list(&mut inner.children);
+                    inner.children.iter_mut().for_each(|child| mover.bytes(&mut child.bound.member));
+                }
+                for child in &mut inner.children {
+                    if first_rank < ranks.end && first_rank + child.count > ranks.start {
+                        child.node.move_blocks(first_rank, ranks, mover);
+                    }
+                    first_rank += child.count;
+                }
+            }
+        }
     }
 }
 
@@ -433,6 +459,15 @@ impl OrderTree {
         let mut leaves = 0;
         self.root.for_each_leaf(&mut |_| leaves += 1);
         leaves
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        let ranks = part * LEAF_MAX..(part + 1) * LEAF_MAX;
+        if ranks.start < self.len {
+            self.root.move_blocks(0, &ranks, mover);
+        }
+        ranks.end < self.len
     }
 }
 

@@ -7,6 +7,7 @@ use super::id::StreamId;
 use super::idempotency::{Idempotency, Retention};
 use super::node::{Backward, Fields, Forward, Head, Node};
 use super::nodes::{NodePlace, Nodes};
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Damaged, Listpack};
 use crate::keyspace::object::extrapolate;
 
@@ -390,6 +391,11 @@ impl Log {
     /// How many nodes there are.
     pub fn nodes_count(&self) -> usize {
         self.nodes.len()
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        self.nodes.move_part(part, mover)
     }
 }
 

@@ -11,6 +11,8 @@ mod log;
 mod node;
 mod nodes;
 
+use crate::keyspace::defragmentation::Mover;
+
 #[cfg(test)]
 mod tests;
 
@@ -47,5 +49,10 @@ impl Stream {
     /// Frees parts, for `Object::dismantle`.
     pub(in crate::keyspace) fn dismantle(&mut self, budget: &mut usize) -> bool {
         self.groups.dismantle(budget) && self.log.dismantle(budget)
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        mover.with_first(part, &mut self.log).move_part(part, mover)
     }
 }

@@ -13,6 +13,7 @@
 //! a deleted one is marked and its place is lost until the node goes. Bytes from outside pass [`Node::from_listpack`].
 
 use super::id::StreamId;
+use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{At, Damaged, Element, Iter, Listpack, Needle};
 
 /// The entry is deleted.
@@ -283,6 +284,11 @@ impl Node {
             at = self.listpack.next(end);
         }
         found_deleted == deleted && live.checked_add(deleted) == Some(found)
+    }
+
+    /// Moves the allocations that `mover` picks.
+    pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        self.listpack.move_blocks(mover);
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 
 use super::id::StreamId;
 use super::node::Node;
+use crate::keyspace::defragmentation::Mover;
 
 /// Nodes that stand together.
 const RUN_MAX: usize = if cfg!(test) { 4 } else { 64 };
@@ -143,6 +144,17 @@ impl Nodes {
     pub fn memory_bytes(&self) -> usize {
         let runs: usize = self.runs.iter().map(Vec::capacity).sum();
         runs * size_of::<(StreamId, Node)>() + self.runs.capacity() * size_of::<Vec<(StreamId, Node)>>()
+    }
+
+    /// Defragments one part, for `Object::move_part`.
+    pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        if part == 0 {
+            mover.queue(&mut self.runs);
+        }
+        let Some(run) = self.runs.get_mut(part) else { return false };
+        mover.list(run);
+        run.iter_mut().for_each(|(_, node)| node.move_blocks(mover));
+        true
     }
 }
 

@@ -122,6 +122,12 @@ pub(super) const FAMILIES: &[Family] = &[
         milliseconds("total_eviction_exceeded_time"),
         "Time spent above maxmemory.",
     ),
+    counter("defrag_moves_total", field("active_defrag_hits"), "Allocations that defragmentation has moved."),
+    counter(
+        "defrag_seconds_total",
+        milliseconds("total_active_defrag_time"),
+        "Time during which defragmentation was under way.",
+    ),
     // CPU and cores.
     counter("cpu_seconds_total", CPU_MODES, "CPU time of all threads."),
     gauge("cores", field("cores"), "Threads that can serve clients."),
@@ -259,6 +265,11 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
          rdb_saves_consecutive_failures expired_keys_active slowlog_commands_time_ms_max slowlog_commands_time_ms_sum \
          master_link_up_since_seconds master_current_sync_attempts master_total_sync_attempts \
          total_disconnect_time_sec cluster_info",
+    ),
+    (
+        "a detail of defragmentation",
+        "active_defrag_running active_defrag_misses active_defrag_key_hits active_defrag_key_misses \
+         current_active_defrag_time",
     ),
     ("it lasts for seconds only", "shutdown_in_milliseconds master_failover_state"),
     ("it is always 0 or empty", "aof_pending_rewrite used_cpu_sys_children used_cpu_user_children module"),

@@ -14,6 +14,7 @@
 pub mod aof;
 pub mod bus;
 mod busy_script;
+mod defragmentation;
 mod events;
 pub mod host;
 pub mod key_moves;
@@ -342,6 +343,7 @@ features! {
     scaling: scaling::ScalingDriver,
     relocation: relocation::RelocationDriver,
     tracking: tracking::TrackingDriver,
+    defragmentation: defragmentation::DefragDriver,
     metrics: metrics::MetricsDriver,
     // Last, because the journal is discarded after its `end_turn`.
     aof_relay: aof::relay::RelayDriver,

@@ -10,12 +10,11 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ops::Deref;
 
-use libmimalloc_sys::{mi_malloc, mi_option_t, mi_realloc};
+use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc};
 use mimalloc::MiMalloc;
 
 use crate::base::block_size::block_bytes;
 use crate::engine::core::MemoryFigures;
-use crate::keyspace::Keyspace;
 
 thread_local! {
     static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };
@@ -26,21 +25,8 @@ pub struct CountingAllocator;
 
 /// Every block of mimalloc is aligned like this. Its functions that take an alignment are slower.
 const PLAIN_ALIGN: usize = 8;
-
-/// The numbers of two options in mimalloc.h. Its Rust bindings have no names for them.
-const PURGE_DELAY_MS: mi_option_t = 15;
-const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
-
-/// Makes mimalloc keep free pages for 100 ms before it returns them to the system, unless its environment variables say
-/// otherwise. With its default of 10 ms, the memory of a replaced large value is often gone before the next one arrives,
-/// and the page faults cost as much as the rest of the SET. The delay for whole segments, which is the product of the two
-/// options, stays at 100 ms. Must be called before the first thread starts.
-pub fn configure() {
-    for (option, value) in [(PURGE_DELAY_MS, 100), (ARENA_PURGE_MULTIPLIER, 1)] {
-        // SAFETY: this only stores a number, and no other thread reads it yet.
-        unsafe { libmimalloc_sys::mi_option_set_default(option, value) };
-    }
-}
+/// A block of up to this size is copied when it shrinks to a smaller size class.
+const SHRUNK_BYTES_MAX: usize = 64 << 10;
 
 /// What a layout counts as. Its size is padded to its alignment, which gives it a block that is aligned.
 #[inline]
@@ -93,6 +79,15 @@ unsafe impl GlobalAlloc for CountingAllocator {
             let new = Layout::from_size_align_unchecked(new_size, layout.align()).pad_to_align();
             count(counted_layout(new) - counted_layout(layout));
             match layout.align() {
+                // mimalloc would keep a block of up to twice the size, which would waste what no count shows.
+                ..=PLAIN_ALIGN if layout.size() <= SHRUNK_BYTES_MAX && counted_layout(new) < counted_layout(layout) => {
+                    let smaller = mi_malloc(new.size()).cast::<u8>();
+                    if !smaller.is_null() {
+                        smaller.copy_from_nonoverlapping(pointer, new_size);
+                        mi_free(pointer.cast());
+                    }
+                    smaller
+                }
                 ..=PLAIN_ALIGN => mi_realloc(pointer.cast(), new.size()).cast(),
                 _ => MiMalloc.realloc(pointer, layout.pad_to_align(), new.size()),
             }
@@ -174,37 +169,6 @@ pub fn figures() -> MemoryFigures {
     MemoryFigures { allocated_bytes: ALLOCATED_BYTES.with(Cell::get) }
 }
 
-/// Returns this thread's free pages to the system (MEMORY PURGE).
-pub fn purge() {
-    // SAFETY: takes no pointers; collects the calling thread's own heap.
-    unsafe { libmimalloc_sys::mi_collect(true) }
-}
-
-/// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
-/// that allocates does that by itself.
-pub fn collect() {
-    // SAFETY: takes no pointers; collects the calling thread's own heap.
-    unsafe { libmimalloc_sys::mi_collect(false) }
-}
-
-/// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
-pub fn compact(keyspace: &mut Keyspace) {
-    const BUCKETS_COUNT: usize = 256;
-    const USED_PERCENT: usize = 75;
-    keyspace.compact_some(BUCKETS_COUNT, &mut |array| {
-        use libmimalloc_sys::{
-            mi_heap_contains_block, mi_heap_get_default, mi_is_in_heap_region, mi_unsafe_heap_page_is_under_utilized,
-        };
-        // SAFETY: the array is a live allocation. The first two tests show that it is in a page of this thread.
-        unsafe {
-            let (heap, block) = (mi_heap_get_default(), array.cast_mut().cast());
-            mi_is_in_heap_region(block)
-                && mi_heap_contains_block(heap, block)
-                && mi_unsafe_heap_page_is_under_utilized(heap, block, USED_PERCENT)
-        }
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,14 +176,6 @@ mod tests {
     /// As in the program: else nothing would be counted but what `Uncounted` takes off.
     #[global_allocator]
     static INSTALLED: CountingAllocator = CountingAllocator;
-
-    /// Fails if another version of mimalloc has other numbers or other defaults.
-    #[test]
-    fn the_options_for_purging_have_their_known_defaults() {
-        // SAFETY: this only reads a number.
-        let read = |option| unsafe { libmimalloc_sys::mi_option_get(option) };
-        assert_eq!([PURGE_DELAY_MS, ARENA_PURGE_MULTIPLIER].map(read), [10, 10]);
-    }
 
     #[test]
     fn what_is_allocated_and_freed_balances() {

@@ -5,6 +5,7 @@ pub mod forbidden;
 pub mod idle_cpus;
 pub mod log;
 pub mod open_files;
+pub mod pages;
 pub mod placement;
 pub mod priority;
 pub mod supervisor;

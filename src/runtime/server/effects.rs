@@ -112,7 +112,7 @@ impl CoreServer {
             },
             Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),
             Effect::DiskFault(fault) => writer::add_fault(self, fault),
-            Effect::PurgeMemory => crate::runtime::process::allocator::purge(),
+            Effect::PurgeMemory => crate::runtime::process::pages::purge(),
             Effect::Follow(order) => replication::primary::follow(self, order),
             Effect::Cluster(actions) => bus::act(self, actions),
             Effect::Migration(order) => migration::carry_out(self, order),

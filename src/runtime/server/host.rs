@@ -12,6 +12,7 @@ use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
 use crate::base::folder;
+use crate::base::system_memory::{self, kib_line};
 use crate::config::Config;
 use crate::engine::host::{CpuTime, CpuTimes, Host, ProcessMemory};
 use crate::runtime::cores::census::Census;
@@ -36,14 +37,14 @@ impl Process {
 impl Host for Process {
     fn memory(&self) -> ProcessMemory {
         ProcessMemory {
-            resident_bytes: kib_line("/proc/self/status", "VmRSS:"),
-            system_bytes: kib_line("/proc/meminfo", "MemTotal:"),
+            resident_bytes: kib_line("/proc/self/status", "VmRSS:").unwrap_or(0),
+            system_bytes: system_memory::machine_bytes().unwrap_or(0),
             peak_allocated_bytes: self.census.ledger.allocated_peak_bytes(),
         }
     }
 
     fn huge_pages_bytes(&self) -> u64 {
-        kib_line("/proc/self/smaps_rollup", "AnonHugePages:")
+        kib_line("/proc/self/smaps_rollup", "AnonHugePages:").unwrap_or(0)
     }
 
     fn cpu_times(&self) -> CpuTimes {
@@ -124,13 +125,6 @@ fn write_through(path: &Path, like: &Path, content: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// The number of KiB behind a name in one of the kernel's tables, in bytes; 0 when it cannot be read.
-fn kib_line(path: &str, name: &str) -> u64 {
-    let text = fs::read_to_string(path).unwrap_or_default();
-    let value = text.lines().find_map(|line| line.strip_prefix(name));
-    value.and_then(|value| value.trim().trim_end_matches(" kB").parse::<u64>().ok()).unwrap_or(0) * 1024
-}
-
 fn cpu_time(who: UsageWho) -> CpuTime {
     let micros = |time: TimeVal| time.tv_sec().max(0).unsigned_abs() * 1_000_000 + time.tv_usec().max(0).unsigned_abs();
     let usage = |usage: Usage| CpuTime { user_us: micros(usage.user_time()), system_us: micros(usage.system_time()) };
@@ -143,10 +137,10 @@ mod tests {
 
     #[test]
     fn the_kernel_s_tables_are_read() {
-        assert!(kib_line("/proc/self/status", "VmRSS:") > 1 << 20);
-        assert!(kib_line("/proc/meminfo", "MemTotal:") > 1 << 24);
-        assert_eq!(kib_line("/proc/self/status", "Nothing:"), 0);
-        assert_eq!(kib_line("/proc/nothing", "VmRSS:"), 0);
+        assert!(kib_line("/proc/self/status", "VmRSS:").unwrap_or(0) > 1 << 20);
+        assert!(kib_line("/proc/meminfo", "MemTotal:").unwrap_or(0) > 1 << 24);
+        assert_eq!(kib_line("/proc/self/status", "Nothing:").unwrap_or(0), 0);
+        assert_eq!(kib_line("/proc/nothing", "VmRSS:").unwrap_or(0), 0);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::CoreServer;
 use super::tick;
 use super::upkeep::{SLICE_NS, Upkeep};
 use crate::keyspace::ExpireRound;
-use crate::runtime::process::allocator;
+use crate::runtime::process::pages;
 
 /// Allocations freed between two looks at the clock: some microseconds.
 const FREED_PER_LOOK: usize = 64;
@@ -58,14 +58,14 @@ impl CoreServer {
             }
         }
         if !is_asked {
-            allocator::compact(&mut self.core.keyspace);
+            pages::compact(&mut self.core.keyspace);
         }
     }
 
     /// A tick: a round of compaction begins if one is due. A core that is never idle gets only this slice.
     pub fn begin_compacting(&mut self) {
         self.core.keyspace.begin_compaction();
-        allocator::compact(&mut self.core.keyspace);
+        pages::compact(&mut self.core.keyspace);
     }
 
     /// A tick: another round through the keys with a time to live begins, unless the last one still has something to do.

@@ -174,7 +174,6 @@ const fn lines(section: Section, name: &'static str, value: fn(&Figures<'_>) -> 
 }
 
 const NO_FORK: &str = "no process is forked";
-const NO_DEFRAG: &str = "the allocator has no defragmentation";
 const NO_IO_THREADS: &str = "cores are not I/O threads";
 const ONE_CHANNEL: &str = "the primary keeps the stream during a full synchronisation";
 const NO_MODULES: &str = "there are no modules";
@@ -293,7 +292,7 @@ pub const FIELDS: &[Field] = &[
     always(Memory, "mem_overhead_db_hashtable_rehashing", "0", "no table is rehashed as a whole"),
     is(Memory, "mem_aof_buffer", |f| f.append.buffer_bytes.to_string()),
     always(Memory, "mem_allocator", "mimalloc", "the only one built in"),
-    always(Memory, "active_defrag_running", "0", NO_DEFRAG),
+    is(Memory, "active_defrag_running", |f| f.stats.defrag.effort_percent.to_string()),
     is(Memory, "lazyfree_pending_objects", |f| f.lazyfree_pending.to_string()),
     is(Memory, "lazyfreed_objects", |f| f.keyspace.lazyfreed_objects.to_string()),
     //
@@ -390,12 +389,12 @@ pub const FIELDS: &[Field] = &[
     always(Stats, "total_forks", "0", NO_FORK),
     is(Stats, "migrate_cached_sockets", |f| f.migrate_sockets.to_string()),
     is(Stats, "slave_expires_tracked_keys", |f| f.own_expiries.to_string()),
-    always(Stats, "active_defrag_hits", "0", NO_DEFRAG),
-    always(Stats, "active_defrag_misses", "0", NO_DEFRAG),
-    always(Stats, "active_defrag_key_hits", "0", NO_DEFRAG),
-    always(Stats, "active_defrag_key_misses", "0", NO_DEFRAG),
-    always(Stats, "total_active_defrag_time", "0", NO_DEFRAG),
-    always(Stats, "current_active_defrag_time", "0", NO_DEFRAG),
+    is(Stats, "active_defrag_hits", |f| f.stats.defrag.counts.hits.to_string()),
+    is(Stats, "active_defrag_misses", |f| f.stats.defrag.counts.misses.to_string()),
+    is(Stats, "active_defrag_key_hits", |f| f.stats.defrag.counts.key_hits.to_string()),
+    is(Stats, "active_defrag_key_misses", |f| f.stats.defrag.counts.key_misses.to_string()),
+    is(Stats, "total_active_defrag_time", |f| f.stats.defrag.total_ms.to_string()),
+    is(Stats, "current_active_defrag_time", |f| f.stats.defrag.current_ms.to_string()),
     is(Stats, "tracking_total_keys", |f| f.tracked_keys.to_string()),
     is(Stats, "tracking_total_items", |f| f.tracked_items.to_string()),
     is(Stats, "tracking_total_prefixes", |f| f.common.tracking_prefixes_count.to_string()),

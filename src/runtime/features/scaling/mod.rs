@@ -11,8 +11,8 @@ use crate::engine::relocation::clients::{self, Aim, ClientLoad};
 use crate::engine::relocation::load::{Rebalancing, SlotCosts};
 use crate::engine::relocation::scaling::{Context, CoreLoad, Scaler, Step};
 use crate::engine::relocation::{Layout, Relocation};
-use crate::runtime::process::allocator;
 use crate::runtime::process::idle_cpus::IdleCpus;
+use crate::runtime::process::pages;
 
 /// The shortest period. The first tick after it ends it.
 const PERIOD_MS: u64 = 80;
@@ -132,7 +132,7 @@ fn collect_memory(host: &mut impl Host) {
     own.has_had_slots |= has_slots;
     if own.has_had_slots && !has_slots && now_ms >= own.collected_ms + COLLECT_EVERY_MS {
         own.collected_ms = now_ms;
-        allocator::collect();
+        pages::collect();
     }
 }
 

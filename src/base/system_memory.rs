@@ -1,0 +1,100 @@
+//! What Linux says about memory: its tables in /proc, and the limit of the process's cgroup (v1 and v2).
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// `maxmemory` above this share of the container's limit leaves too little for buffers and fragmentation.
+const MAXMEMORY_MAX_PERCENT: u64 = 80;
+/// The share that warnings advise.
+pub const MAXMEMORY_ADVISED_PERCENT: u64 = 70;
+
+/// The number of KiB behind `name` in one of the kernel's tables, in bytes. `None` if it cannot be read.
+pub fn kib_line(path: &str, name: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    value.trim().trim_end_matches(" kB").parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The physical memory of the machine, in bytes.
+pub fn machine_bytes() -> Option<u64> {
+    kib_line("/proc/meminfo", "MemTotal:")
+}
+
+/// The lowest limit of this process's cgroup and of those above it, in bytes. `None` unless it is below the machine's memory.
+pub fn container_limit_bytes() -> Option<u64> {
+    let read = |path: &Path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    // Some runtimes show the limit as the memory of the machine.
+    lowest_limit(&read).filter(|bytes| *bytes <= machine_bytes().unwrap_or(1 << 60))
+}
+
+/// Whether the kernel may kill a node before `maxmemory` (0 for none) stops its growth.
+pub fn is_maxmemory_unsafe(maxmemory_bytes: u64, limit_bytes: u64) -> bool {
+    maxmemory_bytes == 0
+        || u128::from(maxmemory_bytes) * 100 > u128::from(limit_bytes) * u128::from(MAXMEMORY_MAX_PERCENT)
+}
+
+fn lowest_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let (groups, mounts) = (read("/proc/self/cgroup".as_ref())?, read("/proc/self/mountinfo".as_ref())?);
+    let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
+    files.filter_map(|file| read(&file)?.trim().parse().ok()).min()
+}
+
+/// The files with limits for this process, if this line of mountinfo is a hierarchy of cgroups that controls memory.
+///
+/// ```text
+/// mountinfo   id parent device root mount-point options ... - type source super-options
+/// cgroup      id:controllers:path
+/// ```
+fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
+    let (place, kind) = mount.split_once(" - ")?;
+    let has = |list: &str, name: &str| list.split(',').any(|item| item == name);
+    let (controller, file) = match kind.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => ("", "memory.max"),
+        ["cgroup", _, options] if has(options, "memory") => ("memory", "memory.limit_in_bytes"),
+        _ => return None,
+    };
+    let mut paths =
+        place.split(' ').skip(3).map(|path| PathBuf::from(path.replace("\\040", " ").replace("\\134", "\\")));
+    let (root, mount_point) = (paths.next()?, paths.next()?);
+    let mut memberships = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+    let (_, group) = memberships.find(|(controllers, _)| has(controllers, controller))?;
+    Some(
+        Path::new(group).strip_prefix(root).ok()?.ancestors().map(|level| mount_point.join(level).join(file)).collect(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V2: &str = "24 1 0:5 / /proc rw - proc proc rw\n30 24 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw,nsdelegate";
+
+    fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let all = [&[("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts)], files].concat();
+        lowest_limit(&|path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| format!("{text}\n")))
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_group_and_its_parents_counts() {
+        assert_eq!(limit("0::/", V2, &[("/cg/memory.max", "500")]), Some(500));
+        assert_eq!(limit("0::/", V2, &[("/cg/memory.max", "max")]), None);
+        let files = [("/cg/a/b/c/memory.max", "max"), ("/cg/a/b/memory.max", "900"), ("/cg/a/memory.max", "700")];
+        assert_eq!(limit("0::/a/b/c", V2, &files), Some(700));
+        assert_eq!(limit("0::/other", V2, &files), None);
+    }
+
+    #[test]
+    fn a_container_with_cgroup_v1_sees_its_group_at_the_mount_point() {
+        let mounts = "31 24 0:27 /docker/x /cg/cpu ro - cgroup cgroup rw,cpu\n32 24 0:28 /docker/x /cg/memory ro - cgroup cgroup rw,memory";
+        let files = [("/cg/memory/memory.limit_in_bytes", "300")];
+        assert_eq!(limit("5:cpu,cpuacct:/y\n4:memory:/docker/x\n0::/", mounts, &files), Some(300));
+    }
+
+    #[test]
+    fn maxmemory_must_be_set_and_leave_a_fifth() {
+        assert_eq!(
+            [0, 1, 800, 801, u64::MAX].map(|bytes| is_maxmemory_unsafe(bytes, 1000)),
+            [true, false, false, true, true]
+        );
+    }
+}

@@ -1,0 +1,228 @@
+//! When the cores defragment, and how hard: a state machine of core 0.
+//!
+//! *Waste* is the resident memory that is not allocated. Some of it is out of reach: stacks, receive buffers, Lua, and
+//! pages with blocks that cannot move. So what a fruitless round leaves is the *floor*, and only waste above it counts.
+//!
+//! ```text
+//! idle      until the waste exceeds `active-defrag-ignore-bytes` and `active-defrag-threshold-lower`
+//! release   each core returns its empty pages. If little waste is left, or the last round was fruitless: idle
+//! round     each core moves the blocks of its keys out of sparse pages (`keyspace::defragmentation`). Then: release
+//! ```
+
+use crate::config::Config;
+use crate::keyspace::MoveCounts;
+
+/// A round empties only one in so many of the pages of other threads. Their blocks need new pages first, so emptying all
+/// at once could nearly double the resident size.
+pub const FOREIGN_WINDOWS_COUNT: u64 = 8;
+/// The work goes on until the waste is below its threshold divided by this. A smaller gain counts as none.
+const GOAL_DIVISOR: u64 = 4;
+/// One in so many is next to nothing.
+const FEW_DIVISOR: u64 = 64;
+
+/// The node's memory at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    pub used_bytes: u64,
+    pub waste_bytes: u64,
+    /// How many changes of keys there have been.
+    pub changes_count: u64,
+}
+
+/// What one core, or all, have done in a round.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outcome {
+    pub counts: MoveCounts,
+    /// Blocks in sparse pages of other threads that wait for a later round.
+    pub deferred_count: u64,
+}
+
+/// What all cores must do. Each answers `Release` and `Round` once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    Release,
+    Round {
+        number: u64,
+        effort_percent: u32,
+    },
+    /// The round under way gets this share of a busy core's time.
+    Effort(u32),
+}
+
+/// What INFO shows.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DefragStats {
+    pub counts: MoveCounts,
+    /// Core 0 only: the effort, or 0. For how long the node has been defragmenting, now and in all.
+    pub effort_percent: u32,
+    pub current_ms: u64,
+    pub total_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Idle,
+    Release,
+    Round,
+}
+
+/// The state of the machine.
+#[derive(Default)]
+pub struct Defragmenter {
+    phase: Phase,
+    answers_count: usize,
+    floor_bytes: u64,
+    rounds_count: u64,
+    fruitless_count: u64,
+    /// The reading before the last round of this run, and what that round has done.
+    last_round: Option<(Reading, Outcome)>,
+    effort_percent: u32,
+}
+
+impl DefragStats {
+    pub fn merge(&mut self, other: &DefragStats) {
+        self.counts.add(other.counts);
+        self.effort_percent += other.effort_percent;
+        self.current_ms += other.current_ms;
+        self.total_ms += other.total_ms;
+    }
+}
+
+impl Defragmenter {
+    /// The share of a busy core's time that the rounds take. 0 if there are none.
+    pub fn effort_percent(&self) -> u32 {
+        self.effort_percent
+    }
+
+    /// Takes a periodic reading.
+    pub fn on_reading(&mut self, reading: Reading, config: &Config) -> Option<Order> {
+        self.floor_bytes = self.floor_bytes.min(reading.waste_bytes);
+        match self.phase {
+            Phase::Idle if reading.waste_bytes - self.floor_bytes > threshold_bytes(reading, config) => {
+                self.phase = Phase::Release;
+                Some(Order::Release)
+            }
+            Phase::Round if self.effort_for(reading, config) != self.effort_percent => {
+                self.effort_percent = self.effort_for(reading, config);
+                Some(Order::Effort(self.effort_percent))
+            }
+            _ => None,
+        }
+    }
+
+    /// One of `cores_count` cores has answered. Returns true if it was the last: [`Defragmenter::advance`] must follow.
+    pub fn on_answer(&mut self, outcome: Outcome, cores_count: usize) -> bool {
+        if let Some((_, sum)) = &mut self.last_round {
+            sum.counts.add(outcome.counts);
+            sum.deferred_count += outcome.deferred_count;
+        }
+        self.answers_count = (self.answers_count + 1) % cores_count;
+        self.answers_count == 0
+    }
+
+    /// Begins the next phase. Without a reading, the work ends.
+    pub fn advance(&mut self, reading: Option<Reading>, config: &Config) -> Option<Order> {
+        if self.phase == Phase::Round {
+            self.phase = Phase::Release;
+            return Some(Order::Release);
+        }
+        let Some(reading) = reading.filter(|reading| self.is_round_due(*reading, config)) else {
+            *self = Defragmenter { floor_bytes: self.floor_bytes, rounds_count: self.rounds_count, ..Self::default() };
+            return None;
+        };
+        self.rounds_count += 1;
+        (self.phase, self.effort_percent) = (Phase::Round, self.effort_for(reading, config));
+        self.last_round = Some((reading, Outcome::default()));
+        Some(Order::Round { number: self.rounds_count, effort_percent: self.effort_percent })
+    }
+
+    fn is_round_due(&mut self, now: Reading, config: &Config) -> bool {
+        let goal_bytes = threshold_bytes(now, config) / GOAL_DIVISOR;
+        if let Some((before, Outcome { counts, deferred_count })) = self.last_round {
+            let sparse_count = counts.hits + deferred_count;
+            // Writes may have wasted as much as the round has gained.
+            let keeps_up = sparse_count > counts.misses / FEW_DIVISOR
+                && now.changes_count.saturating_sub(before.changes_count) > sparse_count / FEW_DIVISOR;
+            let has_gained = now.waste_bytes + goal_bytes < before.waste_bytes;
+            self.fruitless_count = if has_gained || keeps_up { 0 } else { self.fruitless_count + 1 };
+            let has_deferred = deferred_count > counts.misses / FEW_DIVISOR;
+            if self.fruitless_count >= if has_deferred { FOREIGN_WINDOWS_COUNT } else { 1 } {
+                self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
+            }
+        }
+        now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
+    }
+
+    /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one.
+    fn effort_for(&self, reading: Reading, config: &Config) -> u32 {
+        let percent = reading.waste_bytes.saturating_sub(self.floor_bytes) * 100 / reading.used_bytes.max(1);
+        let (lower, most) = (config.active_defrag_threshold_lower, config.active_defrag_cycle_max);
+        let range = config.active_defrag_threshold_upper.saturating_sub(lower).max(1);
+        let (above, least) =
+            (percent.saturating_sub(lower.into()).min(range.into()), config.active_defrag_cycle_min.min(most));
+        least + (most - least) * above as u32 / range
+    }
+}
+
+fn threshold_bytes(reading: Reading, config: &Config) -> u64 {
+    config.active_defrag_ignore_bytes.max(reading.used_bytes / 100 * u64::from(config.active_defrag_threshold_lower))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of 1000 MiB in use.
+    fn wasted(mebibytes: u64) -> Reading {
+        Reading { used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: 0 }
+    }
+
+    fn begun(mebibytes: u64) -> (Defragmenter, Config) {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        assert_eq!(machine.on_reading(wasted(mebibytes), &config), Some(Order::Release));
+        assert!(matches!(machine.advance(Some(wasted(mebibytes)), &config), Some(Order::Round { .. })));
+        (machine, config)
+    }
+
+    /// Ends a round that has moved half of the blocks. Returns whether another one follows.
+    fn goes_on(machine: &mut Defragmenter, deferred_count: u64, reading: Reading) -> bool {
+        let counts = MoveCounts { hits: 1000, misses: 1000, ..MoveCounts::default() };
+        assert!(machine.on_answer(Outcome { counts, deferred_count }, 1));
+        assert_eq!(machine.advance(Some(reading), &Config::default()), Some(Order::Release));
+        machine.advance(Some(reading), &Config::default()).is_some()
+    }
+
+    #[test]
+    fn little_waste_costs_nothing_and_empty_pages_cost_no_round() {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        assert_eq!(machine.on_reading(wasted(90), &config), None);
+        assert_eq!(machine.on_reading(wasted(500), &config), Some(Order::Release));
+        assert_eq!(machine.advance(Some(wasted(5)), &config), None);
+    }
+
+    #[test]
+    fn the_effort_grows_with_the_waste() {
+        let (mut machine, config) = begun(101);
+        assert_eq!(machine.effort_percent(), 1);
+        assert_eq!(machine.on_reading(wasted(200), &config), Some(Order::Effort(13)));
+        assert_eq!(machine.on_reading(wasted(5000), &config), Some(Order::Effort(25)));
+    }
+
+    #[test]
+    fn waste_that_no_round_removes_is_left_alone_until_it_grows() {
+        let (mut machine, config) = begun(500);
+        assert!(goes_on(&mut machine, 0, wasted(300)));
+        assert!(!goes_on(&mut machine, 0, wasted(300)));
+        assert_eq!(machine.on_reading(wasted(390), &config), None);
+        assert_eq!(machine.on_reading(wasted(100), &config), None);
+        assert_eq!(machine.on_reading(wasted(210), &config), Some(Order::Release));
+    }
+
+    #[test]
+    fn rounds_go_on_beside_writes_and_until_all_pages_of_other_threads_have_had_their_turn() {
+        let (mut machine, _) = begun(300);
+        assert!((1..20).all(|round| goes_on(&mut machine, 0, Reading { changes_count: round * 500, ..wasted(300) })));
+        assert_eq!((1..20).find(|_| !goes_on(&mut machine, 500, wasted(300))), Some(FOREIGN_WINDOWS_COUNT));
+    }
+}

@@ -1,0 +1,179 @@
+//! The driver of defragmentation (`engine::defragmentation`): core 0's readings, and every core's slices.
+
+use crate::base::core_id::CoreId;
+use crate::base::{simulated, system_memory};
+use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
+use crate::keyspace::MoveCounts;
+use crate::runtime::features::{Driver, Feature, Host};
+use crate::runtime::process::pages;
+
+/// The length of a slice while no request waits.
+const SLICE_NS: i64 = 50_000;
+/// Blocks between two looks at the clock.
+const BLOCKS_PER_LOOK: usize = 64;
+/// While no key changes, core 0 reads the resident size only so often.
+const QUIET_READING_MS: u64 = 1000;
+/// After a core has taken in what others have freed, it pauses so many times as long as that took.
+const COLLECT_PAUSE_FACTOR: u64 = 20;
+
+/// What the cores tell each other about defragmentation.
+pub enum DefragMessage {
+    Order(Order),
+    Answer(Outcome),
+}
+
+/// One core's state.
+#[derive(Default)]
+pub struct DefragDriver {
+    round: Option<Round>,
+    /// While any core is in a round: when this one next takes in its blocks that others have freed, in monotonic
+    /// nanoseconds.
+    collect_at_ns: Option<u64>,
+    /// Core 0 only.
+    machine: Defragmenter,
+    peak_bytes: u64,
+    /// The last tick, and the last reading with its count of changes. Times are monotonic milliseconds.
+    ticked_ms: u64,
+    last_reading: (u64, u64),
+}
+
+/// One core's part in a round. Time that passes earns credit, and slices spend it.
+struct Round {
+    window: u64,
+    effort_percent: u32,
+    credit_ns: i64,
+    credited_at_ns: u64,
+    outcome: Outcome,
+}
+
+impl Feature for DefragDriver {
+    type Message = DefragMessage;
+
+    fn receive(host: &mut impl Host, _: CoreId, message: DefragMessage) {
+        let (core, own) = host.split::<Self>();
+        match message {
+            DefragMessage::Order(Order::Release) => {
+                own.collect_at_ns = None;
+                let begun_ns = core.nanos.now_ns();
+                pages::purge();
+                core.note_latency("active-defrag-cycle", core.nanos.now_ns().saturating_sub(begun_ns));
+                Self::send(host, CoreId::FIRST, DefragMessage::Answer(Outcome::default()));
+            }
+            DefragMessage::Order(Order::Round { number, effort_percent }) => {
+                let (window, credited_at_ns) = (number % FOREIGN_WINDOWS_COUNT, core.nanos.now_ns());
+                own.round =
+                    Some(Round { window, effort_percent, credit_ns: 0, credited_at_ns, outcome: Outcome::default() });
+                own.collect_at_ns = (core.facts.cores_count > 1).then_some(credited_at_ns);
+            }
+            DefragMessage::Order(Order::Effort(percent)) => {
+                own.round.iter_mut().for_each(|round| round.effort_percent = percent)
+            }
+            DefragMessage::Answer(outcome) => {
+                if own.machine.on_answer(outcome, core.facts.cores_count) {
+                    let (reading, (core, own)) = (read(host), host.split::<Self>());
+                    let order = own.machine.advance(reading, &core.config);
+                    give(host, order);
+                }
+            }
+        }
+    }
+
+    fn tick(host: &mut impl Host) {
+        let (core, own) = host.split::<Self>();
+        if let Some(due_ns) = own.collect_at_ns.as_mut().filter(|due_ns| **due_ns <= core.nanos.now_ns()) {
+            let begun_ns = core.nanos.now_ns();
+            pages::releasing_at_once(pages::collect);
+            *due_ns = begun_ns + COLLECT_PAUSE_FACTOR * core.nanos.now_ns().saturating_sub(begun_ns);
+        }
+        if core.id == CoreId::FIRST {
+            watch(host);
+        }
+    }
+
+    #[inline]
+    fn has_work(host: &impl Host) -> bool {
+        host.state::<Self>().round.as_ref().is_some_and(|round| round.credit_ns >= SLICE_NS)
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        host.state::<Self>().round.is_some()
+    }
+
+    #[inline]
+    fn work_between_turns(host: &mut impl Host, is_asked: bool) {
+        if Self::needs_short_timer(host) {
+            work(host, is_asked);
+        }
+    }
+}
+
+/// Does a slice of the round, if there is credit for one.
+#[cold]
+fn work(host: &mut impl Host, is_asked: bool) {
+    let (core, own) = host.split::<DefragDriver>();
+    let (Some(round), begun_ns) = (&mut own.round, core.nanos.now_ns()) else { return };
+    let percent = if is_asked { round.effort_percent } else { core.config.active_defrag_cycle_max };
+    let passed_ns = begun_ns.saturating_sub(std::mem::replace(&mut round.credited_at_ns, begun_ns));
+    let credit_max_ns = (i64::from(core.config.active_defrag_cycle_us) * 1000).max(2 * SLICE_NS);
+    round.credit_ns = credit_max_ns.min(round.credit_ns + (passed_ns * u64::from(percent) / 100).cast_signed());
+    // Requests wait for a slice only if the core has had no idle moment for it.
+    let (needed_ns, slice_ns) = if is_asked { (2 * SLICE_NS, round.credit_ns) } else { (SLICE_NS, SLICE_NS) };
+    if round.credit_ns < needed_ns {
+        return;
+    }
+    let (mut counts, mut has_more, mut spent_ns) = (MoveCounts::default(), core.config.activedefrag, 0);
+    pages::releasing_at_once(|| {
+        while has_more && spent_ns < slice_ns.unsigned_abs() {
+            let deferred_count = &mut round.outcome.deferred_count;
+            has_more =
+                pages::defragment(&mut core.keyspace, BLOCKS_PER_LOOK, round.window, &mut counts, deferred_count);
+            spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
+        }
+    });
+    round.credit_ns -= spent_ns.cast_signed();
+    round.outcome.counts.add(counts);
+    core.stats.defrag.counts.add(counts);
+    core.note_latency("active-defrag-cycle", spent_ns);
+    if let Some(round) = own.round.take_if(|_| !has_more) {
+        core.keyspace.rewind_defragmentation();
+        DefragDriver::send(host, CoreId::FIRST, DefragMessage::Answer(round.outcome));
+    }
+}
+
+/// Keeps the times for INFO, and gives the machine a reading (core 0).
+fn watch(host: &mut impl Host) {
+    let (now_ms, (core, own)) = (host.now_ms(), host.split::<DefragDriver>());
+    let (stats, passed_ms) = (&mut core.stats.defrag, now_ms - std::mem::replace(&mut own.ticked_ms, now_ms));
+    stats.effort_percent = own.machine.effort_percent();
+    match stats.effort_percent {
+        0 => stats.current_ms = 0,
+        _ => (stats.current_ms, stats.total_ms) = (stats.current_ms + passed_ms, stats.total_ms + passed_ms),
+    }
+    let ((read_ms, read_changes_count), changes_count) = (own.last_reading, core.ledger.changes());
+    if changes_count != read_changes_count || now_ms >= read_ms + QUIET_READING_MS {
+        own.last_reading = (now_ms, changes_count);
+        let (reading, (core, own)) = (read(host), host.split::<DefragDriver>());
+        let order = reading.and_then(|reading| own.machine.on_reading(reading, &core.config));
+        give(host, order);
+    }
+}
+
+/// `None` if the node must not defragment now. Simulated nodes share one process, whose size tells nothing about them.
+fn read(host: &mut impl Host) -> Option<Reading> {
+    let (core, own) = host.split::<DefragDriver>();
+    let used_bytes = u64::try_from(core.ledger.settle(core.allocated_bytes())).unwrap_or(0);
+    own.peak_bytes = own.peak_bytes.max(used_bytes);
+    let may_have_waste = own.peak_bytes > core.config.active_defrag_ignore_bytes;
+    if !may_have_waste || !core.config.activedefrag || core.disk.loading || simulated::must_repeat() {
+        return None;
+    }
+    let waste_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?.saturating_sub(used_bytes);
+    Some(Reading { used_bytes, waste_bytes, changes_count: core.ledger.changes() })
+}
+
+fn give(host: &mut impl Host, order: Option<Order>) {
+    if let Some(order) = order {
+        DefragDriver::send_to_all(host, || DefragMessage::Order(order));
+    }
+}

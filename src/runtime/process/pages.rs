@@ -1,0 +1,124 @@
+//! The allocator's pages: which ones are sparse, and when empty ones go back to the system.
+//!
+//! A page has blocks of one size, and belongs to the thread that has first allocated from it. Any thread may free a block,
+//! but only the owner can use the room again, or give the page up.
+
+#![allow(unsafe_code)]
+
+use std::ffi::c_long;
+use std::ptr::null_mut;
+use std::sync::OnceLock;
+
+use libmimalloc_sys::{
+    mi_collect, mi_heap_get_default, mi_heap_t, mi_is_in_heap_region, mi_option_get, mi_option_set,
+    mi_option_set_default, mi_option_t, mi_unsafe_heap_page_is_under_utilized,
+};
+
+use crate::engine::defragmentation::FOREIGN_WINDOWS_COUNT;
+use crate::keyspace::{Keyspace, MoveCounts};
+
+/// The numbers of two options in mimalloc.h. Its Rust bindings have no names for them.
+const PURGE_DELAY_MS: mi_option_t = 15;
+const ARENA_PURGE_MULTIPLIER: mi_option_t = 24;
+/// Defragmentation empties pages of which at most so much is used.
+const SPARSE_PERCENT: usize = 90;
+/// Addresses belong to the windows of defragmentation in stripes of this size, which is eight times the largest shared page.
+const WINDOW_STRIPE_BYTES: u64 = 4 << 20;
+
+/// Makes mimalloc keep free pages for 100 ms before it returns them to the system, unless its environment variables say
+/// otherwise. With its default of 10 ms, the memory of a replaced large value is often gone before the next one arrives,
+/// and the page faults cost as much as the rest of the SET. The delay for whole segments, which is the product of the two
+/// options, stays at 100 ms. Must be called before the first thread starts.
+pub fn configure() {
+    for (option, value) in [(PURGE_DELAY_MS, 100), (ARENA_PURGE_MULTIPLIER, 1)] {
+        // SAFETY: this only stores a number, and no other thread reads it yet.
+        unsafe { mi_option_set_default(option, value) };
+    }
+}
+
+/// Runs `work`, and returns each page that it empties to the system at once. Thousands of them at a later moment would
+/// stall the core.
+pub fn releasing_at_once(work: impl FnOnce()) {
+    static USUAL_DELAY_MS: OnceLock<c_long> = OnceLock::new();
+    // SAFETY: an option is one aligned word, which mimalloc reads anew for each page. Other threads may see either value
+    // meanwhile. Both are valid, and the last one that is stored is the usual one.
+    unsafe {
+        let usual_ms = *USUAL_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY_MS));
+        // A negative delay means never.
+        mi_option_set(PURGE_DELAY_MS, usual_ms.min(0));
+        work();
+        mi_option_set(PURGE_DELAY_MS, usual_ms);
+    }
+}
+
+/// Returns this thread's free pages to the system (MEMORY PURGE).
+pub fn purge() {
+    // SAFETY: takes no pointers; collects the calling thread's own heap.
+    unsafe { mi_collect(true) }
+}
+
+/// Takes in the blocks of this thread that other threads have freed, so that empty pages can serve any thread. A thread
+/// that allocates does that by itself.
+pub fn collect() {
+    // SAFETY: takes no pointers; collects the calling thread's own heap.
+    unsafe { mi_collect(false) }
+}
+
+/// Moves arrays of the keyspace out of this thread's pages that are partly empty: one slice of the round.
+pub fn compact(keyspace: &mut Keyspace) {
+    const BUCKETS_COUNT: usize = 256;
+    const USED_PERCENT: usize = 75;
+    // SAFETY: the array is a live allocation.
+    keyspace.compact_some(BUCKETS_COUNT, &mut |array| unsafe { is_sparse(array, mi_heap_get_default(), USED_PERCENT) });
+}
+
+/// Moves blocks out of sparse pages, as [`Keyspace::defragment`]. Pages of other threads must be nearly empty, or lie in
+/// this window, which is below [`FOREIGN_WINDOWS_COUNT`]. Adds their other blocks to `deferred_count`.
+pub fn defragment(
+    keyspace: &mut Keyspace,
+    budget: usize,
+    window: u64,
+    counts: &mut MoveCounts,
+    deferred_count: &mut u64,
+) -> bool {
+    // SAFETY: the keyspace passes addresses within live allocations.
+    let mut picks = |block: *const u8| unsafe {
+        if !is_sparse(block, null_mut(), SPARSE_PERCENT) {
+            return false;
+        }
+        let is_due = block.addr() as u64 / WINDOW_STRIPE_BYTES % FOREIGN_WINDOWS_COUNT == window
+            || is_sparse(block, mi_heap_get_default(), SPARSE_PERCENT)
+            || is_sparse(block, null_mut(), 100 / FOREIGN_WINDOWS_COUNT as usize);
+        *deferred_count += u64::from(!is_due);
+        is_due
+    };
+    keyspace.defragment(budget, &mut picks, counts)
+}
+
+/// Whether at most `used_percent` of the block's page is used, and new blocks do not go there. The page must belong to
+/// `heap`, unless that is null.
+///
+/// # Safety
+/// `block` points into a live allocation.
+#[inline]
+unsafe fn is_sparse(block: *const u8, heap: *mut mi_heap_t, used_percent: usize) -> bool {
+    // SAFETY: the live block keeps its page. mimalloc only compares counters of that page and follows no pointer in it, so
+    // an owner that changes them meanwhile can make the answer outdated, but nothing worse.
+    unsafe {
+        mi_is_in_heap_region(block.cast())
+            && mi_unsafe_heap_page_is_under_utilized(heap, block.cast_mut().cast(), used_percent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails if another version of mimalloc has other numbers or other defaults.
+    #[test]
+    fn the_options_for_purging_have_their_known_defaults() {
+        // SAFETY: this only reads a number.
+        let read = |option| unsafe { mi_option_get(option) };
+        assert_eq!([PURGE_DELAY_MS, ARENA_PURGE_MULTIPLIER].map(read), [10, 10]);
+    }
+}

@@ -423,7 +423,7 @@ mod tests {
     #[test]
     fn comments_blanks_and_letter_case_are_passed_over() {
         let config = read("# a comment\r\n\n  PORT 7000 \r\n\tMaxMemory 1gb\n").unwrap().config;
-        assert_eq!((config.port, config.maxmemory), (7000, 1 << 30));
+        assert_eq!((config.port, config.maxmemory.bytes), (7000, 1 << 30));
     }
 
     #[test]

@@ -143,7 +143,10 @@ mod tests {
         let config = Config::default();
         let pairs = [("MaxMemory", "1mb"), ("timeout", "0"), ("slave-priority", "7"), ("tls-cert-file", "")];
         let change = set(&config, &pairs).unwrap();
-        assert_eq!((config.maxmemory, change.config.maxmemory, change.config.replica_priority), (0, 1 << 20, 7));
+        assert_eq!(
+            (config.maxmemory.bytes, change.config.maxmemory.bytes, change.config.replica_priority),
+            (0, 1 << 20, 7)
+        );
         assert_eq!(change.changed, ["maxmemory", "replica-priority", "tls-cert-file"]);
     }
 

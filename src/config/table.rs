@@ -199,7 +199,7 @@ directives! {
 
     // Memory.
     /// Bytes; 0 is no limit.
-    maxmemory: u64 = 0; "maxmemory", memory(0, u64::MAX as i128), [], Now;
+    maxmemory: MemoryLimit = MemoryLimit::default(); "maxmemory", MemoryLimitKind, [], Now;
     maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction; "maxmemory-policy", choice(), [], Now;
     maxmemory_samples: u32 = 5; "maxmemory-samples", integer(1, INT), [], Now;
     maxmemory_eviction_tenacity: u32 = 10; "maxmemory-eviction-tenacity", integer(0, 100), [], Now;

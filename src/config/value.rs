@@ -8,6 +8,7 @@
 use super::line::quoted;
 use super::number::{bytes_of, strtoll, with_unit};
 use crate::base::number::parse_i64;
+use crate::base::system_memory;
 use std::marker::PhantomData;
 
 /// Where a value comes from. `save` adds up over the lines of a file, but is replaced by CONFIG SET.
@@ -231,6 +232,46 @@ impl Kind for MemoryOrPercent {
             BytesOrPercent::Percent(_) => self.format(value),
         };
         Rewrite::line(name, &shown, value != default)
+    }
+}
+
+/// `maxmemory`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// 0 is no limit.
+    pub bytes: u64,
+    /// It was given as this share of the container's limit, or else of the machine's memory.
+    percent: Option<u8>,
+}
+
+/// A size in bytes, or `N%` with N up to 100. CONFIG GET shows bytes, which tools expect. CONFIG REWRITE keeps the share.
+pub struct MemoryLimitKind;
+
+impl Kind for MemoryLimitKind {
+    type Value = MemoryLimit;
+
+    fn parse(&self, words: &[Vec<u8>], old: &MemoryLimit, origin: Origin) -> Result<MemoryLimit, String> {
+        if !single(words)?.ends_with(b"%") {
+            return Ok(MemoryLimit {
+                bytes: memory(0, u64::MAX.into()).parse(words, &old.bytes, origin)?,
+                percent: None,
+            });
+        }
+        let BytesOrPercent::Percent(percent) = MemoryOrPercent.parse(words, &BytesOrPercent::Bytes(0), origin)? else {
+            return Ok(MemoryLimit::default());
+        };
+        let all_bytes = system_memory::container_limit_bytes().or_else(system_memory::machine_bytes);
+        let all_bytes = all_bytes.ok_or("a percentage needs /proc, to find out how much memory there is")?;
+        Ok(MemoryLimit { bytes: all_bytes.saturating_mul(percent.into()) / 100, percent: Some(percent) })
+    }
+
+    fn format(&self, value: &MemoryLimit) -> Vec<u8> {
+        value.bytes.to_string().into_bytes()
+    }
+
+    fn rewrite(&self, name: &str, value: &MemoryLimit, default: &MemoryLimit) -> Rewrite {
+        let shown = value.percent.map_or_else(|| with_unit(value.bytes.into()), |percent| format!("{percent}%"));
+        Rewrite::line(name, shown.as_bytes(), value != default)
     }
 }
 

@@ -70,7 +70,7 @@ pub fn run(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     {
         return refuse(core, Some(call.command), &error, output);
     }
-    if core.config.maxmemory != 0
+    if core.config.maxmemory.bytes != 0
         && !call.caller.must_not_wait
         && memory_limit::refuses(core, call.command.spec().flags)
     {

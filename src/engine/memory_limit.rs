@@ -19,6 +19,7 @@ use super::loans;
 use super::spec::Flags;
 use crate::base::core_id::CoreId;
 use crate::base::random::Random;
+use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 use crate::config::{BytesOrPercent, Config, NotifyFlags};
 use crate::keyspace::{Disposal, EvictionRule};
 
@@ -145,7 +146,7 @@ pub fn refuses(core: &mut Core, flags: Flags) -> bool {
 /// Makes room, if the node is above its limit, and says whether it still lacks memory. Never within a transaction or a script: their
 /// commands find the same keys.
 pub fn lacks_memory(core: &mut Core) -> bool {
-    core.config.maxmemory != 0 && relieve(core) == Pressure::Full
+    core.config.maxmemory.bytes != 0 && relieve(core) == Pressure::Full
 }
 
 /// Makes room on this core, and has others make room, if the node is above its limit. Call it only when there is a limit.
@@ -185,7 +186,7 @@ fn relieve_slowly(core: &mut Core) -> Pressure {
 fn excess_bytes(core: &mut Core) -> i64 {
     let own_bytes = core.allocated_bytes();
     let counted_bytes = core.ledger.settle(own_bytes) - core.ledger.spared_bytes();
-    let excess_bytes = counted_bytes.saturating_sub(i64::try_from(core.config.maxmemory).unwrap_or(i64::MAX));
+    let excess_bytes = counted_bytes.saturating_sub(i64::try_from(core.config.maxmemory.bytes).unwrap_or(i64::MAX));
     if excess_bytes > 0 && limits_clients(&core.config) {
         return excess_bytes - clients_excess_bytes(core);
     }
@@ -446,17 +447,30 @@ pub fn offer(core: &Core) {
 /// The settings have changed.
 pub fn settings_changed(core: &mut Core) {
     offer(core);
-    if core.config.maxmemory == 0 {
+    if core.config.maxmemory.bytes == 0 {
         note_exceeded(core, Pressure::None);
     }
 }
 
 /// Tells the operator that a new limit is less than what is in use.
 pub fn warn_if_exceeded(core: &mut Core) {
-    if core.config.maxmemory != 0 && excess_bytes(core) > 0 {
+    if core.config.maxmemory.bytes != 0 && excess_bytes(core) > 0 {
         tracing::warn!(
             "maxmemory ({} bytes) is less than what is in use: keys are evicted or writes refused, as maxmemory-policy says",
-            core.config.maxmemory
+            core.config.maxmemory.bytes
+        );
+    }
+}
+
+/// Tells the operator if `maxmemory` does not keep the node within the limit of its container.
+pub fn warn_of_container(config: &Config, limit_bytes: Option<u64>) {
+    let bytes = config.maxmemory.bytes;
+    if let Some(limit_bytes) = limit_bytes.filter(|limit_bytes| is_maxmemory_unsafe(bytes, *limit_bytes)) {
+        let setting = if bytes == 0 { "not set".to_owned() } else { format!("{} MiB", bytes >> 20) };
+        tracing::warn!(
+            "WARNING The container may use {} MiB, and maxmemory is {setting}. The kernel kills a node that exceeds \
+             the limit. Set 'maxmemory {MAXMEMORY_ADVISED_PERCENT}%' to leave room for buffers.",
+            limit_bytes >> 20
         );
     }
 }
@@ -472,8 +486,8 @@ pub fn clients_limit_bytes(config: &Config) -> Option<u64> {
     let bytes = match config.maxmemory_clients {
         BytesOrPercent::Bytes(0) => return None,
         BytesOrPercent::Bytes(bytes) => bytes,
-        BytesOrPercent::Percent(_) if config.maxmemory == 0 => return None,
-        BytesOrPercent::Percent(percent) => (config.maxmemory as f64 * f64::from(percent) / 100.0) as u64,
+        BytesOrPercent::Percent(_) if config.maxmemory.bytes == 0 => return None,
+        BytesOrPercent::Percent(percent) => (config.maxmemory.bytes as f64 * f64::from(percent) / 100.0) as u64,
     };
     Some(bytes.max(CLIENTS_BYTES_MIN))
 }
@@ -583,7 +597,9 @@ mod tests {
     #[test]
     fn maxmemory_clients_is_bytes_or_a_share_of_maxmemory() {
         let limit = |maxmemory, maxmemory_clients| {
-            clients_limit_bytes(&Config { maxmemory, maxmemory_clients, ..Config::default() })
+            let mut config = Config { maxmemory_clients, ..Config::default() };
+            config.maxmemory.bytes = maxmemory;
+            clients_limit_bytes(&config)
         };
         assert_eq!(limit(0, BytesOrPercent::Bytes(0)), None);
         assert_eq!(limit(0, BytesOrPercent::Bytes(1)), Some(CLIENTS_BYTES_MIN));

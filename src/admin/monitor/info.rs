@@ -152,6 +152,7 @@ impl Info {
             clients: number("connected_clients"),
             clients_max: number("maxclients"),
             memory_max_bytes: number("maxmemory"),
+            container_limit_bytes: number("container_memory_limit"),
             memory_policy: printable(self.text("maxmemory_policy").as_bytes()),
             resident_bytes: number("used_memory_rss"),
             cpu_percent: None,

@@ -139,6 +139,8 @@ pub struct Stats {
     /// `maxmemory`; 0 for no limit.
     pub memory_max_bytes: u64,
     pub memory_policy: String,
+    /// The limit of the node's cgroup; 0 for none.
+    pub container_limit_bytes: u64,
     pub resident_bytes: u64,
     /// CPU time per time: 100 is one busy CPU. `None` until there are two replies.
     pub cpu_percent: Option<f64>,

@@ -225,6 +225,8 @@ fn limits_and_files_give_findings() {
             "maxmemory 144mb",
         ),
         ("used_memory:95 maxmemory:100 maxmemory_policy:allkeys-lru", Severity::Note, "95 %", "maxmemory 1mb"),
+        ("container_memory_limit:104857600", Severity::Warning, "no maxmemory for its container of 100 MiB", "70%"),
+        ("container_memory_limit:100000000 maxmemory:90000000", Severity::Warning, "too high a maxmemory", "70%"),
         ("connected_clients:91 maxclients:100", Severity::Warning, "91 of at most 100", "maxclients 200"),
         ("tls_server_cert_expires_in_seconds:900000", Severity::Warning, "expires in 10 days", "tls-cert-file"),
         ("tls_ca_cert_expires_in_seconds:0", Severity::Critical, "has expired", "tls-cert-file"),

@@ -500,7 +500,7 @@ pub fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if let Err(denial) = accounts::admit(core, &caller, &request, LogPlace::Alone) {
         return refusal(denial.error(&core.accounts.get(caller.user).name, &request));
     }
-    if core.config.maxmemory != 0 && memory_limit::refuses(core, spec.flags) {
+    if core.config.maxmemory.bytes != 0 && memory_limit::refuses(core, spec.flags) {
         return refusal(CommandError::OutOfMemory);
     }
     run(Place::Core(core.owners.owner(slot)), Some(slot))

@@ -73,7 +73,7 @@ fn refcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn shares_integers(cx: &DataContext<'_>) -> bool {
     use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
     let clocks = matches!(cx.config.maxmemory_policy, VolatileLru | AllkeysLru | VolatileLfu | AllkeysLfu);
-    cx.config.maxmemory == 0 || !clocks
+    cx.config.maxmemory.bytes == 0 || !clocks
 }
 
 /// OBJECT HELP.

@@ -107,6 +107,7 @@ pub(super) const FAMILIES: &[Family] = &[
     gauge("memory_peak_bytes", field("used_memory_peak"), "The most memory that has been allocated."),
     gauge("memory_resident_bytes", field("used_memory_rss"), "Physical memory of the process."),
     gauge("memory_system_bytes", field("total_system_memory"), "Physical memory of the machine."),
+    gauge("memory_container_bytes", field("container_memory_limit"), "The limit of the cgroup. 0 means none."),
     gauge("memory_fragmentation_ratio", field("mem_fragmentation_ratio"), "Resident memory divided by used memory."),
     gauge("memory_startup_bytes", field("used_memory_startup"), "Memory used before the first client came."),
     gauge("memory_overhead_bytes", field("used_memory_overhead"), "Used memory that holds no data."),

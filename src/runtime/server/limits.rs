@@ -34,7 +34,7 @@ impl CoreServer {
         }
         self.limits.is_evicting = false;
         // What is being loaded is all loaded.
-        if self.core.config.maxmemory != 0 && !self.core.disk.loading {
+        if self.core.config.maxmemory.bytes != 0 && !self.core.disk.loading {
             memory_limit::offer(&self.core);
             let pressure = memory_limit::relieve(&mut self.core);
             self.limits.is_evicting = pressure == Pressure::Easing && self.core.ledger.asked(self.core.id) > 0;

@@ -5,6 +5,7 @@ mod outages;
 use super::model::{Finding, Node, Severity, Shard, Snapshot, Stats, Status, slots_count};
 use crate::admin::output::{count, duration};
 use crate::base::slot::SLOTS_COUNT;
+use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 
 /// The share of `maxmemory` or `maxclients` from which a node is near its limit.
 const NEAR_LIMIT: f64 = 0.9;
@@ -213,6 +214,13 @@ impl Findings<'_> {
             let title = format!("{address} uses {:.0} % of its maxmemory", share * 100.0);
             let raised_mb = (stats.memory_max_bytes as f64 * share.max(1.0) * 1.5 / f64::from(1 << 20)).ceil();
             self.add(severity, title, advice, self.cli(node, &format!("config set maxmemory {raised_mb}mb")));
+        }
+        if stats.container_limit_bytes > 0 && is_maxmemory_unsafe(stats.memory_max_bytes, stats.container_limit_bytes) {
+            let fault = if stats.memory_max_bytes == 0 { "no maxmemory" } else { "too high a maxmemory" };
+            let title = format!("{address} has {fault} for its container of {} MiB", stats.container_limit_bytes >> 20);
+            let advice = "The kernel kills a node that exceeds the limit of its container. Leave room for buffers.";
+            let command = self.cli(node, &format!("config set maxmemory {MAXMEMORY_ADVISED_PERCENT}%"));
+            self.add(Severity::Warning, title, advice, command);
         }
         if share(stats.clients as f64, stats.clients_max).is_some() {
             let title = format!("{address} has {} of at most {} clients", stats.clients, stats.clients_max);

@@ -357,12 +357,12 @@ pub fn ahead_of_replicas_bytes(host: &mut impl Host) -> u64 {
     let core = host.core_mut();
     let window_bytes = (WINDOW_BYTES * 2 * core.facts.cores_count) as u64;
     let ahead_bytes = unwritten_bytes.saturating_sub(window_bytes) + core.ledger.held_bytes();
-    if ahead_bytes == 0 || core.config.maxmemory == 0 {
+    if ahead_bytes == 0 || core.config.maxmemory.bytes == 0 {
         return 0;
     }
     let own_bytes = core.allocated_bytes();
     let used_bytes = u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0);
-    if used_bytes + ahead_bytes > core.config.maxmemory { ahead_bytes } else { 0 }
+    if used_bytes + ahead_bytes > core.config.maxmemory.bytes { ahead_bytes } else { 0 }
 }
 
 // ---- actions ---------------------------------------------------------------------------------------------------------

@@ -83,7 +83,12 @@ impl Hash {
 
     /// An empty hash in the large form, for many fields.
     pub fn large() -> Hash {
-        Hash { form: Form::Large(Box::new(PackedMap::new()), None) }
+        Hash::large_for(0)
+    }
+
+    /// The same, if so many fields without an expiry are about to come.
+    pub fn large_for(count: usize) -> Hash {
+        Hash { form: Form::Large(Box::new(PackedMap::for_entries(count)), None) }
     }
 
     /// The pairs as a listpack, while the hash is small.

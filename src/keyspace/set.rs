@@ -115,7 +115,12 @@ impl Set {
 
     /// An empty set in the large form, for many members.
     pub fn large() -> Set {
-        Set { form: Form::Large(Box::new(PackedMap::new())) }
+        Set::large_for(0)
+    }
+
+    /// The same, if so many members are about to come.
+    pub fn large_for(count: usize) -> Set {
+        Set { form: Form::Large(Box::new(PackedMap::for_entries(count))) }
     }
 
     pub fn form(&self) -> SetForm<'_> {

@@ -57,6 +57,13 @@ impl PackedMap {
         PackedMap::default()
     }
 
+    /// An empty map that is about to get so many entries. It will split no bucket for them.
+    pub fn for_entries(count: usize) -> PackedMap {
+        let mut map = PackedMap::default();
+        (0..count.div_ceil(LOAD_MAX)).for_each(|_| map.push_bucket(Bucket::default()));
+        map
+    }
+
     #[inline]
     pub fn len(&self) -> usize {
         self.len

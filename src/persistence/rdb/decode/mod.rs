@@ -126,7 +126,7 @@ fn set(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<Option<Set>, RdbE
     let whole = cursor.clone();
     let count = cursor.count(1)?;
     let set = if count as u64 > limits.set.intset_entries {
-        let mut set = Set::large();
+        let mut set = Set::large_for(count);
         for _ in 0..count {
             if !set.add(Element::Bytes(&cursor.string()?), limits.set) {
                 return Err(whole.error(MEMBER_TWICE));

@@ -63,9 +63,11 @@ impl Sliced {
         let is_small = |entries: u64| left as u64 <= entries;
         let made = match kind {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA if !is_small(limits.hash.entries) => {
-                Made::Hash(layout, Hash::large())
+                Made::Hash(layout, if kind == HASH { Hash::large_for(left) } else { Hash::large() })
             }
-            SET if !is_small(limits.set.intset_entries.max(limits.set.listpack_entries)) => Made::Set(Set::large()),
+            SET if !is_small(limits.set.intset_entries.max(limits.set.listpack_entries)) => {
+                Made::Set(Set::large_for(left))
+            }
             SORTED_SET_2 if !is_small(limits.sorted_set.entries) => {
                 let mut set = SortedSet::default();
                 set.expect(left, 0, limits.sorted_set);
@@ -97,13 +99,16 @@ impl Sliced {
     /// The value, once there are no others to come.
     ///
     /// # Errors
-    /// There are bytes behind it.
+    /// There are bytes behind it, or it is an empty list.
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         let mut cursor = Cursor::new(self.bytes.get(self.at..).unwrap_or_default());
         let mut made = self.made;
         if let Made::Stream(kind, stream) = &mut made {
             stream.log.nodes_taken();
             stream::tail(*kind, &mut cursor, stream)?;
+        }
+        if matches!(&made, Made::List(list) if list.is_empty()) {
+            return Err(cursor.error("a list has no elements"));
         }
         cursor.finish()?;
         let object = match made {

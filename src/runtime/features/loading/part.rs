@@ -1,8 +1,12 @@
 //! A core's part in loading: it takes parcels between its turns, a slice at a time.
 
+use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::parcel::{Inbox, KeyItem, Parcel};
+use bytes::Bytes;
+
+use super::parcel::{Chunk, Inbox, KeyItem, Parcel};
 use crate::base::client_ref::ClientRef;
 use crate::base::user_data;
 use crate::engine::client::Caller;
@@ -10,13 +14,16 @@ use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::scripting::libraries;
 use crate::keyspace::{Disposal, Key, LoadedValue, Object};
-use crate::persistence::rdb::{LoadLimits, active_times, decode_value, form_name};
+use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
 
 /// Longest that a core loads before it serves its clients again.
 const SLICE_NS: u64 = 1_000_000;
 /// Items whose memory is fetched at once.
 const GROUP_ITEMS: usize = 16;
+/// A value of so many bytes may be decoded in steps, each of so many elements.
+const LARGE_BYTES_MIN: usize = 64 << 10;
+const STEP_ELEMENTS: usize = 128;
 /// Empty keys that are named in the log.
 const EMPTY_NAMED_MAX: u64 = 10;
 
@@ -55,6 +62,17 @@ struct Current {
     next: usize,
     /// Where its words begin.
     spans_begin: usize,
+    /// The value of the next key, if it is large and has been begun.
+    large: Option<Box<Sliced>>,
+}
+
+/// Lets a value that is decoded in steps refer to its chunk.
+struct ChunkBytes(Arc<Chunk>);
+
+impl AsRef<[u8]> for ChunkBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.bytes
+    }
 }
 
 impl Part {
@@ -81,7 +99,7 @@ impl Part {
                         self.inbox.give_back(parcel);
                         return Slice::Ended;
                     }
-                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0 },
+                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0, large: None },
                 },
             };
             came_to = Slice::Worked;
@@ -101,7 +119,7 @@ impl Part {
     fn group(&mut self, core: &mut Core, current: &mut Current) -> u64 {
         if self.inbox.shared.has_failed.load(Ordering::Relaxed) {
             // What is given up is given back.
-            current.next = usize::MAX;
+            (current.next, current.large) = (usize::MAX, None);
             return 0;
         }
         let codes = std::mem::take(&mut current.parcel.libraries);
@@ -119,9 +137,12 @@ impl Part {
     }
 
     fn keys(&mut self, core: &mut Core, current: &mut Current) -> u64 {
+        let ControlFlow::Break(mut decoded) = self.step_large(current) else { return 0 };
         let Current { parcel, next, .. } = current;
         let items = &parcel.keys[*next..];
-        let items = &items[..items.len().min(GROUP_ITEMS)];
+        // Only the first value of a group may be large.
+        let small = items[1..].iter().take(GROUP_ITEMS - 1).take_while(|item| item.value.length < LARGE_BYTES_MIN);
+        let items = &items[..=small.count()];
         *next += items.len();
         let key_of = |item: &KeyItem| -> &[u8] {
             item.key.of(if item.is_unpacked { &parcel.unpacked } else { &parcel.chunk.bytes })
@@ -135,7 +156,7 @@ impl Part {
         let (mut loaded, mut expired, mut bytes) = (0, 0, 0);
         for (item, key) in items.iter().zip(keys) {
             bytes += (key.bytes.len() + item.value.length) as u64;
-            match self.key(core, parcel, item, key) {
+            match self.key(core, parcel, item, key, decoded.take()) {
                 Fate::Loaded => loaded += 1,
                 Fate::Expired => expired += 1,
                 Fate::LeftOut => {}
@@ -149,10 +170,37 @@ impl Part {
         bytes
     }
 
+    /// Decodes some elements of the next value. Ends with the value, or with `None` if it must be decoded at once: it is
+    /// small, or something is wrong with it, which that reports.
+    fn step_large(&self, current: &mut Current) -> ControlFlow<Option<LoadedValue<'static>>> {
+        let KeyItem { kind, value, .. } = current.parcel.keys[current.next];
+        if current.large.is_none() && value.length >= LARGE_BYTES_MIN {
+            let chunk = Bytes::from_owner(ChunkBytes(current.parcel.chunk.clone()));
+            current.large = Sliced::begin(kind, chunk.slice_ref(value.of(&chunk)), &self.limits).map(Box::new);
+        }
+        let Some(mut large) = current.large.take() else { return ControlFlow::Break(None) };
+        match large.go_on(STEP_ELEMENTS) {
+            Ok(true) => {
+                current.large = Some(large);
+                ControlFlow::Continue(())
+            }
+            Ok(false) => ControlFlow::Break(large.finish().ok()),
+            Err(_) => ControlFlow::Break(None),
+        }
+    }
+
     #[inline]
-    fn key(&self, core: &mut Core, parcel: &Parcel, item: &KeyItem, key: Key<'_>) -> Fate {
+    fn key(
+        &self,
+        core: &mut Core,
+        parcel: &Parcel,
+        item: &KeyItem,
+        key: Key<'_>,
+        decoded: Option<LoadedValue<'static>>,
+    ) -> Fate {
         let (bytes, db) = (item.value.of(&parcel.chunk.bytes), usize::from(item.db));
-        let mut value = match decode_value(item.kind, bytes, &self.limits) {
+        let decoded = if decoded.is_some() { Ok(decoded) } else { decode_value(item.kind, bytes, &self.limits) };
+        let mut value = match decoded {
             Ok(Some(value)) => value,
             Ok(None) => return self.empty(key),
             Err(error) => {
@@ -206,7 +254,7 @@ impl Part {
     }
 
     fn commands(&mut self, core: &mut Core, current: &mut Current) -> u64 {
-        let Current { parcel, next, spans_begin } = current;
+        let Current { parcel, next, spans_begin, .. } = current;
         let items = &parcel.commands[*next..];
         let items = &items[..items.len().min(GROUP_ITEMS)];
         *next += items.len();

@@ -191,10 +191,10 @@ impl Keyspace {
         if len == 0 {
             return None;
         }
-        let (database, random) = (&self.databases[db], &mut self.random);
+        let (database, random) = (&mut self.databases[db], &mut self.random);
         let n = random.below(len);
         let slot = if rule.volatile_only { database.slot_of_nth_volatile(n) } else { database.slot_of_nth(n) }?;
-        let table = database.table(slot)?;
+        let table = database.table_mut(slot)?;
         let place = if rule.volatile_only { table.random_volatile_entry(random) } else { table.random_entry(random) }?;
         Some((Slot::new(u16::try_from(slot).expect("tables are indexed by slots")), place))
     }

@@ -222,20 +222,26 @@ impl SlotTable {
 
     /// An entry that has an expiry, `None` where there is none. Roughly every one is equally likely; where they are rare
     /// among many it looks at bucket after bucket.
-    pub(super) fn random_volatile_entry(&self, random: &mut Random) -> Option<EntryPlace> {
+    pub(super) fn random_volatile_entry(&mut self, random: &mut Random) -> Option<EntryPlace> {
         if self.volatile == 0 {
             return None;
         }
-        let buckets = self.buckets();
+        let (has_expiring_fields, buckets) = (self.expiring_hashes > 0, self.buckets_mut());
         let first = random.below(buckets.len() as u64) as usize;
         (first..buckets.len()).chain(0..first).find_map(|bucket| {
-            let entries = &buckets[bucket];
+            let entries = &mut buckets[bucket];
             if entries.min_expiry() == NEVER {
                 return None;
             }
             let from = random.below(entries.len().max(1) as u64) as usize;
             let mut indexes = (from..entries.len()).chain(0..from);
-            let index = indexes.find(|index| entries.entry(*index).expiry().is_some())?;
+            let Some(index) = indexes.find(|index| entries.entry(*index).expiry().is_some()) else {
+                // Its keys have lost their expiries. The next search can skip it, unless fields have some.
+                if !has_expiring_fields {
+                    entries.refresh_min_expiry();
+                }
+                return None;
+            };
             Some(EntryPlace { bucket, index })
         })
     }

@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
+use super::Keyspace;
 use super::entry::{EntryBox, EntryRef};
 use super::object::Object;
+use super::stream::{Group, Stream};
 use super::table::SlotTable;
 use super::value::Value;
 
@@ -155,6 +157,15 @@ impl Garbage {
         }
         self.pending -= freed;
         freed
+    }
+}
+
+impl Keyspace {
+    /// Frees a consumer group that has left its stream, in the background if it is large.
+    pub fn dispose_group(&mut self, group: Group) {
+        let mut stream = Stream::default();
+        stream.groups.create(b"", group);
+        self.garbage.dispose_content(&mut Object::Stream(stream));
     }
 }
 

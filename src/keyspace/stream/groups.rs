@@ -64,9 +64,9 @@ impl Groups {
         true
     }
 
-    /// Removes a group; whether it was there.
-    pub fn remove(&mut self, name: &[u8]) -> bool {
-        self.by_name.as_mut().is_some_and(|groups| groups.remove(name).is_some())
+    /// Takes a group out.
+    pub fn remove(&mut self, name: &[u8]) -> Option<Group> {
+        self.by_name.as_mut()?.remove(name)
     }
 
     /// Bytes allocated, about.
@@ -229,16 +229,27 @@ impl Group {
         (id, true)
     }
 
-    /// Removes a consumer with all that waits for it; how many entries that were, `None` when there is no such consumer.
-    pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+    /// Removes a consumer with all that waits for it. Returns how many entries that were, and what is left to be freed.
+    /// `None` if there is no such consumer.
+    pub fn remove_consumer(&mut self, name: &[u8]) -> Option<(usize, Group)> {
         let id = self.by_name.remove(name)?;
-        let consumer = self.consumers.remove(id.0 as usize);
-        for id in &consumer.pending {
-            if let (Some(pending), Some(by_time)) = (self.pending.remove(id), &mut self.by_time) {
-                by_time.remove(&(pending.delivered_ms, *id));
+        let (consumer, mut remains) = (self.consumers.remove(id.0 as usize), Group::default());
+        let count = consumer.pending.len();
+        if count > 2 * (self.pending.len() - count + self.consumers.capacity()) {
+            // It costs less to copy the entries that stay.
+            let owned = self.consumers.iter().flat_map(|(_, other)| &other.pending);
+            let kept = owned.chain(self.released.numbers.keys()).map(|id| (*id, self.pending[id])).collect();
+            (remains.pending, remains.by_time) = (std::mem::replace(&mut self.pending, kept), self.by_time.take());
+            let (id, _) = remains.consumer_or_new(name, 0);
+            *remains.consumer_mut(id) = consumer;
+        } else {
+            for id in &consumer.pending {
+                if let (Some(pending), Some(by_time)) = (self.pending.remove(id), &mut self.by_time) {
+                    by_time.remove(&(pending.delivered_ms, *id));
+                }
             }
         }
-        Some(consumer.pending.len())
+        Some((count, remains))
     }
 
     /// Moves the group to `id`, the next entry that it reads, and counts the entries up to there. Does nothing if the group

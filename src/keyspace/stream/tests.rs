@@ -208,8 +208,8 @@ fn a_pending_entry_has_one_consumer_and_goes_with_it() {
     assert_eq!((pending(&group, ann), pending(&group, bob)), (vec![1, 3], vec![2]));
     assert_eq!(group.pending()[&id(3, 0)], Pending { delivered_ms: 40, deliveries: 2, consumer: ann });
     assert_eq!(group.pending()[&id(2, 0)], Pending { delivered_ms: 30, deliveries: 1, consumer: bob });
-    assert_eq!(group.remove_consumer(b"ann"), Some(2));
-    assert_eq!(group.remove_consumer(b"ann"), None);
+    assert_eq!(group.remove_consumer(b"ann").unzip().0, Some(2));
+    assert_eq!(group.remove_consumer(b"ann").unzip().0, None);
     assert_eq!(ids(group.pending().keys().copied()), [2]);
     assert_eq!(group.consumers().map(|consumer| consumer.name().to_vec()).collect::<Vec<_>>(), [b"bob"]);
 }
@@ -372,4 +372,16 @@ proptest! {
         listpack.push_back_all(numbers.iter().map(|number| Needle::from_integer(*number)));
         exercise(listpack);
     }
+}
+
+#[test]
+fn a_consumer_with_most_entries_leaves_those_of_others_and_the_released_ones() {
+    let (mut group, id) = (Group::default(), |ms| StreamId { ms, ..StreamId::default() });
+    let [(ann, _), (bob, _)] = [b"ann", b"bob"].map(|name| group.consumer_or_new(name, 0));
+    (1..=100).for_each(|ms| group.deliver(id(ms), if ms == 50 { bob } else { ann }, 1));
+    group.release(id(70), 1);
+    assert_eq!(group.longest_idle_first().count(), 100);
+    assert_eq!(group.remove_consumer(b"ann").unzip().0, Some(98));
+    assert_eq!(group.longest_idle_first().map(|(id, _)| id).collect::<Vec<_>>(), [id(70), id(50)]);
+    assert_eq!(group.pending().len(), 2);
 }

@@ -145,7 +145,7 @@ fn restore(stream: &mut Stream, fact: &[u8]) -> Result<(), RdbError> {
             }
         }
         let name = group.consumer(stand_in).name().to_vec();
-        if group.remove_consumer(&name) != Some(0) {
+        if !matches!(group.remove_consumer(&name), Some((0, _))) {
             return Err(misfit);
         }
     }

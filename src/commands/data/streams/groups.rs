@@ -129,9 +129,11 @@ fn setid(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn destroy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (db, key) = (cx.db(), cx.key(&args[2]));
     let mut entry = cx.keyspace.write(db, key);
-    let destroyed = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups.remove(&args[3]);
-    if destroyed {
+    let group = entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups.remove(&args[3]);
+    let destroyed = group.is_some();
+    if let Some(group) = group {
         entry.commit_aside(1);
+        cx.keyspace.dispose_group(group);
         cx.notify(NotifyFlags::STREAM, "xgroup-destroy", &args[2]);
         cx.wake_waiters(key.bytes);
     }
@@ -161,9 +163,10 @@ fn delete_consumer(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut entry = cx.keyspace.write(db, key);
     let groups = &mut entry.collection_mut::<Stream>()?.ok_or(NO_KEY)?.groups;
     let group = groups.get_mut(&args[3]).ok_or_else(|| no_group(&args[2], &args[3]))?;
-    let pending = group.remove_consumer(&args[4]);
-    if pending.is_some() {
+    let (pending, remains) = group.remove_consumer(&args[4]).unzip();
+    if let Some(remains) = remains {
         entry.commit_aside(1);
+        cx.keyspace.dispose_group(remains);
         cx.notify(NotifyFlags::STREAM, "xgroup-delconsumer", &args[2]);
     }
     cx.reply.integer(pending.unwrap_or(0) as i64);

@@ -13,7 +13,7 @@ use super::tree::{OrderTree, Walk};
 /// Members with their scores, found by member and by rank.
 #[derive(Clone, Debug, Default)]
 pub struct Large {
-    /// Member to score, the eight bytes of the double.
+    /// Member to score, as [`score_of`] reads it.
     index: PackedMap,
     tree: OrderTree,
 }
@@ -21,8 +21,10 @@ pub struct Large {
 /// Of a set of `n` members, `n` divided by this are so many that passing over the whole index costs less than looking each up.
 const MANY_PART: usize = 8;
 
+/// The index has only the high half of a score whose low half is 0, as that of any integer below two million is.
 fn score_of(bytes: &[u8]) -> f64 {
-    bytes.first_chunk().map_or(0.0, |bytes| f64::from_le_bytes(*bytes))
+    let of_half = || bytes.first_chunk().map_or(0, |half| u64::from(u32::from_le_bytes(*half)) << 32);
+    f64::from_bits(bytes.first_chunk().map_or_else(of_half, |all| u64::from_le_bytes(*all)))
 }
 
 impl Large {
@@ -44,7 +46,8 @@ impl Large {
 
     /// Inserts a member that is not there. False when it was: then the set is of no use any more.
     pub fn insert(&mut self, score: f64, member: &[u8]) -> bool {
-        let is_new = self.index.insert(member, &score.to_le_bytes());
+        let bytes = score.to_le_bytes();
+        let is_new = self.index.insert(member, bytes.strip_prefix(&[0; 4]).unwrap_or(&bytes));
         self.tree.insert(score, member);
         is_new
     }

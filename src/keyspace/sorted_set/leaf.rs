@@ -144,7 +144,7 @@ impl Leaf {
         };
         tail.ends.iter_mut().for_each(|end| *end -= start as u16);
         self.is_long &= below(index);
-        self.give_back();
+        self.shrink_to_fit();
         tail
     }
 

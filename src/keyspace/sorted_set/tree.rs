@@ -236,6 +236,7 @@ fn insert_into_leaf(leaf: &mut Leaf, entry: (f64, &[u8]), edge: Edge) -> Option<
         leaf.shrink_to_fit();
         Leaf::default()
     } else if edge.first && at == 0 {
+        leaf.shrink_to_fit();
         std::mem::take(leaf)
     } else {
         leaf.split_off(LEAF_MAX / 2)

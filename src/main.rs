@@ -50,6 +50,13 @@ Examples:
 const REDIS_PROGRAMS: [&[u8]; 4] = [b"redis-server", b"redis-sentinel", b"redis-check-aof", b"redis-check-rdb"];
 const NO_SENTINEL: &str = "slotcore has no Sentinel mode. Use redis-sentinel of Redis: it can monitor slotcore nodes.";
 
+/// Rust's runtime allocates before it calls `main`.
+// SAFETY: the loader calls each function of this section once. This one needs nothing of the runtime.
+#[used]
+#[allow(unsafe_code)]
+#[unsafe(link_section = ".init_array")]
+static BEFORE_MAIN: extern "C" fn() = slotcore::runtime::postpone_huge_pages;
+
 fn main() -> ExitCode {
     let words: Vec<Vec<u8>> = std::env::args_os().map(OsStringExt::into_vec).collect();
     let arguments = match meant(&words) {

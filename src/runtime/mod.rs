@@ -58,6 +58,7 @@ use crate::tls::Credentials;
 
 pub use assembly::detached_core;
 pub use features::aof::check_aof;
+pub use io::preflight::postpone_huge_pages;
 
 /// With `active-cores auto`, files of this size are loaded by all cores. These gather afterwards.
 const PARALLEL_LOAD_MIN_BYTES: u64 = 64 << 20;
@@ -90,9 +91,7 @@ pub fn start(
         Cores::Count(count) => usize::from(count),
         Cores::Auto => placement::usable_cpus_count(&cpus).min(CoreId::COUNT_MAX),
     };
-    if config.disable_thp {
-        preflight::switch_huge_pages_off();
-    }
+    preflight::set_huge_pages(config.disable_thp);
     let signals = take_signals()?;
     config.maxclients = open_files::fit(&config, cores_count)?;
     let wakers = Wakers::new(cores_count).map_err(|error| format!("Can't connect the cores: {error}"))?;

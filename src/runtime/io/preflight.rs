@@ -1,7 +1,9 @@
 //! Finds out whether io_uring can be used. Each failure is one line for the operator, with the remedy.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use nix::sys::prctl;
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit, setrlimit};
 use nix::unistd::getuid;
 
@@ -53,11 +55,23 @@ fn raise_lockable_memory() {
     }
 }
 
+/// Whether [`postpone_huge_pages`] has switched them off.
+static ARE_HUGE_PAGES_POSTPONED: AtomicBool = AtomicBool::new(false);
+
+/// Switches huge pages off until the configuration is known. Call it before the first allocation: reading the
+/// configuration would otherwise leave 4 MB resident.
+pub extern "C" fn postpone_huge_pages() {
+    let has_switched = prctl::get_thp_disable() == Ok(false) && prctl::set_thp_disable(true).is_ok();
+    ARE_HUGE_PAGES_POSTPONED.store(has_switched, Ordering::Relaxed);
+}
+
 /// `disable-thp yes`: the allocator asks for huge pages, and a core that grows then waits for the kernel to clear 2 MB at a time: 5 ms were
 /// measured in a virtual machine that had to ask its host for them.
-pub fn switch_huge_pages_off() {
-    if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
-        tracing::warn!("Can't disable transparent huge pages: {error}");
+pub fn set_huge_pages(are_off: bool) {
+    if (are_off || ARE_HUGE_PAGES_POSTPONED.load(Ordering::Relaxed))
+        && let Err(error) = prctl::set_thp_disable(are_off)
+    {
+        tracing::warn!("Can't switch transparent huge pages: {error}");
     }
 }
 

@@ -25,6 +25,8 @@ use super::backend::{
 };
 
 const BUFFER_GROUP: u16 = 0;
+/// The kernel gets so many receive buffers at first. It uses them in turn, so each one that it gets becomes resident.
+const FIRST_BUFFERS_COUNT: u16 = 16;
 const SUBMISSION_ENTRIES: u32 = 1024;
 const COMPLETION_ENTRIES: u32 = 8192;
 /// The kernel's memory for one ring, rounded up: both queues and the table of buffers. Since Linux 6.14 it counts against
@@ -224,6 +226,9 @@ impl Backend for Ring {
         for entry in self.ring.completion() {
             let (operation, more) = (decode(entry.user_data()), cqueue::more(entry.flags()));
             has_watch_ended |= !more && is_watch(operation);
+            if entry.result() == -libc::ENOBUFS {
+                self.buffers.provide_more();
+            }
             let buffer = cqueue::buffer_select(entry.flags());
             into.push(Completion { operation, result: entry.result(), buffer, more });
         }
@@ -298,6 +303,8 @@ struct ReceiveBuffers {
     entries: NonNull<BufRingEntry>,
     memory: NonNull<u8>,
     tail: u16,
+    /// How many buffers have been given to the kernel at least once.
+    provided_count: u16,
 }
 
 impl ReceiveBuffers {
@@ -315,11 +322,16 @@ impl ReceiveBuffers {
                 0,
             )?;
         }
-        let mut buffers = ReceiveBuffers { entries, memory, tail: 0 };
-        for id in 0..RECEIVE_BUFFERS_COUNT {
-            buffers.recycle(id);
-        }
+        let mut buffers = ReceiveBuffers { entries, memory, tail: 0, provided_count: 0 };
+        buffers.provide_more();
         Ok(buffers)
+    }
+
+    /// Doubles the buffers that the kernel has, up to `RECEIVE_BUFFERS_COUNT`.
+    #[cold]
+    fn provide_more(&mut self) {
+        let count = (2 * self.provided_count).clamp(FIRST_BUFFERS_COUNT, RECEIVE_BUFFERS_COUNT);
+        (std::mem::replace(&mut self.provided_count, count)..count).for_each(|buffer| self.recycle(buffer));
     }
 
     fn bytes(&self, buffer: u16, length: usize) -> &[u8] {

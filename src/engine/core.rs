@@ -193,6 +193,8 @@ pub struct Core {
     pub departing_bytes: i64,
     /// Memory that other cores have allocated and sent here, minus the reverse, as reported by the runtime.
     pub gained_bytes: i64,
+    /// About the memory of the slots that have come from other cores, minus that of those that have left.
+    pub relocated_bytes: i64,
     /// What all cores know about the node's memory.
     pub ledger: Box<dyn Ledger>,
 }

@@ -175,18 +175,18 @@ pub(super) fn entry_bytes(entry: EntryRef<'_>) -> u64 {
 }
 
 /// Memory of the entries in these tables, about: judged by some of them.
-pub(super) fn estimate_bytes(tables: &[SlotTable]) -> u64 {
-    let occupied = tables.iter().filter(|table| !table.is_empty());
+pub(super) fn estimate_bytes<'t>(tables: impl IntoIterator<Item = &'t SlotTable, IntoIter: Clone>) -> u64 {
+    let occupied = tables.into_iter().filter(|table| !table.is_empty());
     let step = occupied.clone().count().div_ceil(SAMPLED_TABLES).max(1);
     let (mut sampled, mut bytes) = (0, 0);
-    for table in occupied.step_by(step) {
+    for table in occupied.clone().step_by(step) {
         let entries = table.buckets().iter().flat_map(|bucket| bucket.entries());
         for entry in entries.take(SAMPLED_ENTRIES) {
             sampled += 1;
             bytes += entry_bytes(entry);
         }
     }
-    let keys: u64 = tables.iter().map(SlotTable::len).sum();
+    let keys: u64 = occupied.map(SlotTable::len).sum();
     (u128::from(bytes) * u128::from(keys) / u128::from(sampled.max(1u64))) as u64
 }
 

@@ -24,6 +24,12 @@ struct MovedTable {
 }
 
 impl MovedTables {
+    /// The memory of their keys, judged by a sample.
+    pub fn estimate_bytes(&self) -> u64 {
+        super::garbage::estimate_bytes(self.tables.iter().map(|moved| &moved.table))
+            + self.keys_count() * size_of::<usize>() as u64
+    }
+
     /// Keys in all of them.
     pub fn keys_count(&self) -> u64 {
         self.tables.iter().map(|moved| moved.table.len()).sum()

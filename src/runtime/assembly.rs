@@ -288,6 +288,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         memory_counter: allocator::count,
         departing_bytes: 0,
         gained_bytes: 0,
+        relocated_bytes: 0,
         ledger: Box::new(CoreLedger::new(setup.census.ledger.clone(), id)),
         config: Box::new(config),
     };

@@ -96,6 +96,7 @@ pub struct Transfers {
 pub struct Moved {
     slots_count: usize,
     tables: MovedTables,
+    memory_bytes: i64,
     waiters: MovedWaiters,
     watches: MovedWatches,
     own_expiries: OwnExpiries,
@@ -175,11 +176,15 @@ impl Transfers {
 
 impl Moved {
     fn take(core: &mut Core, slots: &SlotSet) -> Moved {
+        let tables = core.keyspace.take_slots(slots);
+        let memory_bytes = leaving_bytes(core, &tables);
+        core.relocated_bytes -= memory_bytes;
         let costs = slots.iter().map(|slot| (slot, core.slot_usage.take(slot)));
         Moved {
             slots_count: slots.count(),
             costs: costs.filter(|(_, cost)| *cost != SlotCost::default()).collect(),
-            tables: core.keyspace.take_slots(slots),
+            tables,
+            memory_bytes,
             own_expiries: core.own_expiries.take_slots(slots),
             waiters: core.blocked.take_slots(&mut core.keyspace, slots),
             watches: core.watches.take_slots(&mut core.keyspace, slots),
@@ -190,11 +195,25 @@ impl Moved {
     pub fn put(self, core: &mut Core) {
         core.stats.slots_relocated += self.slots_count as u64;
         core.keyspace.put_slots(self.tables);
+        core.relocated_bytes += self.memory_bytes;
         core.own_expiries.put_slots(self.own_expiries);
         core.watches.put_slots(&mut core.keyspace, self.watches);
         self.costs.into_iter().for_each(|(slot, cost)| core.slot_usage.add(slot, cost));
         core.blocked.put_slots(&mut core.keyspace, self.waiters);
     }
+}
+
+/// The memory that goes with these tables. A core that gives away its last keys gives all that it has counted for keys, so
+/// that errors of the estimates do not add up.
+fn leaving_bytes(core: &Core, tables: &MovedTables) -> i64 {
+    let buffers_bytes = core.clients.iter().map(|(_, client)| client.memory_bytes() as u64).sum::<u64>()
+        + core.append_figures.memory_bytes
+        + core.keyspace.garbage_bytes();
+    let held_bytes = core.allocated_bytes() + core.gained_bytes + core.relocated_bytes
+        - core.startup_bytes
+        - buffers_bytes.cast_signed();
+    let are_last = core.id != CoreId::FIRST && (0..core.keyspace.databases()).all(|db| core.keyspace.len(db) == 0);
+    if are_last { held_bytes } else { tables.estimate_bytes().cast_signed().min(held_bytes).max(0) }
 }
 
 /// What keeps `core` from giving these slots away now, in words for a client.

@@ -181,6 +181,7 @@ impl CoreServer {
     /// Handles the messages that have come, and arrives at the next meeting. `has_served` is true if the core comes
     /// from an ordinary turn, in which it may have sent messages.
     fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
+        self.core.gained_bytes = self.mesh.gained_bytes();
         self.take_messages();
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);

@@ -226,7 +226,7 @@ impl Share {
             memory: CoreMemory {
                 allocated_bytes,
                 startup_bytes: core.startup_bytes,
-                held_bytes: allocated_bytes + core.gained_bytes,
+                held_bytes: allocated_bytes + core.gained_bytes + core.relocated_bytes,
             },
             clients: ClientFigures { watched_keys_count: core.watches.keys_count() as u64, ..clients },
             waits: core.blocked.figures(),

@@ -433,6 +433,9 @@ pub fn begin_stream<H: Host>(host: &mut H, due: DueSnapshot, open: fn(&mut H) ->
 /// Gives the stream of the snapshot under way the bytes that go before its header.
 pub fn send_preface(host: &impl Host, preface: Vec<u8>) {
     if let Some(SnapshotTarget::Replicas(stream)) = &state(host).target {
+        // The socket of a replica that was just refused stays open until the turn ends.
+        let replicas = host.core().clients.iter().map(|(_, client)| client).filter(|client| client.is_replica);
+        stream.exclude(replicas.filter(|replica| replica.closing.is_some()).map(|replica| replica.id).collect());
         stream.preface(preface);
     }
 }

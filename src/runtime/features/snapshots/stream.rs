@@ -40,6 +40,8 @@ pub struct StreamSettings {
 enum Job {
     /// What comes before the snapshot.
     Preface(Vec<u8>),
+    /// The replicas with these client ids get nothing more.
+    Exclude(Vec<u64>),
     Write(CoreId, Uncounted),
     Finish,
 }
@@ -64,6 +66,11 @@ impl SnapshotStream {
         let sender = StreamSender { fan, checksum, mark: settings.mark, is_at_end: is_at_end.clone() };
         let thread = spawn(move || sender.run(&jobs_taken))?;
         Ok(SnapshotStream { jobs, reports, thread, is_at_end })
+    }
+
+    /// Sends nothing more to the replicas with these client ids.
+    pub fn exclude(&self, client_ids: Vec<u64>) {
+        let _ = self.jobs.send(Job::Exclude(client_ids));
     }
 
     /// Sends bytes that are no part of the snapshot, before it.
@@ -206,6 +213,10 @@ impl StreamSender {
     fn run(mut self, jobs: &Receiver<Job>) {
         let outcome = loop {
             let sent = match jobs.recv() {
+                Ok(Job::Exclude(ids)) => {
+                    self.fan.targets.retain(|target| !ids.contains(&target.sink.client_id));
+                    Ok(())
+                }
                 Ok(Job::Preface(bytes)) => self.fan.send(&bytes),
                 Ok(Job::Write(core, bytes)) => {
                     if let Some(checksum) = &mut self.checksum {

@@ -229,7 +229,8 @@ fn the_files_of_a_cluster_replica_have_a_script_of_several_slots_in_one_piece() 
         wait_until("the replica has its files", || replica.info("aof_rewrites") != "0");
         wait_until("the replica has its base", || replica.info("aof_rewrite_in_progress") == "0");
         replica.host.set_disk(Disk { sync_delay_max: Duration::from_millis(20), ..Disk::default() });
-        primary.must("EVAL \"for _, key in ipairs(ARGV) do redis.call('SET', key, 1) end\" 0 a b c d");
+        let script = "EVAL \"for _, key in ipairs(ARGV) do redis.call('SET', key, 1) end\" 0 a b c d";
+        primary.client().ask_all(&[["PING", "FLUSHALL"][seed as usize % 2], script]);
         sleep(Duration::from_millis(seed * seed));
         primary.kill();
         replica.lose_power();

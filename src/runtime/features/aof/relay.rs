@@ -14,6 +14,7 @@
 use super::writer::{self, Unreleased};
 use crate::base::core_id::CoreId;
 use crate::engine::journal::{Databases, JournalReader};
+use crate::engine::memory_limit;
 use crate::persistence::aof::recorder::KeyScope;
 use crate::runtime::features::events::{Event, emit};
 use crate::runtime::features::{Driver, Feature, Host};
@@ -109,6 +110,8 @@ fn append(host: &mut impl Host, from: CoreId, units: &[u8], databases: Databases
         host.core_mut().journal.break_unit();
         emit(host, Event::JournalBoundary);
         host.core_mut().journal.append_relayed(units, databases);
+        // Other cores must not evict keys for these bytes.
+        memory_limit::enter_spared(host.core_mut());
     }
     match writer::awaited_position(host, KeyScope::Write(None)) {
         Some(awaited) => writer::hold(host, awaited, Unreleased::Relayed { from, position }),

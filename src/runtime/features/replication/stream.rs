@@ -31,6 +31,8 @@ use crate::runtime::io::backend::RECEIVE_BUFFER_BYTES;
 const UNIT_BYTES_MAX: u64 = 2 << 30;
 /// A unit of several cores waits so long for its slots. Their move may itself wait for the stream, as during a migration.
 const SLOTS_WAIT_MAX_MS: u64 = 2000;
+/// After a wait in vain, no unit waits for so long.
+const SLOTS_WAIT_PAUSE_MS: u64 = 30_000;
 /// The list of one core keeps room for so many commands from one block to the next.
 const KEPT_COMMANDS_MAX: usize = 1024;
 
@@ -69,6 +71,14 @@ impl Dealer {
     pub fn aside_bytes(&self) -> usize {
         self.aside_bytes
     }
+}
+
+/// What the units of the stream may wait for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MayAwait {
+    Nothing,
+    Slots,
+    SlotsAndBarrier,
 }
 
 /// The commands of the next block that other cores must apply.
@@ -175,7 +185,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
             if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
                 primary::pause(host);
             }
-        } else if (fills_block || !expects_more) && !deal(host, client, true) {
+        } else if (fills_block || !expects_more) && !deal(host, client, MayAwait::SlotsAndBarrier) {
             return;
         }
     }
@@ -211,16 +221,16 @@ pub fn apply_if_due(host: &mut impl Host) -> bool {
     let dealer = dealer(host);
     let is_due = dealer.aside_bytes > 0 && !dealer.awaits_barrier && may_apply(host);
     if is_due {
-        deal_put_aside(host, true);
+        deal_put_aside(host, MayAwait::SlotsAndBarrier);
     }
     is_due
 }
 
-/// Applies all that was put aside. Either all cores stand at the barrier, or a slow script of this core has
+/// Applies what waits for the barrier. Either all cores stand at the barrier, or a slow script of this core has
 /// ended. The next script might begin before the barrier does, and the one after that too.
 pub fn apply_held_units(host: &mut impl Host) {
     if dealer(host).aside_bytes > 0 && may_apply(host) {
-        deal_put_aside(host, false);
+        deal_put_aside(host, MayAwait::Slots);
         primary::resume_if_caught_up(host);
     }
 }
@@ -229,7 +239,7 @@ pub fn apply_held_units(host: &mut impl Host) {
 /// to lead or to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
 pub fn apply_now(host: &mut impl Host) {
     if !host.core().disk.loading {
-        deal_put_aside(host, false);
+        deal_put_aside(host, MayAwait::Nothing);
     }
 }
 
@@ -260,13 +270,14 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
         && !core.disk.loading
 }
 
-/// Asks core 0 to take all slots, if the parts of a unit would otherwise go to several files.
-fn request_slots(host: &mut impl Host) {
-    if !host.core().may_borrow() {
-        let until_ms = host.now_ms() + SLOTS_WAIT_MAX_MS;
-        dealer(host).awaits_slots_until_ms.get_or_insert(until_ms);
-        emit(host, Event::UnitSpansFiles);
+/// Asks core 0 to take all slots, so that one file gets a unit of several cores. Returns whether the unit waits for that.
+fn request_slots(host: &mut impl Host) -> bool {
+    let (now_ms, until_ms) = (host.now_ms(), &mut dealer(host).awaits_slots_until_ms);
+    if until_ms.is_none_or(|until_ms| now_ms > until_ms + SLOTS_WAIT_PAUSE_MS) {
+        *until_ms = Some(now_ms + SLOTS_WAIT_MAX_MS);
     }
+    emit(host, Event::UnitSpansFiles);
+    awaits_slots(host)
 }
 
 fn awaits_slots(host: &impl Host) -> bool {
@@ -279,19 +290,22 @@ fn may_apply(host: &impl Host) -> bool {
     !(core.disk.loading || core.has_parked_script() || core.is_borrowing() && core.cluster.enabled)
 }
 
-fn deal_put_aside(host: &mut impl Host, may_wait: bool) {
+fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
     let (client, dealer) = (primary::following(host).client(), dealer(host));
     dealer.awaits_barrier = false;
     if let Some(client) = client.filter(|_| dealer.aside_bytes > 0) {
-        deal(host, client, may_wait);
+        deal(host, client, may_await);
     }
 }
 
 // ---- dealing ---------------------------------------------------------------------------------------------------------
 
-/// Runs the complete units that have come, or sends them to their cores. With `may_wait`, a flush and everything behind
-/// it are put aside until all cores stand at the barrier. Returns false if the stream has ended with an error.
-fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
+/// Runs the complete units that have come, or sends them to their cores. A unit that must wait is put aside, with
+/// everything behind it. Returns false if the stream has ended with an error.
+fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
+    let may_wait = may_await == MayAwait::SlotsAndBarrier;
+    let wants_one_file =
+        may_await != MayAwait::Nothing && !host.core().may_borrow() && !Condition::ShuttingDown.holds(host);
     let has_loan = has_loan(host);
     let Some(routes) = dealer(host).routes_mut(has_loan).take() else { return false };
     let flush_waits = may_wait && !Condition::ShuttingDown.holds(host) && flush::needs_barrier(host.core());
@@ -307,10 +321,12 @@ fn deal(host: &mut impl Host, client: ClientRef, may_wait: bool) -> bool {
     let mut is_readable = true;
     loop {
         match stream.read(&routes) {
-            Ok(group) if all_wait || flush_waits && group.has_flush || unit_waits && stream.spans_cores(&routes) => {
-                if stream.spans_cores(&routes) && !group.has_flush {
-                    request_slots(host);
-                }
+            Ok(group)
+                if wants_one_file && stream.spans_cores(&routes) && request_slots(host)
+                    || all_wait
+                    || flush_waits && group.has_flush
+                    || unit_waits && stream.spans_cores(&routes) =>
+            {
                 stream.rewind();
                 let dealer = dealer(host);
                 (dealer.aside_bytes, dealer.awaits_barrier) = (stream.pending_bytes(), true);

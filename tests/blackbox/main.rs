@@ -54,6 +54,7 @@ mod pubsub;
 mod readers;
 mod replica_of;
 mod replication;
+mod resident_memory;
 mod scripting;
 mod server;
 mod service;

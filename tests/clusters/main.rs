@@ -5,6 +5,7 @@
 mod checker;
 mod clocks;
 mod cluster;
+mod defragmentation;
 mod discovery;
 mod failovers;
 mod files;

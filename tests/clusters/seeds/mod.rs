@@ -10,7 +10,7 @@
 
 mod administrator;
 mod checks;
-mod clients;
+pub mod clients;
 mod events;
 mod faults;
 mod history;

@@ -1,6 +1,6 @@
 //! The clients of a seed. They send few requests in quiet times, and bursts around events and after errors.
 
-mod commands;
+pub mod commands;
 mod ledger;
 mod request;
 mod router;

@@ -4,7 +4,8 @@
 //! pages with blocks that cannot move. So what a fruitless round leaves is the *floor*, and only waste above it counts.
 //!
 //! ```text
-//! idle      until the waste exceeds `active-defrag-ignore-bytes` and `active-defrag-threshold-lower`
+//! idle      until the waste exceeds `active-defrag-ignore-bytes` and `active-defrag-threshold-lower`, or writes
+//!           pause and have left some: the allocator returns no page while its thread frees none
 //! release   each core returns its empty pages. If little waste is left, or the last round was fruitless: idle
 //! round     each core moves the blocks of its keys out of sparse pages (`keyspace::defragmentation`). Then: release
 //! ```
@@ -73,6 +74,9 @@ pub struct Defragmenter {
     phase: Phase,
     answers_count: usize,
     floor_bytes: u64,
+    /// The least waste since the last run, and the count of changes at the last reading.
+    released_bytes: u64,
+    changes_count: u64,
     rounds_count: u64,
     fruitless_count: u64,
     /// The reading before the last round of this run, and what that round has done.
@@ -98,8 +102,12 @@ impl Defragmenter {
     /// Takes a periodic reading.
     pub fn on_reading(&mut self, reading: Reading, config: &Config) -> Option<Order> {
         self.floor_bytes = self.floor_bytes.min(reading.waste_bytes);
+        self.released_bytes = self.released_bytes.min(reading.waste_bytes);
+        let threshold_bytes = threshold_bytes(reading, config);
+        let is_quiet = std::mem::replace(&mut self.changes_count, reading.changes_count) == reading.changes_count;
+        let has_leftovers = is_quiet && reading.waste_bytes - self.released_bytes > threshold_bytes / GOAL_DIVISOR;
         match self.phase {
-            Phase::Idle if reading.waste_bytes - self.floor_bytes > threshold_bytes(reading, config) => {
+            Phase::Idle if has_leftovers || reading.waste_bytes - self.floor_bytes > threshold_bytes => {
                 self.phase = Phase::Release;
                 Some(Order::Release)
             }
@@ -128,7 +136,8 @@ impl Defragmenter {
             return Some(Order::Release);
         }
         let Some(reading) = reading.filter(|reading| self.is_round_due(*reading, config)) else {
-            *self = Defragmenter { floor_bytes: self.floor_bytes, rounds_count: self.rounds_count, ..Self::default() };
+            (self.phase, self.effort_percent, self.last_round, self.fruitless_count) = (Phase::Idle, 0, None, 0);
+            self.released_bytes = reading.map_or(0, |reading| reading.waste_bytes);
             return None;
         };
         self.rounds_count += 1;
@@ -151,7 +160,8 @@ impl Defragmenter {
                 self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
             }
         }
-        now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
+        let tolerated_bytes = if self.last_round.is_some() { goal_bytes } else { threshold_bytes(now, config) };
+        now.waste_bytes.saturating_sub(self.floor_bytes) > tolerated_bytes
     }
 
     /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one.
@@ -173,9 +183,9 @@ fn threshold_bytes(reading: Reading, config: &Config) -> u64 {
 mod tests {
     use super::*;
 
-    /// Of 1000 MiB in use.
+    /// Of 1000 MiB in use. Few keys change between two different readings.
     fn wasted(mebibytes: u64) -> Reading {
-        Reading { used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: 0 }
+        Reading { used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: mebibytes % 16 }
     }
 
     fn begun(mebibytes: u64) -> (Defragmenter, Config) {
@@ -199,6 +209,14 @@ mod tests {
         assert_eq!(machine.on_reading(wasted(90), &config), None);
         assert_eq!(machine.on_reading(wasted(500), &config), Some(Order::Release));
         assert_eq!(machine.advance(Some(wasted(5)), &config), None);
+    }
+
+    #[test]
+    fn empty_pages_are_released_once_when_writes_pause() {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        assert_eq!([(); 2].map(|()| machine.on_reading(wasted(90), &config)), [None, Some(Order::Release)]);
+        assert_eq!(machine.advance(Some(wasted(90)), &config), None);
+        assert_eq!(machine.on_reading(wasted(90), &config), None);
     }
 
     #[test]

@@ -12,7 +12,7 @@ const SLICE_NS: i64 = 50_000;
 /// Blocks between two looks at the clock.
 const BLOCKS_PER_LOOK: usize = 64;
 /// While no key changes, core 0 reads the resident size only so often.
-const QUIET_READING_MS: u64 = 1000;
+const QUIET_READING_MS: u64 = 500;
 /// After a core has taken in what others have freed, it pauses so many times as long as that took.
 const COLLECT_PAUSE_FACTOR: u64 = 20;
 

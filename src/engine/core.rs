@@ -77,8 +77,6 @@ pub struct NodeFacts {
     pub operating_system: String,
     /// `io_uring` or `epoll`, as in INFO's `io_backend`. `none` for cores that do not use the kernel.
     pub io_backend: &'static str,
-    /// The memory limit of the cgroup at the start, if it has one.
-    pub container_limit_bytes: Option<u64>,
     /// Whether the client behind a descriptor has closed its connection, or sends nothing more. The runtime looks.
     pub has_gone: fn(i32) -> bool,
     /// Shuts down the receiving side of the socket with this descriptor. `has_gone` is true for it afterwards.

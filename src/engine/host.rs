@@ -14,6 +14,8 @@ pub struct ProcessMemory {
     pub resident_bytes: u64,
     /// Memory of the machine.
     pub system_bytes: u64,
+    /// The limit of the process's cgroup, if it has one.
+    pub container_limit_bytes: Option<u64>,
     /// Most bytes that all cores together had allocated, at the times when this was looked at.
     pub peak_allocated_bytes: u64,
 }

@@ -21,6 +21,8 @@ impl Core {
         self.effects.push(Effect::Publish(config));
         if changed.contains(&"maxmemory") {
             memory_limit::warn_if_exceeded(self);
+            let limit_bytes = self.node().host.memory().container_limit_bytes;
+            memory_limit::warn_of_container(&self.config, limit_bytes);
         }
         if changed.contains(&"appendonly") {
             self.append_only_changed();

@@ -189,7 +189,7 @@ pub fn node_facts(random: &mut Random, cores_count: usize, config_file: String, 
         config_file,
         operating_system,
         io_backend: "none",
-        container_limit_bytes: None,
+
         has_gone: sockets.has_ended,
         end_input: sockets.end_input,
     }

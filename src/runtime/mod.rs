@@ -108,8 +108,8 @@ pub fn start(
     if let Some(reason) = &core_threads.fallback_reason {
         tracing::warn!("Using epoll, which takes more CPU time per request than io_uring. {reason}");
     }
-    facts.container_limit_bytes = system_memory::container_limit_bytes();
-    memory_limit::warn_of_container(&config, facts.container_limit_bytes);
+
+    memory_limit::warn_of_container(&config, system_memory::container_limit_bytes());
     let mode = if config.cluster_enabled { "cluster" } else { "standalone" };
     tracing::info!("Running mode={mode}, port={}.", config.main_port());
     let mut membership = Membership::open(&config, &Clock::read(), &mut random)?.map(Box::new);

@@ -1,6 +1,6 @@
 //! The process and the system under the node, for core 0's commands.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use nix::sys::resource::{Usage, UsageWho, getrusage};
 use nix::sys::time::TimeVal;
 
+use crate::base::clock::monotonic_us;
 use crate::base::folder;
 use crate::base::system_memory::{self, kib_line};
 use crate::config::Config;
@@ -22,21 +23,31 @@ use crate::runtime::process;
 use crate::runtime::process::log;
 use crate::runtime::process::open_files;
 
+/// A container can be resized, but reading its limit takes several files.
+const CONTAINER_LIMIT_KEPT_US: u64 = 5_000_000;
+
 /// This process.
 pub struct Process {
     census: Arc<Census>,
     acceptor: Rc<RefCell<dyn Acceptor>>,
+    /// The limit of the container, and when it is read again, in monotonic microseconds.
+    container_limit: Cell<(Option<u64>, u64)>,
 }
 
 impl Process {
     pub fn new(census: Arc<Census>, acceptor: Rc<RefCell<dyn Acceptor>>) -> Process {
-        Process { census, acceptor }
+        Process { census, acceptor, container_limit: Cell::default() }
     }
 }
 
 impl Host for Process {
     fn memory(&self) -> ProcessMemory {
+        let now_us = monotonic_us();
+        if now_us >= self.container_limit.get().1 {
+            self.container_limit.set((system_memory::container_limit_bytes(), now_us + CONTAINER_LIMIT_KEPT_US));
+        }
         ProcessMemory {
+            container_limit_bytes: self.container_limit.get().0,
             resident_bytes: kib_line("/proc/self/status", "VmRSS:").unwrap_or(0),
             system_bytes: system_memory::machine_bytes().unwrap_or(0),
             peak_allocated_bytes: self.census.ledger.allocated_peak_bytes(),

@@ -266,7 +266,7 @@ pub const FIELDS: &[Field] = &[
     is(Memory, "used_memory_functions", |f| f.common.libraries_bytes.to_string()),
     is(Memory, "used_memory_scripts", |f| f.scripts_bytes().to_string()),
     is(Memory, "used_memory_scripts_human", |f| human(f.scripts_bytes())),
-    is(Memory, "container_memory_limit", |f| f.facts.container_limit_bytes.unwrap_or(0).to_string()),
+    is(Memory, "container_memory_limit", |f| f.memory.container_limit_bytes.unwrap_or(0).to_string()),
     is(Memory, "maxmemory", |f| f.config.maxmemory.bytes.to_string()),
     is(Memory, "maxmemory_human", |f| human(f.config.maxmemory.bytes)),
     is(Memory, "maxmemory_policy", maxmemory_policy),

@@ -441,8 +441,6 @@ directives! {
     metrics_bind: Vec<String> = vec!["127.0.0.1".to_owned(), "-::1".to_owned()]; "metrics-bind", BindKind, [MULTI, IMMUTABLE], Now;
 }
 
-/// Redis's reason where its allocator cannot move memory either.
-
 const NO_HASH_SEED: &str = "Each node chooses a random seed, so a cursor of SCAN is valid on one node only";
 
 fn is_path(name: &str) -> bool {

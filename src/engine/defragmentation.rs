@@ -18,12 +18,18 @@ use crate::keyspace::MoveCounts;
 pub const FOREIGN_WINDOWS_COUNT: u64 = 8;
 /// The work goes on until the waste is below its threshold divided by this. A smaller gain counts as none.
 const GOAL_DIVISOR: u64 = 4;
+/// A run that has moved next to nothing has met memory that comes and goes, such as the buffers of large requests. For so
+/// long, plus so many times its own length, only half as much waste again begins another.
+const PAUSE_MS: u64 = 10_000;
+const PAUSE_FACTOR: u64 = 20;
 /// One in so many is next to nothing.
 const FEW_DIVISOR: u64 = 64;
 
 /// The node's memory at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reading {
+    /// Monotonic milliseconds.
+    pub now_ms: u64,
     pub used_bytes: u64,
     pub waste_bytes: u64,
     /// How many changes of keys there have been.
@@ -74,9 +80,15 @@ pub struct Defragmenter {
     phase: Phase,
     answers_count: usize,
     floor_bytes: u64,
-    /// The least waste since the last run, and the count of changes at the last reading.
+    /// The least waste since the last run. The counts of changes when leftovers were last released, and at the last reading.
     released_bytes: u64,
+    released_changes_count: u64,
     changes_count: u64,
+    /// The reading with which the last run has begun, and whether it has moved much.
+    begun: Reading,
+    has_moved: bool,
+    /// The end of the pause in monotonic milliseconds, and the waste that it tolerates.
+    pause: (u64, u64),
     rounds_count: u64,
     fruitless_count: u64,
     /// The reading before the last round of this run, and what that round has done.
@@ -105,10 +117,15 @@ impl Defragmenter {
         self.released_bytes = self.released_bytes.min(reading.waste_bytes);
         let threshold_bytes = threshold_bytes(reading, config);
         let is_quiet = std::mem::replace(&mut self.changes_count, reading.changes_count) == reading.changes_count;
-        let has_leftovers = is_quiet && reading.waste_bytes - self.released_bytes > threshold_bytes / GOAL_DIVISOR;
+        let has_leftovers = is_quiet
+            && reading.changes_count != self.released_changes_count
+            && reading.waste_bytes - self.released_bytes > threshold_bytes / GOAL_DIVISOR;
         match self.phase {
-            Phase::Idle if has_leftovers || reading.waste_bytes - self.floor_bytes > threshold_bytes => {
-                self.phase = Phase::Release;
+            Phase::Idle if has_leftovers || self.is_run_due(reading, config) => {
+                if has_leftovers {
+                    self.released_changes_count = reading.changes_count;
+                }
+                (self.phase, self.begun, self.has_moved) = (Phase::Release, reading, false);
                 Some(Order::Release)
             }
             Phase::Round if self.effort_for(reading, config) != self.effort_percent => {
@@ -138,6 +155,10 @@ impl Defragmenter {
         let Some(reading) = reading.filter(|reading| self.is_round_due(*reading, config)) else {
             (self.phase, self.effort_percent, self.last_round, self.fruitless_count) = (Phase::Idle, 0, None, 0);
             self.released_bytes = reading.map_or(0, |reading| reading.waste_bytes);
+            if let Some(Reading { now_ms, .. }) = reading.filter(|_| !self.has_moved) {
+                self.pause =
+                    (now_ms + PAUSE_MS + PAUSE_FACTOR * (now_ms - self.begun.now_ms), self.begun.waste_bytes * 3 / 2);
+            }
             return None;
         };
         self.rounds_count += 1;
@@ -146,22 +167,28 @@ impl Defragmenter {
         Some(Order::Round { number: self.rounds_count, effort_percent: self.effort_percent })
     }
 
+    fn is_run_due(&self, now: Reading, config: &Config) -> bool {
+        let is_paused = now.now_ms < self.pause.0 && now.waste_bytes <= self.pause.1;
+        !is_paused && now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config)
+    }
+
     fn is_round_due(&mut self, now: Reading, config: &Config) -> bool {
-        let goal_bytes = threshold_bytes(now, config) / GOAL_DIVISOR;
-        if let Some((before, Outcome { counts, deferred_count })) = self.last_round {
-            let sparse_count = counts.hits + deferred_count;
-            // Writes may have wasted as much as the round has gained.
-            let keeps_up = sparse_count > counts.misses / FEW_DIVISOR
-                && now.changes_count.saturating_sub(before.changes_count) > sparse_count / FEW_DIVISOR;
-            let has_gained = now.waste_bytes + goal_bytes < before.waste_bytes;
-            self.fruitless_count = if has_gained || keeps_up { 0 } else { self.fruitless_count + 1 };
-            let has_deferred = deferred_count > counts.misses / FEW_DIVISOR;
-            if self.fruitless_count >= if has_deferred { FOREIGN_WINDOWS_COUNT } else { 1 } {
-                self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
-            }
+        let Some((before, Outcome { counts, deferred_count })) = self.last_round else {
+            return self.is_run_due(now, config);
+        };
+        let (goal_bytes, few_count) = (threshold_bytes(now, config) / GOAL_DIVISOR, counts.misses / FEW_DIVISOR);
+        let sparse_count = counts.hits + deferred_count;
+        self.has_moved |= sparse_count > few_count;
+        // Writes, or a large value that was freed, may have wasted as much as the round has gained.
+        let has_changed = now.changes_count.saturating_sub(before.changes_count) > sparse_count / FEW_DIVISOR
+            || now.used_bytes + goal_bytes < before.used_bytes;
+        let has_gained = now.waste_bytes + goal_bytes < before.waste_bytes || sparse_count > few_count && has_changed;
+        self.fruitless_count = if has_gained { 0 } else { self.fruitless_count + 1 };
+        if self.fruitless_count >= if deferred_count > few_count { FOREIGN_WINDOWS_COUNT } else { 1 } {
+            self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
+            return false;
         }
-        let tolerated_bytes = if self.last_round.is_some() { goal_bytes } else { threshold_bytes(now, config) };
-        now.waste_bytes.saturating_sub(self.floor_bytes) > tolerated_bytes
+        now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
     }
 
     /// Grows from `active-defrag-cycle-min` at the lower threshold to `-max` at the upper one.
@@ -185,7 +212,7 @@ mod tests {
 
     /// Of 1000 MiB in use. Few keys change between two different readings.
     fn wasted(mebibytes: u64) -> Reading {
-        Reading { used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: mebibytes % 16 }
+        Reading { now_ms: 0, used_bytes: 1000 << 20, waste_bytes: mebibytes << 20, changes_count: mebibytes % 16 }
     }
 
     fn begun(mebibytes: u64) -> (Defragmenter, Config) {
@@ -217,6 +244,15 @@ mod tests {
         assert_eq!([(); 2].map(|()| machine.on_reading(wasted(90), &config)), [None, Some(Order::Release)]);
         assert_eq!(machine.advance(Some(wasted(90)), &config), None);
         assert_eq!(machine.on_reading(wasted(90), &config), None);
+    }
+
+    #[test]
+    fn waste_that_comes_and_goes_is_not_released_at_every_reading() {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        assert_eq!(machine.on_reading(wasted(200), &config), Some(Order::Release));
+        assert_eq!(machine.advance(Some(wasted(5)), &config), None);
+        assert_eq!(machine.on_reading(wasted(250), &config), None);
+        assert_eq!(machine.on_reading(Reading { now_ms: PAUSE_MS, ..wasted(200) }, &config), Some(Order::Release));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Moves entries, values and the parts of collections to new allocations, so that the allocator's sparse pages empty.
 //!
 //! A *round* visits every key once, in slices. The caller picks the blocks that move. No move changes a value or the order
-//! of anything, so snapshots, cursors and migrations need not know. Consumer groups of streams are not moved.
+//! of anything, so snapshots, cursors and migrations need not know. Large consumer groups are not moved.
 
 use std::collections::VecDeque;
 
@@ -112,7 +112,8 @@ impl Mover<'_> {
         }
     }
 
-    fn spend(&mut self, looks: usize) {
+    /// Takes work off the budget that has cost as much as looking at so many blocks.
+    pub fn spend(&mut self, looks: usize) {
         self.budget = self.budget.saturating_sub(looks);
     }
 }

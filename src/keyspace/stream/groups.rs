@@ -9,6 +9,7 @@ use slab::Slab;
 
 use super::id::StreamId;
 use super::log::Log;
+use crate::keyspace::defragmentation::Mover;
 
 /// The groups of a stream by name. Most streams have none: that takes no memory.
 #[derive(Clone, Debug, Default)]
@@ -72,6 +73,27 @@ impl Groups {
     /// Bytes allocated, about.
     pub fn memory_bytes(&self) -> usize {
         self.iter().map(|(name, group)| name.len() + group.memory_bytes()).sum()
+    }
+
+    /// Copies all groups if `mover` picks one of their allocations. The nodes of a B-tree cannot move by themselves, so
+    /// groups that are too large for one step stay.
+    pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
+        const ITEMS_MAX: usize = 1024;
+        let Some(groups) = self.by_name.as_mut().filter(|groups| groups.len() <= ITEMS_MAX) else { return };
+        let items_count: usize =
+            groups.values().map(|group| 1 + group.pending.len() + group.consumers.capacity()).sum();
+        let mut picks = |name: &[u8], group: &Group| {
+            mover.picks(name.as_ptr(), name.len())
+                || mover.picks(group, size_of::<Group>())
+                || group.pending.values().next().is_some_and(|first| mover.picks(first, size_of::<Pending>()))
+                || group.consumers().any(|one| {
+                    mover.picks(one, size_of::<Consumer>()) || mover.picks(one.name.as_ptr(), one.name.len())
+                })
+        };
+        if items_count <= ITEMS_MAX && groups.iter().any(|(name, group)| picks(name, group)) {
+            *groups = groups.clone();
+        }
+        mover.spend(items_count);
     }
 
     /// Frees groups, for `Object::dismantle`.

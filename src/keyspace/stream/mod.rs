@@ -53,6 +53,9 @@ impl Stream {
 
     /// Defragments one part, for `Object::move_part`.
     pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
+        if part == 0 {
+            self.groups.move_blocks(mover);
+        }
         mover.with_first(part, &mut self.log).move_part(part, mover)
     }
 }

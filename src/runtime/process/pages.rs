@@ -53,6 +53,8 @@ pub fn releasing_at_once(work: impl FnOnce()) {
 
 /// Returns this thread's free pages to the system (MEMORY PURGE).
 pub fn purge() {
+    // A thread that has never allocated has no heap, and would collect nothing.
+    drop(std::hint::black_box(Box::new(0u8)));
     // SAFETY: takes no pointers; collects the calling thread's own heap.
     unsafe { mi_collect(true) }
 }

@@ -10,6 +10,8 @@ use crate::runtime::process::pages;
 
 /// Allocations freed between two looks at the clock: some microseconds.
 const FREED_PER_LOOK: usize = 64;
+/// Of what is freed in the background, so much stays resident for a while, to be used again.
+const REUSED_BYTES_MAX: u64 = 8 << 20;
 /// Names told of keys that have left, the same.
 const TOLD_PER_LOOK: usize = 32;
 
@@ -48,12 +50,15 @@ impl CoreServer {
         if self.maintenance.expiring.is_some() {
             let allowed_ns = self.maintenance.expiry_upkeep.allowance_ns(turn_ns, is_asked);
             if allowed_ns > 0 {
-                self.expire_for(allowed_ns);
+                // More keys have expired than one slice removes.
+                pages::releasing_at_once(|| self.expire_for(allowed_ns));
             }
         }
         if self.has_waste() {
             let allowed_ns = self.maintenance.garbage_upkeep.allowance_ns(turn_ns, is_asked);
-            if allowed_ns > 0 {
+            if allowed_ns > 0 && self.core.keyspace.garbage_bytes() > REUSED_BYTES_MAX {
+                pages::releasing_at_once(|| self.free_for(allowed_ns));
+            } else if allowed_ns > 0 {
                 self.free_for(allowed_ns);
             }
         }

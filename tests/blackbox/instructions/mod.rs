@@ -42,6 +42,8 @@ impl Counted {
         let tool =
             ["valgrind", "-q", "--tool=callgrind", "--vgdb=no", "--fair-sched=yes", "--dump-before=syscall", &file];
         let args = [&["--cores", "1", "--hz", "1", "--slowlog-log-slower-than", "-1"], args].concat();
+        // The memory of valgrind would count as waste.
+        let args = [&["--active-defrag-ignore-bytes", "10gb"], &args[..]].concat();
         // Turns are told apart by the system call of io_uring, whichever backend the other tests use.
         let server = Server::slotcore_behind(&tool, &[&["--io-backend", "io_uring"], &args[..]].concat());
         let client = server.connect();

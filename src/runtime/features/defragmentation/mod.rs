@@ -1,5 +1,9 @@
 //! The driver of defragmentation (`engine::defragmentation`): core 0's readings, and every core's slices.
 
+mod releaser;
+
+use releaser::Releaser;
+
 use crate::base::core_id::CoreId;
 use crate::base::{simulated, system_memory};
 use crate::engine::defragmentation::{Defragmenter, FOREIGN_WINDOWS_COUNT, Order, Outcome, Reading};
@@ -31,6 +35,9 @@ pub struct DefragDriver {
     collect_at_ns: Option<u64>,
     /// Core 0 only.
     machine: Defragmenter,
+    releaser: Option<Releaser>,
+    /// The releaser is at work. The cores get `Order::Release` afterwards.
+    awaits_releaser: bool,
     peak_bytes: u64,
     /// The last tick, and the last reading with its count of changes. Times are monotonic milliseconds.
     ticked_ms: u64,
@@ -88,6 +95,17 @@ impl Feature for DefragDriver {
         if core.id == CoreId::FIRST {
             watch(host);
         }
+    }
+
+    #[inline]
+    fn poll(host: &mut impl Host) -> bool {
+        let own = host.split::<Self>().1;
+        let has_ended = own.awaits_releaser && own.releaser.as_ref().is_some_and(Releaser::has_ended);
+        if has_ended {
+            own.awaits_releaser = false;
+            Self::send_to_all(host, || DefragMessage::Order(Order::Release));
+        }
+        has_ended
     }
 
     #[inline]
@@ -169,11 +187,24 @@ fn read(host: &mut impl Host) -> Option<Reading> {
         return None;
     }
     let waste_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?.saturating_sub(used_bytes);
-    Some(Reading { used_bytes, waste_bytes, changes_count: core.ledger.changes() })
+    Some(Reading {
+        now_ms: core.clock.monotonic_us() / 1000,
+        used_bytes,
+        waste_bytes,
+        changes_count: core.ledger.changes(),
+    })
 }
 
 fn give(host: &mut impl Host, order: Option<Order>) {
-    if let Some(order) = order {
-        DefragDriver::send_to_all(host, || DefragMessage::Order(order));
+    let Some(order) = order else { return };
+    if order == Order::Release {
+        let (waker, own) = (host.waker(), host.split::<DefragDriver>().1);
+        own.releaser = own.releaser.take().or_else(|| Releaser::start(waker));
+        // Without the thread, the first core that releases its own pages does its work too.
+        if let Some(releaser) = &own.releaser {
+            own.awaits_releaser = true;
+            return releaser.begin();
+        }
     }
+    DefragDriver::send_to_all(host, || DefragMessage::Order(order));
 }

@@ -102,11 +102,12 @@ fn a_change_of_several_cores_is_whole_or_absent_after_a_loss_of_power() {
         let options = format!("--cores 4 --active-cores all --appendonly yes --appendfsync {fsync}");
         let [node] = Cluster::joined(1, &[], &options).first();
         node.host.set_disk(Disk { sync_delay_max: Duration::from_millis(3), ..Disk::default() });
-        for _ in 0..8 {
+        for round in 0..8 {
             let requests: Vec<&str> = (0..10).flat_map(|_| CHANGES[random.below(4) as usize]).copied().collect();
             let mut client = node.client();
             client.send(&requests).unwrap();
-            thread::sleep(Duration::from_millis(1 << random.below(12)));
+            // The last round is long enough for an fsync.
+            thread::sleep(Duration::from_millis(1 << if round == 7 { 11 } else { random.below(12) }));
             node.lose_power();
             node.restart();
             wait_until("the node serves", || !node.ask("GET a").is_error());

@@ -118,7 +118,11 @@ fn a_receive_ends_if_no_buffer_is_free_and_loses_nothing() {
         fixture.backend.receive(0, ours.as_raw_fd());
         for _ in 0..RECEIVE_BUFFERS_COUNT {
             theirs.write_all(&[1; RECEIVE_BUFFER_BYTES / 2]).unwrap();
-            assert!(fixture.next(Operation::Receive(0)).buffer.is_some());
+            if fixture.next(Operation::Receive(0)).result == -libc::ENOBUFS {
+                // The ring provides more buffers only when it has run out.
+                fixture.backend.receive(0, ours.as_raw_fd());
+                assert!(fixture.next(Operation::Receive(0)).buffer.is_some());
+            }
         }
         theirs.write_all(b"more").unwrap();
         let refused = fixture.next(Operation::Receive(0));

@@ -112,3 +112,27 @@ fn a_manual_failover_leaves_no_write_only_on_the_old_primarys_disk() {
         assert_eq!(cluster.primary_of(0).ask(WRITE), ":21");
     });
 }
+
+#[test]
+fn a_repeated_manual_failover_does_not_count_on_the_pause_of_the_first() {
+    simulate(12, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-node-timeout 2000 --cluster-manual-failover-timeout 2000");
+        let primary = cluster.node(0);
+        let replica = cluster.replica_of(&primary);
+        let (mut administrator, mut writer) = (replica.client(), primary.client());
+        administrator.ask("PING");
+        begin_failover(&replica);
+        replica.process().pause();
+        administrator.send(&["CLUSTER FAILOVER"]).unwrap();
+        sleep(Duration::from_secs(6));
+        primary.client().ask_all(&["DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica"]);
+        replica.process().resume();
+        let mut acknowledged_count = 0;
+        for _ in 0..600 {
+            acknowledged_count += i64::from(!writer.ask(WRITE).is_error());
+            sleep(Duration::from_millis(1));
+        }
+        cluster.wait_until_settled();
+        assert_eq!(cluster.primary_of(0).ask(WRITE).integer(), acknowledged_count + 1);
+    });
+}

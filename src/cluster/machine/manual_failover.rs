@@ -13,7 +13,7 @@
 use super::super::message::Body;
 use super::super::node::NodeIndex;
 use super::super::standing::Standing;
-use super::{Action, Machine, Now};
+use super::{Action, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 
 /// If the action that releases writes is dropped, the runtime releases them after so many times `cluster-manual-failover-timeout`.
@@ -166,13 +166,23 @@ impl Machine {
     }
 
     /// The primary of this node says where its data stand still.
-    pub(super) fn note_paused_place(&mut self, sender: NodeIndex, primary: &Standing) {
-        if self.state.myself().primary != Some(sender) {
+    pub(super) fn note_paused_place(&mut self, now: Now, link: LinkId, sender: NodeIndex, primary: &Standing) {
+        if self.state.myself().primary != Some(sender)
+            || !matches!(self.stage(), Some(Stage::Asking | Stage::Catching { .. }))
+        {
             return;
         }
-        if let Some(ManualFailover { part: Part::Replica { stage }, .. }) = &mut self.manual
-            && matches!(stage, Stage::Asking | Stage::Catching { .. })
-        {
+        // A packet about the pause of an earlier attempt may have waited in a socket. Only the answer to a new ping cannot be one.
+        let contact = &self.state.node(sender).contact;
+        let is_new =
+            |asked_ms| contact.link == Some(link) && contact.ping_sent_ms.unwrap_or(contact.answered_ms) >= asked_ms;
+        if !self.asked_again_ms.is_none_or(is_new) {
+            if contact.ping_sent_ms.is_none() {
+                self.ping(now, sender);
+            }
+            return;
+        }
+        if let Some(ManualFailover { part: Part::Replica { stage }, .. }) = &mut self.manual {
             if *stage == Stage::Asking {
                 tracing::info!("Received replication offset for paused master manual failover: {}", primary.offset);
             }
@@ -222,6 +232,7 @@ impl Machine {
             return self.end_manual_failover();
         }
         if self.stage() == Some(Stage::Synchronising) && self.place_in_step().is_some() {
+            self.asked_again_ms = std::mem::replace(&mut self.has_asked_for_pause, true).then_some(now.ms);
             self.enter(Stage::Asking);
             self.ask_to_hand_over();
         } else if self.is_paused_place_reached() && self.state.settings.has_files {

@@ -225,6 +225,9 @@ pub struct Machine {
     has_handed_over: bool,
     /// Whether this node makes writes wait.
     holds_writes: bool,
+    /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
+    has_asked_for_pause: bool,
+    asked_again_ms: Option<u64>,
     /// Slots that this node has granted to others, which may take them at any time.
     grants: Vec<Grant>,
     /// Since when this node does not know whether some of its slots are still its own.
@@ -292,6 +295,8 @@ impl Machine {
             following: None,
             has_handed_over: false,
             holds_writes: false,
+            has_asked_for_pause: false,
+            asked_again_ms: None,
             grants: Vec::new(),
             uncertain_since_ms: None,
             taken: TakenSlots::default(),

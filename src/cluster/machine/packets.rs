@@ -33,7 +33,7 @@ impl Machine {
         let sender = self.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF);
         if let Some(sender) = sender {
             self.know_inbound(link, sender);
-            self.hear_header(now, sender, &header);
+            self.hear_header(now, link, sender, &header);
         } else if let Some(link) = self.links.get_mut(&link) {
             link.stranger = Some(header.sender);
         }
@@ -84,7 +84,7 @@ impl Machine {
     }
 
     /// What every packet of a member says.
-    fn hear_header(&mut self, now: Now, sender: NodeIndex, header: &Header) {
+    fn hear_header(&mut self, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
         self.state.current_epoch = self.state.current_epoch.max(header.current_epoch);
         let standing = Standing::told(header);
         let node = self.state.node_mut(sender);
@@ -100,7 +100,7 @@ impl Machine {
         self.is_unpublished |= shows;
         self.note_history_of(sender, &standing);
         if header.is_paused {
-            self.note_paused_place(sender, &standing);
+            self.note_paused_place(now, link, sender, &standing);
         }
     }
 
@@ -242,7 +242,7 @@ impl Machine {
             node.contact.let_in_ms = Some(now.ms);
             self.banned.remove(&header.sender);
             self.changed();
-            self.hear_header(now, index, header);
+            self.hear_header(now, link, index, header);
             return Some(index);
         }
         if known == Some(index) {

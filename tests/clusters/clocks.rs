@@ -78,3 +78,15 @@ fn pfcount_removes_no_key_on_a_replica_whose_clock_is_ahead() {
         assert_eq!(replica.client().ask_all(&["READONLY", "PFCOUNT {06S}", "DBSIZE"]), ["+OK", ":0", ":1"]);
     });
 }
+
+#[test]
+fn a_clock_that_goes_back_does_not_delay_the_snapshot_after_a_failed_one() {
+    simulate(1, |_| {
+        let [node] = Cluster::joined(1, &[], "--save \"1 1\"").first();
+        node.host.set_disk(Disk { write_error_chance: 1.0, ..Disk::default() });
+        wait_until("writes are refused", || node.refuses("INCR a", "MISCONF"));
+        node.host.shift_clock(-HOUR_MS);
+        node.host.set_disk(Disk::default());
+        wait_until("writes are accepted", || !node.ask("INCR a").is_error());
+    });
+}

@@ -66,6 +66,8 @@ pub struct AppendOnly {
     failures_in_a_row: u64,
     /// After failures no rewrite begins by itself before this time.
     retry_s: i64,
+    /// When the last one failed. A clock that goes back before this ends the pauses.
+    failed_s: i64,
     /// A file may lack bytes in its middle. Only a rewrite that begins after that mends it.
     has_doubts: bool,
     /// The rewrite under way is to mend that.
@@ -168,7 +170,7 @@ impl AppendOnly {
                 self.has_failed = true;
                 self.failures_in_a_row += 1;
                 let delay_s = RETRY_DELAY_S << self.failures_in_a_row.min(RETRY_DOUBLINGS);
-                self.retry_s = now_s + delay_s;
+                (self.failed_s, self.retry_s) = (now_s, now_s + delay_s);
                 self.repair_s = now_s + (REPAIR_DELAY_S << self.failures_in_a_row.min(RETRY_DOUBLINGS));
             }
             None => {}
@@ -203,13 +205,16 @@ impl AppendOnly {
         if self.scheduled || !config.appendonly {
             return self.scheduled;
         }
-        if self.has_doubts && now_s >= self.repair_s {
+        if self.has_doubts && !(self.failed_s..self.repair_s).contains(&now_s) {
             return true;
         }
         let size_bytes: u64 = self.sizes.iter().map(|(size, _)| size).sum();
         let base_bytes: u64 = self.sizes.iter().map(|(_, base)| base).sum::<u64>().max(1);
         let percentage = u64::from(config.auto_aof_rewrite_percentage);
-        if percentage == 0 || size_bytes <= config.auto_aof_rewrite_min_size || now_s < self.retry_s {
+        if percentage == 0
+            || size_bytes <= config.auto_aof_rewrite_min_size
+            || (self.failed_s..self.retry_s).contains(&now_s)
+        {
             return false;
         }
         let growth = (u128::from(size_bytes) * 100 / u128::from(base_bytes)).saturating_sub(100);

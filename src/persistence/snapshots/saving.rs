@@ -254,7 +254,8 @@ impl Saving {
         if std::mem::take(&mut self.flushed) {
             return true;
         }
-        let may_try = !self.failed || now_s - self.last_try_s > RETRY_DELAY_S;
+        // The clock may have gone back.
+        let may_try = !self.failed || !(0..=RETRY_DELAY_S).contains(&(now_s - self.last_try_s));
         if !may_try {
             return false;
         }
@@ -266,7 +267,7 @@ impl Saving {
             tracing::info!("Writes are refused until a snapshot succeeds. Saving...");
             return true;
         }
-        if self.slots_left_s.take_if(|left_s| now_s - *left_s >= AFTER_SLOTS_LEFT_S).is_some() {
+        if self.slots_left_s.take_if(|left_s| !(0..AFTER_SLOTS_LEFT_S).contains(&(now_s - *left_s))).is_some() {
             tracing::info!("Slots have left this node. Saving...");
             return true;
         }

@@ -116,11 +116,12 @@ fn start_again(stage: &Stage, node: &Node, ended: Duration, ending: Ending) {
 }
 
 fn pause(stage: &Stage, node: &Node, random: &mut Random) {
-    let process = node.process();
+    let (process, began) = (node.process(), linux::now());
     linux::note(format_args!("pausing {node}"));
     process.pause();
     sleep(duration(stage, random));
     process.resume();
+    stage.record(began, IncidentKind::Pause(node.index));
 }
 
 fn lag(stage: &Stage, node: &Node, random: &mut Random) {

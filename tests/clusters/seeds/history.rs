@@ -79,6 +79,8 @@ pub enum IncidentKind {
     /// All other shards know that this node has taken over at the beginning of the incident.
     KnownTakeover(usize),
     SlowDisk(usize),
+    /// The process was stopped.
+    Pause(usize),
     /// Writes or fsyncs could fail.
     FailingDisk(usize),
     /// Any slots may have moved as a whole.

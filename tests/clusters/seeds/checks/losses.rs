@@ -203,6 +203,19 @@ impl Loss<'_> {
         if takeover.is_forced && is_outbid && takeover.to == seen_on && takeover.from == self.miss.node {
             return true;
         }
+        // "If the source's replica takes over without its help during that step, it and the target both take writes."
+        let is_rival = |import: &Import| {
+            Some(import.node) == self.miss.node
+                && (import.at..import.at + CLAIM_DELAY).contains(&takeover.at)
+                && self.first_sight.began > takeover.at
+        };
+        if !takeover.is_orderly
+            && takeover.to == seen_on
+            && self.miss.node != Some(seen_on)
+            && self.story.roles.imports_of(self.story.slot).any(is_rival)
+        {
+            return true;
+        }
         let is_after_hold =
             is_unheard && takeover.from == Some(seen_on) && self.first_sight.ended > takeover.at + HOLD_MIN;
         (!takeover.is_orderly || is_after_hold) && concerns_it && !self.is_on_replica(takeover.to, takeover.at)
@@ -300,7 +313,14 @@ impl Loss<'_> {
                 let since = crash.began.saturating_sub(UNSYNCED_ON_SLOW_DISK);
                 let is_slow = plan.has("slow-disks") || self.had(&IncidentKind::SlowDisk(node), since, crash.began);
                 let unsynced = if is_slow { UNSYNCED_ON_SLOW_DISK } else { UNSYNCED };
-                !self.is_acknowledged || self.may_have_arrived(node, crash.began.saturating_sub(unsynced), crash.began)
+                // "The last second in which the process ran."
+                let pauses = self
+                    .story
+                    .incidents
+                    .iter()
+                    .filter(|one| one.kind == IncidentKind::Pause(node) && one.overlaps(crash.began, crash.began));
+                let ran_until = pauses.map(|pause| pause.began).fold(crash.began, Duration::min);
+                !self.is_acknowledged || self.may_have_arrived(node, ran_until.saturating_sub(unsynced), crash.began)
             }
         }
     }

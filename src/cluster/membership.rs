@@ -188,7 +188,8 @@ impl Membership {
         let outcome = event(&mut self.machine, now(clock));
         self.machine.settle(now(clock));
         let now_ms = now(clock).ms;
-        let is_due = self.written_ms.is_none_or(|written_ms| now_ms.saturating_sub(written_ms) >= SAVE_INTERVAL_MS);
+        let is_due = self.machine.take_removal()
+            || self.written_ms.is_none_or(|written_ms| now_ms.saturating_sub(written_ms) >= SAVE_INTERVAL_MS);
         let is_synced_late = self.noted_ms.is_some_and(|ms| now_ms.saturating_sub(ms) >= SYNC_INTERVAL_MS);
         if self.machine.must_save() || self.machine.is_unsaved() && is_due || is_synced_late && is_due {
             self.written_ms = Some(now_ms);

@@ -134,3 +134,20 @@ fn without_cluster_mode_append_only_files_begin_while_the_slots_are_spread() {
         assert_eq!(node.ask("MGET a c d"), "['2', '3', '3']");
     });
 }
+
+#[test]
+fn a_node_that_gossip_has_removed_stays_away_after_a_loss_of_power() {
+    simulate(6, |_| {
+        let cluster = Cluster::joined(1, &[0, 0], "");
+        let [primary, replica, leaving] = cluster.first();
+        let id = leaving.id();
+        leaving.retire();
+        replica.must("CLUSTER SAVECONFIG");
+        primary.must(&format!("CLUSTER FORGET {id}"));
+        wait_until("the replica hears of it", || replica.view().unwrap().len() == 2);
+        primary.lose_power();
+        replica.lose_power();
+        replica.restart();
+        assert_eq!(replica.view().unwrap().len(), 2);
+    });
+}

@@ -225,6 +225,7 @@ pub struct Machine {
     has_handed_over: bool,
     /// Whether this node makes writes wait.
     holds_writes: bool,
+    has_removed_node: bool,
     /// Whether this node has ever asked a primary to hold its writes, and when it last did so again.
     has_asked_for_pause: bool,
     asked_again_ms: Option<u64>,
@@ -295,6 +296,7 @@ impl Machine {
             following: None,
             has_handed_over: false,
             holds_writes: false,
+            has_removed_node: false,
             has_asked_for_pause: false,
             asked_again_ms: None,
             grants: Vec::new(),
@@ -348,6 +350,11 @@ impl Machine {
     /// `saved` or `not_saved`.
     pub fn must_save(&self) -> bool {
         self.copy.is_some()
+    }
+
+    /// Returns true once after a node was removed. That must be saved soon: after a restart of all nodes, none tells of it.
+    pub fn take_removal(&mut self) -> bool {
+        std::mem::take(&mut self.has_removed_node)
     }
 
     /// Notes that nodes.conf contains the state.

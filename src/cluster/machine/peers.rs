@@ -231,6 +231,7 @@ impl Machine {
             };
         }
         if was_real {
+            self.has_removed_node = true;
             self.changed();
         }
     }

@@ -12,7 +12,7 @@ use crate::linux::{self, Disk};
 use crate::run::simulate;
 
 const OPTIONS: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes --active-cores all \
-    --repl-diskless-sync-delay 0 --appendonly yes --save \"\" --databases 2";
+    --repl-diskless-sync-delay 0 --repl-timeout 20 --appendonly yes --save \"\" --databases 2";
 /// Strings that grow by elements of `DIGITS` digits. They are in both databases, and on several cores.
 const KEYS: [&str; 4] = ["a", "b", "c", "d"];
 const DIGITS: usize = 6;

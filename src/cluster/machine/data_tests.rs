@@ -1,6 +1,6 @@
 //! Who may take over, with which data, and when: one replica, with its primary and siblings as packets would describe them.
 
-use super::{DataFacts, FailoverKind, Machine, Now, UpstreamFacts};
+use super::{DataFacts, FailoverKind, LinkId, Machine, Now, UpstreamFacts};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
@@ -232,13 +232,13 @@ fn an_ordered_failover_waits_for_the_history_of_the_primary() {
     let paused = Standing { offset: 50, place: at(PRESENT, 50), ..Standing::default() };
     case.machine.note_data(facts(at(BEFORE, 1000), false));
     case.machine.begin_manual_failover(now(0), FailoverKind::Ordered);
-    case.machine.note_paused_place(case.primary, &paused);
+    case.machine.note_paused_place(now(0), LinkId(0), case.primary, &paused);
     case.machine.settle(now(10));
     assert!(!case.machine.may_start_manual());
     // Synchronised: the primary is asked to stand still only now.
     case.machine.note_data(facts(at(PRESENT, 49), true));
     case.machine.settle(now(20));
-    case.machine.note_paused_place(case.primary, &paused);
+    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused);
     case.machine.settle(now(30));
     assert!(!case.machine.may_start_manual());
     assert!(case.machine.note_data(facts(at(PRESENT, 50), true)));
@@ -254,11 +254,11 @@ fn a_later_word_of_the_paused_primary_counts() {
     case.machine.note_data(facts(at(BEFORE, 50), true));
     case.machine.begin_manual_failover(now(0), FailoverKind::Ordered);
     case.machine.settle(now(10));
-    case.machine.note_paused_place(case.primary, &paused(60, BEFORE));
+    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused(60, BEFORE));
     case.machine.note_data(facts(at(PRESENT, 10), true));
     case.machine.settle(now(20));
     assert!(!case.machine.may_start_manual());
-    case.machine.note_paused_place(case.primary, &paused(10, PRESENT));
+    case.machine.note_paused_place(now(20), LinkId(0), case.primary, &paused(10, PRESENT));
     case.machine.settle(now(30));
     assert!(case.machine.may_start_manual());
 }

@@ -7,7 +7,7 @@ use std::env;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-link-arg=-Wl,--wrap=luaS_newlstr");
-    println!("cargo::rustc-check-cfg=cfg(fine_blocks, test_build)");
+    println!("cargo::rustc-check-cfg=cfg(fine_blocks, system_allocator, test_build)");
     if env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
         println!("cargo::rustc-cfg=test_build");
     }

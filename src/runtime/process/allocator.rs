@@ -174,6 +174,8 @@ mod tests {
     use super::*;
 
     /// As in the program: else nothing would be counted but what `Uncounted` takes off.
+    /// The address sanitizer sees only the blocks of the system's allocator.
+    #[cfg(not(system_allocator))]
     #[global_allocator]
     static INSTALLED: CountingAllocator = CountingAllocator;
 

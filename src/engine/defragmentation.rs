@@ -121,7 +121,7 @@ impl Defragmenter {
             && reading.changes_count != self.released_changes_count
             && reading.waste_bytes - self.released_bytes > threshold_bytes / GOAL_DIVISOR;
         match self.phase {
-            Phase::Idle if has_leftovers || self.is_run_due(reading, config) => {
+            Phase::Idle if has_leftovers || !self.is_paused(reading) && self.has_much_waste(reading, config) => {
                 if has_leftovers {
                     self.released_changes_count = reading.changes_count;
                 }
@@ -155,7 +155,8 @@ impl Defragmenter {
         let Some(reading) = reading.filter(|reading| self.is_round_due(*reading, config)) else {
             (self.phase, self.effort_percent, self.last_round, self.fruitless_count) = (Phase::Idle, 0, None, 0);
             self.released_bytes = reading.map_or(0, |reading| reading.waste_bytes);
-            if let Some(Reading { now_ms, .. }) = reading.filter(|_| !self.has_moved) {
+            // A release during a pause must not renew it. The tolerated waste would grow without end.
+            if let Some(Reading { now_ms, .. }) = reading.filter(|_| !self.has_moved && !self.is_paused(self.begun)) {
                 self.pause =
                     (now_ms + PAUSE_MS + PAUSE_FACTOR * (now_ms - self.begun.now_ms), self.begun.waste_bytes * 3 / 2);
             }
@@ -167,14 +168,17 @@ impl Defragmenter {
         Some(Order::Round { number: self.rounds_count, effort_percent: self.effort_percent })
     }
 
-    fn is_run_due(&self, now: Reading, config: &Config) -> bool {
-        let is_paused = now.now_ms < self.pause.0 && now.waste_bytes <= self.pause.1;
-        !is_paused && now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config)
+    fn is_paused(&self, reading: Reading) -> bool {
+        reading.now_ms < self.pause.0 && reading.waste_bytes <= self.pause.1
+    }
+
+    fn has_much_waste(&self, now: Reading, config: &Config) -> bool {
+        now.waste_bytes.saturating_sub(self.floor_bytes) > threshold_bytes(now, config)
     }
 
     fn is_round_due(&mut self, now: Reading, config: &Config) -> bool {
         let Some((before, Outcome { counts, deferred_count })) = self.last_round else {
-            return self.is_run_due(now, config);
+            return !self.is_paused(self.begun) && self.has_much_waste(now, config);
         };
         let (goal_bytes, few_count) = (threshold_bytes(now, config) / GOAL_DIVISOR, counts.misses / FEW_DIVISOR);
         let sparse_count = counts.hits + deferred_count;
@@ -253,6 +257,19 @@ mod tests {
         assert_eq!(machine.advance(Some(wasted(5)), &config), None);
         assert_eq!(machine.on_reading(wasted(250), &config), None);
         assert_eq!(machine.on_reading(Reading { now_ms: PAUSE_MS, ..wasted(200) }, &config), Some(Order::Release));
+    }
+
+    #[test]
+    fn waste_that_grows_slowly_between_releases_gets_a_round() {
+        let (mut machine, config) = (Defragmenter::default(), Config::default());
+        let first_round = (1..100).map(|step| step * 10).find(|&mebibytes| {
+            let reading = Reading { changes_count: mebibytes, ..wasted(mebibytes) };
+            let released = Reading { waste_bytes: reading.waste_bytes * 9 / 10, ..reading };
+            (0..2).any(|_| {
+                machine.on_reading(reading, &config).is_some() && machine.advance(Some(released), &config).is_some()
+            })
+        });
+        assert!(matches!(first_round, Some(100..=180)), "{first_round:?}");
     }
 
     #[test]

@@ -412,10 +412,10 @@ impl Core {
     }
 
     /// Whether keys have changed that clients wait for. At the barrier they are served when the request has ended on all
-    /// cores.
+    /// cores, and beside a half-done script when that has ended.
     #[inline]
     pub fn has_waiters_to_serve(&self) -> bool {
-        self.blocked.has_ready() && !self.pause.is_at_barrier
+        self.blocked.has_ready() && !self.pause.is_at_barrier && !self.is_any_script_half_done()
     }
 
     /// As `Node::show_life`, on core 0.

@@ -57,9 +57,9 @@ pub struct Journal {
     position: u64,
     /// The database that readers have selected at the end of `bytes`.
     db: Option<u16>,
-    /// Where in `bytes` the unit under way begins, and how many commands it has.
-    unit_begin: usize,
-    unit_commands: usize,
+    unit: OpenUnit,
+    /// The commands of a suspended script, and their number. No reader gets them before the script ends.
+    aside: Option<(Vec<u8>, usize)>,
     /// A transaction runs: what its commands record is one unit.
     held: bool,
     taps: Vec<Tap>,
@@ -69,6 +69,16 @@ pub struct Journal {
     stand_ins: Vec<(Range<usize>, Vec<u8>)>,
     /// The database that is selected at the start of `bytes`.
     first_db: Option<u16>,
+}
+
+/// The unit under way.
+#[derive(Default)]
+struct OpenUnit {
+    /// Where it begins in the journal's bytes.
+    begin: usize,
+    /// The number of its commands, and the database of the first one.
+    commands: usize,
+    db: u16,
 }
 
 /// What the reader of some units must know about their databases.
@@ -167,7 +177,7 @@ impl Journal {
 
     /// Begins or ends recording for a reader, through `Core::set_journal`. What follows begins with a SELECT.
     pub(super) fn set(&mut self, reader: JournalReader, on: bool) {
-        assert!(self.unit_commands == 0, "recording begins and ends between units");
+        assert!(self.unit.commands == 0, "recording begins and ends between units");
         match reader {
             JournalReader::File => self.for_file = on,
             JournalReader::Log => {
@@ -220,7 +230,7 @@ impl Journal {
 
     /// Nothing is recorded until the next call with `false`, through `Core::suspend_journal`.
     pub(super) fn suspend(&mut self, suspended: bool) {
-        assert!(self.unit_commands == 0, "recording begins and ends between units");
+        assert!(self.unit.commands == 0, "recording begins and ends between units");
         self.is_suspended = suspended;
         self.restart();
     }
@@ -242,7 +252,10 @@ impl Journal {
             self.db = Some(db);
             write_select(&mut self.bytes, usize::from(db));
         }
-        self.unit_commands += 1;
+        if self.unit.commands == 0 {
+            self.unit.db = db;
+        }
+        self.unit.commands += 1;
         if !self.has_taps() {
             return write_request(&mut self.bytes, words);
         }
@@ -267,7 +280,7 @@ impl Journal {
         let begin = self.bytes.len();
         write_select(&mut self.bytes, usize::from(db));
         self.db = Some(db);
-        self.unit_commands += 1;
+        self.unit.commands += 1;
         self.position += commands.len() as u64;
         self.stand_ins.push((begin..self.bytes.len(), [&self.bytes[begin..], commands].concat()));
     }
@@ -339,75 +352,109 @@ impl Journal {
         self.close_unit();
     }
 
+    /// Whether [`Journal::put_unit_aside`] would hide the unit under way from all readers. Taps get each command at once.
+    pub(super) fn can_put_unit_aside(&self) -> bool {
+        !self.has_taps() && self.stand_ins.last().is_none_or(|(place, _)| place.start < self.unit.begin)
+    }
+
+    /// Takes the unit under way out of the journal, so that readers can take the units before it.
+    #[cold]
+    pub(super) fn put_unit_aside(&mut self) {
+        if self.unit.commands > 0 {
+            let (bytes, commands_count) = self.aside.get_or_insert_default();
+            write_select(bytes, usize::from(self.unit.db));
+            bytes.extend(self.bytes.drain(self.unit.begin..));
+            *commands_count += std::mem::take(&mut self.unit.commands);
+            self.restart();
+        }
+    }
+
+    /// Makes what was put aside the beginning of the unit under way.
+    #[cold]
+    pub(super) fn bring_unit_back(&mut self) {
+        let Some((mut bytes, commands_count)) = self.aside.take().filter(|_| self.is_kept()) else { return };
+        if self.unit.commands > 0 {
+            write_select(&mut bytes, usize::from(self.unit.db));
+        }
+        self.prepend_to_unit(bytes);
+        self.unit.commands += commands_count;
+        self.restart();
+    }
+
+    fn prepend_to_unit(&mut self, bytes: Vec<u8>) {
+        for (place, _) in self.stand_ins.iter_mut().filter(|(place, _)| place.start >= self.unit.begin) {
+            *place = place.start + bytes.len()..place.end + bytes.len();
+        }
+        self.bytes.splice(self.unit.begin..self.unit.begin, bytes);
+    }
+
     /// Ends the unit under way, if there is one and no transaction goes on.
     #[inline]
     pub fn close_unit(&mut self) {
-        if self.unit_commands > 0 && !self.held {
+        if self.unit.commands > 0 && !self.held {
             self.close();
         }
     }
 
     /// Ends the unit under way although a transaction may go on, the rest of which is a unit of its own: what follows goes to another file.
     pub fn break_unit(&mut self) {
-        if self.unit_commands > 0 {
+        if self.unit.commands > 0 {
             self.close();
         }
     }
 
     fn close(&mut self) {
-        if self.unit_commands > 1 {
+        if self.unit.commands > 1 {
             // Rare: most units are one command. SELECT stands behind MULTI, as in Redis.
             let mut multi = Vec::new();
             write_request(&mut multi, [&b"MULTI"[..]].into_iter());
-            for (place, _) in self.stand_ins.iter_mut().filter(|(place, _)| place.start >= self.unit_begin) {
-                *place = place.start + multi.len()..place.end + multi.len();
-            }
-            self.bytes.splice(self.unit_begin..self.unit_begin, multi);
+            self.prepend_to_unit(multi);
             write_request(&mut self.bytes, [&b"EXEC"[..]].into_iter());
         }
-        self.position += (self.bytes.len() - self.unit_begin) as u64;
-        self.unit_begin = self.bytes.len();
-        self.unit_commands = 0;
+        self.position += (self.bytes.len() - self.unit.begin) as u64;
+        self.unit.begin = self.bytes.len();
+        self.unit.commands = 0;
     }
 
     /// Whether a unit has commands, and has not ended.
     #[inline]
     pub fn has_open_unit(&self) -> bool {
-        self.unit_commands > 0
+        self.unit.commands > 0
     }
 
     /// Whether there is something to take.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.unit_begin == 0
+        self.unit.begin == 0
     }
 
     /// The database that is selected after the last whole unit, if that is known.
     pub fn db_after_units(&self) -> Option<u16> {
-        self.db.filter(|_| self.unit_commands == 0)
+        self.db.filter(|_| self.unit.commands == 0)
     }
 
     /// Returns the whole units that the log has not been given yet.
     pub fn feed(&mut self) -> &[u8] {
-        let fed = std::mem::replace(&mut self.fed_bytes, self.unit_begin);
-        if self.for_log { self.bytes.get(fed..self.unit_begin).unwrap_or_default() } else { &[] }
+        let fed = std::mem::replace(&mut self.fed_bytes, self.unit.begin);
+        if self.for_log { self.bytes.get(fed..self.unit.begin).unwrap_or_default() } else { &[] }
     }
 
     /// Memory of what nobody has taken yet.
     pub fn buffer_bytes(&self) -> u64 {
         let taps: usize = self.taps.iter().map(|tap| tap.output.bytes.capacity()).sum();
-        (self.bytes.capacity() + taps) as u64
+        let aside = self.aside.as_ref().map_or(0, |(bytes, _)| bytes.capacity());
+        (self.bytes.capacity() + taps + aside) as u64
     }
 
     /// Whether there is something for the log.
     #[inline]
     pub fn has_unfed(&self) -> bool {
-        self.for_log && self.fed_bytes < self.unit_begin
+        self.for_log && self.fed_bytes < self.unit.begin
     }
 
     /// Forgets what there is to take: no file wants it.
     pub fn discard(&mut self) {
-        assert!(self.unit_commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
+        assert!(self.unit.commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
         self.bytes.clear();
         self.stand_ins.clear();
         self.let_go();
@@ -418,7 +465,7 @@ impl Journal {
     /// # Panics
     /// Within a unit, which is taken whole; and when the log has still to be given some of it.
     pub fn take_into(&mut self, into: &mut Vec<u8>) {
-        assert!(self.unit_commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
+        assert!(self.unit.commands == 0 && !self.has_unfed(), "a unit is taken whole, and by the log first");
         while let Some((place, for_file)) = self.stand_ins.pop() {
             self.bytes.splice(place, for_file);
         }
@@ -447,13 +494,13 @@ impl Journal {
     /// # Panics
     /// As [`Journal::take_into`].
     pub fn append_relayed(&mut self, units: &[u8], databases: Databases) {
-        assert!(self.unit_commands == 0 && !self.has_unfed(), "the log has all that stands before");
+        assert!(self.unit.commands == 0 && !self.has_unfed(), "the log has all that stands before");
         if let Some(db) = databases.first.filter(|db| self.db != Some(*db)) {
             write_select(&mut self.bytes, usize::from(db));
         }
         self.bytes.extend_from_slice(units);
-        self.position += (self.bytes.len() - self.unit_begin) as u64;
-        (self.unit_begin, self.fed_bytes) = (self.bytes.len(), self.bytes.len());
+        self.position += (self.bytes.len() - self.unit.begin) as u64;
+        (self.unit.begin, self.fed_bytes) = (self.bytes.len(), self.bytes.len());
         // The log may have another database selected than the file.
         self.db = databases.last.filter(|_| !self.for_log);
     }
@@ -467,7 +514,7 @@ impl Journal {
         if self.bytes.capacity() > KEPT_BYTES_MAX {
             self.bytes = Vec::new();
         }
-        (self.unit_begin, self.fed_bytes, self.first_db) = (0, 0, self.db);
+        (self.unit.begin, self.fed_bytes, self.first_db) = (0, 0, self.db);
     }
 }
 

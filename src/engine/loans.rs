@@ -16,6 +16,7 @@ use super::journal::Tap;
 use super::key_moves::KeyMoves;
 use super::keys;
 use super::own_expiries::OwnExpiries;
+use super::scripting::parked::Busy;
 use super::spec::{CommandSpec, Flags, Keys, Run};
 use super::watch::Watches;
 use crate::base::core_id::{CoreId, CoreSet};
@@ -28,6 +29,8 @@ pub struct Loan {
     keyspace: Keyspace,
     taps: Vec<Tap>,
     users: KeyUsers,
+    /// On the way back: the parked script of core 0. The lender must know of it before it uses a key.
+    pub busy: Option<Busy>,
 }
 
 /// Who watches the keys of one core, waits for them, has locked them, or has set their expiries on a replica.
@@ -73,12 +76,12 @@ impl Loan {
     pub fn take(core: &mut Core) -> Loan {
         let mut users = KeyUsers::default();
         users.swap_with(core);
-        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users }
+        Loan { keyspace: core.keyspace.lend(), taps: take(core.journal.taps_mut()), users, busy: None }
     }
 
     /// What stands for a core that is no lender. Any use of its keys panics.
     fn nothing() -> Loan {
-        Loan { keyspace: Keyspace::without_databases(), taps: Vec::new(), users: KeyUsers::default() }
+        Loan { keyspace: Keyspace::without_databases(), taps: Vec::new(), users: KeyUsers::default(), busy: None }
     }
 
     /// Gives the keys back to the core that they were taken from.
@@ -86,6 +89,7 @@ impl Loan {
         let now = core.keyspace.now().max(self.keyspace.now());
         (core.keyspace, *core.journal.taps_mut()) = (self.keyspace, self.taps);
         self.users.swap_with(core);
+        core.note_busy(CoreId::FIRST, self.busy);
         core.set_clock(core.clock);
         core.set_time_of_keys(now);
     }
@@ -175,7 +179,7 @@ pub fn borrow(core: &mut Core, loans: Vec<Option<Loan>>) {
         } else {
             core.loans.is_partial = true
         }
-        let Loan { keyspace, mut taps, users } = loan.unwrap_or_else(Loan::nothing);
+        let Loan { keyspace, mut taps, users, .. } = loan.unwrap_or_else(Loan::nothing);
         keyspaces.push(keyspace);
         core.loans.parts.push((users, taps.len()));
         core.journal.borrowed_taps_mut().append(&mut taps);
@@ -191,7 +195,7 @@ pub fn end(core: &mut Core) -> Vec<Option<Loan>> {
     let Loans { parts, lenders, .. } = take(&mut core.loans);
     let all = core.keyspace.return_all().into_iter().zip(parts);
     let taps = core.journal.borrowed_taps_mut();
-    let loan = |(keyspace, (users, count))| Loan { keyspace, taps: taps.drain(..count).collect(), users };
+    let loan = |(keyspace, (users, count))| Loan { keyspace, taps: taps.drain(..count).collect(), users, busy: None };
     let loans =
         all.map(loan).zip(1..).map(|(loan, owner)| lenders.contains(CoreId::new(owner)).then_some(loan)).collect();
     super::attention::settings_changed(core);

@@ -23,5 +23,6 @@ mod replication;
 mod resharding;
 mod run;
 mod seeds;
+mod slow_scripts;
 mod standalone;
 mod units;

@@ -9,6 +9,10 @@ use crate::engine::spec::{CommandResult, Part};
 use crate::resp::{Args, Reply};
 
 const NOT_BUSY: CommandError = CommandError::text_static("NOTBUSY No scripts in execution right now.");
+const UNKILLABLE: CommandError = CommandError::text_static(
+    "UNKILLABLE Sorry the script already executed write commands against the dataset. You can either wait the script \
+     termination or kill the server in a hard way using the SHUTDOWN NOSAVE command.",
+);
 
 /// SCRIPT KILL on one core: `None` where there is nothing to kill.
 pub(super) fn kill_script_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
@@ -23,6 +27,7 @@ pub(super) fn kill_function_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<P
 fn kill(core: &mut Core, of_functions: bool) -> Result<Part, CommandError> {
     let outcome = match core.scripting.slow_script().map(|running| running.is_function) {
         None => None,
+        Some(_) if core.has_half_done_script() => Some(Err(UNKILLABLE)),
         Some(is_function) if is_function != of_functions => Some(Err(core.busy_error())),
         Some(_) => {
             core.scripting.kill_slow_script();

@@ -41,6 +41,7 @@ pub(super) struct Run {
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
     reads_only: bool,
+    is_in_transaction: bool,
     /// The node became a replica while the script was suspended.
     is_demoted: bool,
     allows_oom: bool,
@@ -74,6 +75,7 @@ impl Run {
             slot: cx.slot,
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
+            is_in_transaction,
             is_demoted: false,
             allows_oom: has(FunctionFlags::ALLOW_OOM),
             allows_cross_slot: !core.cluster.enabled || flags.is_none() || has(FunctionFlags::ALLOW_CROSS_SLOT),
@@ -117,6 +119,16 @@ impl Run {
 
     pub fn has_written(&self) -> bool {
         self.has_written
+    }
+
+    /// Whether the core may serve clients before the script has ended. After a write, nothing may be under way that
+    /// would see half of the script or act between its halves: a transaction, the stream of a primary, a migration.
+    #[cold]
+    pub fn may_be_suspended(&self, core: &Core) -> bool {
+        let is_migrating = core.migration.hidden.is_some()
+            || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
+        let is_exposed = self.is_in_transaction || core.replication.role.is_replica() || is_migrating;
+        !self.has_written || !is_exposed && core.journal.can_put_unit_aside()
     }
 
     /// What this run has shown about the script, if the gate may have to know it.

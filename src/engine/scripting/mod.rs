@@ -5,7 +5,7 @@
 //! judged and run in `call` as one of its client's would be, and answered to the script. What all of them have changed is one unit of the
 //! journal, so that replicas and files get the effects of the script, whole, and never the script.
 //!
-//! A script that takes longer than `busy-reply-threshold` and has not written is *parked* (`parked`): its core goes on with it a slice at a
+//! A script that takes longer than `busy-reply-threshold` is *parked* (`parked`): its core goes on with it a slice at a
 //! time, and tells its clients in between that it is busy, or is told to kill it.
 //!
 //! Every core has a machine of its own, made when it first runs a script. Scripts that one core has learnt with EVAL are told to the others
@@ -26,10 +26,9 @@ use bytes::Bytes;
 use hashbrown::HashMap;
 
 use machine::Interpreter;
-use parked::Parked;
+use parked::{Busy, Parked};
 
 use super::client::Client;
-use super::error::CommandError;
 use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
@@ -61,8 +60,8 @@ pub struct Scripting {
     next_generation: u64,
     /// The script that has been running for too long.
     parked: Option<Box<Parked>>,
-    /// The other cores that have one, and what they refuse requests with.
-    busy_elsewhere: Vec<(CoreId, CommandError)>,
+    /// The other cores that have one.
+    busy_elsewhere: Vec<(CoreId, Busy)>,
     /// The runtime can take the reply to the script that is about to run later.
     pub may_park: bool,
     /// What the running script has published since it began or was resumed.

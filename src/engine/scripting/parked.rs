@@ -1,8 +1,10 @@
 //! Scripts that take too long.
 //!
 //! Redis answers its clients from within the script then. Here the script stands still between two slices, in which its core serves
-//! whoever comes: with BUSY, but for the few commands that are allowed then. Only scripts that have not written are parked: others
-//! could not be killed anyway, and what they have changed would show half done.
+//! whoever comes: with BUSY, but for the few commands that are allowed then.
+//!
+//! A parked script that has written is *half done*. It cannot be killed. The journal keeps its commands aside, so files and
+//! replicas get all of them or none. Snapshots and failovers wait for it.
 //!
 //! Until the script ends, no key of any core expires or is evicted, and FLUSHALL waits. So does what a replica is sent by its primary.
 
@@ -38,6 +40,20 @@ pub(super) struct Parked {
     killed: Option<&'static [u8]>,
 }
 
+/// What all cores know about a parked script.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Busy {
+    is_function: bool,
+    is_half_done: bool,
+}
+
+/// For how long a parked script goes on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stretch {
+    Slice,
+    ToItsEnd,
+}
+
 /// Leaves a script standing.
 pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Running) {
     let Running { name, is_function, begun_us, .. } = &running;
@@ -62,7 +78,7 @@ impl Scripting {
     /// Makes the script that stands still end with an error in its next slice.
     pub fn kill_slow_script(&mut self) {
         if let Some(parked) = &mut self.parked {
-            parked.killed = Some(KILLED);
+            parked.killed.get_or_insert(KILLED);
             tracing::info!("Lua script killed by user with SCRIPT KILL.");
         }
     }
@@ -82,6 +98,28 @@ impl Core {
         self.scripting.parked.is_some()
     }
 
+    /// The state of this core's parked script.
+    pub fn own_busy(&self) -> Option<Busy> {
+        let parked = self.scripting.parked.as_ref()?;
+        let is_half_done = parked.script.run.has_written() && parked.killed.is_none();
+        Some(Busy { is_function: parked.running.is_function, is_half_done })
+    }
+
+    /// Whether the parked script of this core has changed keys, and the journal lacks that.
+    pub fn has_half_done_script(&self) -> bool {
+        self.own_busy().is_some_and(|busy| busy.is_half_done)
+    }
+
+    /// The same for the script of any core.
+    #[inline]
+    pub fn is_any_script_half_done(&self) -> bool {
+        self.is_busy() && self.all_busy().any(|busy| busy.is_half_done)
+    }
+
+    fn all_busy(&self) -> impl Iterator<Item = Busy> {
+        self.own_busy().into_iter().chain(self.scripting.busy_elsewhere.iter().map(|(_, busy)| *busy))
+    }
+
     /// Whether writes wait until this node, or some of its slots, are handed over.
     pub fn is_handing_over(&self) -> bool {
         self.pause.holds_all_writes() || self.migration.held.is_some()
@@ -92,7 +130,9 @@ impl Core {
     pub fn has_script_to_go_on_with(&self) -> bool {
         // In a transaction, what stands behind it may write.
         let only_reads = |parked: &Parked| parked.script.run.only_reads() && !parked.caller.must_not_wait;
-        let may_go_on = |parked: &Parked| parked.killed.is_some() || only_reads(parked);
+        // The handover waits for a script that has written.
+        let may_go_on =
+            |parked: &Parked| parked.killed.is_some() || only_reads(parked) || parked.script.run.has_written();
         self.scripting.parked.as_ref().is_some_and(|parked| may_go_on(parked) || !self.is_handing_over())
     }
 
@@ -114,45 +154,54 @@ impl Core {
         self.scripting.parked.as_ref().is_some_and(|parked| parked.caller.client.id == client_id)
     }
 
-    /// The script that stands still must not write any more.
+    /// The script that stands still must not write any more. If it has written, it fails: its writes will not last.
     pub fn forbid_parked_writes(&mut self) {
+        if self.has_half_done_script() {
+            self.give_parked_script_up();
+        }
         if let Some(parked) = &mut self.scripting.parked {
             parked.script.run.forbid_writes();
         }
     }
 
-    /// What the script has read will not hold any more: it is to end.
+    /// What the script has read will not hold any more: it is to end. Its writes so far are recorded now, so that the
+    /// replication offset stands for the data.
     pub fn give_parked_script_up(&mut self) {
         if let Some(parked) = &mut self.scripting.parked {
             parked.killed = Some(GIVEN_UP);
+            self.journal.bring_unit_back();
+            self.journal.close_unit();
         }
     }
 
     /// What is refused while a script runs.
     #[cold]
     pub fn busy_error(&self) -> CommandError {
-        match &self.scripting.parked {
-            Some(parked) if parked.running.is_function => BUSY_WITH_FUNCTION,
-            Some(_) => BUSY_WITH_SCRIPT,
-            None => self.scripting.busy_elsewhere.first().map_or(BUSY_WITH_SCRIPT, |(_, error)| error.clone()),
-        }
+        if self.all_busy().next().is_some_and(|busy| busy.is_function) { BUSY_WITH_FUNCTION } else { BUSY_WITH_SCRIPT }
     }
 
-    /// Another core has a script that takes too long, and refuses requests with this; or it has none any more.
-    pub fn note_busy(&mut self, core: CoreId, error: Option<CommandError>) {
-        self.scripting.busy_elsewhere.retain(|(busy, _)| *busy != core);
-        self.scripting.busy_elsewhere.extend(error.map(|error| (core, error)));
+    /// Notes the state of another core's parked script, or its end.
+    pub fn note_busy(&mut self, core: CoreId, busy: Option<Busy>) {
+        self.scripting.busy_elsewhere.retain(|(other, _)| *other != core);
+        self.scripting.busy_elsewhere.extend(busy.map(|busy| (core, busy)));
         self.set_time_of_keys(self.keyspace.now());
     }
 
-    /// Goes on with the script that is parked, for a while. Its reply, if it is done, is an effect. The time of keys
+    /// Goes on with the script that is parked. Its reply, if it is done, is an effect. The time of keys
     /// stays the script's, for the rest of its transaction: the caller sets it back.
-    pub fn go_on_with_script(&mut self) {
+    pub fn go_on_with_script(&mut self, stretch: Stretch) {
         let Some(mut parked) = self.scripting.parked.take() else { return };
         let supply = parked.killed.map_or(Supply::GoOn, |text| Supply::Kill(text.to_vec()));
-        let until_us = parked.killed.is_none().then(|| now_us() + SLICE_US);
+        let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| now_us() + SLICE_US);
         self.set_time_of_keys(parked.time_of_keys);
+        let was_held = self.journal.hold();
         let came = parked.script.go_on(self, supply, until_us);
+        if matches!(came, Came::ToAnEnd(_)) {
+            self.journal.bring_unit_back();
+        }
+        if !was_held {
+            self.journal.end_transaction();
+        }
         match came {
             Came::ThisFar => self.scripting.parked = Some(parked),
             Came::ToAnEnd(outcome) => {

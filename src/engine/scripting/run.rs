@@ -99,8 +99,8 @@ pub(super) struct Script {
 }
 
 impl Script {
-    /// Goes on, with `supply`, until the script is done or [`now_us`] has come to `until_us`. A script that has written goes
-    /// on to its end.
+    /// Goes on, with `supply`, until the script is done or [`now_us`] has come to `until_us`. A script that
+    /// [may not be suspended](Run::may_be_suspended) goes on to its end.
     pub fn go_on(&mut self, core: &mut Core, mut supply: Supply, until_us: Option<u64>) -> Came {
         self.run.enter(core);
         let was_held = core.journal.hold();
@@ -109,7 +109,10 @@ impl Script {
                 Demand::Done { outcome, .. } => break Came::ToAnEnd(outcome),
                 Demand::Log { level, line } => log(level, &line),
                 Demand::Tick => match until_us {
-                    Some(until_us) if !self.run.has_written() && now_us() >= until_us => {
+                    Some(until_us) if now_us() >= until_us && self.run.may_be_suspended(core) => {
+                        if self.run.has_written() {
+                            core.journal.put_unit_aside();
+                        }
                         break Came::ThisFar;
                     }
                     _ => {

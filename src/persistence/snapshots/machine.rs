@@ -55,6 +55,8 @@ pub struct Facts {
     pub is_behind: bool,
     /// A slow script runs on some core.
     pub has_slow_script: bool,
+    /// It has written, so a snapshot would have half of it.
+    pub is_script_half_done: bool,
     /// Records of other cores may be on their way to core 0's append-only file. The cut of a rewrite would overtake them.
     pub may_have_relayed_records: bool,
 }
@@ -149,7 +151,7 @@ impl<W, B: Deref<Target = [u8]>> Snapshots<W, B> {
     pub fn begin_next(&mut self, cx: &mut Context<'_, W, B>) {
         let facts = cx.facts;
         self.awaits_records = false;
-        if !self.has_next() || facts.are_cores_tied {
+        if !self.has_next() || facts.are_cores_tied || facts.is_script_half_done {
             return;
         }
         self.waits_since_ms = is_held_up_by_script(facts).then(|| self.waits_since_ms.unwrap_or(facts.now_ms));

@@ -33,6 +33,8 @@ pub struct CoreHolds {
     asked: Vec<(u64, Hold)>,
     /// The cores that send this one no more writes.
     stopped: Tally<u64>,
+    /// The holds for which this core must send `StandsStill` when it has no half-done script.
+    pub still_after_script: Vec<u64>,
 }
 
 impl CoreHolds {

@@ -225,6 +225,9 @@ pub trait Requests {
     /// Runs the next slice of a busy script. Returns true if there is such a script.
     fn resume_script(&mut self) -> bool;
 
+    /// Runs a busy script to its end if it has written.
+    fn complete_script(&mut self);
+
     /// Ends a busy script, because this core is about to get other data.
     fn abort_script(&mut self);
 

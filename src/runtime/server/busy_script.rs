@@ -1,6 +1,6 @@
 //! A script that is suspended after `busy-reply-threshold` (`engine::scripting::parked`), and its transaction.
 //!
-//! The busy core tells all others when the script is suspended and when it ends. Meanwhile their gates refuse nearly
+//! The busy core tells all others when the script is suspended, first writes, and ends. Meanwhile their gates refuse nearly
 //! every command. A share that had passed a gate before waits for the script, if it
 //! would disturb it. So does what a replica gets from its primary.
 
@@ -8,11 +8,13 @@ use super::CoreServer;
 use super::exec::RunningExec;
 use super::message::{Message, Progress};
 use crate::base::client_ref::ClientRef;
-
+use crate::base::core_id::CoreId;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
 use crate::engine::execute;
 use crate::engine::gate::late;
+use crate::engine::loans;
+use crate::engine::scripting::parked::Stretch;
 use crate::engine::transactions;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -49,8 +51,16 @@ impl CoreServer {
     #[cold]
     pub(super) fn on_script_suspended(&mut self, target: ReplyTarget) {
         self.core.answer_parked_as(target.sequence);
-        self.mesh.send_to_others(|| Message::Busy(Some(self.core.busy_error())));
+        self.announce_busy();
         self.report(target, Progress::Delayed);
+    }
+
+    /// Tells the other cores the state of this core's script. Lenders learn it when their keys come back.
+    fn announce_busy(&mut self) {
+        let is_lender = |core: &CoreId| loans::lenders(&self.core).any(|lender| lender == *core);
+        for core in self.mesh.others().filter(|core| !is_lender(core)).collect::<Vec<CoreId>>() {
+            self.mesh.send(core, Message::Busy(self.core.own_busy()));
+        }
     }
 
     /// Runs the next slice of the suspended script. Returns false if there is none that may run.
@@ -62,10 +72,24 @@ impl CoreServer {
             self.lending.is_slice_due = true;
             return true;
         }
+        self.run_script(Stretch::Slice);
+        true
+    }
+
+    /// Runs a half-done script to its end, because something has begun that must see all of it. Core 0 begins no such
+    /// thing once it knows of the script, so a script that needs a loan never has to.
+    pub(super) fn complete_script(&mut self) {
+        if self.core.has_half_done_script() && !self.core.does_parked_script_lack_keys() {
+            self.run_script(Stretch::ToItsEnd);
+        }
+    }
+
+    fn run_script(&mut self, stretch: Stretch) {
+        let before = self.core.own_busy();
         match self.busy_script.transaction.take() {
             Some(running) => self.resume_transaction(running),
             None => {
-                self.core.go_on_with_script();
+                self.core.go_on_with_script(stretch);
                 if !self.core.has_parked_script() {
                     // The reply is the last effect. It must precede the invalidations of keys that the script has read.
                     self.core.effects.rotate_right(1);
@@ -74,21 +98,22 @@ impl CoreServer {
         }
         self.core.set_time_of_keys(self.core.clock.unix());
         let has_ended = !self.core.has_parked_script();
-        if has_ended {
+        if self.core.own_busy() != before {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
-            self.mesh.send_to_others(|| Message::Busy(None));
+            self.announce_busy();
         }
         self.carry_out_effects();
         if has_ended {
             self.busy_script = BusyScript::default();
             self.run_deferred();
+            replication::holds::tell_if_still(self);
             replication::stream::apply_held_units(self);
         }
-        true
     }
 
     /// Ends the suspended script, because this core is about to get other data.
     pub(super) fn abort_script(&mut self) {
+        self.complete_script();
         if self.core.has_parked_script() {
             self.core.give_parked_script_up();
             self.busy_script.is_stale = true;
@@ -99,7 +124,9 @@ impl CoreServer {
     /// Runs what other cores and the primary have sent and what waits for the script, even if that has not ended.
     pub(super) fn run_deferred(&mut self) {
         replication::apply::run_deferred(self);
-        self.run_deferred_shares();
+        if !self.core.is_any_script_half_done() {
+            self.run_deferred_shares();
+        }
     }
 
     /// Runs the next slice of a transaction's script. If the script ends, goes on with the transaction.
@@ -107,7 +134,7 @@ impl CoreServer {
         let (core, own) = (&mut self.core, &mut self.busy_script);
         core.journal.begin_transaction();
         let dirty = core.keyspace.stats.dirty;
-        core.go_on_with_script();
+        core.go_on_with_script(Stretch::Slice);
         own.has_written |= core.keyspace.stats.dirty != dirty;
         if core.has_parked_script() {
             core.journal.end_transaction();

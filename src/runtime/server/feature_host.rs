@@ -265,6 +265,10 @@ impl Requests for CoreServer {
         CoreServer::resume_script(self)
     }
 
+    fn complete_script(&mut self) {
+        CoreServer::complete_script(self);
+    }
+
     fn abort_script(&mut self) {
         CoreServer::abort_script(self);
     }

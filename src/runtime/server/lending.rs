@@ -196,7 +196,8 @@ impl CoreServer {
     /// Returns the loans of all cores but `kept`.
     fn send_back(&mut self, lent: &mut [Option<Loan>], kept: CoreSet) {
         for (loan, owner) in lent.iter_mut().zip((1..).map(CoreId::new)) {
-            if let Some(loan) = loan.take_if(|_| !kept.contains(owner)) {
+            if let Some(mut loan) = loan.take_if(|_| !kept.contains(owner)) {
+                loan.busy = self.core.own_busy();
                 // SAFETY: the lender has done nothing but wait for it.
                 unsafe { self.mesh.loans[owner.index() - 1].send(loan) };
                 self.mesh.wake(owner);
@@ -241,7 +242,7 @@ impl CoreServer {
     }
 
     fn serve_clients_of_lenders(&mut self) {
-        if !self.core.pause.is_at_barrier {
+        if !self.core.pause.is_at_barrier && !self.core.is_any_script_half_done() {
             loans::serve_blocked_clients(&mut self.core);
             self.carry_out_effects();
         }

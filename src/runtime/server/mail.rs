@@ -40,6 +40,7 @@ impl CoreServer {
     fn open(&mut self, from: CoreId, envelope: &mut Envelope<Message>) {
         // The content may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
+            self.complete_script();
             snapshots::begin_cut(self, envelope.cut);
         }
         if envelope.confirms_envelopes() {
@@ -105,7 +106,7 @@ impl CoreServer {
             }
             Message::Published { ticket } => self.published(ticket),
             Message::Script { digest, code } => self.core.scripting.learn(digest, code),
-            Message::Busy(error) => self.core.note_busy(from, error),
+            Message::Busy(busy) => self.core.note_busy(from, busy),
             Message::ScriptReach(seen) => _ = self.core.scripting.note_reach(&seen.0, seen.1),
             Message::BeginUnit => self.begin_unit(self.core.id),
             Message::EndUnit { target, reply, for_replicas } => {

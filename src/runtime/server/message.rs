@@ -9,10 +9,10 @@ use crate::engine::accounts::log::Refusal;
 use crate::engine::client::{Caller, Client};
 use crate::engine::command_log::LogEntry;
 use crate::engine::core::StateUpdate;
-use crate::engine::error::CommandError;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::ScriptName;
+use crate::engine::scripting::parked::Busy;
 use crate::engine::scripting::reach::Reach;
 use crate::engine::tracking::Redirect;
 use crate::engine::transactions::{Exec, Objection, Queued};
@@ -108,8 +108,8 @@ pub enum Message {
     },
     /// The new state of a client of the receiver, whose transaction has run on the sender.
     ClientChanged(Box<Client>),
-    /// A script of the sender takes too long, and this is what it refuses requests with. `None`: not any more.
-    Busy(Option<CommandError>),
+    /// A script of the sender takes too long. `None`: not any more.
+    Busy(Option<Busy>),
     /// At the barrier: this client is about to run this transaction. The receiver sends its `Objection`, if it has one.
     CheckTransaction(Box<(Caller, Vec<Queued>)>),
     Objection(Objection),

@@ -170,7 +170,12 @@ impl CoreServer {
     /// Reports removed keys of slots that have left this node: `keys_max` of them, or all if the core is about to stop.
     /// Returns true if there was anything to do.
     pub fn tell_dropped(&mut self, keys_max: usize) -> bool {
-        let keys_max = if self.stopped.is_some() { usize::MAX } else { keys_max };
+        let keys_max = match () {
+            () if self.stopped.is_some() => usize::MAX,
+            // The script may have written these keys, and their removal must be recorded after that.
+            () if self.core.is_any_script_half_done() => 0,
+            () => keys_max,
+        };
         let worked = flush::tell_dropped(&mut self.core, keys_max);
         if worked {
             self.carry_out_effects();

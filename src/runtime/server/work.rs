@@ -163,7 +163,8 @@ impl Work {
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
         // A new monitor would see only the second half of the script.
-        (changes_script || spec.name == "monitor") && !spec.flags.has(Flags::ALLOW_BUSY)
+        let sees_half = spec.name == "monitor" || core.is_any_script_half_done();
+        (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 
     /// What else the work must wait for, if the gate's rules accept it.

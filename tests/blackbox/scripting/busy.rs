@@ -311,3 +311,34 @@ fn nothing_overtakes_the_slow_script_of_its_own_client() {
         }
     }
 }
+
+#[test]
+fn shutdown_nosave_ends_a_node_whose_last_snapshot_waits_for_a_script() {
+    let mut server = Server::slotcore(&["--busy-reply-threshold", "10", "--save", "3600 1"]);
+    let (mut runner, mut client) = (server.connect(), server.connect());
+    runner.send(&encode(&["EVAL", &format!("redis.call('SET', KEYS[1], 1) {ENDLESS}"), "1", "key"]));
+    assert!(holds_within(LIMIT, || client.line("SCRIPT KILL").to_string().starts_with("-UNKILLABLE")));
+    server.signal(nix::sys::signal::Signal::SIGTERM);
+    assert!(holds_within(LIMIT, || server.log().contains("Saving the final RDB")));
+    client.send(b"SHUTDOWN NOSAVE\r\n");
+    assert!(server.wait_for_exit().success());
+    assert!(!server.log().contains("DB saved"));
+}
+
+#[test]
+fn the_file_has_each_write_of_a_suspended_script_in_its_database() {
+    const SLOW: &str = "for i = 1, 12 do redis.call('RPUSH', 'list', i) redis.call('SELECT', math.floor(i / 2) % 3) \
+        for _ = 1, 200000 do end end";
+    let mut server =
+        Server::slotcore(&["--busy-reply-threshold", "1", "--appendonly", "yes", "--enable-debug-command", "yes"]);
+    let mut client = server.connect();
+    client.must("SELECT 5");
+    client.must("SET before 1");
+    assert_eq!(client.cmd(&["EVAL", SLOW, "0"]).to_string(), "nil");
+    client.must("SET after 1");
+    let (digest, commands) = (client.must("DEBUG DIGEST"), aof::commands_up_to(&server, &["SET", "after", "1"]));
+    assert_eq!(commands.iter().filter(|words| aof::shown(words) == "EXEC").count(), 1);
+    server.stop();
+    server.restart();
+    assert_eq!(server.connect().must("DEBUG DIGEST"), digest);
+}

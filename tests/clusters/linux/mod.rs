@@ -35,6 +35,12 @@ pub fn note(text: impl Display) {
     kernel::with(|kernel| kernel.log(&text));
 }
 
+/// Sets how often a thread loses the CPU at a system call, from 0 to 1. Otherwise the seed decides, and a thread that
+/// never waits may keep it for ever.
+pub fn set_preemption_chance(chance: f64) {
+    kernel::with(|kernel| kernel.scheduler.preemption_chance = chance);
+}
+
 /// Sets the virtual time that a reading of a clock takes. Otherwise the seed decides, up to 5 µs. All threads share one
 /// virtual CPU, so a run with many nodes needs a short time.
 pub fn set_reading_time(duration: Duration) {

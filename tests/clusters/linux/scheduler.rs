@@ -75,7 +75,7 @@ pub struct Scheduler {
     /// The threads that wait for a futex, a thread, a process or output, the earliest first.
     sleepers: Vec<usize>,
     /// How often a thread loses its CPU at a system call that does not wait.
-    preemption_chance: f64,
+    pub preemption_chance: f64,
 }
 
 impl Scheduler {

@@ -194,3 +194,15 @@ fn a_pipeline_with_much_output_takes_several_loans() {
     node.settle();
     assert!(info(&mut node, other, "all_keys_stops")[0] > 1, "one loan has made all replies");
 }
+
+#[test]
+fn a_blocked_client_gets_nothing_of_a_slow_script_before_its_end() {
+    for call in ["", "redis.call('DBSIZE')"] {
+        let (mut node, [runner, waiter], [_, _, _, d]) = standalone("busy-reply-threshold 5");
+        node.send(waiter, &format!("BLPOP {d} 0"));
+        node.settle();
+        let code = format!("{call} redis.call('LPUSH', KEYS[1], 'a') {SPIN} return redis.call('LPUSH', KEYS[1], 'b')");
+        node.expect(runner, &format!("EVAL \"{code}\" 1 {d} 30"), &[":2"]);
+        node.expect(waiter, "", &[&format!("['{d}', 'b']")]);
+    }
+}

@@ -63,6 +63,9 @@ impl Feature for MigrationDriver {
     type Message = Said;
 
     fn receive(host: &mut impl Host, from: CoreId, message: Said) {
+        if matches!(message, Said::Walk { .. } | Said::Prepare { .. }) {
+            host.complete_script();
+        }
         let (core, own) = host.split::<Self>();
         let (job, event) = match message {
             Said::Word { client, words } => return hear_word(host, client, &words),

@@ -23,8 +23,8 @@ pub(super) fn receive(host: &mut impl Host, message: HoldMessage) {
         }
         HoldMessage::WritesStopped(number) => {
             if state_mut(host).core_holds.writes_stopped(number, cores_count) {
-                feed::flush_journal(host);
-                tell_first(host, HoldMessage::StandsStill(number));
+                state_mut(host).core_holds.still_after_script.push(number);
+                tell_if_still(host);
             }
         }
         HoldMessage::StandsStill(number) => step(host, |machines, cx| machines.holds.stands_still(cx, number)),
@@ -42,6 +42,16 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
     if have_moves_ended(host) {
         for number in state_mut(host).core_holds.take_asked() {
             tell_first(host, HoldMessage::MovesEnded(number));
+        }
+    }
+}
+
+/// Tells core 0 that this core writes no more, if a hold waits for that and no script of this core is half done.
+pub fn tell_if_still(host: &mut impl Host) {
+    if !host.core().has_half_done_script() {
+        for number in std::mem::take(&mut state_mut(host).core_holds.still_after_script) {
+            feed::flush_journal(host);
+            tell_first(host, HoldMessage::StandsStill(number));
         }
     }
 }

@@ -215,6 +215,12 @@ pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuf
 
 /// Ends the node, once its replicas and its files have the data.
 pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
+    // The snapshot of an earlier shutdown would wait for the script, which may have no end.
+    let is_saving =
+        state(host).ending.as_ref().is_some_and(|ending| ending.saves) && snapshots::current(host).is_none();
+    if options.save == Some(false) && host.core().is_any_script_half_done() && is_saving {
+        return begin_ending(host, options, waiting);
+    }
     if let Some(ending) = &mut state_mut(host).ending {
         return ending.waiting.extend(waiting);
     }

@@ -150,7 +150,10 @@ impl Feature for SnapshotsDriver {
 
     #[inline]
     fn has_work(host: &impl Host) -> bool {
-        let can_begin = has_next(host) && !wants_loan(host) && !Condition::ApplyingStream.holds(host);
+        let can_begin = has_next(host)
+            && !wants_loan(host)
+            && !host.core().is_any_script_half_done()
+            && !Condition::ApplyingStream.holds(host);
         let is_due = state(host).walk.is_due() || host.core().keyspace.is_snapshot_awaited();
         can_begin || is_due || machine(host).is_over()
     }
@@ -377,6 +380,7 @@ fn facts(host: &impl Host) -> Facts {
         is_replica: core.replication.role.is_replica(),
         is_behind: Condition::ApplyingStream.holds(host),
         has_slow_script: core.is_busy(),
+        is_script_half_done: core.is_any_script_half_done(),
         may_have_relayed_records: !core.cluster.enabled && core.are_slots_spread(),
     }
 }

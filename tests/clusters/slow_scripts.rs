@@ -1,0 +1,120 @@
+//! A script that is suspended after its first write stays one unit, whatever happens meanwhile.
+
+use std::time::Duration;
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Client, Cluster, Node, PORT, wait_until};
+use crate::linux;
+use crate::random::Random;
+use crate::run::simulate;
+
+const OPTIONS: &str = "--busy-reply-threshold 5 --appendonly yes --appendfsync always --active-cores all";
+const STANDALONE: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes \
+    --repl-diskless-sync-delay 0";
+/// Writing to the log lets other threads run.
+const SPIN: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
+    local last = now() + ARGV[1] while now() < last do redis.log(redis.LOG_WARNING, 'busy') end";
+const WHOLE: &str = "['1', '1']";
+const ABSENT: &str = "[nil, nil]";
+const ENDLESS_MS: u64 = 3_600_000;
+/// The slot of these keys is on the last core.
+const READ: &str = "MGET {a}1 {a}2";
+
+/// Sends a script that writes at its beginning and at its end. For every other seed it needs all keys.
+fn begin_script(node: &Node, seed: u64, duration_ms: u64) -> Client {
+    linux::set_preemption_chance(0.5);
+    linux::set_reading_time(Duration::from_micros(5));
+    let (mut runner, all_keys) = (node.client(), ["", "redis.call('DBSIZE')"][seed as usize % 2]);
+    let code = format!("redis.call('INCR', KEYS[1]) {all_keys} {SPIN} return redis.call('INCR', KEYS[2])");
+    runner.send(&[format!("EVAL \"{code}\" 2 {{a}}1 {{a}}2 {duration_ms}")]).unwrap();
+    runner
+}
+
+fn wait_until_busy(node: &Node) {
+    wait_until("the script is suspended", || node.refuses("GET other", "BUSY"));
+}
+
+fn pair(seed: u64) -> [Node; 2] {
+    let nodes = [0, 1].map(|index| Node::new(index, &with_cores(seed, &format!("{STANDALONE} {OPTIONS}"))));
+    nodes.iter().for_each(Node::start);
+    nodes.iter().for_each(Node::wait_until_up);
+    nodes
+}
+
+fn follow(replica: &Node, primary: &Node) {
+    replica.must(&format!("REPLICAOF {} {PORT}", primary.host.ip()));
+}
+
+#[test]
+fn only_shutdown_nosave_ends_it_and_keeps_none_of_it() {
+    simulate(12, |seed| {
+        let [primary, replica] = pair(seed);
+        follow(&replica, &primary);
+        primary.must("SET other kept");
+        replica.wait_for_data_of(&primary);
+        let _runner = begin_script(&primary, seed, ENDLESS_MS);
+        wait_until_busy(&primary);
+        assert!(primary.refuses("SCRIPT KILL", "UNKILLABLE") && primary.refuses(READ, "BUSY"));
+        assert!(primary.try_ask("SHUTDOWN NOSAVE NOW").is_err());
+        primary.wait_until_stopped();
+        assert_eq!(replica.ask(READ), ABSENT);
+        primary.restart();
+        primary.client().check(&[(READ, ABSENT), ("GET other", "'kept'")]);
+    });
+}
+
+#[test]
+fn snapshots_replicas_and_readers_get_all_of_it_or_nothing() {
+    simulate(36, |seed| {
+        let ([primary, replica], mut random) = (pair(seed), Random::new(seed));
+        let mut other = primary.client();
+        follow(&replica, &primary);
+        if random.chance(50) {
+            replica.wait_for_data_of(&primary);
+        }
+        let mut runner = begin_script(&primary, seed, 15);
+        sleep_ms(random.below(7));
+        let request = random.pick(&["BGREWRITEAOF", "BGSAVE", "DBSIZE", "DEBUG RELOAD", "CONFIG SET active-cores 1"]);
+        assert!(other.ask(request) != ":1", "{request}");
+        let reply = runner.receive().unwrap().to_string();
+        assert!(reply == ":1" || reply.starts_with("-LOADING"), "{reply}");
+        wait_until("no rewrite runs", || primary.info("aof_rewrite_in_progress") == "0");
+        replica.wait_for_data_of(&primary);
+        primary.lose_power();
+        primary.restart();
+        assert_eq!(primary.ask(READ), if reply == ":1" { WHOLE } else { ABSENT });
+    });
+}
+
+#[test]
+fn a_failover_waits_for_it_and_a_takeover_ends_it() {
+    simulate(24, |seed| {
+        let files = ["yes", "no"][seed as usize / 12 % 2];
+        let cluster = Cluster::joined(1, &[0], &with_cores(seed, &format!("{OPTIONS} --appendonly {files}")));
+        let ([primary, replica], is_forced) = (cluster.first(), seed / 6 % 2 == 1);
+        replica.wait_for_data_of(&primary);
+        let mut runner = begin_script(&primary, seed, if is_forced { ENDLESS_MS } else { 150 });
+        wait_until_busy(&primary);
+        replica.must(if is_forced { "CLUSTER FAILOVER TAKEOVER" } else { "CLUSTER FAILOVER" });
+        assert_eq!(runner.receive().unwrap() == ":1", !is_forced);
+        wait_until("the replica takes over", || replica.is_primary() && !primary.is_primary());
+        assert_eq!(replica.ask(READ), if is_forced { ABSENT } else { WHOLE });
+        primary.wait_for_data_of(&replica);
+    });
+}
+
+#[test]
+fn a_migration_moves_each_of_its_writes_once() {
+    simulate(18, |seed| {
+        let cluster = Cluster::joined(2, &[], &with_cores(seed, &format!("{OPTIONS} --appendonly no")));
+        let [target, source] = cluster.first();
+        let (mut other, order) =
+            (source.client(), format!("CLUSTER MIGRATESLOTS SLOTSRANGE 15495 15495 NODE {}", target.id()));
+        let mut runner = begin_script(&source, seed, 20);
+        sleep_ms(seed / 6 % 3 * 2);
+        wait_until("the migration begins", || other.ask(&order) == "+OK");
+        assert_eq!(runner.receive().unwrap(), ":1");
+        wait_until("the slot has moved", || !target.refuses(READ, "MOVED"));
+        assert_eq!(target.ask(READ), WHOLE);
+    });
+}

@@ -1,10 +1,10 @@
 //! Which writes should wait for a snapshot.
 //!
-//! A snapshot must take a value before it changes. Taking a million elements at once would stall the core. So the write
+//! A snapshot must take a value before it changes. Many writes to a large value would copy all its parts. So the write
 //! waits, and the snapshot takes the value in slices while the core serves other clients (`keyspace::snapshot`).
 //!
-//! Waiting is never needed for correctness. A write that is not seen here, or must not wait, makes the snapshot take the
-//! value at once.
+//! Waiting is never needed for correctness. A write that is not seen here, or must not wait, copies the parts that it
+//! changes (`keyspace::sharing`).
 
 use super::client::Caller;
 use super::core::Core;

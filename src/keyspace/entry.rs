@@ -30,6 +30,7 @@ use bytes::Bytes;
 use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::object::Object;
+use super::sharing::Share;
 use super::value::{StringValue, Value};
 use crate::base::assertions::test_assert;
 use crate::base::block_size::block_bytes;
@@ -595,6 +596,18 @@ impl EntryBox {
                 Kind::Heap => mover.shared(payload.cast::<Bytes>().as_mut()),
                 Kind::Object => mover.boxed(payload.cast::<Box<Object>>().as_mut()),
             }
+        }
+    }
+}
+
+impl Share for EntryBox {
+    fn share(&mut self) -> Self {
+        // SAFETY: the box owns the entry, and is borrowed mutably.
+        let object = unsafe { Self::object_of(self.pointer) }.map(|object| Box::new(object.share()));
+        let entry = self.borrow();
+        match object {
+            Some(object) => EntryBox::new(entry.key(), NewValue::Object(object), false, entry.expiry(), entry.access()),
+            None => entry.duplicate(entry.key()),
         }
     }
 }

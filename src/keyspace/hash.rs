@@ -17,6 +17,7 @@ pub use live::LiveHash;
 use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
+use super::sharing::Share;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 
@@ -381,6 +382,15 @@ impl Hash {
                 mover.with_first(part, map).move_part(part, mover)
                     | expiring.as_mut().is_some_and(|expiring| mover.with_first(part, expiring).move_part(part, mover))
             }
+        }
+    }
+}
+
+impl Share for Hash {
+    fn share(&mut self) -> Self {
+        match &mut self.form {
+            Form::Large(map, expiring) => Hash { form: Form::Large(map.share(), expiring.as_mut().map(Share::share)) },
+            Form::Small(_) => self.clone(),
         }
     }
 }

@@ -50,6 +50,7 @@ mod readers;
 mod relocation;
 mod scan;
 pub mod set;
+mod sharing;
 mod snapshot;
 pub mod sorted_set;
 pub mod stream;

@@ -4,6 +4,7 @@ use super::defragmentation::Mover;
 use super::hash::Hash;
 use super::list::List;
 use super::set::Set;
+use super::sharing::Share;
 use super::sorted_set::SortedSet;
 use super::stream::Stream;
 use super::value::ValueKind;
@@ -150,6 +151,18 @@ impl Object {
             Object::SortedSet(set) => set.move_part(part, mover),
             Object::Hash(hash) => hash.move_part(part, mover),
             Object::Stream(stream) => stream.move_part(part, mover),
+        }
+    }
+}
+
+impl Share for Object {
+    fn share(&mut self) -> Self {
+        match self {
+            Object::List(list) => Object::List(list.share()),
+            Object::Set(set) => Object::Set(set.share()),
+            Object::SortedSet(set) => Object::SortedSet(set.share()),
+            Object::Hash(hash) => Object::Hash(hash.share()),
+            Object::Stream(stream) => Object::Stream(stream.share()),
         }
     }
 }

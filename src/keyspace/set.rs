@@ -8,6 +8,7 @@ use super::hash::LISTPACK_MAX_BYTES;
 use super::intset::{INTSET_MAX_LEN, IntSet};
 use super::listpack::{self, Digits, Element, Listpack, Needle};
 use super::packed_map::{self, PackedMap};
+use super::sharing::Share;
 use crate::base::number::parse_i64;
 use crate::base::random::Random;
 
@@ -352,6 +353,15 @@ impl Set {
             Form::Large(map) => return mover.with_first(part, map).move_part(part, mover),
         }
         false
+    }
+}
+
+impl Share for Set {
+    fn share(&mut self) -> Self {
+        match &mut self.form {
+            Form::Large(large) => Set { form: Form::Large(large.share()) },
+            _ => self.clone(),
+        }
     }
 }
 

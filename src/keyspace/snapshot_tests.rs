@@ -171,8 +171,9 @@ fn a_write_waits_for_its_own_large_value_only() {
 }
 
 #[test]
-fn large_values_that_go_are_handed_out_in_parts_all_the_same() {
-    let ways: [fn(&mut Keyspace, Key<'_>); 4] = [
+fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
+    let ways: [fn(&mut Keyspace, Key<'_>); 5] = [
+        |keyspace, key| keyspace.write(0, key).set_integer(1),
         |keyspace, key| _ = keyspace.remove(0, key, Disposal::Now),
         |keyspace, key| _ = keyspace.flush_slot(0, key.slot, Disposal::Now),
         |keyspace, _| _ = keyspace.flush(None, Disposal::Now),

@@ -1,4 +1,4 @@
-//! Moving allocations changes no reply, no value and no snapshot.
+//! Moving allocations, or sharing them with a snapshot, changes no reply, no value and no snapshot.
 
 use crate::cluster::{Node, wait_until};
 use crate::random::Random;
@@ -45,5 +45,39 @@ fn a_node_whose_values_move_has_the_data_of_one_whose_values_stay() {
         wait_until("the snapshot ends", || nodes[0].info("rdb_bgsave_in_progress") == "0");
         nodes[0].restart();
         assert_eq!(Some(nodes[0].ask("DEBUG DIGEST")), saved_digest);
+    });
+}
+
+/// Changes each large collection near the element `ARGV[1]`. Undeclared keys cannot wait for a snapshot.
+const CHANGE: &str = "EVAL \"local i = tonumber(ARGV[1]) local v = i .. string.rep('v', i % 200) \
+    redis.call('ZREMRANGEBYRANK', '0zset', i, i + 70) redis.call('ZADD', '0zset', i % 89, v) \
+    redis.call('LREM', '0list', 1, v) redis.call('LPUSH', '0list', v) redis.call('SREM', '0set', v) \
+    redis.call('HEXPIREAT', '0hash2', 4000000000 + i, 'FIELDS', 1, v) redis.call('HSET', '0hash2', i, v) \
+    redis.call('XDEL', '0stream', '1-' .. i) redis.call('XADD', '0stream', '1-*', 'f', v)\" 0";
+
+#[test]
+fn a_snapshot_has_the_old_state_of_large_values_whose_writes_did_not_wait() {
+    simulate(8, |seed| {
+        let mut random = Random::new(seed);
+        let options = format!("{OPTIONS} {}", [LARGE_ENCODINGS, ""][seed as usize % 2]);
+        let nodes = [0, 1].map(|index| Node::new(index, &options));
+        let [mut saving, mut plain] = nodes.each_ref().map(|node| {
+            node.start();
+            node.wait_until_up();
+            node.client().check(&[(FILL, "nil"), (&format!("{CHANGE} 1"), "nil")]);
+            node.client()
+        });
+        let saved_digest = saving.ask("DEBUG DIGEST");
+        let mut commands = vec!["BGSAVE".to_owned()];
+        for _ in 0..1 + random.below(20) {
+            commands.push(format!("{CHANGE} {}", random.below(2500)));
+            commands.push(format!("DEBUG DEFRAGMENT {}", 1 << random.below(14)));
+        }
+        commands.push(format!("UNLINK 0{}", random.pick(&["zset", "list", "set", "hash2", "stream"])));
+        assert_eq!(saving.ask_all(&commands)[1..], plain.ask_all(&commands[1..]));
+        wait_until("the snapshot ends", || nodes[0].info("rdb_bgsave_in_progress") == "0");
+        assert_eq!(saving.ask("DEBUG DIGEST"), plain.ask("DEBUG DIGEST"));
+        nodes[0].restart();
+        assert_eq!(nodes[0].ask("DEBUG DIGEST"), saved_digest);
     });
 }

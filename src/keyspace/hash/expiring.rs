@@ -11,6 +11,7 @@ use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::packed_map::{self, PackedMap};
+use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// The latest expiry of a field, in the year 4199. Redis has the same limit.
 pub const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis((1 << (u64::BITS - HASH_BITS)) - 1);
@@ -30,7 +31,7 @@ pub type ExpiringField<'a> = (&'a [u8], &'a [u8], UnixMillis);
 pub struct ExpiringFields {
     map: PackedMap,
     /// Sorted words, in runs that are not empty. The same word may occur several times.
-    order: Vec<Vec<u64>>,
+    order: Vec<CopyOnWrite<Vec<u64>>>,
 }
 
 impl ExpiringFields {
@@ -142,10 +143,10 @@ impl ExpiringFields {
 
     fn insert_word(&mut self, word: u64) {
         if self.order.is_empty() {
-            self.order = vec![Vec::new()];
+            self.order = vec![CopyOnWrite::default()];
         }
         let index = self.run_of(word).min(self.order.len() - 1);
-        let run = &mut self.order[index];
+        let run = &mut *self.order[index];
         if run.len() == run.capacity() {
             run.reserve_exact(RUN_GROWTH_WORDS);
         }
@@ -153,13 +154,13 @@ impl ExpiringFields {
         if run.len() > RUN_WORDS_MAX {
             let upper = run.split_off(run.len() / 2);
             run.shrink_to_fit();
-            self.order.insert(index + 1, upper);
+            self.order.insert(index + 1, upper.into());
         }
     }
 
     fn remove_word(&mut self, word: u64) {
         let index = self.run_of(word);
-        let run = &mut self.order[index];
+        let run = &mut *self.order[index];
         let at = run.binary_search(&word).expect("each field has a word");
         run.remove(at);
         if run.is_empty() {
@@ -174,7 +175,14 @@ impl ExpiringFields {
         if part == 0 {
             mover.list(&mut self.order);
         }
-        self.order.get_mut(part).map(|run| mover.list(run)).is_some() | self.map.move_part(part, mover)
+        self.order.get_mut(part).map(|run| run.unshared().map(|run| mover.list(run))).is_some()
+            | self.map.move_part(part, mover)
+    }
+}
+
+impl Share for ExpiringFields {
+    fn share(&mut self) -> Self {
+        ExpiringFields { map: self.map.share(), order: self.order.iter_mut().map(Share::share).collect() }
     }
 }
 

@@ -22,6 +22,7 @@ use bytes::Bytes;
 
 use super::listpack::{Digits, Element, Listpack, Needle};
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::Share;
 use fill::Fill;
 use quicklist::Quicklist;
 
@@ -378,6 +379,15 @@ impl List {
             Form::Large(quicklist) => return mover.with_first(part, quicklist).move_part(part, mover),
         }
         false
+    }
+}
+
+impl Share for List {
+    fn share(&mut self) -> Self {
+        match &mut self.form {
+            Form::Large(large) => List { form: Form::Large(large.share()) },
+            _ => self.clone(),
+        }
     }
 }
 

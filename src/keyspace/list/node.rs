@@ -8,6 +8,7 @@ use super::super::listpack::{At, Listpack, Needle};
 use super::fill::Fill;
 use super::{End, Incoming, Item, Part};
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// An element of so many bytes that has a node of its own is kept as it came: coming and going, it is not copied.
 pub(super) const PLAIN_MIN_BYTES: usize = 64 << 10;
@@ -30,7 +31,7 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug)]
 enum Body {
-    Packed(Listpack),
+    Packed(CopyOnWrite<Listpack>),
     Plain(Box<Bytes>),
 }
 
@@ -43,7 +44,7 @@ impl Node {
         if new.bytes.len() < PLAIN_MIN_BYTES {
             let mut listpack = Listpack::new();
             listpack.push_back(new.bytes);
-            return Node { body: Body::Packed(listpack), count: 1 };
+            return Node { body: Body::Packed(listpack.into()), count: 1 };
         }
         let bytes = new.shared.unwrap_or_else(|| Bytes::copy_from_slice(new.bytes));
         Node { body: Body::Plain(Box::new(bytes)), count: 1 }
@@ -52,7 +53,7 @@ impl Node {
     /// A node of the elements of a listpack.
     pub fn packed(listpack: Listpack) -> Node {
         let count = count_of(listpack.len());
-        Node { body: Body::Packed(listpack), count }
+        Node { body: Body::Packed(listpack.into()), count }
     }
 
     /// Elements.
@@ -106,7 +107,7 @@ impl Node {
             return None;
         }
         let listpack = match &mut self.body {
-            Body::Packed(listpack) => std::mem::take(listpack),
+            Body::Packed(listpack) => std::mem::take(&mut **listpack),
             Body::Plain(bytes) if bytes.len() >= HUGE_MIN_BYTES => return None,
             Body::Plain(bytes) => {
                 let mut listpack = Listpack::new();
@@ -268,11 +269,20 @@ impl Node {
     /// Moves the allocations that `mover` picks.
     pub(in crate::keyspace) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         match &mut self.body {
-            Body::Packed(listpack) => listpack.move_blocks(mover),
+            Body::Packed(listpack) => listpack.unshared().map_or((), |listpack| listpack.move_blocks(mover)),
             Body::Plain(bytes) => {
                 mover.boxed(bytes);
                 mover.shared(bytes);
             }
+        }
+    }
+}
+
+impl Share for Node {
+    fn share(&mut self) -> Self {
+        match &mut self.body {
+            Body::Packed(listpack) => Node { body: Body::Packed(listpack.share()), count: self.count },
+            Body::Plain(_) => self.clone(),
         }
     }
 }

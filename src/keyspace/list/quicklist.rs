@@ -13,6 +13,7 @@ use super::node::Node;
 use super::{End, Incoming, Item, Part, Side};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::object::extrapolate;
+use crate::keyspace::sharing::Share;
 
 /// Only above so many nodes are neighbours merged where Redis would leave them apart: it must not show in the encoding of a
 /// list that is about to become small.
@@ -448,5 +449,11 @@ impl Quicklist {
             self.index.move_blocks(mover);
         }
         self.nodes.get_mut(part).map(|node| node.move_blocks(mover)).is_some()
+    }
+}
+
+impl Share for Quicklist {
+    fn share(&mut self) -> Self {
+        Quicklist { nodes: self.nodes.iter_mut().map(Share::share).collect(), index: self.index.clone(), ..*self }
     }
 }

@@ -22,6 +22,7 @@ use super::object::extrapolate;
 use crate::base::hash::SeededState;
 use crate::base::random::Random;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::{CopyOnWrite, Share};
 use bucket::{Bucket, LargeFigures};
 
 /// Entries per bucket, on average over all buckets, from which on the map grows: those about to be split hold up to twice
@@ -36,11 +37,13 @@ const RANDOM_DRAWS_MAX: usize = 256;
 /// Buckets that stand together.
 const SEGMENT_BUCKETS: usize = if cfg!(test) { 8 } else { 256 };
 
+type Segment = CopyOnWrite<Vec<Bucket>>;
+
 /// Keys and values, both any bytes; a set has empty values.
 #[derive(Clone, Debug, Default)]
 pub struct PackedMap {
     /// All but the last are full. None as long as nothing was inserted.
-    segments: Vec<Vec<Bucket>>,
+    segments: Vec<Segment>,
     buckets_count: usize,
     len: usize,
     /// No bucket has more entries: what random draws go by.
@@ -149,7 +152,7 @@ impl PackedMap {
     /// far less than to look each up.
     pub fn retain(&mut self, mut keeps: impl FnMut(&[u8], &[u8]) -> bool) {
         let (mut large, mut len) = (self.large, 0);
-        for bucket in self.segments.iter_mut().flatten() {
+        for bucket in self.segments.iter_mut().flat_map(|segment| segment.iter_mut()) {
             bucket.retain(&mut keeps, &mut large);
             len += bucket.len();
         }
@@ -248,7 +251,7 @@ impl PackedMap {
         let segments = self.segments.iter().map(|segment| segment.capacity() * size_of::<Bucket>()).sum::<usize>();
         let buckets = self.segments.iter().flatten().map(|bucket| (bucket.len(), bucket.memory_bytes()));
         let buckets = extrapolate(buckets, self.len, samples);
-        self.segments.capacity() * size_of::<Vec<Bucket>>() + segments + buckets + self.large.bytes
+        self.segments.capacity() * size_of::<Segment>() + segments + buckets + self.large.bytes
     }
 
     /// Allocations, about.
@@ -260,11 +263,13 @@ impl PackedMap {
     /// other use after.
     pub fn dismantle(&mut self, budget: &mut usize) -> bool {
         while let Some(segment) = self.segments.last_mut() {
-            let kept = segment.len().saturating_sub(*budget);
-            *budget -= segment.len() - kept;
-            segment.truncate(kept);
-            if kept > 0 {
-                return false;
+            if let Some(segment) = segment.unshared() {
+                let kept = segment.len().saturating_sub(*budget);
+                *budget -= segment.len() - kept;
+                segment.truncate(kept);
+                if kept > 0 {
+                    return false;
+                }
             }
             self.segments.pop();
         }
@@ -337,8 +342,8 @@ impl PackedMap {
         if self.bucket(last).len() + self.bucket(lower).len() > BUCKET_MAX_ENTRIES / 2 {
             return;
         }
-        let Some(last) = self.segments.last_mut().and_then(Vec::pop) else { return };
-        if self.segments.last().is_some_and(Vec::is_empty) {
+        let Some(last) = self.segments.last_mut().and_then(|segment| segment.pop()) else { return };
+        if self.segments.last().is_some_and(|segment| segment.is_empty()) {
             self.segments.pop();
             if self.segments.capacity() / 4 > self.segments.len() {
                 self.segments.shrink_to_fit();
@@ -359,9 +364,9 @@ impl PackedMap {
             Some(_) => {
                 let mut segment = Vec::with_capacity(SEGMENT_BUCKETS);
                 segment.push(bucket);
-                self.segments.push(segment);
+                self.segments.push(segment.into());
             }
-            None => self.segments = vec![vec![bucket]],
+            None => self.segments = vec![vec![bucket].into()],
         }
         self.buckets_count += 1;
     }
@@ -374,11 +379,22 @@ impl PackedMap {
         if part == 0 {
             mover.list(&mut self.segments);
         }
+        let Some(segment) = self.segments[part / SEGMENT_BUCKETS].unshared() else { return true };
         if part.is_multiple_of(SEGMENT_BUCKETS) {
-            mover.list(&mut self.segments[part / SEGMENT_BUCKETS]);
+            mover.list(segment);
         }
-        self.bucket_mut(part).move_blocks(mover);
+        segment[part % SEGMENT_BUCKETS].move_blocks(mover);
         true
+    }
+}
+
+impl Share for PackedMap {
+    fn share(&mut self) -> Self {
+        PackedMap {
+            segments: self.segments.iter_mut().map(Share::share).collect(),
+            hasher: self.hasher.clone(),
+            ..*self
+        }
     }
 }
 
@@ -391,7 +407,7 @@ fn tag_of(hash: u64) -> u8 {
 /// Entries of a map, bucket by bucket.
 #[derive(Clone)]
 pub struct Iter<'a> {
-    segments: std::slice::Iter<'a, Vec<Bucket>>,
+    segments: std::slice::Iter<'a, Segment>,
     buckets: std::slice::Iter<'a, Bucket>,
     entries: bucket::Iter<'a>,
 }

@@ -4,8 +4,7 @@
 //! - A write waits for one ([`Keyspace::hurry_snapshot`]): it is handed out ahead of the walk, in a lane of its own. So
 //!   the write does not wait for another large value that the walk has open.
 //! - One is removed, expires, is evicted or flushed: the walk takes the entry over, and frees it when it has all of it.
-//!
-//! Only a write that has not waited makes the sink take a large value at once.
+//! - A write has not waited: the walk takes over a copy that shares the value's parts (`sharing`).
 
 use std::collections::VecDeque;
 
@@ -14,6 +13,7 @@ use crate::base::slot::Slot;
 use crate::keyspace::access::AccessClock;
 use crate::keyspace::entry::{EntryBox, EntryRef};
 use crate::keyspace::garbage::{Disposal, entry_bytes};
+use crate::keyspace::sharing::Share;
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
 use crate::keyspace::{Key, Keyspace};
 
@@ -93,7 +93,15 @@ impl LargeEntries {
 }
 
 impl Walk {
-    /// Hands out an entry at once, or the rest of it. It is about to change, or to go elsewhere.
+    /// Hands out an entry that is about to change, or keeps a copy of it if it is large.
+    pub(super) fn keep(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, access: &AccessClock) {
+        match self.is_large(entry.borrow()) {
+            true => self.take_over(db, slot, entry.share()),
+            false => self.give(db, slot, entry.borrow(), access),
+        }
+    }
+
+    /// Hands out an entry at once, or the rest of it.
     pub(super) fn give(&mut self, db: usize, slot: Slot, entry: EntryRef<'_>, access: &AccessClock) {
         let Some(sink) = &mut self.sink else { return };
         match self.large.lane_of(db, entry.key()) {
@@ -137,7 +145,7 @@ impl Walk {
 }
 
 impl Keyspace {
-    /// Whether a write to this key would stall the core: its value is large, and a snapshot has still to take it.
+    /// Whether a write to this key would have to copy parts: its value is large, and a snapshot has still to take it.
     pub fn is_large_in_snapshot(&self, db: usize, key: Key<'_>) -> bool {
         let holder = self.holder(key.slot);
         let Some(walk) = &holder.snapshot.walk else { return false };

@@ -18,7 +18,7 @@
 //! then does it go to another core (`moved`).
 //!
 //! What it costs: while no snapshot is under way one test of a pointer for each write. While one is, the first write to a
-//! key encodes the key's whole old value (what the walk has not handed out of it), so a write to a large value should wait
+//! key encodes the key's old value. Writes to a large value copy the parts that they change, unless they wait
 //! for the walk. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
 //! walk, and freed as it goes through them.
 //!
@@ -398,17 +398,19 @@ impl Keyspace {
         let number = self.databases[db].cut_number;
         let Some(table) = self.databases[db].table_mut(slot.index()) else { return };
         if table.entry(place).cut() != *parity {
-            walk.give(number, slot, table.entry(place), &self.access);
-            table.with_entry(place, |entry| entry.set_cut(*parity));
+            table.with_entry(place, |entry| {
+                walk.keep(number, slot, entry, &self.access);
+                entry.set_cut(*parity);
+            });
         }
     }
 
     /// The same for an entry that has just left its table.
     #[inline]
-    fn keep_removed(&mut self, db: usize, slot: Slot, entry: &EntryBox) {
+    fn keep_removed(&mut self, db: usize, slot: Slot, entry: &mut EntryBox) {
         let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot else { return };
         if entry.borrow().cut() != *parity {
-            walk.give(self.databases[db].cut_number, slot, entry.borrow(), &self.access);
+            walk.keep(self.databases[db].cut_number, slot, entry, &self.access);
         }
     }
 
@@ -424,14 +426,14 @@ impl Keyspace {
 
     /// Frees an entry that has just left its table. A snapshot that has yet to see it sees it now, or takes it over.
     #[inline]
-    pub(super) fn dispose(&mut self, db: usize, slot: Slot, entry: EntryBox, disposal: Disposal) {
+    pub(super) fn dispose(&mut self, db: usize, slot: Slot, mut entry: EntryBox, disposal: Disposal) {
         if let Snapshot { parity, walk: Some(walk) } = &mut self.snapshot
             && entry.borrow().cut() != *parity
             && walk.is_large(entry.borrow())
         {
             return walk.take_over(self.databases[db].cut_number, slot, entry);
         }
-        self.keep_removed(db, slot, &entry);
+        self.keep_removed(db, slot, &mut entry);
         self.garbage.dispose_entry(entry, disposal);
     }
 
@@ -445,8 +447,8 @@ impl Keyspace {
     /// Takes an entry out of its table, to be put elsewhere.
     #[inline]
     pub(super) fn cut_out(&mut self, db: usize, slot: Slot, place: EntryPlace) -> EntryBox {
-        let entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
-        self.keep_removed(db, slot, &entry);
+        let mut entry = self.databases[db].edit(slot.index(), |table| table.remove(place));
+        self.keep_removed(db, slot, &mut entry);
         entry
     }
 

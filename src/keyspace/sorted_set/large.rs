@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::packed_map::PackedMap;
+use crate::keyspace::sharing::Share;
 
 use super::leaf::order;
 use super::range::LexRange;
@@ -150,5 +151,11 @@ impl Large {
     /// Defragments one part, for `Object::move_part`.
     pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
         self.index.move_part(part, mover) | self.tree.move_part(part, mover)
+    }
+}
+
+impl Share for Large {
+    fn share(&mut self) -> Self {
+        Large { index: self.index.share(), tree: self.tree.share() }
     }
 }

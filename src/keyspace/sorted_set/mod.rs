@@ -16,6 +16,7 @@ use std::ops::Range;
 
 use super::listpack::{Digits, Element, Listpack};
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::Share;
 
 pub use range::{LexBound, LexRange, ScoreRange};
 
@@ -369,6 +370,15 @@ impl SortedSet {
             Form::Large(large) => return mover.with_first(part, large).move_part(part, mover),
         }
         false
+    }
+}
+
+impl Share for SortedSet {
+    fn share(&mut self) -> Self {
+        match &mut self.form {
+            Form::Large(large) => SortedSet { form: Form::Large(large.share()) },
+            _ => self.clone(),
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 
 use super::leaf::{LEAF_MAX, Leaf, order};
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// Children that an inner node has at most.
 const INNER_MAX: usize = 32;
@@ -26,7 +27,8 @@ enum Node {
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    children: Vec<Child>,
+    /// Only leaves are shared, so a write copies those of one node.
+    children: CopyOnWrite<Vec<Child>>,
 }
 
 #[derive(Clone, Debug)]
@@ -189,7 +191,7 @@ impl Node {
         match self {
             Node::Leaf(leaf) => *budget = budget.saturating_sub(1 + leaf.long_count()),
             Node::Inner(inner) => {
-                while let Some(last) = inner.children.last_mut() {
+                while let Some(last) = inner.children.unshared().and_then(|children| children.last_mut()) {
                     if !last.node.dismantle(budget) {
                         return false;
                     }
@@ -210,12 +212,15 @@ impl Node {
             }
             Node::Leaf(_) => {}
             Node::Inner(inner) => {
+                if inner.children.unshared().is_none() {
+                    return;
+                }
                 if is_due {
                     mover.boxed(inner);
                     mover.list(&mut inner.children);
                     inner.children.iter_mut().for_each(|child| mover.bytes(&mut child.bound.member));
                 }
-                for child in &mut inner.children {
+                for child in inner.children.iter_mut() {
                     if first_rank < ranks.end && first_rank + child.count > ranks.start {
                         child.node.move_blocks(first_rank, ranks, mover);
                     }
@@ -223,6 +228,19 @@ impl Node {
                 }
             }
         }
+    }
+}
+
+impl Share for Node {
+    fn share(&mut self) -> Self {
+        let Node::Inner(inner) = self else { return self.clone() };
+        let share =
+            |child: &mut Child| Child { count: child.count, bound: child.bound.clone(), node: child.node.share() };
+        let children = match inner.children[0].node {
+            Node::Leaf(_) => inner.children.share(),
+            Node::Inner(_) => inner.children.iter_mut().map(share).collect::<Vec<Child>>().into(),
+        };
+        Node::Inner(Box::new(Inner { children }))
     }
 }
 
@@ -285,7 +303,7 @@ impl Inner {
         let mut upper = self.children.split_off(cut);
         let bound = std::mem::take(&mut upper[0].bound);
         let count = upper.iter().map(|child| child.count).sum();
-        Some(Split { bound, count, node: Node::Inner(Box::new(Inner { children: upper })) })
+        Some(Split { bound, count, node: Node::Inner(Box::new(Inner { children: upper.into() })) })
     }
 
     /// Notes that a child has lost entries: it goes when it has none, and is merged with a neighbour when both are
@@ -336,7 +354,7 @@ impl OrderTree {
                 Child { count: self.len + 1 - count, bound: Bound::default(), node: std::mem::take(&mut self.root) };
             let mut children = Vec::with_capacity(4);
             children.extend([first, Child { count, bound, node }]);
-            self.root = Node::Inner(Box::new(Inner { children }));
+            self.root = Node::Inner(Box::new(Inner { children: children.into() }));
         }
         self.len += 1;
     }
@@ -469,6 +487,12 @@ impl OrderTree {
             self.root.move_blocks(0, &ranks, mover);
         }
         ranks.end < self.len
+    }
+}
+
+impl Share for OrderTree {
+    fn share(&mut self) -> Self {
+        OrderTree { root: self.root.share(), len: self.len }
     }
 }
 

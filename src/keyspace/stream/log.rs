@@ -10,6 +10,7 @@ use super::nodes::{NodePlace, Nodes};
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Damaged, Listpack};
 use crate::keyspace::object::extrapolate;
+use crate::keyspace::sharing::Share;
 
 /// The most bytes of a node, and of an entry's names and values together, whatever the configuration allows
 /// (Redis: STREAM_LISTPACK_MAX_SIZE).
@@ -382,7 +383,7 @@ impl Log {
 
     /// Frees nodes, for `Object::dismantle`.
     pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
-        while *budget > 0 && self.nodes.pop_last() {
+        while *budget > 0 && self.nodes.dismantle_last() {
             *budget -= 1;
         }
         self.nodes.is_empty() && self.idempotency.as_mut().is_none_or(|state| state.dismantle(budget))
@@ -396,6 +397,12 @@ impl Log {
     /// Defragments one part, for `Object::move_part`.
     pub(in crate::keyspace) fn move_part(&mut self, part: usize, mover: &mut Mover<'_>) -> bool {
         self.nodes.move_part(part, mover)
+    }
+}
+
+impl Share for Log {
+    fn share(&mut self) -> Self {
+        Log { nodes: self.nodes.share(), idempotency: self.idempotency.clone(), ..*self }
     }
 }
 

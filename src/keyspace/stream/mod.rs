@@ -12,6 +12,7 @@ mod node;
 mod nodes;
 
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::Share;
 
 #[cfg(test)]
 mod tests;
@@ -57,5 +58,11 @@ impl Stream {
             self.groups.move_blocks(mover);
         }
         mover.with_first(part, &mut self.log).move_part(part, mover)
+    }
+}
+
+impl Share for Stream {
+    fn share(&mut self) -> Self {
+        Stream { log: self.log.share(), groups: self.groups.clone() }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use super::id::StreamId;
 use super::node::Node;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::sharing::{CopyOnWrite, Share};
 
 /// Nodes that stand together.
 const RUN_MAX: usize = if cfg!(test) { 4 } else { 64 };
@@ -15,7 +16,7 @@ const RUN_MAX: usize = if cfg!(test) { 4 } else { 64 };
 /// Nodes by their ids. No run is empty.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Nodes {
-    runs: VecDeque<Vec<(StreamId, Node)>>,
+    runs: VecDeque<CopyOnWrite<Vec<(StreamId, Node)>>>,
     count: usize,
 }
 
@@ -92,20 +93,20 @@ impl Nodes {
         };
         self.count += 1;
         let Some(nodes) = self.runs.get_mut(run) else {
-            self.runs.push_back(vec![(id, node)]);
+            self.runs.push_back(vec![(id, node)].into());
             return true;
         };
         if nodes.len() < RUN_MAX {
             nodes.insert(index, (id, node));
         } else if index == nodes.len() {
-            self.runs.insert(run + 1, vec![(id, node)]);
+            self.runs.insert(run + 1, vec![(id, node)].into());
         } else {
             let mut upper = nodes.split_off(RUN_MAX / 2);
             match index.checked_sub(RUN_MAX / 2) {
                 Some(index) => upper.insert(index, (id, node)),
                 None => nodes.insert(index, (id, node)),
             }
-            self.runs.insert(run + 1, upper);
+            self.runs.insert(run + 1, upper.into());
         }
         true
     }
@@ -140,9 +141,16 @@ impl Nodes {
         true
     }
 
+    /// Drops the last node, or all of its run if that is shared, for `Object::dismantle`. False if there was none.
+    pub fn dismantle_last(&mut self) -> bool {
+        let Some(shared) = self.runs.pop_back_if(|run| run.unshared().is_none()) else { return self.pop_last() };
+        self.count -= shared.len();
+        true
+    }
+
     /// Bytes allocated for the index itself.
     pub fn memory_bytes(&self) -> usize {
-        let runs: usize = self.runs.iter().map(Vec::capacity).sum();
+        let runs: usize = self.runs.iter().map(|run| run.capacity()).sum();
         runs * size_of::<(StreamId, Node)>() + self.runs.capacity() * size_of::<Vec<(StreamId, Node)>>()
     }
 
@@ -152,9 +160,16 @@ impl Nodes {
             mover.queue(&mut self.runs);
         }
         let Some(run) = self.runs.get_mut(part) else { return false };
+        let Some(run) = run.unshared() else { return true };
         mover.list(run);
         run.iter_mut().for_each(|(_, node)| node.move_blocks(mover));
         true
+    }
+}
+
+impl Share for Nodes {
+    fn share(&mut self) -> Self {
+        Nodes { runs: self.runs.iter_mut().map(Share::share).collect(), count: self.count }
     }
 }
 

@@ -229,7 +229,7 @@ mod tests {
         for number in 0..400 {
             hash.set(number.to_string().as_bytes(), &[b'v'; 200], HashLimits { entries: 0, value_bytes: 0 });
         }
-        let value = LoadedValue::Object(Box::new(hash.into_object()));
+        let value = LoadedValue::Object(hash.into_object());
         keyspace.load(0, Key::new(b"hash"), value, None, StoredAccess::default());
         let (counts, slices_count) = round(&mut keyspace, 20);
         assert!(counts.hits > 400 && counts.key_hits == 1 && slices_count > 20, "{counts:?} in {slices_count}");

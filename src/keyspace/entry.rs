@@ -7,7 +7,7 @@
 //!      5     1  length of an embedded value
 //!      6     2  length of the key (0 with WIDE_KEY)
 //!      8     8  expiry in Unix milliseconds               (only with EXPIRY)
-//!      +  0/8/32  payload: nothing, an i64, a `Box<Object>` or a `Bytes`  (by kind)
+//!      +  0/8/32  payload: nothing, an i64, an `Object` or a `Bytes`  (by kind)
 //!      +     4  length of the key                         (only with WIDE_KEY)
 //!      +     n  key
 //!      +     m  embedded value                            (kind Embedded)
@@ -16,7 +16,7 @@
 //! Every request to the allocator is rounded up to a size class first ([`size_class`]), so a value that changes
 //! within its class is rewritten where it stands.
 //!
-//! All collections are one kind: a `Box` of an [`Object`], 8 bytes.
+//! All collections are one kind: an [`Object`], so a small one takes only one more allocation.
 //!
 //! Used by `bucket` and the doors of the keyspace; knows nothing about tables, clocks or statistics.
 //! This file and `bucket.rs` are the only ones of the keyspace with `unsafe`.
@@ -65,7 +65,7 @@ enum Kind {
     Integer = 1,
     /// A string in a buffer of its own.
     Heap = 2,
-    /// A collection: a `Box` of it.
+    /// A collection.
     Object = 3,
 }
 
@@ -75,7 +75,7 @@ impl Kind {
             Kind::Embedded => 0,
             Kind::Integer => size_of::<i64>(),
             Kind::Heap => size_of::<Bytes>(),
-            Kind::Object => size_of::<Box<Object>>(),
+            Kind::Object => size_of::<Object>(),
         }
     }
 }
@@ -86,7 +86,7 @@ pub(super) enum NewValue<'a> {
     /// At most what [`fits_embedded`] allows.
     Embedded(&'a [u8]),
     Heap(Bytes),
-    Object(Box<Object>),
+    Object(Object),
 }
 
 impl NewValue<'_> {
@@ -111,7 +111,7 @@ impl NewValue<'_> {
 enum OldPayload {
     Nothing,
     Heap(#[expect(dead_code, reason = "held to be dropped")] Bytes),
-    Object(#[expect(dead_code, reason = "held to be dropped")] Box<Object>),
+    Object(#[expect(dead_code, reason = "held to be dropped")] Object),
 }
 
 /// Whether a string of `value_len` bytes under a key of `key_len` bytes is kept inside the entry. An expiry is
@@ -123,6 +123,7 @@ pub(super) fn fits_embedded(key_len: usize, value_len: usize) -> bool {
 // The length of an embedded value is kept in 8 bits.
 const _: () = assert!(EMBEDDING_ENTRY_MAX_BYTES - HEADER_BYTES - EXPIRY_BYTES <= u8::MAX as usize);
 const _: () = assert!(size_of::<Header>() == 8 && align_of::<Bytes>() <= 8);
+const _: () = assert!(size_of::<Object>() == 32 && align_of::<Object>() == 8);
 
 /// Up to here the size classes are the allocator's.
 const CLASSED_MAX_BYTES: usize = 4096;
@@ -283,9 +284,9 @@ impl<'a> EntryRef<'a> {
             Kind::Heap => {
                 Value::String(StringValue::Shared(unsafe { self.at(header.payload_offset()).cast::<Bytes>().as_ref() }))
             }
-            // SAFETY: an Object's payload is an initialised Box at an offset that is a multiple of 8; nobody replaces it
+            // SAFETY: an Object's payload is initialised, at an offset that is a multiple of 8; nobody replaces it
             // during 'a.
-            Kind::Object => Value::Object(unsafe { self.at(header.payload_offset()).cast::<Box<Object>>().as_ref() }),
+            Kind::Object => Value::Object(unsafe { self.at(header.payload_offset()).cast::<Object>().as_ref() }),
         }
     }
 
@@ -333,7 +334,7 @@ impl<'a> EntryRef<'a> {
                 NewValue::Embedded(bytes)
             }
             Value::String(StringValue::Shared(bytes)) => NewValue::Heap(bytes.clone()),
-            Value::Object(object) => NewValue::Object(Box::new(object.clone())),
+            Value::Object(object) => NewValue::Object(object.clone()),
         };
         EntryBox::new(key, value, self.is_raw(), self.expiry(), self.access())
     }
@@ -451,8 +452,8 @@ impl EntryBox {
         if header.kind() != Kind::Object {
             return None;
         }
-        // SAFETY: an Object's payload is an initialised Box at this offset, a multiple of 8; nobody else uses it during 'a.
-        Some(unsafe { pointer.add(header.payload_offset()).cast::<Box<Object>>().as_mut() })
+        // SAFETY: an Object's payload is initialised, at this offset, a multiple of 8; nobody else uses it during 'a.
+        Some(unsafe { pointer.add(header.payload_offset()).cast::<Object>().as_mut() })
     }
 
     /// The collection of the entry, moved out: an empty one stays in its place.
@@ -467,7 +468,7 @@ impl EntryBox {
         match self.take_object() {
             None => self.borrow().duplicate(key),
             Some(object) => {
-                let (value, entry) = (NewValue::Object(Box::new(object)), self.borrow());
+                let (value, entry) = (NewValue::Object(object), self.borrow());
                 EntryBox::new(key, value, entry.is_raw(), entry.expiry(), entry.access())
             }
         }
@@ -484,7 +485,7 @@ impl EntryBox {
             match header.kind() {
                 Kind::Embedded | Kind::Integer => OldPayload::Nothing,
                 Kind::Heap => OldPayload::Heap(payload.cast::<Bytes>().read()),
-                Kind::Object => OldPayload::Object(payload.cast::<Box<Object>>().read()),
+                Kind::Object => OldPayload::Object(payload.cast::<Object>().read()),
             }
         }
     }
@@ -509,7 +510,7 @@ impl EntryBox {
         let tail_bytes = old.used_bytes(key_len) - from;
         if old_layout == new_layout {
             // SAFETY: both ranges lie within the allocation, whose size serves both headers; `copy` allows overlap.
-            // A Bytes and a Box may be moved bit by bit.
+            // A Bytes and an Object may be moved bit by bit.
             unsafe { ptr::copy(self.at(from).as_ptr(), self.at(to).as_ptr(), tail_bytes) };
         } else {
             let pointer = allocate(new_layout);
@@ -565,7 +566,7 @@ impl EntryBox {
             match value {
                 NewValue::Integer(integer) => payload.cast::<i64>().write(integer),
                 NewValue::Heap(bytes) => payload.cast::<Bytes>().write(bytes),
-                NewValue::Object(object) => payload.cast::<Box<Object>>().write(object),
+                NewValue::Object(object) => payload.cast::<Object>().write(object),
                 NewValue::Embedded(bytes) => ptr::copy_nonoverlapping(
                     bytes.as_ptr(),
                     self.at(header.key_offset() + key_len).as_ptr(),
@@ -582,20 +583,15 @@ impl EntryBox {
         let layout = header.layout(key_len);
         if mover.picks(self.pointer.as_ptr(), layout.size()) {
             let old = std::mem::replace(&mut self.pointer, allocate(layout));
-            // SAFETY: two distinct allocations of this layout. A Bytes and a Box may be moved bit by bit.
+            // SAFETY: two distinct allocations of this layout. A Bytes and an Object may be moved bit by bit.
             unsafe {
                 ptr::copy_nonoverlapping(old.as_ptr(), self.pointer.as_ptr(), header.used_bytes(key_len));
                 dealloc(old.as_ptr(), layout);
             }
         }
-        let payload = self.at(header.payload_offset());
-        // SAFETY: the payload of each kind is initialised and aligned, and nobody else uses it while the box is borrowed.
-        unsafe {
-            match header.kind() {
-                Kind::Embedded | Kind::Integer => {}
-                Kind::Heap => mover.shared(payload.cast::<Bytes>().as_mut()),
-                Kind::Object => mover.boxed(payload.cast::<Box<Object>>().as_mut()),
-            }
+        if header.kind() == Kind::Heap {
+            // SAFETY: the payload is an initialised and aligned Bytes, and nobody else uses it while the box is borrowed.
+            mover.shared(unsafe { self.at(header.payload_offset()).cast::<Bytes>().as_mut() });
         }
     }
 }
@@ -603,7 +599,7 @@ impl EntryBox {
 impl Share for EntryBox {
     fn share(&mut self) -> Self {
         // SAFETY: the box owns the entry, and is borrowed mutably.
-        let object = unsafe { Self::object_of(self.pointer) }.map(|object| Box::new(object.share()));
+        let object = unsafe { Self::object_of(self.pointer) }.map(Share::share);
         let entry = self.borrow();
         match object {
             Some(object) => EntryBox::new(entry.key(), NewValue::Object(object), false, entry.expiry(), entry.access()),

@@ -212,7 +212,7 @@ mod tests {
     const LIMITS: HashLimits = HashLimits { entries: 128, value_bytes: 64 };
 
     fn entry(object: Object) -> EntryBox {
-        EntryBox::new(b"key", NewValue::Object(Box::new(object)), false, None, 0)
+        EntryBox::new(b"key", NewValue::Object(object), false, None, 0)
     }
 
     /// Frees everything in slices of 10 and returns how many there were.

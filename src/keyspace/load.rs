@@ -20,7 +20,7 @@ pub enum LoadedValue<'a> {
     /// A string; one that spells a canonical integer is kept as that.
     Bytes(Cow<'a, [u8]>),
     /// A collection with at least one element, or a stream.
-    Object(Box<Object>),
+    Object(Object),
 }
 
 impl LoadedValue<'_> {
@@ -99,7 +99,7 @@ mod tests {
             ("integer", LoadedValue::Integer(-7), "int"),
             ("short", bytes("abc"), "embstr"),
             ("long", bytes(&long), "raw"),
-            ("list", LoadedValue::Object(Box::new(list.into_object())), "listpack"),
+            ("list", LoadedValue::Object(list.into_object()), "listpack"),
         ] {
             let key = Key::new(key.as_bytes());
             assert!(keyspace.load(0, key, value.clone(), None, StoredAccess::Frequency(77)));

@@ -59,7 +59,7 @@ impl<'a> Value<'a> {
         match self {
             Value::String(StringValue::Shared(bytes)) => size_class(bytes.len()),
             Value::String(StringValue::Integer(_) | StringValue::Bytes(_)) => 0,
-            Value::Object(object) => size_of::<Object>() + object.memory_bytes(samples),
+            Value::Object(object) => object.memory_bytes(samples),
         }
     }
 

@@ -192,7 +192,7 @@ impl<'a> Entry<'a> {
         if self.place.is_none() {
             let entry = EntryBox::new(
                 self.key.bytes,
-                NewValue::Object(Box::new(T::default().into_object())),
+                NewValue::Object(T::default().into_object()),
                 false,
                 None,
                 self.keyspace.access.fresh(),
@@ -229,7 +229,7 @@ impl<'a> Entry<'a> {
         if object.is_spent() {
             self.remove();
         } else {
-            self.store(NewValue::Object(Box::new(object)), false);
+            self.store(NewValue::Object(object), false);
         }
     }
 

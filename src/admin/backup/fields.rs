@@ -44,10 +44,7 @@ fn resumed(at_ms: i64) -> i64 {
 /// The hash in a payload, if its type is one with expiries.
 fn decode(payload: &[u8], decoder: &Decoder) -> Option<Hash> {
     match payload::is_hash_with_expiries(payload).then(|| decoder.decode(payload))?? {
-        LoadedValue::Object(object) => match *object {
-            Object::Hash(hash) => Some(hash),
-            _ => None,
-        },
+        LoadedValue::Object(Object::Hash(hash)) => Some(hash),
         _ => None,
     }
 }
@@ -63,7 +60,7 @@ pub fn end_ms(payload: &[u8], decoder: &Decoder) -> Option<i64> {
 pub fn are_equal(payloads: [&[u8]; 2], now_ms: i64, decoder: &Decoder) -> bool {
     let [one, other] = payloads.map(|payload| {
         let LoadedValue::Object(object) = decoder.decode(payload)? else { return None };
-        let Object::Hash(hash) = &*object else { return None };
+        let Object::Hash(hash) = &object else { return None };
         let fields = hash.iter().map(|(field, value)| {
             let field = field.to_vec();
             let at_ms = hash.expiry(&field).map_or(i64::MAX, |expiry| resumed(expiry.get()));

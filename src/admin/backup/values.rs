@@ -35,7 +35,7 @@ impl Decoder {
 /// hashes none that would keep the expiries of their fields.
 pub fn append_command(value: &LoadedValue<'_>) -> Option<&'static str> {
     let LoadedValue::Object(object) = value else { return Some("APPEND") };
-    match **object {
+    match *object {
         Object::List(_) => Some("RPUSH"),
         Object::Set(_) => Some("SADD"),
         Object::SortedSet(_) => Some("ZADD"),
@@ -58,7 +58,7 @@ pub fn for_each_element(
     let object = match value {
         LoadedValue::Integer(integer) => return each(&[first.format(*integer).as_bytes()]),
         LoadedValue::Bytes(string) => return string.chunks(CHUNK_BYTES).try_for_each(|piece| each(&[piece])),
-        LoadedValue::Object(object) => &**object,
+        LoadedValue::Object(object) => object,
     };
     match object {
         Object::List(list) => list.iter().try_for_each(|item| each(&[item.as_bytes(&mut first)])),

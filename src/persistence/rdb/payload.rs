@@ -288,7 +288,7 @@ mod tests {
                 match (opened, value) {
                     (LoadedValue::Bytes(bytes), Value::String(_)) => assert!(*bytes == *text),
                     (LoadedValue::Object(loaded), Value::Object(Object::Hash(hash))) => {
-                        let Object::Hash(loaded) = *loaded else { panic!("no hash") };
+                        let Object::Hash(loaded) = loaded else { panic!("no hash") };
                         assert_eq!(loaded.len(), hash.len());
                         assert!(hash.iter().all(|(field, _)| loaded.contains(&field.to_vec())));
                     }

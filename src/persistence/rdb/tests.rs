@@ -46,7 +46,7 @@ impl Owned {
         match self.clone() {
             Owned::Integer(integer) => LoadedValue::Integer(integer),
             Owned::Bytes(bytes) => LoadedValue::Bytes(Cow::Owned(bytes)),
-            Owned::Object(object) => LoadedValue::Object(Box::new(object)),
+            Owned::Object(object) => LoadedValue::Object(object),
         }
     }
 }

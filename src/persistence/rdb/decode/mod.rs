@@ -84,7 +84,7 @@ fn collection(
     limits: &LoadLimits,
 ) -> Result<Option<LoadedValue<'static>>, RdbError> {
     fn loaded<T: Collection>(collection: Option<T>) -> Option<LoadedValue<'static>> {
-        collection.map(|collection| LoadedValue::Object(Box::new(collection.into_object())))
+        collection.map(|collection| LoadedValue::Object(collection.into_object()))
     }
     Ok(match kind {
         LIST => loaded(list(cursor, limits)?),

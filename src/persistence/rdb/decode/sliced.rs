@@ -121,7 +121,7 @@ impl Sliced {
             }
             Made::Stream(_, stream) => stream.into_object(),
         };
-        Ok(LoadedValue::Object(Box::new(object)))
+        Ok(LoadedValue::Object(object))
     }
 }
 

@@ -217,7 +217,7 @@ impl Part {
             }
         };
         if let LoadedValue::Object(object) = &mut value
-            && let Object::Stream(stream) = &mut **object
+            && let Object::Stream(stream) = object
             && let Some(fact) = parcel.active_times.get(&item.value.start)
         {
             active_times::restore(stream, fact);

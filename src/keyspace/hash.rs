@@ -84,12 +84,12 @@ impl Hash {
 
     /// An empty hash in the large form, for many fields.
     pub fn large() -> Hash {
-        Hash::large_for(0)
+        Hash::from_map(PackedMap::new())
     }
 
-    /// The same, if so many fields without an expiry are about to come.
-    pub fn large_for(count: usize) -> Hash {
-        Hash { form: Form::Large(Box::new(PackedMap::for_entries(count)), None) }
+    /// A hash in the large form, whose fields have no expiry.
+    pub fn from_map(map: PackedMap) -> Hash {
+        Hash { form: Form::Large(Box::new(map), None) }
     }
 
     /// The pairs as a listpack, while the hash is small.

@@ -121,7 +121,12 @@ impl Set {
 
     /// The same, if so many members are about to come.
     pub fn large_for(count: usize) -> Set {
-        Set { form: Form::Large(Box::new(PackedMap::for_entries(count))) }
+        Set::from_map(PackedMap::for_entries(count))
+    }
+
+    /// A set in the large form. The values of the map must be empty.
+    pub fn from_map(map: PackedMap) -> Set {
+        Set { form: Form::Large(Box::new(map)) }
     }
 
     pub fn form(&self) -> SetForm<'_> {

@@ -126,6 +126,13 @@ impl Bucket {
         Iter { bucket: Some(self), index: 0, offset: self.data_start(), large_index: 0 }
     }
 
+    /// Makes room for so many more entries that are not large, if a bucket can hold them.
+    pub fn reserve(&mut self, count: usize, data_bytes: usize, has_values: bool) {
+        if self.len() + count <= MAX_ENTRIES {
+            self.make_room(self.len() + count, self.data_bytes() + data_bytes, has_values);
+        }
+    }
+
     /// Adds an entry whose key is not there.
     pub fn push(&mut self, tag: u8, key: &[u8], value: &[u8], figures: &mut LargeFigures) {
         if is_large(key, value) {

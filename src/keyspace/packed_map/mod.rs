@@ -12,6 +12,7 @@
 //! client's walk goes on when a command has put a new collection in place of the old one.
 
 mod bucket;
+mod builder;
 
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use crate::base::random::Random;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::sharing::{CopyOnWrite, Share};
 use bucket::{Bucket, LargeFigures};
+pub use builder::MapBuilder;
 
 /// Entries per bucket, on average over all buckets, from which on the map grows: those about to be split hold up to twice
 /// as many, those just split half. More would take longer to search, fewer weigh more.

@@ -10,7 +10,7 @@ use super::stream;
 use super::{LoadLimits, MEMBER_TWICE, listpack};
 use crate::keyspace::hash::Hash;
 use crate::keyspace::list::{Incoming, List};
-use crate::keyspace::listpack::Element;
+use crate::keyspace::packed_map::MapBuilder;
 use crate::keyspace::set::Set;
 use crate::keyspace::sorted_set::{AddRules, Added, SortedSet};
 use crate::keyspace::stream::Stream;
@@ -38,8 +38,9 @@ pub struct Sliced {
 
 #[derive(Debug)]
 enum Made {
-    Hash(Layout, Hash),
-    Set(Set),
+    Hash(MapBuilder),
+    ExpiringHash(Layout, Hash),
+    Set(MapBuilder),
     SortedSet(SortedSet),
     List(List),
     /// With the type that it was written as.
@@ -63,10 +64,14 @@ impl Sliced {
         let is_small = |entries: u64| left as u64 <= entries;
         let made = match kind {
             HASH | HASH_WITH_EXPIRIES | HASH_METADATA if !is_small(limits.hash.entries) => {
-                Made::Hash(layout, if kind == HASH { Hash::large_for(left) } else { Hash::large() })
+                if kind == HASH {
+                    Made::Hash(MapBuilder::new(left))
+                } else {
+                    Made::ExpiringHash(layout, Hash::large())
+                }
             }
             SET if !is_small(limits.set.intset_entries.max(limits.set.listpack_entries)) => {
-                Made::Set(Set::large_for(left))
+                Made::Set(MapBuilder::new(left))
             }
             SORTED_SET_2 if !is_small(limits.sorted_set.entries) => {
                 let mut set = SortedSet::default();
@@ -80,7 +85,7 @@ impl Sliced {
         Some(Sliced { bytes, at, left, limits: *limits, made })
     }
 
-    /// Takes so many elements more, or nodes; whether there are others to come.
+    /// Takes so many elements more, or nodes. Returns true if more must be done.
     ///
     /// # Errors
     /// The bytes are no such value.
@@ -93,13 +98,16 @@ impl Sliced {
         }
         self.at += rest.len() - cursor.rest().len();
         self.left -= count;
-        Ok(self.left > 0)
+        Ok(match &mut self.made {
+            Made::Hash(builder) | Made::Set(builder) if self.left == 0 => builder.fill_next(),
+            _ => self.left > 0,
+        })
     }
 
     /// The value, once there are no others to come.
     ///
     /// # Errors
-    /// There are bytes behind it, or it is an empty list.
+    /// There are bytes behind it, it has an element twice, or it is an empty list.
     pub fn finish(self) -> Result<LoadedValue<'static>, RdbError> {
         let mut cursor = Cursor::new(self.bytes.get(self.at..).unwrap_or_default());
         let mut made = self.made;
@@ -110,10 +118,12 @@ impl Sliced {
         if matches!(&made, Made::List(list) if list.is_empty()) {
             return Err(cursor.error("a list has no elements"));
         }
+        let twice = cursor.error(MEMBER_TWICE);
         cursor.finish()?;
         let object = match made {
-            Made::Hash(_, hash) => hash.into_object(),
-            Made::Set(set) => set.into_object(),
+            Made::Hash(builder) => Hash::from_map(builder.finish().ok_or(twice)?).into_object(),
+            Made::ExpiringHash(_, hash) => hash.into_object(),
+            Made::Set(builder) => Set::from_map(builder.finish().ok_or(twice)?).into_object(),
             Made::SortedSet(set) => set.into_object(),
             Made::List(mut list) => {
                 list.built(self.limits.list_setting);
@@ -129,8 +139,15 @@ impl Made {
     fn element(&mut self, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<(), RdbError> {
         let start = cursor.clone();
         let is_new = match self {
-            Made::Hash(layout, hash) => layout.field(cursor)?.add_to(hash, limits.hash),
-            Made::Set(set) => set.add(Element::Bytes(&cursor.string()?), limits.set),
+            Made::Hash(builder) => {
+                builder.add(&cursor.string()?, &cursor.string()?);
+                true
+            }
+            Made::ExpiringHash(layout, hash) => layout.field(cursor)?.add_to(hash, limits.hash),
+            Made::Set(builder) => {
+                builder.add(&cursor.string()?, &[]);
+                true
+            }
             Made::SortedSet(set) => {
                 let member = cursor.string()?;
                 let score = cursor.array().map(f64::from_le_bytes)?;
@@ -169,6 +186,7 @@ impl Made {
 mod tests {
     use super::*;
     use crate::keyspace::list::End;
+    use crate::keyspace::listpack::Element;
     use crate::keyspace::stream::{Group, NodeLimits, Pending, StreamId};
     use crate::keyspace::{Object, Value};
     use crate::persistence::rdb::{Encoder, decode_value};
@@ -252,10 +270,14 @@ mod tests {
         // The same element twice.
         let mut twice = vec![0x80, 0, 0, 0x10, 0];
         (0..4096u32).for_each(|number| twice.extend_from_slice(&[3, b'a', (number >> 8) as u8, number as u8]));
-        assert!(Sliced::begin(SET, Bytes::from(twice.clone()), &limits()).unwrap().go_on(4096).is_ok());
+        let is_sound = |bytes: &[u8]| {
+            let mut sliced = Sliced::begin(SET, Bytes::copy_from_slice(bytes), &limits()).unwrap();
+            sliced.go_on(4096).is_ok() && sliced.finish().is_ok()
+        };
+        assert!(is_sound(&twice));
         let end = twice.len();
         twice[end - 1] -= 1;
-        assert!(Sliced::begin(SET, Bytes::from(twice), &limits()).unwrap().go_on(4096).is_err());
+        assert!(!is_sound(&twice));
     }
 
     #[test]

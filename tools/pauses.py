@@ -14,6 +14,8 @@ import socket
 import statistics
 import threading
 import time
+from collections.abc import Callable
+from functools import partial
 
 import get_probe
 from resp_client import Connection, request
@@ -111,9 +113,11 @@ def nothing(_):
     return lambda: None
 
 
-def script_during_snapshot(scene):
-    scene.fill_hash(BIG)
-    script = "local info = redis.call('INFO', 'persistence') redis.call('HSET', 'hash', 'new', 'v') return info"
+def script_during_snapshot(words: str, scene: Scene) -> Callable[[], None]:
+    """`words` are the arguments of a `redis.call` that adds the element `i`."""
+    for first in range(0, BIG, 10_000):
+        scene.main.call("EVAL", f"for i = ARGV[1], ARGV[1] + 9999 do redis.call({words}) end", 0, first)
+    script = f"local info, i = redis.call('INFO', 'persistence'), -1 redis.call({words}) return info"
 
     def operation():
         # Both go in one packet, so the snapshot has no time to take the hash first.
@@ -207,9 +211,18 @@ def load_function(scene):
 # `options` are added to the command line of the server.
 Row = collections.namedtuple("Row", "title prepare options", defaults=[""])
 MANY_DATABASES = f"--databases {DATABASES}"
+ADDITIONS = {
+    "hash": "'HSET', 'large', 'field:' .. i, string.rep('v', 16)",
+    "sorted set": "'ZADD', 'large', i * 7919 % 1000003, 'member:' .. i",
+    "list": "'RPUSH', 'large', 'element:' .. i",
+    "stream": "'XADD', 'large', '*', 'field', i",
+}
 ROWS = [
     Row("nothing", nothing),
-    Row(f"a script writes to an undeclared hash of {BIG:,} fields during BGSAVE", script_during_snapshot),
+    *(
+        Row(f"a script writes to an undeclared {kind} of {BIG:,} during BGSAVE", partial(script_during_snapshot, words))
+        for kind, words in ADDITIONS.items()
+    ),
     Row(f"XGROUP DELCONSUMER with {BIG:,} pending entries", delete_consumer),
     Row(f"EXEC of {len(WAITED_KEYS):,} RPUSHes to keys that {WAITERS} clients wait for", exec_for_waiters),
     Row(f"one pipeline with the first SET in each of {DATABASES:,} databases", first_sets, MANY_DATABASES),

@@ -142,6 +142,8 @@ def collections(templates: Templates) -> Rows:
             send(servers, requests)
             time.sleep(1)
             yield f"{title}: MiB", cells(sizes(servers))
+            anonymous = (server.resident_bytes("RssAnon") / MIB for server in servers)
+            yield f"{title}, without the program's files: MiB", cells(anonymous)
 
 
 def soak(templates: Templates) -> Rows:

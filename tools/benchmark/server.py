@@ -179,12 +179,12 @@ class Server:
             fields = file.read().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) * 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 
-    def resident_bytes(self) -> int:
+    def resident_bytes(self, field: str = "VmRSS") -> int:
         with open(f"/proc/{self.process.pid}/status") as file:
             for line in file:
-                if line.startswith("VmRSS:"):
+                if line.startswith(f"{field}:"):
                     return int(line.split()[1]) * 1024
-        raise Failure("no VmRSS in /proc")
+        raise Failure(f"no {field} in /proc")
 
     def load(self, count: int, value: bytes = VALUE) -> None:
         """Sets keys 0 to count - 1 over one connection."""

@@ -185,6 +185,7 @@ impl ClusterView {
 
     /// Says that nobody serves a slot for the time being.
     pub fn release(&mut self, slot: Slot) {
+        self.open.remove(&slot);
         self.assign(slot, ViewNode::NOBODY);
     }
 

@@ -243,7 +243,8 @@ fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> R
 /// no longer serves. They are told so.
 pub fn follow(core: &mut Core, view: ClusterView) {
     let is_closed = view.is_closed;
-    core.cluster = view;
+    let old = std::mem::replace(&mut core.cluster, view);
+    core.keep_view_for_script(old);
     if is_closed {
         return;
     }

@@ -118,3 +118,49 @@ fn a_migration_moves_each_of_its_writes_once() {
         assert_eq!(target.ask(READ), WHOLE);
     });
 }
+
+#[test]
+fn orders_that_race_with_it_do_not_end_it_halfway() {
+    simulate(18, |seed| {
+        let cluster = Cluster::joined(2, &[], &format!("{OPTIONS} --cores 2 --appendonly no"));
+        let [other, node] = cluster.first();
+        let orders = ["DELSLOTS 16000".to_owned(), "RESET".to_owned(), format!("SETSLOT 15495 NODE {}", other.id())];
+        let (mut admin, mut runner) = (node.client(), begin_script(&node, 0, 20));
+        node.wait_for_log("busy");
+        admin.ask(&format!("CLUSTER {}", orders[seed as usize % 3]));
+        assert_eq!(runner.receive().unwrap(), ":1");
+    });
+}
+
+#[test]
+fn a_forced_failover_leaves_no_half_on_the_new_primary() {
+    simulate(6, |seed| {
+        let [primary, replica] = pair(1 + seed % 2);
+        follow(&replica, &primary);
+        wait_until("the replica follows", || primary.info("slave0").contains("state=online"));
+        let (mut admin, mut runner) = (primary.client(), begin_script(&primary, 0, 250));
+        primary.wait_for_log("busy");
+        let reply = admin.ask(&format!("FAILOVER TO {} {PORT} TIMEOUT 10 FORCE", replica.host.ip()));
+        runner.receive().unwrap();
+        wait_until("the replica takes over", || reply != "+OK" || replica.info("role") == "master");
+        assert!([WHOLE, ABSENT].contains(&&*replica.ask(READ).to_string()));
+    });
+}
+
+#[test]
+fn a_replica_gets_its_messages_after_its_writes() {
+    simulate(3, |seed| {
+        let [primary, replica] = pair(seed);
+        follow(&replica, &primary);
+        wait_until("the replica follows", || replica.info("master_link_status") == "up");
+        let (mut runner, mut subscriber) = (primary.client(), replica.client());
+        subscriber.ask("SUBSCRIBE news");
+        linux::set_preemption_chance(0.5);
+        runner
+            .send(&[format!("EVAL \"redis.call('INCR', 'a') redis.call('PUBLISH', 'news', 1) {SPIN}\" 0 40")])
+            .unwrap();
+        subscriber.receive().unwrap();
+        sleep_ms(5);
+        assert_eq!(replica.ask("GET a"), "'1'");
+    });
+}

@@ -13,6 +13,7 @@ use super::{Running, Scripting};
 use crate::base::clock::UnixMillis;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
+use crate::cluster::view::{ClusterView, Serving};
 use crate::engine::client::Caller;
 use crate::engine::core::{Core, Effect};
 use crate::engine::error::CommandError;
@@ -34,6 +35,8 @@ pub(super) struct Parked {
     caller: Caller,
     /// By which the keys expire that it sees.
     time_of_keys: UnixMillis,
+    /// The cluster as it was at the script's first write, if it has changed since.
+    view: Option<ClusterView>,
     /// Under which number its client awaits the reply; the runtime says it.
     sequence: u32,
     /// What it is to end with.
@@ -65,7 +68,8 @@ pub(super) fn park(core: &mut Core, caller: Caller, script: Script, running: Run
         String::from_utf8_lossy(name)
     );
     let time_of_keys = core.keyspace.now();
-    core.scripting.parked = Some(Box::new(Parked { script, running, caller, time_of_keys, sequence: 0, killed: None }));
+    core.scripting.parked =
+        Some(Box::new(Parked { script, running, caller, time_of_keys, view: None, sequence: 0, killed: None }));
     core.set_time_of_keys(time_of_keys);
 }
 
@@ -174,6 +178,19 @@ impl Core {
         }
     }
 
+    /// The view of the cluster has replaced `old`. A half-done script keeps its view, so that a failure elsewhere does not
+    /// end it halfway. It loses only the slots that another node has now.
+    pub fn keep_view_for_script(&mut self, old: ClusterView) {
+        let Some(parked) = self.scripting.parked.as_mut().filter(|parked| parked.script.run.has_written()) else {
+            return;
+        };
+        let view = parked.view.get_or_insert(old);
+        let is_lost = |slot: &Slot| {
+            matches!(self.cluster.serving(*slot), Serving::Elsewhere { .. }) && self.cluster.open(*slot).is_none()
+        };
+        Slot::all().filter(is_lost).for_each(|slot| view.release(slot));
+    }
+
     /// What is refused while a script runs.
     #[cold]
     pub fn busy_error(&self) -> CommandError {
@@ -195,7 +212,9 @@ impl Core {
         let until_us = (parked.killed.is_none() && stretch == Stretch::Slice).then(|| now_us() + SLICE_US);
         self.set_time_of_keys(parked.time_of_keys);
         let was_held = self.journal.hold();
+        let present_view = parked.view.take().map(|view| std::mem::replace(&mut self.cluster, view));
         let came = parked.script.go_on(self, supply, until_us);
+        parked.view = present_view.map(|view| std::mem::replace(&mut self.cluster, view));
         if matches!(came, Came::ToAnEnd(_)) {
             self.journal.bring_unit_back();
         }

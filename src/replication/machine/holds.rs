@@ -33,7 +33,7 @@ pub struct CoreHolds {
     asked: Vec<(u64, Hold)>,
     /// The cores that send this one no more writes.
     stopped: Tally<u64>,
-    /// The holds for which this core must send `StandsStill` when it has no half-done script.
+    /// The holds for which this core must send `StandsStill` when no script is half done.
     pub still_after_script: Vec<u64>,
 }
 

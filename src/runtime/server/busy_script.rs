@@ -29,6 +29,8 @@ pub struct BusyScript {
     has_written: bool,
     /// The rest of the transaction must not write: since it began, the node has been a replica or got other data.
     is_stale: bool,
+    /// What a half-done script has published. Replicas get it after the script's writes.
+    pub for_replicas: Vec<u8>,
 }
 
 impl BusyScript {
@@ -43,6 +45,7 @@ impl BusyScript {
     pub fn forbid_writes(&mut self, core: &mut Core) {
         core.forbid_parked_writes();
         self.is_stale = self.transaction.is_some();
+        self.for_replicas.clear();
     }
 }
 
@@ -102,11 +105,14 @@ impl CoreServer {
             // Before the reply, so that the client's next request finds no core that still answers BUSY.
             self.announce_busy();
         }
+        if has_ended && !self.busy_script.for_replicas.is_empty() {
+            let published = std::mem::take(&mut self.busy_script.for_replicas);
+            replication::feed::append(self, published);
+        }
         self.carry_out_effects();
         if has_ended {
             self.busy_script = BusyScript::default();
             self.run_deferred();
-            replication::holds::tell_if_still(self);
             replication::stream::apply_held_units(self);
         }
     }

@@ -108,6 +108,7 @@ impl CoreServer {
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
             Effect::ForReplicas(bytes) => match &mut self.at_barrier.after_unit {
                 Some(later) => later.extend(bytes),
+                None if self.core.has_half_done_script() => self.busy_script.for_replicas.extend(bytes),
                 None => replication::feed::append(self, bytes),
             },
             Effect::AwaitDurable(client) => writer::await_durable(self, Waiter::Client(client.id)),

@@ -80,6 +80,10 @@ impl CoreServer {
             }
             if view.role.is_replica() != self.core.replication.role.is_replica() {
                 if view.role.is_replica() {
+                    if !self.core.cluster.enabled && self.core.id != CoreId::FIRST {
+                        // After FAILOVER FORCE, the new primary still reads the log. It must not get half of a script.
+                        self.complete_script();
+                    }
                     self.busy_script.forbid_writes(&mut self.core);
                 }
                 self.run_deferred();

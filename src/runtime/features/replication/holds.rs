@@ -46,9 +46,16 @@ pub(super) fn tell_if_moves_have_ended(host: &mut impl Host) {
     }
 }
 
-/// Tells core 0 that this core writes no more, if a hold waits for that and no script of this core is half done.
-pub fn tell_if_still(host: &mut impl Host) {
-    if !host.core().has_half_done_script() {
+/// Whether core 0 must be told that this core writes no more. A half-done script still writes, and so do the blocked
+/// clients that wait for its end.
+#[inline]
+pub(super) fn is_still(host: &impl Host) -> bool {
+    !state(host).core_holds.still_after_script.is_empty() && !host.core().is_any_script_half_done()
+}
+
+#[inline]
+pub(super) fn tell_if_still(host: &mut impl Host) {
+    if is_still(host) {
         for number in std::mem::take(&mut state_mut(host).core_holds.still_after_script) {
             feed::flush_journal(host);
             tell_first(host, HoldMessage::StandsStill(number));

@@ -126,6 +126,7 @@ impl Feature for ReplicationDriver {
     fn poll(host: &mut impl Host) -> bool {
         // What the last turn has answered of moves has left by now.
         holds::tell_if_moves_have_ended(host);
+        holds::tell_if_still(host);
         host.core().id == CoreId::FIRST && (replicas::poll(host) | primary::poll(host))
     }
 
@@ -153,7 +154,7 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
-        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host)
+        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host) || holds::is_still(host)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

@@ -104,6 +104,7 @@ impl Feature for ShutdownDriver {
             last_offset::report_if_written(host, offset);
         }
         if state_mut(host).ending.is_some() {
+            skip_snapshots_behind_script(host);
             stop_if_files_are_done(host);
         }
         if state_mut(host).leaving.is_some() {
@@ -215,11 +216,11 @@ pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuf
 
 /// Ends the node, once its replicas and its files have the data.
 pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
-    // The snapshot of an earlier shutdown would wait for the script, which may have no end.
-    let is_saving =
-        state(host).ending.as_ref().is_some_and(|ending| ending.saves) && snapshots::current(host).is_none();
-    if options.save == Some(false) && host.core().is_any_script_half_done() && is_saving {
-        return begin_ending(host, options, waiting);
+    if options.save == Some(false) && host.core().is_any_script_half_done() {
+        // The snapshot of an earlier shutdown would wait for the script, which may have no end.
+        let own = state_mut(host);
+        own.leaving.iter_mut().for_each(|leaving| leaving.options.save = options.save);
+        own.ending.iter_mut().for_each(|ending| ending.saves = false);
     }
     if let Some(ending) = &mut state_mut(host).ending {
         return ending.waiting.extend(waiting);
@@ -414,6 +415,15 @@ pub fn resume(host: &mut impl Host) {
         }
         Some(_) if !snapshots::has(host, SaveFor::Foreground) => await_files(host),
         _ => {}
+    }
+}
+
+/// Lets a shutdown that does not save go on without the snapshots that wait for a half-done script.
+fn skip_snapshots_behind_script(host: &mut impl Host) {
+    let awaits_others = matches!(state(host).ending, Some(Ending { saves: false, last_offset: None, .. }));
+    if awaits_others && host.core().is_any_script_half_done() && snapshots::has_next(host) {
+        snapshots::take_back(host, |_| true);
+        resume(host);
     }
 }
 

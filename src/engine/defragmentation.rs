@@ -22,6 +22,9 @@ const GOAL_DIVISOR: u64 = 4;
 /// long, plus so many times its own length, only half as much waste again begins another.
 const PAUSE_MS: u64 = 10_000;
 const PAUSE_FACTOR: u64 = 20;
+/// The floor is forgotten after so long, plus so many times the length of its round. Its blocks may be able to move by then.
+const FLOOR_MS: u64 = 300_000;
+const FLOOR_FACTOR: u64 = 100;
 /// One in so many is next to nothing.
 const FEW_DIVISOR: u64 = 64;
 
@@ -79,7 +82,9 @@ enum Phase {
 pub struct Defragmenter {
     phase: Phase,
     answers_count: usize,
+    /// The floor, and until when it holds in monotonic milliseconds.
     floor_bytes: u64,
+    floor_until_ms: u64,
     /// The least waste since the last run. The counts of changes when leftovers were last released, and at the last reading.
     released_bytes: u64,
     released_changes_count: u64,
@@ -113,7 +118,8 @@ impl Defragmenter {
 
     /// Takes a periodic reading.
     pub fn on_reading(&mut self, reading: Reading, config: &Config) -> Option<Order> {
-        self.floor_bytes = self.floor_bytes.min(reading.waste_bytes);
+        self.floor_bytes =
+            if reading.now_ms < self.floor_until_ms { self.floor_bytes.min(reading.waste_bytes) } else { 0 };
         self.released_bytes = self.released_bytes.min(reading.waste_bytes);
         let threshold_bytes = threshold_bytes(reading, config);
         let is_quiet = std::mem::replace(&mut self.changes_count, reading.changes_count) == reading.changes_count;
@@ -190,6 +196,7 @@ impl Defragmenter {
         self.fruitless_count = if has_gained { 0 } else { self.fruitless_count + 1 };
         if self.fruitless_count >= if deferred_count > few_count { FOREIGN_WINDOWS_COUNT } else { 1 } {
             self.floor_bytes = before.waste_bytes.min(now.waste_bytes);
+            self.floor_until_ms = now.now_ms + FLOOR_MS + FLOOR_FACTOR * (now.now_ms - before.now_ms);
             return false;
         }
         now.waste_bytes.saturating_sub(self.floor_bytes) > goal_bytes
@@ -288,6 +295,15 @@ mod tests {
         assert_eq!(machine.on_reading(wasted(390), &config), None);
         assert_eq!(machine.on_reading(wasted(100), &config), None);
         assert_eq!(machine.on_reading(wasted(210), &config), Some(Order::Release));
+    }
+
+    #[test]
+    fn waste_that_a_round_has_left_gets_another_after_some_minutes() {
+        let (mut machine, config) = begun(300);
+        assert!(!goes_on(&mut machine, 0, wasted(300)));
+        let orders =
+            [FLOOR_MS - 1, FLOOR_MS].map(|now_ms| machine.on_reading(Reading { now_ms, ..wasted(300) }, &config));
+        assert_eq!(orders, [None, Some(Order::Release)]);
     }
 
     #[test]

@@ -4,50 +4,62 @@
 //! entries are first sorted by segment. Then one segment after the other is filled, with one allocation for each bucket.
 
 use super::bucket::INLINE_MAX_BYTES;
-use super::{PackedMap, SEGMENT_BUCKETS};
+use super::{LOAD_MAX, PackedMap, SEGMENT_BUCKETS};
+use crate::keyspace::entry::room_for;
 
 const _: () = assert!(SEGMENT_BUCKETS <= 1 << u8::BITS);
+
+/// A segment for which so many entries wait gets further ones at once. Only keys that repeat can be so many.
+const WAITING_MAX: usize = 4 * LOAD_MAX * SEGMENT_BUCKETS;
 
 /// A map, and the entries that it has still to get.
 #[derive(Debug)]
 pub struct MapBuilder {
     map: PackedMap,
-    /// By segment. Each entry is three bytes (its bucket in the segment, and two lengths), its key and its value.
-    waiting: Vec<Vec<u8>>,
-    added_count: usize,
+    /// By segment: a count, and the entries. Each is three bytes (its bucket there, and two lengths), key and value.
+    waiting: Vec<(usize, Vec<u8>)>,
+    has_duplicate: bool,
 }
 
 impl MapBuilder {
     /// A builder that gets at most `count` entries.
     pub fn new(count: usize) -> MapBuilder {
         let map = PackedMap::for_entries(count);
-        MapBuilder { waiting: vec![Vec::new(); map.segments.len()], map, added_count: 0 }
+        MapBuilder { waiting: vec![(0, Vec::new()); map.segments.len()], map, has_duplicate: false }
     }
 
-    /// Takes an entry.
-    pub fn add(&mut self, key: &[u8], value: &[u8]) {
-        self.added_count += 1;
-        let bucket = self.map.bucket_of(self.map.hash(key));
+    /// Takes an entry. Returns false if it is known by now that some key was added twice.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let (bucket, data_bytes) = (self.map.bucket_of(self.map.hash(key)), key.len() + value.len());
         match self.waiting.get_mut(bucket / SEGMENT_BUCKETS) {
-            Some(entries) if key.len() + value.len() <= INLINE_MAX_BYTES => {
-                entries
-                    .extend_from_slice(&[bucket % SEGMENT_BUCKETS, key.len(), value.len()].map(|number| number as u8));
-                entries.extend_from_slice(key);
-                entries.extend_from_slice(value);
+            Some((count, entries)) if data_bytes <= INLINE_MAX_BYTES && *count < WAITING_MAX => {
+                let head = [bucket % SEGMENT_BUCKETS, key.len(), value.len()].map(|number| number as u8);
+                let needed_bytes = entries.len() + head.len() + data_bytes;
+                if needed_bytes > entries.capacity() {
+                    // Doubling would take twice the map's memory, and keys would be evicted for it.
+                    entries.reserve_exact(room_for(needed_bytes) - entries.len());
+                }
+                [&head, key, value].into_iter().for_each(|bytes| entries.extend_from_slice(bytes));
+                *count += 1;
             }
-            _ => _ = self.map.insert(key, value),
+            _ => self.insert(key, value),
         }
+        !self.has_duplicate
     }
 
     /// Inserts the entries of one segment, which are some thousands. Returns false if none waited.
     pub fn fill_next(&mut self) -> bool {
-        self.waiting.pop().map(|entries| self.fill_segment(self.waiting.len(), &entries)).is_some()
+        self.waiting.pop().map(|(_, entries)| self.fill_segment(self.waiting.len(), &entries)).is_some()
     }
 
     /// Returns the map with all entries. `None` if a key was added twice.
     pub fn finish(mut self) -> Option<PackedMap> {
         while self.fill_next() {}
-        (self.map.len() == self.added_count).then_some(self.map)
+        (!self.has_duplicate).then_some(self.map)
+    }
+
+    fn insert(&mut self, key: &[u8], value: &[u8]) {
+        self.has_duplicate |= !self.map.insert(key, value);
     }
 
     fn fill_segment(&mut self, segment: usize, entries: &[u8]) {
@@ -59,7 +71,7 @@ impl MapBuilder {
         for (bucket, (count, data_bytes, has_values)) in self.map.segments[segment].iter_mut().zip(needs) {
             bucket.reserve(count, data_bytes, has_values);
         }
-        split(entries).for_each(|(_, key, value)| _ = self.map.insert(key, value));
+        split(entries).for_each(|(_, key, value)| self.insert(key, value));
     }
 }
 
@@ -80,7 +92,7 @@ mod tests {
     fn the_map_has_small_and_large_entries() {
         let entry = |number: usize| (number.to_string().into_bytes(), vec![b'v'; number % 200]);
         let mut builder = MapBuilder::new(1000);
-        (0..1000).map(entry).for_each(|(key, value)| builder.add(&key, &value));
+        assert!((0..1000).map(entry).all(|(key, value)| builder.add(&key, &value)));
         assert!(builder.fill_next());
         let map = builder.finish().unwrap();
         map.segments.iter().flatten().for_each(|bucket| bucket.check());
@@ -88,9 +100,9 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_comes_more_often_than_a_bucket_has_room_is_refused() {
+    fn a_key_that_repeats_is_refused_long_before_the_end() {
         let mut builder = MapBuilder::new(70_000);
-        (0..70_000).for_each(|_| builder.add(b"key", b""));
+        assert!(!(0..WAITING_MAX + 2).all(|_| builder.add(b"key", b"")));
         assert!(builder.finish().is_none());
     }
 }

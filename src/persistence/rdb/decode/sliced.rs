@@ -139,15 +139,9 @@ impl Made {
     fn element(&mut self, cursor: &mut Cursor<'_>, limits: &LoadLimits) -> Result<(), RdbError> {
         let start = cursor.clone();
         let is_new = match self {
-            Made::Hash(builder) => {
-                builder.add(&cursor.string()?, &cursor.string()?);
-                true
-            }
+            Made::Hash(builder) => builder.add(&cursor.string()?, &cursor.string()?),
             Made::ExpiringHash(layout, hash) => layout.field(cursor)?.add_to(hash, limits.hash),
-            Made::Set(builder) => {
-                builder.add(&cursor.string()?, &[]);
-                true
-            }
+            Made::Set(builder) => builder.add(&cursor.string()?, &[]),
             Made::SortedSet(set) => {
                 let member = cursor.string()?;
                 let score = cursor.array().map(f64::from_le_bytes)?;

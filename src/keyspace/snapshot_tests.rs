@@ -194,6 +194,20 @@ fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
 }
 
 #[test]
+fn a_copy_is_handed_out_before_anything_else() {
+    for written in 0..2 {
+        let (mut keyspace, seen, _, keys) = amid_a_large_value();
+        keyspace.write(0, keys[written]).set_integer(1);
+        assert_eq!(keyspace.held_for_snapshot_bytes(), 0);
+        while keyspace.is_snapshot_awaited() {
+            keyspace.snapshot_slice(100);
+        }
+        assert!(seen.0.borrow().keys().eq([&(0, keys[written].bytes.to_vec())]));
+        assert_eq!(keyspace.kept_for_snapshot_bytes(), 0);
+    }
+}
+
+#[test]
 fn buckets_may_split_and_merge_while_they_are_walked() {
     let mut keyspace = keyspace(1);
     (0..MANY / 8).for_each(|number| keyspace.write(0, Key::new(&tagged(number))).set_integer(0));

@@ -64,13 +64,13 @@ fn a_snapshot_has_the_old_state_of_large_values_whose_writes_did_not_wait() {
         let [mut saving, mut plain] = nodes.each_ref().map(|node| {
             node.start();
             node.wait_until_up();
-            node.client().check(&[(FILL, "nil"), (&format!("{CHANGE} 1"), "nil")]);
+            node.client().check(&[(&FILL.replace("2500", "9000"), "nil"), (&format!("{CHANGE} 1"), "nil")]);
             node.client()
         });
         let saved_digest = saving.ask("DEBUG DIGEST");
         let mut commands = vec!["BGSAVE".to_owned()];
         for _ in 0..1 + random.below(20) {
-            commands.push(format!("{CHANGE} {}", random.below(2500)));
+            commands.push(format!("{CHANGE} {}", random.below(9000)));
             commands.push(format!("DEBUG DEFRAGMENT {}", 1 << random.below(14)));
         }
         commands.push(format!("UNLINK 0{}", random.pick(&["zset", "list", "set", "hash2", "stream"])));

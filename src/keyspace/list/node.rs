@@ -217,6 +217,7 @@ impl Node {
     /// Removes up to `max` elements that are the needle, those nearest to an end; returns how many it removed.
     pub fn remove_matching(&mut self, needle: Needle<'_>, nearest: End, max: usize) -> usize {
         let removed = match &mut self.body {
+            Body::Packed(CopyOnWrite::Shared(listpack)) if !listpack.iter().any(|element| needle.is(element)) => 0,
             Body::Packed(listpack) => remove_from_listpack(listpack, needle, nearest, max),
             Body::Plain(bytes) => usize::from(max > 0 && needle.is(super::Element::Bytes(bytes))),
         };

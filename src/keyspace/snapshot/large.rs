@@ -4,7 +4,8 @@
 //! - A write waits for one ([`Keyspace::hurry_snapshot`]): it is handed out ahead of the walk, in a lane of its own. So
 //!   the write does not wait for another large value that the walk has open.
 //! - One is removed, expires, is evicted or flushed: the walk takes the entry over, and frees it when it has all of it.
-//! - A write has not waited: the walk takes over a copy that shares the value's parts (`sharing`).
+//! - A write has not waited: the walk takes over a copy that shares the value's parts (`sharing`). It is handed out
+//!   ahead too, so that few writes have to copy parts.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::keyspace::entry::{EntryBox, EntryRef};
 use crate::keyspace::garbage::{Disposal, entry_bytes};
 use crate::keyspace::sharing::Share;
 use crate::keyspace::table::{EntryPlace, KeyHash, SlotTable};
-use crate::keyspace::{Key, Keyspace};
+use crate::keyspace::{Key, Keyspace, Object, Value};
 
 /// A sink can have one open entry in each lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,12 +38,17 @@ pub(super) struct LargeEntries {
     removed: VecDeque<(usize, Slot, EntryBox)>,
     /// The memory of these, and of open ones that have left their tables.
     removed_bytes: u64,
+    /// Copies that have not been begun.
+    copies: VecDeque<(usize, Slot, EntryBox)>,
+    /// The memory that these and open copies would take if they shared nothing.
+    copies_bytes: u64,
 }
 
 /// An entry of which the sink has a part.
 enum Open {
     InTable(Name),
     Removed(EntryBox),
+    Copy(EntryBox),
 }
 
 /// Where an entry is in the keyspace.
@@ -59,10 +65,14 @@ impl LargeEntries {
         self.removed_bytes
     }
 
-    /// Whether a write waits for an entry.
+    pub fn copies_bytes(&self) -> u64 {
+        self.copies_bytes
+    }
+
+    /// Whether a write waits for an entry, or has left a copy.
     #[inline]
     pub fn is_awaited(&self) -> bool {
-        !self.awaited.is_empty() || self.open[Lane::Ahead as usize].is_some()
+        !self.awaited.is_empty() || self.copies_bytes > 0 || self.open[Lane::Ahead as usize].is_some()
     }
 
     /// Whether an entry in a table of this slot is open.
@@ -85,19 +95,42 @@ impl LargeEntries {
     /// The entries that have left their tables, for a snapshot that was given up.
     pub fn into_removed(self) -> impl Iterator<Item = EntryBox> {
         let open = self.open.into_iter().filter_map(|open| match open? {
-            Open::Removed(entry) => Some(entry),
+            Open::Removed(entry) | Open::Copy(entry) => Some(entry),
             Open::InTable(_) => None,
         });
-        open.chain(self.removed.into_iter().map(|(_, _, entry)| entry))
+        open.chain(self.removed.into_iter().chain(self.copies).map(|(_, _, entry)| entry))
+    }
+}
+
+/// Whether sharing a value and copying one part takes less time than encoding all of it.
+fn is_worth_sharing(value: Value<'_>) -> bool {
+    /// Fewer elements are only one or two parts.
+    const ELEMENTS_MIN: usize = 8192;
+    /// Pending entries are copied. Each takes as long as encoding so many entries.
+    const ENTRIES_PER_PENDING: usize = 8;
+    match value {
+        Value::Object(Object::Hash(hash)) => hash.len() >= ELEMENTS_MIN,
+        Value::Object(Object::Set(set)) => set.len() >= ELEMENTS_MIN,
+        Value::Object(Object::SortedSet(set)) => set.len() >= ELEMENTS_MIN,
+        Value::Object(Object::Stream(stream)) => {
+            let pending_count: usize = stream.groups.iter().map(|(_, group)| group.pending().len()).sum();
+            (pending_count * ENTRIES_PER_PENDING) as u64 <= stream.log.len()
+        }
+        Value::Object(Object::List(_)) | Value::String(_) => true,
     }
 }
 
 impl Walk {
     /// Hands out an entry that is about to change, or keeps a copy of it if it is large.
     pub(super) fn keep(&mut self, db: usize, slot: Slot, entry: &mut EntryBox, access: &AccessClock) {
-        match self.is_large(entry.borrow()) {
-            true => self.take_over(db, slot, entry.share()),
-            false => self.give(db, slot, entry.borrow(), access),
+        if !self.is_large(entry.borrow()) || !is_worth_sharing(entry.borrow().value()) {
+            return self.give(db, slot, entry.borrow(), access);
+        }
+        let (large, copy) = (&mut self.large, entry.share());
+        large.copies_bytes += entry_bytes(copy.borrow());
+        match large.lane_of(db, copy.borrow().key()) {
+            Some(lane) => large.open[lane as usize] = Some(Open::Copy(copy)),
+            None => large.copies.push_back((db, slot, copy)),
         }
     }
 
@@ -165,22 +198,28 @@ impl Keyspace {
         }
     }
 
-    /// Whether the snapshot has still to hand out a value that [`Keyspace::hurry_snapshot`] has named.
+    /// Whether the snapshot has still to hand out a value that [`Keyspace::hurry_snapshot`] has named, or a copy.
     #[inline]
     pub fn is_snapshot_awaited(&self) -> bool {
         self.snapshot.walk.as_ref().is_some_and(|walk| walk.large.is_awaited())
     }
 
-    /// Goes on with the first entry for which a write waits.
+    /// Goes on with the first entry for which a write waits, or with a copy.
     pub(super) fn awaited_step(&mut self, walk: &mut Walk, left: &mut usize) {
         let front = walk.large.awaited.front();
         let is_ahead = walk.large.open[Lane::Ahead as usize].is_some().then_some(Lane::Ahead);
-        if let Some(lane) = is_ahead.or_else(|| front.and_then(|name| walk.large.lane_of(name.db, &name.key))) {
+        let is_copy = matches!(walk.large.open[Lane::InTurn as usize], Some(Open::Copy(_))).then_some(Lane::InTurn);
+        if let Some(lane) =
+            is_ahead.or(is_copy).or_else(|| front.and_then(|name| walk.large.lane_of(name.db, &name.key)))
+        {
             return self.open_step(walk, lane, left);
         }
         *left = left.saturating_sub(VISIT_BYTES);
         let (parity, access) = (self.snapshot.parity, self.access);
-        if let Some(name) = walk.large.awaited.pop_front()
+        if let Some(((db, slot, copy), sink)) = walk.large.copies.pop_front().zip(walk.sink.as_mut()) {
+            sink.begin(Lane::Ahead, &facts(db, slot, copy.borrow(), &access));
+            walk.large.open[Lane::Ahead as usize] = Some(Open::Copy(copy));
+        } else if let Some(name) = walk.large.awaited.pop_front()
             && let Some((table, place)) = self.find_named(&name)
             && let entry = table.entry(place)
             && let Some(sink) = walk.sink.as_mut().filter(|sink| entry.cut() != parity && sink.is_large(entry.value()))
@@ -223,6 +262,11 @@ impl Keyspace {
             Some(Open::Removed(entry)) if has_more(entry.borrow()) => *open = Some(Open::Removed(entry)),
             Some(Open::Removed(entry)) => {
                 walk.large.removed_bytes -= entry_bytes(entry.borrow());
+                self.garbage.dispose_entry(entry, Disposal::Background);
+            }
+            Some(Open::Copy(entry)) if has_more(entry.borrow()) => *open = Some(Open::Copy(entry)),
+            Some(Open::Copy(entry)) => {
+                walk.large.copies_bytes -= entry_bytes(entry.borrow());
                 self.garbage.dispose_entry(entry, Disposal::Background);
             }
             None => {}

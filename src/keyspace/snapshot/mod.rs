@@ -246,14 +246,19 @@ impl Keyspace {
     }
 
     /// Memory of keys that were flushed or removed and are kept for a snapshot under way, as far as it is measured.
+    /// Copies count with their whole size for the moment that they live, so that no key is evicted for their parts.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
-        self.snapshot.walk.as_ref().map_or(0, |walk| walk.flushed.measured_bytes() + walk.large.removed_bytes())
+        self.snapshot
+            .walk
+            .as_ref()
+            .map_or(0, |walk| walk.flushed.measured_bytes() + walk.large.removed_bytes() + walk.large.copies_bytes())
     }
 
-    /// The same, with what its sink holds back.
+    /// The same without the copies, and with what the sink holds back: what a slow reader of the snapshot costs.
     pub fn held_for_snapshot_bytes(&self) -> u64 {
-        let sink = self.snapshot.walk.as_ref().and_then(|walk| walk.sink.as_ref());
-        self.kept_for_snapshot_bytes() + sink.map_or(0, |sink| sink.held_bytes() as u64)
+        let Some(walk) = &self.snapshot.walk else { return 0 };
+        let in_sink_bytes = walk.sink.as_ref().map_or(0, |sink| sink.held_bytes() as u64);
+        walk.flushed.measured_bytes() + walk.large.removed_bytes() + in_sink_bytes
     }
 
     /// Gives the snapshot up: nothing more is handed out. [`Keyspace::snapshot_slice`] is to be called until it has nothing

@@ -137,7 +137,8 @@ fn work(host: &mut impl Host, is_asked: bool) {
     round.credit_ns = credit_max_ns.min(round.credit_ns + (passed_ns * u64::from(percent) / 100).cast_signed());
     // Requests wait for a slice only if the core has had no idle moment for it.
     let (needed_ns, slice_ns) = if is_asked { (2 * SLICE_NS, round.credit_ns) } else { (SLICE_NS, SLICE_NS) };
-    if round.credit_ns < needed_ns {
+    // Parts that a snapshot shares for a moment could not move, and the round would seem fruitless.
+    if round.credit_ns < needed_ns || core.keyspace.is_snapshot_awaited() {
         return;
     }
     let (mut counts, mut has_more, mut spent_ns) = (MoveCounts::default(), core.config.activedefrag, 0);

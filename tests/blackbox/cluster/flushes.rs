@@ -50,7 +50,8 @@ fn a_flush_that_waits_for_one_core_does_not_stop_the_others() {
     let (mut runner, mut writer) = (connect(&server, 1), connect(&server, 0));
     own_all_slots(&mut writer);
     let idle_ticks = server.cpu_ticks();
-    // A script that has written cannot stand still: its core does nothing else any more.
+    // The script is never suspended, so its core does nothing else any more.
+    writer.must("CONFIG SET busy-reply-threshold 0");
     runner.send(&encode(&["EVAL", &format!("redis.call('SET', KEYS[1], 1) {ENDLESS}"), "1", &key_of(1)]));
     assert!(holds_within(LIMIT, || server.cpu_ticks() > idle_ticks + 10), "the script does not run");
     flushers.iter_mut().for_each(|flusher| flusher.send(b"FLUSHALL\r\n"));

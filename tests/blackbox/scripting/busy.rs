@@ -340,5 +340,6 @@ fn the_file_has_each_write_of_a_suspended_script_in_its_database() {
     assert_eq!(commands.iter().filter(|words| aof::shown(words) == "EXEC").count(), 1);
     server.stop();
     server.restart();
+    assert!(holds_within(LIMIT, || server.connect().info_number("loading") == 0));
     assert_eq!(server.connect().must("DEBUG DIGEST"), digest);
 }

@@ -11,23 +11,38 @@ use crate::run::simulate;
 const OPTIONS: &str = "--busy-reply-threshold 5 --appendonly yes --appendfsync always --active-cores all";
 const STANDALONE: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes \
     --repl-diskless-sync-delay 0";
-/// Writing to the log lets other threads run.
+/// `os.clock` lets other threads run.
 const SPIN: &str = "local function now() local t = redis.call('TIME') return t[1] * 1000 + t[2] / 1000 end \
-    local last = now() + ARGV[1] while now() < last do redis.log(redis.LOG_WARNING, 'busy') end";
+    redis.log(redis.LOG_WARNING, 'busy') local last = now() + ARGV[1] while now() < last do os.clock() end";
 const WHOLE: &str = "['1', '1']";
 const ABSENT: &str = "[nil, nil]";
 const ENDLESS_MS: u64 = 3_600_000;
-/// The slot of these keys is on the last core.
-const READ: &str = "MGET {a}1 {a}2";
+/// The slot of these keys is not on core 0 if there are others.
+const READ: &str = "MGET {b2}1 {b2}2";
 
 /// Sends a script that writes at its beginning and at its end. For every other seed it needs all keys.
 fn begin_script(node: &Node, seed: u64, duration_ms: u64) -> Client {
-    linux::set_preemption_chance(0.5);
+    linux::preempt_busy_threads();
     linux::set_reading_time(Duration::from_micros(5));
     let (mut runner, all_keys) = (node.client(), ["", "redis.call('DBSIZE')"][seed as usize % 2]);
     let code = format!("redis.call('INCR', KEYS[1]) {all_keys} {SPIN} return redis.call('INCR', KEYS[2])");
-    runner.send(&[format!("EVAL \"{code}\" 2 {{a}}1 {{a}}2 {duration_ms}")]).unwrap();
+    runner.send(&[format!("EVAL \"{code}\" 2 {{b2}}1 {{b2}}2 {duration_ms}")]).unwrap();
     runner
+}
+
+/// Begins a script on another core than core 0. Returns its client and one of another core, while the script is not suspended yet.
+fn before_first_busy(node: &Node) -> [Client; 2] {
+    node.must("CONFIG SET busy-reply-threshold 100");
+    let (clients, runner) = ([(); 4].map(|()| node.client()), begin_script(node, 0, 400));
+    sleep_ms(10);
+    let answering = clients.into_iter().find_map(|mut client| {
+        client.set_timeout(Duration::from_millis(10)).unwrap();
+        client.try_ask("PING").is_ok().then_some(client)
+    });
+    let (other, log) = (answering.expect("another core answers"), node.process().output());
+    assert!(log.contains("# busy") && !log.contains("Slow script"));
+    other.set_timeout(Duration::from_secs(30)).unwrap();
+    [runner, other]
 }
 
 fn wait_until_busy(node: &Node) {
@@ -109,7 +124,7 @@ fn a_migration_moves_each_of_its_writes_once() {
         let cluster = Cluster::joined(2, &[], &with_cores(seed, &format!("{OPTIONS} --appendonly no")));
         let [target, source] = cluster.first();
         let (mut other, order) =
-            (source.client(), format!("CLUSTER MIGRATESLOTS SLOTSRANGE 15495 15495 NODE {}", target.id()));
+            (source.client(), format!("CLUSTER MIGRATESLOTS SLOTSRANGE 15193 15193 NODE {}", target.id()));
         let mut runner = begin_script(&source, seed, 20);
         sleep_ms(seed / 6 % 3 * 2);
         wait_until("the migration begins", || other.ask(&order) == "+OK");
@@ -124,10 +139,10 @@ fn orders_that_race_with_it_do_not_end_it_halfway() {
     simulate(18, |seed| {
         let cluster = Cluster::joined(2, &[], &format!("{OPTIONS} --cores 2 --appendonly no"));
         let [other, node] = cluster.first();
-        let orders = ["DELSLOTS 16000".to_owned(), "RESET".to_owned(), format!("SETSLOT 15495 NODE {}", other.id())];
-        let (mut admin, mut runner) = (node.client(), begin_script(&node, 0, 20));
-        node.wait_for_log("busy");
-        admin.ask(&format!("CLUSTER {}", orders[seed as usize % 3]));
+        let orders = ["DELSLOTS 16000".to_owned(), "RESET".to_owned(), format!("SETSLOT 15193 NODE {}", other.id())];
+        let [mut runner, mut admin] = before_first_busy(&node);
+        let reply = admin.ask(&format!("CLUSTER {}", orders[seed as usize % 3])).to_string();
+        assert!(!reply.starts_with("-BUSY"), "the order has come too late");
         assert_eq!(runner.receive().unwrap(), ":1");
     });
 }
@@ -138,11 +153,11 @@ fn a_forced_failover_leaves_no_half_on_the_new_primary() {
         let [primary, replica] = pair(1 + seed % 2);
         follow(&replica, &primary);
         wait_until("the replica follows", || primary.info("slave0").contains("state=online"));
-        let (mut admin, mut runner) = (primary.client(), begin_script(&primary, 0, 250));
-        primary.wait_for_log("busy");
+        let [mut runner, mut admin] = before_first_busy(&primary);
         let reply = admin.ask(&format!("FAILOVER TO {} {PORT} TIMEOUT 10 FORCE", replica.host.ip()));
-        runner.receive().unwrap();
-        wait_until("the replica takes over", || reply != "+OK" || replica.info("role") == "master");
+        assert_eq!(reply, "+OK");
+        assert_eq!(runner.receive().unwrap(), ":1");
+        wait_until("the replica takes over", || replica.info("role") == "master");
         assert!([WHOLE, ABSENT].contains(&&*replica.ask(READ).to_string()));
     });
 }
@@ -155,7 +170,7 @@ fn a_replica_gets_its_messages_after_its_writes() {
         wait_until("the replica follows", || replica.info("master_link_status") == "up");
         let (mut runner, mut subscriber) = (primary.client(), replica.client());
         subscriber.ask("SUBSCRIBE news");
-        linux::set_preemption_chance(0.5);
+        linux::preempt_busy_threads();
         runner
             .send(&[format!("EVAL \"redis.call('INCR', 'a') redis.call('PUBLISH', 'news', 1) {SPIN}\" 0 40")])
             .unwrap();

@@ -35,10 +35,9 @@ pub fn note(text: impl Display) {
     kernel::with(|kernel| kernel.log(&text));
 }
 
-/// Sets how often a thread loses the CPU at a system call, from 0 to 1. Otherwise the seed decides, and a thread that
-/// never waits may keep it for ever.
-pub fn set_preemption_chance(chance: f64) {
-    kernel::with(|kernel| kernel.scheduler.preemption_chance = chance);
+/// Lets other threads run whenever one reads its CPU time. Otherwise a thread that never waits may keep the CPU for ever.
+pub fn preempt_busy_threads() {
+    kernel::with(|kernel| kernel.scheduler.yields_at_cpu_clock = true);
 }
 
 /// Sets the virtual time that a reading of a clock takes. Otherwise the seed decides, up to 5 µs. All threads share one

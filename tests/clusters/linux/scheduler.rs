@@ -75,7 +75,9 @@ pub struct Scheduler {
     /// The threads that wait for a futex, a thread, a process or output, the earliest first.
     sleepers: Vec<usize>,
     /// How often a thread loses its CPU at a system call that does not wait.
-    pub preemption_chance: f64,
+    preemption_chance: f64,
+    /// Whether it also loses it at each reading of its CPU time.
+    pub yields_at_cpu_clock: bool,
 }
 
 impl Scheduler {
@@ -89,6 +91,7 @@ impl Scheduler {
             events_count: 0,
             sleepers: Vec::new(),
             preemption_chance: random.pick(&[0.0, 0.01, 0.05]),
+            yields_at_cpu_clock: false,
         }
     }
 

@@ -5,8 +5,8 @@ use std::ffi::{c_int, c_uint, c_void};
 use libc::{cpu_set_t, rlimit, timespec};
 
 use super::bytes_mut;
-use crate::linux::kernel;
 use crate::linux::processes::{self, Exit};
+use crate::linux::{kernel, scheduler};
 
 /// The monotonic clock at the start of a run. It is not 0, because some fields of a node use 0 for "never".
 pub const UPTIME_NS: u64 = 1000 * 1_000_000_000;
@@ -15,6 +15,9 @@ const OPEN_FILES_MAX: u64 = 1 << 20;
 
 replace! {
     fn clock_gettime(clock: c_int, into: *mut timespec) -> c_int {
+        if clock == libc::CLOCK_THREAD_CPUTIME_ID && kernel::with(|kernel| kernel.scheduler.yields_at_cpu_clock) {
+            scheduler::sleep(0);
+        }
         let time_ns = kernel::with(|kernel| {
             let now_ns = kernel.scheduler.spend(kernel.scheduler.reading_ns);
             match clock {

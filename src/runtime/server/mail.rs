@@ -40,6 +40,7 @@ impl CoreServer {
     fn open(&mut self, from: CoreId, envelope: &mut Envelope<Message>) {
         // The content may come after the sender's cut.
         if envelope.cut.number > self.mesh.cut().number {
+            // Core 0 did not know of a half-done script here. The snapshot must have all of it.
             self.complete_script();
             snapshots::begin_cut(self, envelope.cut);
         }

@@ -162,7 +162,7 @@ impl Work {
         // A share cannot be refused, because other cores have done theirs.
         let spec = call.command.spec();
         let changes_script = spec.flags.has(Flags::WRITE) || spec.group == Group::Scripting;
-        // A new monitor would see only the second half of the script.
+        // A new monitor would see only the second half of the script, and a reader only its first writes.
         let sees_half = spec.name == "monitor" || core.is_any_script_half_done();
         (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
     }

@@ -64,6 +64,7 @@ impl Feature for MigrationDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: Said) {
         if matches!(message, Said::Walk { .. } | Said::Prepare { .. }) {
+            // A migration must not begin between two writes of a script.
             host.complete_script();
         }
         let (core, own) = host.split::<Self>();

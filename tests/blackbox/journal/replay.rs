@@ -27,7 +27,11 @@ fn a_journal_makes_the_same_data_again() {
     while sent < commands {
         let (connection, mut batch) = mixed.next();
         // 7.2 merges some damaged HyperLogLogs that 7.0 refuses. What PFMERGE records otherwise is among the cases.
-        batch.retain(|args| !args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"PFMERGE")));
+        batch.retain(|args| !is_command(args, "PFMERGE"));
+        if sent > commands / 2 {
+            // A flush near the end would leave too few keys to compare.
+            batch.retain(|args| !is_command(args, "FLUSHALL") && !is_command(args, "FLUSHDB"));
+        }
         let client = &mut clients[connection];
         let bytes: Vec<u8> = batch.iter().map(|args| encode(args)).collect::<Vec<_>>().concat();
         client.send(&bytes);
@@ -57,7 +61,11 @@ fn a_journal_makes_the_same_data_again() {
         theirs.len(),
         differing.iter().take(20).map(String::as_str).collect::<Vec<_>>().join("\n")
     );
-    assert!(ours.len() > 20, "a comparison of next to nothing");
+    assert!(ours.len() > 20, "only {} keys were compared", ours.len());
+}
+
+fn is_command(args: &[Vec<u8>], name: &str) -> bool {
+    args.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))
 }
 
 /// Starts the server again with these bytes as its only append-only file.

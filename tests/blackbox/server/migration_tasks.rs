@@ -62,9 +62,11 @@ fn an_import_can_be_cancelled_and_then_succeeds_under_one_id_on_both_nodes() {
     check(to, &[(&format!("GET {key}"), "'value'"), ("CLUSTER MIGRATION CANCEL ALL", ":0")]);
 
     from.must("PUBLISH news hello");
+    // The reply does not wait for the bus.
+    assert!(holds_within(LIMIT, || cluster_number(to, "cluster_stats_pubsub_bytes_received") > 0));
     let sent = cluster_number(from, "cluster_stats_pubsub_bytes_sent");
     assert!(sent > 0 && sent < cluster_number(from, "cluster_stats_bytes_sent"));
-    assert!(holds_within(LIMIT, || cluster_number(to, "cluster_stats_pubsub_bytes_received") == sent));
+    assert_eq!(cluster_number(to, "cluster_stats_pubsub_bytes_received"), sent);
 
     from.must("CONFIG SET requirepass secret");
     let id = to.must("CLUSTER MIGRATION IMPORT 30 30").text();

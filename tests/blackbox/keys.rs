@@ -58,6 +58,7 @@ fn copy_and_move_work_across_databases() {
         ("COPY a a", "-ERR source and destination objects are the same"),
         ("COPY a a DB 3", ":1"),
         ("COPY missing b", ":0"),
+        ("COPY a b DB 16 DB 0", "-ERR DB index is out of range"),
         ("COPY a b DB 16", "-ERR DB index is out of range"),
         ("COPY a b DB x", "-ERR value is not an integer or out of range"),
         ("COPY a b BOGUS", "-ERR syntax error"),

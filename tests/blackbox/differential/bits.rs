@@ -2,7 +2,7 @@
 //! key stands at the end of each phase.
 
 use super::generate::Compare::Exact;
-use super::generate::Row;
+use super::generate::{Request, Row};
 use crate::support::random::Random;
 
 pub const BITS: &[Row] = &[
@@ -109,4 +109,15 @@ pub fn word(random: &mut Random, token: &str) -> Option<String> {
         "<element>" => element(random),
         _ => return None,
     })
+}
+
+/// What is sent before a request. If a damaged HyperLogLog ends in the first byte of a two-byte run, Redis's PFADD
+/// reads past the end and drops a byte of its result. A zero byte completes that run.
+pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
+    let is_damaged = |key: &&Vec<u8>| key.windows(4).any(|part| part == b"kbad");
+    let Some(key) = args.get(1).filter(is_damaged).filter(|_| args[0].eq_ignore_ascii_case(b"PFADD")) else {
+        return Vec::new();
+    };
+    let create = vec![b"PFADD".to_vec(), key.clone()];
+    [create, vec![b"APPEND".to_vec(), key.clone(), vec![0]]].map(|args| Request { args, compare: Exact }).into()
 }

@@ -101,7 +101,9 @@ const KEYS: &[Row] = &[
     (2, "{EXPIRETIME|PEXPIRETIME} <key>", Exact),
     (2, "PERSIST <key>", Exact),
     (3, "{RENAME|RENAMENX} <key> <key>", Exact),
-    (4, "COPY <key> <key> [REPLACE|DB <copy_db>]", Exact),
+    (2, "COPY <key> <key> [REPLACE]", Exact),
+    // DB comes only once: 7.2 checks each index, 7.0 in a cluster only the last one.
+    (2, "COPY <key> <key> {DB <copy_db>|REPLACE DB <copy_db>|DB <copy_db> REPLACE}", Exact),
     // What is compressed, and how, is the server's own affair.
     (1, "DUMP <key>", SameType),
     (2, "RESTORE <key> 0 <payload> [REPLACE]", Exact),
@@ -423,6 +425,8 @@ impl Generator {
             _ => Vec::new(),
         };
         let mut requests = super::streams::before(&args);
+        requests.extend(super::lists::before(&args));
+        requests.extend(bits::before(&args));
         requests.push(Request { args, compare });
         for key in expired {
             requests.push(Request { args: vec![b"EXISTS".to_vec(), key], compare: Exact });
@@ -542,7 +546,7 @@ impl Generator {
             "<val>" => return self.value(),
             "<payload>" => return PAYLOADS[self.random.index(PAYLOADS.len())].to_vec(),
             "<list>" if self.random.chance(3) => return self.key(),
-            "<list>" => return self.key_of('l'),
+            "<list>" | "<only_list>" => return self.key_of('l'),
             "<elem>" if self.random.chance(70) => {
                 self.random.pick(&["a", "b", "c", "1", "2", "-300", "70000", "xx"]).to_owned()
             }

@@ -1,10 +1,11 @@
 //! Random requests of lists.
 
 use super::generate::Compare::{AnyOrder, Exact, SameType};
-use super::generate::Row;
+use super::generate::{Request, Row};
 
 /// `<list>` is a key that mostly holds a list, `<elem>` an element that mostly occurs more than once, `<at>` an index
-/// that C's `int` holds: LSET of 7.2 cuts others off.
+/// that C's `int` holds: LSET of 7.2 cuts others off. `<only_list>` holds no other type: where SORT leaves the order
+/// as it is, each server has its own order for a set.
 pub const ROWS: &[Row] = &[
     (12, "{LPUSH|RPUSH} <list> <elem>+", Exact),
     (4, "RPUSH <list> <elem>+ <elem>+ <elem>+ <elem>+", Exact),
@@ -25,7 +26,7 @@ pub const ROWS: &[Row] = &[
     (4, "LMPOP 2 <list> <list> {LEFT|RIGHT} [COUNT 2|COUNT <at>]", Exact),
     (1, "LMPOP <int> <list> {LEFT|RIGHT}", Exact),
     (3, "OBJECT ENCODING <list>", Exact),
-    (2, "{COPY <list> <list> REPLACE|RENAME <list> <list>|DEL <list>|TYPE <list>}", Exact),
+    (2, "{COPY <only_list> <list> REPLACE|RENAME <only_list> <list>|DEL <list>|TYPE <list>}", Exact),
     // Who waits, waits shortly.
     (1, "{BLPOP|BRPOP} <list> <list> <list> 0.001", Exact),
     (1, "BLMPOP 0.001 3 <list> <list> <list> {LEFT|RIGHT} [COUNT <at>]", Exact),
@@ -35,12 +36,20 @@ pub const ROWS: &[Row] = &[
     (1, "BLMOVE <list> <list> LEFT <word> 0", Exact),
     (1, "CONFIG SET list-max-listpack-size {-2|-1|0|1|2|3|5|8|128|-5}", Exact),
     (1, "MEMORY USAGE <list>", SameType),
-    (4, "{SORT|SORT_RO} <list> [ALPHA|ALPHA|DESC|LIMIT <at> <at>|BY nosort|<word>]", Exact),
-    (2, "SORT <list> ALPHA [BY nosort|DESC|LIMIT <at> <at>|STORE <list>]", Exact),
+    (4, "{SORT|SORT_RO} <only_list> [ALPHA|ALPHA|DESC|LIMIT <at> <at>|BY nosort|<word>]", Exact),
+    (2, "SORT <only_list> ALPHA [BY nosort|DESC|LIMIT <at> <at>|STORE <list>]", Exact),
+    (1, "{SORT|SORT_RO} <key> [ALPHA|DESC]", Exact),
     (2, "SORT <set> ALPHA [DESC|LIMIT <at> <at>|STORE <list>]", Exact),
     (1, "SORT <set> BY nosort [STORE <list>]", AnyOrder),
     (2, "SORT <zset> {ALPHA|BY nosort} [DESC|LIMIT <at> <at>|STORE <list>]", Exact),
-    (2, "SORT <list> [BY k*|BY kh*->a|GET #|GET k*|GET kh*->b|STORE <list>|ALPHA|DESC]", Exact),
+    (2, "SORT <only_list> [BY k*|BY kh*->a|GET #|GET k*|GET kh*->b|STORE <list>|ALPHA|DESC]", Exact),
     (1, "COMMAND {GETKEYS|GETKEYSANDFLAGS} SORT <list> [STORE <list>|LIMIT 0 <at>|BY <word>|GET <word>]", Exact),
     (1, "COMMAND GETKEYS {LMPOP 2 <list> <list> LEFT|BLPOP <list> <list> 0|LMOVE <list> <list> LEFT LEFT}", Exact),
 ];
+
+/// What is sent before a request. Redis's SORT refuses good numbers if an earlier command has left `ERANGE` in C's
+/// `errno`. Parsing a cursor clears it.
+pub fn before(args: &[Vec<u8>]) -> Option<Request> {
+    let key = args.get(1).filter(|_| args[0].to_ascii_uppercase().starts_with(b"SORT"))?;
+    Some(Request { args: vec![b"HSCAN".to_vec(), key.clone(), b"x".to_vec()], compare: Exact })
+}

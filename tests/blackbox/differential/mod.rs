@@ -623,14 +623,6 @@ fn is_known(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
     if name == b"EXEC" && has_not_run && matches!(ours, Value::Error(text) if text.starts_with("CROSSSLOT ")) {
         return true;
     }
-    // Redis looks at C's errno, in which an earlier number may have left its mark.
-    let all_numbers = |items: &[Value]| items.iter().all(|item| item.text().parse::<f64>().is_ok());
-    if let (b"SORT", Value::Array(items), Value::Error(text)) = (name.as_slice(), ours, theirs)
-        && text.starts_with("ERR One or more scores can't be converted into double")
-        && all_numbers(items)
-    {
-        return true;
-    }
     let (ours, theirs) = (ours.to_string(), theirs.to_string());
     let known = KNOWN.iter().find(|known| {
         args[0].eq_ignore_ascii_case(known.command.as_bytes())

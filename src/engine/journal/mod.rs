@@ -16,20 +16,18 @@
 //!
 //! While nobody reads the journal, nothing is recorded.
 //!
-//! *Taps* are a third reader: what is recorded of keys of some slots is also written to a buffer of theirs, for the node that these slots
-//! are on their way to. There it is seen all at once, in the end, so it has no transactions.
+//! Slot migrations are a third reader: see `taps`.
+
+mod taps;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
 
+pub use self::taps::{Tap, TapOutput};
 use super::client::Caller;
-use super::followed::FollowedKeys;
-use super::keys;
-use super::spec::Keys;
-use super::table::table;
-use crate::base::hex::HexId;
-use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::persistence::aof::recorder::Source;
-use crate::resp::{ArgsBuf, write_request};
+use crate::resp::write_request;
 
 /// Bytes of a buffer that is kept when what it held was taken.
 const KEPT_BYTES_MAX: usize = 1 << 20;
@@ -90,45 +88,6 @@ pub struct Databases {
     last: Option<u16>,
 }
 
-/// What goes to another node with some slots.
-pub struct Tap {
-    /// The migration that it belongs to.
-    pub job: HexId,
-    /// What changes in these slots is written to `output`. Others may be written there by whoever owns the tap.
-    pub slots: Box<SlotSet>,
-    pub output: TapOutput,
-    /// Keys of slots that are still walked through, some of whose elements are sent already.
-    pub followed: FollowedKeys,
-}
-
-/// Commands for another node. What several cores take from theirs shares one connection, so each part begins and ends in
-/// database 0.
-#[derive(Default)]
-pub struct TapOutput {
-    bytes: Vec<u8>,
-    /// The database that is selected at the end of `bytes`.
-    db: usize,
-}
-
-impl TapOutput {
-    /// The buffer, for commands in this database.
-    pub fn in_database(&mut self, db: usize) -> &mut Vec<u8> {
-        if std::mem::replace(&mut self.db, db) != db {
-            write_select(&mut self.bytes, db);
-        }
-        &mut self.bytes
-    }
-
-    pub fn len_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
-    /// Takes all commands.
-    pub fn take(&mut self) -> Vec<u8> {
-        std::mem::take(self.in_database(0))
-    }
-}
-
 impl Source for Journal {
     fn is_empty(&self) -> bool {
         self.is_empty()
@@ -186,41 +145,6 @@ impl Journal {
             }
         }
         self.restart();
-    }
-
-    /// Begins or ends what goes to another node, through `Core::set_tap`.
-    pub(super) fn tap(&mut self, job: HexId, on: bool) {
-        self.taps.retain(|tap| tap.job != job);
-        if on {
-            self.taps.push(Tap {
-                job,
-                slots: Box::default(),
-                output: TapOutput::default(),
-                followed: FollowedKeys::default(),
-            });
-        }
-    }
-
-    pub(super) fn taps_mut(&mut self) -> &mut Vec<Tap> {
-        &mut self.taps
-    }
-
-    pub(super) fn borrowed_taps_mut(&mut self) -> &mut Vec<Tap> {
-        &mut self.borrowed_taps
-    }
-
-    #[inline]
-    fn has_taps(&self) -> bool {
-        self.taps.len() | self.borrowed_taps.len() != 0
-    }
-
-    fn all_taps(&mut self) -> impl Iterator<Item = &mut Tap> {
-        self.taps.iter_mut().chain(&mut self.borrowed_taps)
-    }
-
-    /// The tap of a migration.
-    pub fn tap_of(&mut self, job: &HexId) -> Option<&mut Tap> {
-        self.taps.iter_mut().find(|tap| tap.job == *job)
     }
 
     /// Whether nothing is recorded for now, because this core is loading files.
@@ -291,35 +215,6 @@ impl Journal {
         match caller.is_muted {
             true => self.tap_words(caller.db, words),
             false => self.record(caller.db, words),
-        }
-    }
-
-    /// Gives a command to the taps of its slot.
-    fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
-        if !self.has_taps() {
-            return;
-        }
-        let words: Vec<&[u8]> = words.collect();
-        for tap in self.all_taps().filter(|tap| !tap.followed.is_empty()) {
-            tap.followed.note(usize::from(db), &words);
-        }
-        if let Some(slot) = slot_of(&words) {
-            for tap in self.all_taps().filter(|tap| tap.slots.contains(slot)) {
-                write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
-            }
-        }
-    }
-
-    /// Whether large values are followed, so that who changes elements that its command does not name says which ([`Journal::tell_elements`]).
-    #[inline]
-    pub fn follows_values(&self) -> bool {
-        self.taps.iter().chain(&self.borrowed_taps).any(|tap| !tap.followed.is_empty())
-    }
-
-    /// The command that is about to be recorded has changed these elements of a key.
-    pub fn tell_elements(&mut self, db: usize, key: &[u8], elements: Vec<Box<[u8]>>) {
-        if !elements.is_empty() {
-            self.all_taps().for_each(|tap| tap.followed.add_elements(db, key, &elements));
         }
     }
 
@@ -441,7 +336,7 @@ impl Journal {
 
     /// Memory of what nobody has taken yet.
     pub fn buffer_bytes(&self) -> u64 {
-        let taps: usize = self.taps.iter().map(|tap| tap.output.bytes.capacity()).sum();
+        let taps: usize = self.taps.iter().map(|tap| tap.output.memory_bytes()).sum();
         let aside = self.aside.as_ref().map_or(0, |(bytes, _)| bytes.capacity());
         (self.bytes.capacity() + taps + aside) as u64
     }
@@ -523,205 +418,7 @@ fn write_select(into: &mut Vec<u8>, db: usize) {
     write_request(into, [&b"SELECT"[..], itoa::Buffer::new().format(db).as_bytes()].into_iter());
 }
 
-/// The slot of the keys of a recorded command: in a cluster they have one.
-fn slot_of(words: &[&[u8]]) -> Option<Slot> {
-    let command = table().find_recorded(words.first()?, words.get(1).copied())?;
-    let at = match command.spec().keys {
-        Keys::None | Keys::SlotNumber(_) => return None,
-        Keys::At(at, _) | Keys::Pair(at, ..) | Keys::Into(at, _) => at,
-        Keys::Range { first, .. } => first,
-        _ => {
-            let mut args = ArgsBuf::default();
-            words.iter().for_each(|word| args.push(word));
-            *keys::key_indexes(command.spec(), &args.as_args()).ok()?.first()?
-        }
-    };
-    words.get(at).map(|key| key_slot(key))
-}
-
 /// The command that removes a key, at once or with its value freed later.
 pub(super) fn removal(in_background: bool) -> &'static [u8] {
     if in_background { b"UNLINK" } else { b"DEL" }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn record(journal: &mut Journal, db: u16, line: &str) {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        journal.record(db, words.into_iter());
-    }
-
-    /// The recorded commands, one a line.
-    fn taken(journal: &mut Journal) -> Vec<String> {
-        let mut bytes = Vec::new();
-        journal.take_into(&mut bytes);
-        let text = String::from_utf8(bytes).unwrap();
-        let commands = text.split('*').skip(1);
-        commands.map(|command| command.split("\r\n").skip(2).step_by(2).collect::<Vec<_>>().join(" ")).collect()
-    }
-
-    #[test]
-    fn a_unit_of_several_commands_is_a_transaction() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        record(&mut journal, 0, "SET a 1");
-        journal.close_unit();
-        record(&mut journal, 0, "DEL a");
-        record(&mut journal, 3, "SET b 2");
-        journal.close_unit();
-        journal.close_unit();
-        assert_eq!(taken(&mut journal), ["SELECT 0", "SET a 1", "MULTI", "DEL a", "SELECT 3", "SET b 2", "EXEC"]);
-        assert!(journal.is_empty());
-    }
-
-    #[test]
-    fn a_transaction_is_one_unit_and_only_its_last_command_ends_it() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        journal.begin_transaction();
-        for line in ["SET a 1", "SET b 2"] {
-            record(&mut journal, 0, line);
-            journal.close_unit();
-            assert!(journal.is_empty());
-        }
-        journal.end_transaction();
-        assert_eq!(taken(&mut journal), ["MULTI", "SELECT 0", "SET a 1", "SET b 2", "EXEC"]);
-    }
-
-    #[test]
-    fn a_transaction_that_is_broken_is_two_units() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        journal.begin_transaction();
-        journal.break_unit();
-        for lines in [["SET a 1", "SET b 2"], ["SET c 3", "SET d 4"]] {
-            for line in lines {
-                record(&mut journal, 0, line);
-                journal.close_unit();
-            }
-            assert!(journal.is_empty());
-            journal.break_unit();
-            journal.restart();
-            assert_eq!(taken(&mut journal), ["MULTI", "SELECT 0", lines[0], lines[1], "EXEC"]);
-        }
-        journal.end_transaction();
-        assert!(journal.is_empty());
-    }
-
-    #[test]
-    fn positions_count_every_byte_once() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        let mut all = Vec::new();
-        for number in 0..10 {
-            record(&mut journal, 0, "SET a 1");
-            journal.close_unit();
-            if number % 3 == 0 {
-                journal.take_into(&mut all);
-            }
-        }
-        journal.take_into(&mut all);
-        assert_eq!(journal.position(), all.len() as u64);
-    }
-
-    #[test]
-    fn the_log_is_given_what_a_file_is_and_each_byte_once() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        record(&mut journal, 0, "SET a 0");
-        journal.close_unit();
-        journal.set(JournalReader::Log, true);
-        let (mut file, mut log) = (Vec::new(), Vec::new());
-        for number in 1..20 {
-            record(&mut journal, 0, &format!("SET a {number}"));
-            journal.close_unit();
-            if number % 2 == 0 {
-                log.extend_from_slice(journal.feed());
-            }
-            if number % 6 == 0 {
-                journal.take_into(&mut file);
-            }
-        }
-        log.extend_from_slice(journal.feed());
-        assert!(!journal.has_unfed());
-        journal.take_into(&mut file);
-        // All but what was recorded before the log wanted it.
-        assert!(file.ends_with(&log) && file.len() > log.len());
-        journal.set(JournalReader::File, false);
-        record(&mut journal, 0, "SET a b");
-        journal.close_unit();
-        assert!(journal.has_unfed() && !journal.feed().is_empty());
-        journal.discard();
-        assert!(journal.is_empty());
-    }
-
-    #[test]
-    fn nothing_is_recorded_while_suspended() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::Log, true);
-        journal.suspend(true);
-        assert!(!journal.is_on() && !journal.is_for(JournalReader::Log));
-        journal.suspend(false);
-        assert!(journal.is_for(JournalReader::Log) && !journal.is_for(JournalReader::File));
-    }
-
-    #[test]
-    fn a_tap_has_what_concerns_its_slots_and_nothing_around_it() {
-        let mut journal = Journal::default();
-        let job = HexId::ZEROS;
-        assert!(!journal.is_on());
-        journal.tap(job, true);
-        assert!(journal.is_on() && !journal.is_for(JournalReader::File) && !journal.is_for(JournalReader::Log));
-        record(&mut journal, 0, "SET {a} 0");
-        journal.close_unit();
-        journal.tap_of(&job).unwrap().slots.insert(key_slot(b"a"));
-        for line in ["SET {a} 1", "DEL {b}", "BITOP AND {a}x {a}y {a}z", "FLUSHALL", "XGROUP CREATE {a}s g 0"] {
-            record(&mut journal, 0, line);
-        }
-        record(&mut journal, 2, "DEL {a}");
-        journal.close_unit();
-        let tap = String::from_utf8(journal.tap_of(&job).unwrap().output.take()).unwrap();
-        let commands: Vec<&str> = tap.split("\r\n").filter(|word| !word.starts_with(['*', '$'])).collect();
-        assert_eq!(
-            commands.join(" "),
-            "SET {a} 1 BITOP AND {a}x {a}y {a}z XGROUP CREATE {a}s g 0 SELECT 2 DEL {a} SELECT 0 "
-        );
-        journal.tap(job, false);
-        assert!(!journal.is_on() && journal.tap_of(&job).is_none());
-    }
-
-    #[test]
-    fn a_new_file_begins_with_select() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        for _ in 0..2 {
-            record(&mut journal, 5, "SET a 1");
-            journal.close_unit();
-            assert_eq!(taken(&mut journal), ["SELECT 5", "SET a 1"]);
-            journal.restart();
-        }
-    }
-
-    #[test]
-    fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
-        let mut journal = Journal::default();
-        journal.set(JournalReader::File, true);
-        journal.set(JournalReader::Log, true);
-        journal.record_for_log(&[b"A"], "#longer than its command\r\n".repeat(9));
-        journal.close_unit();
-        journal.record_for_log(&[b"B"], "#b\r\n".to_owned());
-        journal.record(0, [&b"C"[..]].into_iter());
-        journal.close_unit();
-        let said = |bytes: &[u8]| -> Vec<String> {
-            let text = String::from_utf8_lossy(bytes);
-            text.lines().filter(|line| !line.starts_with(['*', '$', 'S', '0'])).map(str::to_owned).collect()
-        };
-        assert_eq!(said(journal.feed()), ["A", "MULTI", "B", "C", "EXEC"]);
-        let mut file = Vec::new();
-        journal.take_into(&mut file);
-        assert_eq!(said(&file)[8..], ["#longer than its command", "MULTI", "#b", "C", "EXEC"]);
-        assert!(journal.position() >= file.len() as u64);
-    }
 }

@@ -1,0 +1,138 @@
+//! Taps: copies of the journal's commands for the target of a slot migration.
+//!
+//! A tap gets the commands whose keys are in its slots. The target shows the slots only when it has all of their data,
+//! so a tap needs no MULTI and EXEC.
+
+use super::{Journal, write_select};
+use crate::base::hex::HexId;
+use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::engine::followed::FollowedKeys;
+use crate::engine::keys;
+use crate::engine::spec::Keys;
+use crate::engine::table::table;
+use crate::resp::{ArgsBuf, write_request};
+
+/// What goes to another node with some slots.
+pub struct Tap {
+    /// The migration that it belongs to.
+    pub job: HexId,
+    /// What changes in these slots is written to `output`. Others may be written there by whoever owns the tap.
+    pub slots: Box<SlotSet>,
+    pub output: TapOutput,
+    /// Keys of slots that are still walked through, some of whose elements are sent already.
+    pub followed: FollowedKeys,
+}
+
+/// Commands for another node. What several cores take from theirs shares one connection, so each part begins and ends in
+/// database 0.
+#[derive(Default)]
+pub struct TapOutput {
+    bytes: Vec<u8>,
+    /// The database that is selected at the end of `bytes`.
+    db: usize,
+}
+
+impl TapOutput {
+    /// The buffer, for commands in this database.
+    pub fn in_database(&mut self, db: usize) -> &mut Vec<u8> {
+        if std::mem::replace(&mut self.db, db) != db {
+            write_select(&mut self.bytes, db);
+        }
+        &mut self.bytes
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Takes all commands.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(self.in_database(0))
+    }
+}
+
+impl Journal {
+    /// Begins or ends what goes to another node, through `Core::set_tap`.
+    pub(in crate::engine) fn tap(&mut self, job: HexId, on: bool) {
+        self.taps.retain(|tap| tap.job != job);
+        if on {
+            self.taps.push(Tap {
+                job,
+                slots: Box::default(),
+                output: TapOutput::default(),
+                followed: FollowedKeys::default(),
+            });
+        }
+    }
+
+    pub(in crate::engine) fn taps_mut(&mut self) -> &mut Vec<Tap> {
+        &mut self.taps
+    }
+
+    pub(in crate::engine) fn borrowed_taps_mut(&mut self) -> &mut Vec<Tap> {
+        &mut self.borrowed_taps
+    }
+
+    #[inline]
+    pub(super) fn has_taps(&self) -> bool {
+        self.taps.len() | self.borrowed_taps.len() != 0
+    }
+
+    fn all_taps(&mut self) -> impl Iterator<Item = &mut Tap> {
+        self.taps.iter_mut().chain(&mut self.borrowed_taps)
+    }
+
+    /// The tap of a migration.
+    pub fn tap_of(&mut self, job: &HexId) -> Option<&mut Tap> {
+        self.taps.iter_mut().find(|tap| tap.job == *job)
+    }
+
+    /// Gives a command to the taps of its slot.
+    pub(super) fn tap_words<'a>(&mut self, db: u16, words: impl Iterator<Item = &'a [u8]>) {
+        if !self.has_taps() {
+            return;
+        }
+        let words: Vec<&[u8]> = words.collect();
+        for tap in self.all_taps().filter(|tap| !tap.followed.is_empty()) {
+            tap.followed.note(usize::from(db), &words);
+        }
+        if let Some(slot) = slot_of(&words) {
+            for tap in self.all_taps().filter(|tap| tap.slots.contains(slot)) {
+                write_request(tap.output.in_database(usize::from(db)), words.iter().copied());
+            }
+        }
+    }
+
+    /// Whether large values are followed, so that who changes elements that its command does not name says which ([`Journal::tell_elements`]).
+    #[inline]
+    pub fn follows_values(&self) -> bool {
+        self.taps.iter().chain(&self.borrowed_taps).any(|tap| !tap.followed.is_empty())
+    }
+
+    /// The command that is about to be recorded has changed these elements of a key.
+    pub fn tell_elements(&mut self, db: usize, key: &[u8], elements: Vec<Box<[u8]>>) {
+        if !elements.is_empty() {
+            self.all_taps().for_each(|tap| tap.followed.add_elements(db, key, &elements));
+        }
+    }
+}
+
+/// The slot of the keys of a recorded command: in a cluster they have one.
+fn slot_of(words: &[&[u8]]) -> Option<Slot> {
+    let command = table().find_recorded(words.first()?, words.get(1).copied())?;
+    let at = match command.spec().keys {
+        Keys::None | Keys::SlotNumber(_) => return None,
+        Keys::At(at, _) | Keys::Pair(at, ..) | Keys::Into(at, _) => at,
+        Keys::Range { first, .. } => first,
+        _ => {
+            let mut args = ArgsBuf::default();
+            words.iter().for_each(|word| args.push(word));
+            *keys::key_indexes(command.spec(), &args.as_args()).ok()?.first()?
+        }
+    };
+    words.get(at).map(|key| key_slot(key))
+}

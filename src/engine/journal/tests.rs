@@ -1,0 +1,182 @@
+//! What the readers of a journal get.
+
+use super::*;
+use crate::base::hex::HexId;
+use crate::base::slot::key_slot;
+
+fn record(journal: &mut Journal, db: u16, line: &str) {
+    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    journal.record(db, words.into_iter());
+}
+
+/// The recorded commands, one a line.
+fn taken(journal: &mut Journal) -> Vec<String> {
+    let mut bytes = Vec::new();
+    journal.take_into(&mut bytes);
+    let text = String::from_utf8(bytes).unwrap();
+    let commands = text.split('*').skip(1);
+    commands.map(|command| command.split("\r\n").skip(2).step_by(2).collect::<Vec<_>>().join(" ")).collect()
+}
+
+#[test]
+fn a_unit_of_several_commands_is_a_transaction() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    record(&mut journal, 0, "SET a 1");
+    journal.close_unit();
+    record(&mut journal, 0, "DEL a");
+    record(&mut journal, 3, "SET b 2");
+    journal.close_unit();
+    journal.close_unit();
+    assert_eq!(taken(&mut journal), ["SELECT 0", "SET a 1", "MULTI", "DEL a", "SELECT 3", "SET b 2", "EXEC"]);
+    assert!(journal.is_empty());
+}
+
+#[test]
+fn a_transaction_is_one_unit_and_only_its_last_command_ends_it() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    journal.begin_transaction();
+    for line in ["SET a 1", "SET b 2"] {
+        record(&mut journal, 0, line);
+        journal.close_unit();
+        assert!(journal.is_empty());
+    }
+    journal.end_transaction();
+    assert_eq!(taken(&mut journal), ["MULTI", "SELECT 0", "SET a 1", "SET b 2", "EXEC"]);
+}
+
+#[test]
+fn a_transaction_that_is_broken_is_two_units() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    journal.begin_transaction();
+    journal.break_unit();
+    for lines in [["SET a 1", "SET b 2"], ["SET c 3", "SET d 4"]] {
+        for line in lines {
+            record(&mut journal, 0, line);
+            journal.close_unit();
+        }
+        assert!(journal.is_empty());
+        journal.break_unit();
+        journal.restart();
+        assert_eq!(taken(&mut journal), ["MULTI", "SELECT 0", lines[0], lines[1], "EXEC"]);
+    }
+    journal.end_transaction();
+    assert!(journal.is_empty());
+}
+
+#[test]
+fn positions_count_every_byte_once() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    let mut all = Vec::new();
+    for number in 0..10 {
+        record(&mut journal, 0, "SET a 1");
+        journal.close_unit();
+        if number % 3 == 0 {
+            journal.take_into(&mut all);
+        }
+    }
+    journal.take_into(&mut all);
+    assert_eq!(journal.position(), all.len() as u64);
+}
+
+#[test]
+fn the_log_is_given_what_a_file_is_and_each_byte_once() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    record(&mut journal, 0, "SET a 0");
+    journal.close_unit();
+    journal.set(JournalReader::Log, true);
+    let (mut file, mut log) = (Vec::new(), Vec::new());
+    for number in 1..20 {
+        record(&mut journal, 0, &format!("SET a {number}"));
+        journal.close_unit();
+        if number % 2 == 0 {
+            log.extend_from_slice(journal.feed());
+        }
+        if number % 6 == 0 {
+            journal.take_into(&mut file);
+        }
+    }
+    log.extend_from_slice(journal.feed());
+    assert!(!journal.has_unfed());
+    journal.take_into(&mut file);
+    // All but what was recorded before the log wanted it.
+    assert!(file.ends_with(&log) && file.len() > log.len());
+    journal.set(JournalReader::File, false);
+    record(&mut journal, 0, "SET a b");
+    journal.close_unit();
+    assert!(journal.has_unfed() && !journal.feed().is_empty());
+    journal.discard();
+    assert!(journal.is_empty());
+}
+
+#[test]
+fn nothing_is_recorded_while_suspended() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::Log, true);
+    journal.suspend(true);
+    assert!(!journal.is_on() && !journal.is_for(JournalReader::Log));
+    journal.suspend(false);
+    assert!(journal.is_for(JournalReader::Log) && !journal.is_for(JournalReader::File));
+}
+
+#[test]
+fn a_tap_has_what_concerns_its_slots_and_nothing_around_it() {
+    let mut journal = Journal::default();
+    let job = HexId::ZEROS;
+    assert!(!journal.is_on());
+    journal.tap(job, true);
+    assert!(journal.is_on() && !journal.is_for(JournalReader::File) && !journal.is_for(JournalReader::Log));
+    record(&mut journal, 0, "SET {a} 0");
+    journal.close_unit();
+    journal.tap_of(&job).unwrap().slots.insert(key_slot(b"a"));
+    for line in ["SET {a} 1", "DEL {b}", "BITOP AND {a}x {a}y {a}z", "FLUSHALL", "XGROUP CREATE {a}s g 0"] {
+        record(&mut journal, 0, line);
+    }
+    record(&mut journal, 2, "DEL {a}");
+    journal.close_unit();
+    let tap = String::from_utf8(journal.tap_of(&job).unwrap().output.take()).unwrap();
+    let commands: Vec<&str> = tap.split("\r\n").filter(|word| !word.starts_with(['*', '$'])).collect();
+    assert_eq!(
+        commands.join(" "),
+        "SET {a} 1 BITOP AND {a}x {a}y {a}z XGROUP CREATE {a}s g 0 SELECT 2 DEL {a} SELECT 0 "
+    );
+    journal.tap(job, false);
+    assert!(!journal.is_on() && journal.tap_of(&job).is_none());
+}
+
+#[test]
+fn a_new_file_begins_with_select() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    for _ in 0..2 {
+        record(&mut journal, 5, "SET a 1");
+        journal.close_unit();
+        assert_eq!(taken(&mut journal), ["SELECT 5", "SET a 1"]);
+        journal.restart();
+    }
+}
+
+#[test]
+fn the_file_gets_annotations_in_place_of_what_only_the_log_gets() {
+    let mut journal = Journal::default();
+    journal.set(JournalReader::File, true);
+    journal.set(JournalReader::Log, true);
+    journal.record_for_log(&[b"A"], "#longer than its command\r\n".repeat(9));
+    journal.close_unit();
+    journal.record_for_log(&[b"B"], "#b\r\n".to_owned());
+    journal.record(0, [&b"C"[..]].into_iter());
+    journal.close_unit();
+    let said = |bytes: &[u8]| -> Vec<String> {
+        let text = String::from_utf8_lossy(bytes);
+        text.lines().filter(|line| !line.starts_with(['*', '$', 'S', '0'])).map(str::to_owned).collect()
+    };
+    assert_eq!(said(journal.feed()), ["A", "MULTI", "B", "C", "EXEC"]);
+    let mut file = Vec::new();
+    journal.take_into(&mut file);
+    assert_eq!(said(&file)[8..], ["#longer than its command", "MULTI", "#b", "C", "EXEC"]);
+    assert!(journal.position() >= file.len() as u64);
+}

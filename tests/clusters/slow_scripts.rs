@@ -179,3 +179,36 @@ fn a_replica_gets_its_messages_after_its_writes() {
         assert_eq!(replica.ask("GET a"), "'1'");
     });
 }
+
+#[test]
+fn shutdown_nosave_does_not_wait_for_a_snapshot_that_waits_for_it() {
+    simulate(18, |seed| {
+        let ([primary, replica], case) = (pair(seed), seed / 6 % 3);
+        let mut saver = primary.client();
+        primary.must("CONFIG SET save \"3600 1\" shutdown-timeout 1");
+        primary.must("SET other kept");
+        if case == 0 {
+            follow(&replica, &primary);
+            replica.wait_for_data_of(&primary);
+        } else {
+            primary.must("CONFIG SET rdb-key-save-delay 10000");
+            primary.must("DEBUG POPULATE 200");
+            primary.must(if case == 1 { "BGSAVE" } else { "BGREWRITEAOF" });
+        }
+        if case == 2 {
+            saver.send(&["SAVE".to_owned()]).unwrap();
+            sleep_ms(5);
+        }
+        let _runner = begin_script(&primary, seed, ENDLESS_MS);
+        wait_until_busy(&primary);
+        if case != 2 {
+            primary.process().terminate();
+            primary.wait_for_log("Received SIGTERM");
+        }
+        assert!(primary.is_running());
+        assert!(primary.try_ask("SHUTDOWN NOSAVE").is_err());
+        primary.wait_until_stopped();
+        primary.restart();
+        primary.client().check(&[(READ, ABSENT), ("GET other", "'kept'")]);
+    });
+}

@@ -302,3 +302,21 @@ pub(super) fn remove_from_listpack(listpack: &mut Listpack, needle: Needle<'_>, 
 fn count_of(len: usize) -> u32 {
     u32::try_from(len).expect("a node has fewer than 2^32 elements")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_node_is_copied_only_if_it_has_an_element_to_remove() {
+        let mut listpack = Listpack::new();
+        listpack.push_back(b"a");
+        listpack.push_back(b"b");
+        let mut node = Node::packed(listpack);
+        let old = node.share();
+        assert_eq!(node.remove_matching(Needle::new(b"c"), End::Front, 1), 0);
+        assert!(matches!(node.body, Body::Packed(CopyOnWrite::Shared(_))));
+        assert_eq!(node.remove_matching(Needle::new(b"a"), End::Front, 1), 1);
+        assert_eq!([&node, &old].map(|node| node.find(Needle::new(b"b"))), [Some(0), Some(1)]);
+    }
+}

@@ -100,6 +100,16 @@ mod tests {
     }
 
     #[test]
+    fn waiting_entries_take_at_most_a_quarter_more_than_their_bytes() {
+        let mut builder = MapBuilder::new(1000);
+        for number in 0..1000_u32 {
+            assert!(builder.add(&number.to_le_bytes(), &[b'v'; 57]));
+            assert!(builder.waiting.iter().all(|(_, entries)| entries.capacity() <= entries.len() * 5 / 4));
+        }
+        assert_eq!(builder.waiting.iter().map(|(count, _)| count).sum::<usize>(), 1000);
+    }
+
+    #[test]
     fn a_key_that_repeats_is_refused_long_before_the_end() {
         let mut builder = MapBuilder::new(70_000);
         assert!(!(0..WAITING_MAX + 2).all(|_| builder.add(b"key", b"")));

@@ -61,6 +61,9 @@ pub trait Ledger {
     /// Enters what waits to be freed on this core, or on one whose keys it has borrowed.
     fn enter_waste(&self, core: CoreId, bytes: i64);
 
+    /// Whether the last entry for this core says that something waits to be freed.
+    fn has_waste(&self) -> bool;
+
     /// What waits to be freed on the other cores.
     fn waste_elsewhere(&self) -> i64;
 
@@ -215,6 +218,11 @@ pub fn enter_spared(core: &mut Core) {
     let allocated_bytes = core.allocated_bytes();
     core.ledger.spare(i64::try_from(spared_bytes).unwrap_or(i64::MAX), allocated_bytes);
     core.ledger.hold(core.keyspace.held_for_snapshot_bytes());
+    if core.config.maxmemory.bytes != 0 || core.ledger.has_waste() {
+        // Bytes that background work has freed leave the sum now, before they leave the waste. Otherwise other cores
+        // would evict keys for them. A new limit can reach those cores earlier than this one.
+        core.ledger.settle(allocated_bytes);
+    }
     for (owner, keyspace) in loans::keyspaces(core) {
         core.ledger.enter_waste(owner, i64::try_from(keyspace.garbage_bytes()).unwrap_or(i64::MAX));
     }
@@ -239,7 +247,9 @@ fn free_waste(core: &mut Core, begun_ns: u64) -> bool {
 /// Bytes above the limit that nothing but eviction will free.
 fn bytes_to_evict(core: &mut Core) -> i64 {
     enter_spared(core);
-    excess_bytes(core) - core.ledger.waste_elsewhere()
+    // Read first: what another core frees between the two reads must not count as data.
+    let waste_bytes = core.ledger.waste_elsewhere();
+    excess_bytes(core) - waste_bytes
 }
 
 fn ease(core: &mut Core, begun_ns: u64) -> Pressure {
@@ -529,6 +539,9 @@ mod tests {
             0
         }
         fn enter_waste(&self, _: CoreId, _: i64) {}
+        fn has_waste(&self) -> bool {
+            false
+        }
         fn waste_elsewhere(&self) -> i64 {
             0
         }

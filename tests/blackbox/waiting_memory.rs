@@ -98,14 +98,18 @@ fn what_waits_to_be_freed_goes_before_a_write_is_refused() {
 
 #[test]
 fn what_waits_to_be_freed_goes_before_a_key_is_evicted() {
-    let server = Server::slotcore(&[]);
+    let server = Server::slotcore(&["--maxmemory-policy", "allkeys-lru", "--enable-debug-command", "yes"]);
     let client = &mut server.connect();
-    assert_eq!(fill(client, "gone", 2000), 0);
-    limit_to(client, "allkeys-lru", 1 << 20);
-    let value = "v".repeat(VALUE_BYTES);
-    let writes = (0..1500).map(|number| format!("SET k{number} {value}"));
-    client.pipeline(&std::iter::once("FLUSHALL ASYNC".to_owned()).chain(writes).collect::<Vec<_>>());
-    assert_eq!((client.info_number("evicted_keys"), client.must("DBSIZE").integer()), (0, 1500));
+    assert_eq!(fill(client, "kept", BATCH), 0);
+    // Much more room than the requests below take in buffers, and much less than the flushed keys of one core.
+    let set_limit = format!("CONFIG SET maxmemory {}", client.info_number("used_memory") + (12 << 20));
+    client.must("SELECT 1");
+    client.must("DEBUG POPULATE 200000 gone 400");
+    client.pipeline(&["MULTI", "FLUSHDB ASYNC", &set_limit, "EXEC", "SELECT 0"].map(str::to_owned));
+    assert_eq!(fill(client, "new", BATCH), 0);
+    assert!(holds_within(SOON, || server.log().contains("is less than what is in use")));
+    assert!(holds_within(SOON, || client.info_number("lazyfree_pending_objects") == 0));
+    assert_eq!((client.info_number("evicted_keys"), client.must("DBSIZE").integer()), (0, 200));
 }
 
 #[test]

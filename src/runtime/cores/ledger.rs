@@ -116,12 +116,16 @@ impl Ledger for CoreLedger {
     }
 
     fn enter_waste(&self, core: CoreId, bytes: i64) {
-        self.line(core).waste_bytes.store(bytes, Ordering::Relaxed);
+        self.line(core).waste_bytes.store(bytes, Ordering::Release);
+    }
+
+    fn has_waste(&self) -> bool {
+        self.line(self.id).waste_bytes.load(Ordering::Relaxed) > 0
     }
 
     fn waste_elsewhere(&self) -> i64 {
         let others = self.node.cores.iter().enumerate().filter(|(core, _)| *core != self.id.index());
-        others.map(|(_, line)| line.waste_bytes.load(Ordering::Relaxed)).sum()
+        others.map(|(_, line)| line.waste_bytes.load(Ordering::Acquire)).sum()
     }
 
     fn enter_tracked_keys(&self, core: CoreId, count: u64) {

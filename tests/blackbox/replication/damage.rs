@@ -118,6 +118,9 @@ fn a_replica_whose_disk_fails_ends_unless_told_to_go_on() {
         client.must("SET second 2");
         let said = if ignores == "yes" {
             wait_for_key(&replica, "second", "2");
+            // Reads do not wait for the disk either when core 0 borrows their keys, or has given them back.
+            assert_eq!(theirs.line("MGET first second a b").to_string(), "['1', '2', nil, nil]");
+            ["a", "b", "c", "d"].iter().for_each(|key| assert!(theirs.line(&format!("GET {key}")).is_nil()));
             "Replica is applying a command it is unable to write to disk."
         } else {
             assert!(!replica.wait_for_exit().success());

@@ -6,6 +6,7 @@
 use std::fs::File;
 
 use crate::base::core_id::CoreId;
+use crate::config::AppendFsync;
 use crate::engine::blocking;
 use crate::engine::execute::Share;
 use crate::engine::journal::JournalReader;
@@ -176,6 +177,15 @@ pub fn holds_replies(host: &impl Host) -> bool {
         && (!host.core().relays_records() || host.core().id.index() < host.core().owners.cores_count())
 }
 
+/// Whether the settings make a read wait until the changes of its keys are on disk. Not on a replica that is to go on
+/// while its disk fails: the read would wait for ever.
+#[inline]
+pub fn reads_await_disk(host: &impl Host) -> bool {
+    let core = host.core();
+    core.config.appendfsync == AppendFsync::Always
+        && !(core.config.replica_ignore_disk_write_errors && core.replication.role.is_replica())
+}
+
 /// Whether replies to reads may have to wait. Only meaningful while [`holds_replies`].
 #[inline]
 pub fn holds_reads(host: &impl Host) -> bool {
@@ -186,7 +196,10 @@ pub fn holds_reads(host: &impl Host) -> bool {
 #[inline]
 pub fn awaited_position(host: &impl Host, keys: KeyScope) -> Option<u64> {
     let (core, recorder) = (host.core(), &state(host).recorder);
-    holds_replies(host).then(|| recorder.awaited_position(core.config.appendfsync, keys, core.journal.position()))?
+    if !holds_replies(host) || matches!(keys, KeyScope::Read(_)) && !reads_await_disk(host) {
+        return None;
+    }
+    recorder.awaited_position(core.config.appendfsync, keys, core.journal.position())
 }
 
 /// A request has run. Returns the journal position that its reply must wait for, or `None` if it may leave.

@@ -10,7 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::slot::Slot;
 use crate::base::user_data;
-use crate::config::{AppendFsync, PropagationErrorBehavior};
+use crate::config::PropagationErrorBehavior;
 use crate::engine::client::{Caller, Endpoint};
 use crate::engine::execute::{self, Call};
 use crate::engine::monitor;
@@ -205,7 +205,7 @@ pub(super) fn call(
     peer: Option<&Endpoint>,
     scratch: &mut ReplyBuffer,
 ) -> Result<(), Box<Halt>> {
-    let scope = holds_reads_for_disk(host).then(|| host.scope_of(call));
+    let scope = writer::reads_await_disk(host).then(|| host.scope_of(call));
     host.core_mut().keyspace.expires_nothing = true;
     let is_for_all = matches!(call.command.spec().run, Run::OnEveryCore { .. } | Run::OnFirstCoreAfterAll { .. });
     let failed = match is_for_all && !super::stream::has_loan(host) {
@@ -241,19 +241,11 @@ pub(super) fn call(
 
 /// Ends a transaction of the primary on this core.
 pub(super) fn end_transaction(host: &mut impl Host) {
-    let scope = holds_reads_for_disk(host).then(|| ReplyScope::new(host.core(), KeyScope::Write(None)));
+    let scope = writer::reads_await_disk(host).then(|| ReplyScope::new(host.core(), KeyScope::Write(None)));
     host.core_mut().journal.end_transaction();
     if let Some(scope) = scope {
         writer::end_request(host, scope);
     }
-}
-
-/// Whether reads must wait until the primary's changes are on this node's disk. Not if the replica is to go on while
-/// its disk fails: they would wait for ever.
-#[inline]
-fn holds_reads_for_disk(host: &impl Host) -> bool {
-    let config = &host.core().config;
-    config.appendfsync == AppendFsync::Always && !config.replica_ignore_disk_write_errors
 }
 
 /// Logs and counts a command of the primary that this node cannot run. Ends the process if

@@ -187,6 +187,8 @@ fn unlinked_big_values_are_freed_in_the_background() {
     on_both(|server| {
         let mut client = server.connect();
         client.set_read_timeout(PATIENCE);
+        // Each core makes its table of slots with its first key, and keeps it.
+        client.pipeline(&(0..100).flat_map(|key| [format!("SET {key} v"), format!("DEL {key}")]).collect::<Vec<_>>());
         let before = client.info_number("used_memory");
         let mut client = with_all_types(server);
         for first in (0..elements() / 5).step_by(1000) {

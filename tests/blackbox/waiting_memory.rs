@@ -226,18 +226,16 @@ fn what_a_busy_core_has_still_to_give_to_replicas_costs_no_key() {
     // Core 0 has the log, and looks at nothing until the time limit is over.
     let mut caller = server.connect();
     caller.send(&encode(&["EVAL", "while true do end", "1", &busy]));
-    clients.iter_mut().for_each(|client| client.send(b"PING\r\n"));
-    let mut answers = None;
-    assert!(holds_within(SOON, || {
-        answers = clients.iter_mut().position(|client| client.read_what_is_there().is_some());
-        answers.is_some()
-    }));
-    let writer = &mut clients[answers.expect("just looked")];
-    // The writes go on until the queue to core 0 is full, and get BUSY after the time limit.
-    assert!((0..60).take_while(|_| fill(writer, &free, BATCH) == 0).count() > 0);
-    assert!(holds_within(SOON, || !writer.line("SCRIPT KILL").is_error()));
+    // Clients of other cores write until the queue to core 0 is full. Then they get BUSY, or wait for the script's end.
+    let write = |writer: &mut Client| (0..60).take_while(|_| fill(writer, &free, BATCH) == 0).count();
+    std::thread::scope(|scope| {
+        let writers: Vec<_> = clients.iter_mut().map(|writer| scope.spawn(|| write(writer))).collect();
+        assert!(holds_within(SOON, || server.log().contains("Slow script")));
+        assert!(holds_within(SOON, || !client.line("SCRIPT KILL").is_error()));
+        assert!(writers.into_iter().map(|writer| writer.join().expect("it ends")).sum::<usize>() > 0);
+    });
     assert!(caller.read().is_error());
-    assert_eq!((writer.info_number("evicted_keys"), writer.must("DBSIZE").integer()), (0, BATCH as i64));
+    assert_eq!((client.info_number("evicted_keys"), client.must("DBSIZE").integer()), (0, BATCH as i64));
 }
 
 #[test]

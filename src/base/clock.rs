@@ -1,8 +1,8 @@
 //! Time: unix milliseconds, a cached reading of the clocks, and the LRU and LFU clocks of keys.
 //!
-//! A core refreshes its `Clock` once per turn of its loop and hands the value down; handlers do not read a clock
-//! themselves, but for TIME. LRU and LFU fields have stock Redis's widths and meanings, because OBJECT IDLETIME, OBJECT FREQ, RESTORE
-//! and RDB files show them.
+//! A core refreshes its `Clock` between requests (`engine::time`). Handlers read no clock themselves, except for TIME.
+//! LRU and LFU fields have stock Redis's widths and meanings, because OBJECT IDLETIME, OBJECT FREQ, RESTORE and RDB files
+//! show them.
 //!
 //! In a simulation, every clock here shows virtual time ([`simulated`]). So the code of a core uses no other clock.
 
@@ -155,7 +155,7 @@ fn nanoseconds(clock: ClockId) -> u64 {
 /// third of the cost of the system's clock.
 ///
 /// The counter can jump: in a machine that was suspended or migrated, or between sockets that are not in step. So a
-/// [`TurnClock`] keeps it near the system's monotonic clock.
+/// [`CoreClock`] keeps it near the system's monotonic clock.
 #[derive(Clone, Debug)]
 pub struct NanoClock {
     /// `None` in a simulation.
@@ -212,23 +212,25 @@ impl NanoClock {
     }
 }
 
-/// The clock of a turn loop that reads a `NanoClock` anyway: the system's clocks are read once in `REREAD_NS`, and in
+/// The clock of a core, which reads a `NanoClock` anyway: the system's clocks are read once in `REREAD_NS`, and in
 /// between the nanoseconds that have passed are added. A step of the wall clock is seen that much later at most.
 #[derive(Clone, Copy, Debug)]
-pub struct TurnClock {
+pub struct CoreClock {
     read: Clock,
     /// What the `NanoClock` said then, and what had passed since at the last call.
     read_ns: u64,
     passed_ns: u64,
+    /// What the `NanoClock` will say when the wall clock enters its next millisecond.
+    next_millisecond_ns: u64,
 }
 
 /// Short enough that the drift between the counter and the system's clock stays below a microsecond.
 const REREAD_NS: u64 = 10_000_000;
 
-impl TurnClock {
+impl CoreClock {
     /// Reads the system's clocks for the first time.
-    pub fn read() -> TurnClock {
-        TurnClock { read: Clock::read(), read_ns: 0, passed_ns: 0 }
+    pub fn read() -> CoreClock {
+        CoreClock { read: Clock::read(), read_ns: 0, passed_ns: 0, next_millisecond_ns: 0 }
     }
 
     /// Returns the time, and that of `nanos`, which must always be the same clock. The monotonic part never goes back.
@@ -236,19 +238,28 @@ impl TurnClock {
     pub fn now(&mut self, nanos: &mut NanoClock) -> (Clock, u64) {
         let now_ns = nanos.now_ns();
         let passed_ns = now_ns.wrapping_sub(self.read_ns);
-        if !(self.passed_ns..REREAD_NS).contains(&passed_ns) {
-            return self.reread(nanos);
+        match (self.passed_ns..REREAD_NS).contains(&passed_ns) {
+            true => self.passed_ns = passed_ns,
+            false => self.reread(nanos),
         }
-        self.passed_ns = passed_ns;
-        (self.read.plus_us(passed_ns / 1000), now_ns)
+        let (now, now_ns) = (self.read.plus_us(self.passed_ns / 1000), self.read_ns + self.passed_ns);
+        let left_us = 1000 - now.unix_us.cast_unsigned() % 1000;
+        self.next_millisecond_ns = now_ns - self.passed_ns % 1000 + left_us * 1000;
+        (now, now_ns)
+    }
+
+    /// Whether the last result of [`CoreClock::now`] has an earlier millisecond than `now_ns`, a reading of the
+    /// `NanoClock`.
+    #[inline]
+    pub fn is_behind(&self, now_ns: u64) -> bool {
+        now_ns >= self.next_millisecond_ns
     }
 
     #[cold]
-    fn reread(&mut self, nanos: &mut NanoClock) -> (Clock, u64) {
+    fn reread(&mut self, nanos: &mut NanoClock) {
         let (latest, system) = (self.read.plus_us(self.passed_ns / 1000), Clock::read());
         let read = Clock { monotonic_us: system.monotonic_us.max(latest.monotonic_us), ..system };
-        *self = TurnClock { read, read_ns: nanos.follow(&system), passed_ns: 0 };
-        (read, self.read_ns)
+        *self = CoreClock { read, read_ns: nanos.follow(&system), passed_ns: 0, ..*self };
     }
 }
 
@@ -320,10 +331,10 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_clock_follows_the_system_and_never_goes_back_however_the_counter_jumps() {
+    fn a_core_clock_follows_the_system_and_never_goes_back_however_the_counter_jumps() {
         const DAY_NS: i64 = 86_400_000_000_000;
         const SLACK_US: u64 = 2 * REREAD_NS / 1000;
-        let (mut nanos, mut clock, mut last_us) = (NanoClock::new(), TurnClock::read(), 0);
+        let (mut nanos, mut clock, mut last_us) = (NanoClock::new(), CoreClock::read(), 0);
         for jump_ns in [0, -DAY_NS, DAY_NS, -1_000_000, 1_000_000] {
             nanos.jump(jump_ns);
             let begun = Clock::read();

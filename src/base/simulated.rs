@@ -103,13 +103,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::clock::{self, Clock, NanoClock, TurnClock};
+    use crate::base::clock::{self, Clock, NanoClock, CoreClock};
 
     #[test]
     fn a_seed_gives_the_same_times_and_entropy_until_the_simulation_ends() {
         let run = |seed| {
             let _environment = Environment::enter(seed, 100);
-            let (mut nanos, mut turns) = (NanoClock::new(), TurnClock::read());
+            let (mut nanos, mut turns) = (NanoClock::new(), CoreClock::read());
             clock::sleep(Duration::from_secs(3600));
             (Clock::read(), turns.now(&mut nanos), clock::thread_cpu_ns(), Random::from_entropy().next_u64())
         };

@@ -400,7 +400,7 @@ pub fn serve(core: &mut Core) {
         return;
     }
     // Keys may have expired while the command that made them ready took its time.
-    core.set_clock(Clock::read());
+    core.read_clock();
     while let Some((place, waiting)) = core.blocked.next_ready() {
         for index in waiting {
             let Some(waiter) = core.blocked.waiters.get(index) else { continue };
@@ -450,7 +450,7 @@ fn serve_one(core: &mut Core, index: usize, place: &KeyInDb) {
         execute::refuse(core, Some(command), &error, &mut reply);
         return answer(core, index, reply, false);
     }
-    core.stats.last_instant_ns = core.nanos.now_ns();
+    core.begin_requests();
     let effects_before = core.effects.len();
     execute::run(core, &call, &mut reply);
     if let Some(wait) = core.wait.take() {

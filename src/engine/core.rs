@@ -35,7 +35,7 @@ use super::stats::CoreStats;
 use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::{Clock, NanoClock, UnixMillis};
+use crate::base::clock::{Clock, NanoClock, CoreClock};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
@@ -123,7 +123,9 @@ pub struct Core {
     pub unread_bytes: u64,
     /// What this core has changed, for the append-only file and for replicas.
     pub journal: Journal,
+    /// The time of the running request (see `time`), and where it comes from.
     pub clock: Clock,
+    pub core_clock: CoreClock,
     /// Measures how long calls take. The end of one call is the beginning of the next, so each needs only one reading.
     pub nanos: NanoClock,
     pub random: Random,
@@ -350,26 +352,6 @@ pub enum StateUpdate {
 }
 
 impl Core {
-    /// Sets the time for everything that runs from now on.
-    #[inline]
-    pub fn set_clock(&mut self, clock: Clock) {
-        self.clock = clock;
-        self.set_time_of_keys(clock.unix());
-        self.keyspace.expires_nothing = self.disk.loading;
-        self.keyspace.is_dumping = self.key_moves.is_active();
-    }
-
-    /// Sets the time by which keys expire.
-    #[inline]
-    pub fn set_time_of_keys(&mut self, now: UnixMillis) {
-        // On a replica, an expired key stays until the primary removes it. A script that stands still may need it yet.
-        let keeps_expired = self.replication.role.is_replica()
-            || self.config.import_mode
-            || self.is_busy()
-            || self.pause.until(self.clock.unix()).is_some();
-        self.keyspace.set_clock(now, keeps_expired);
-    }
-
     /// Makes the runtime carry out what the cluster's state machine has decided, and publish its view (core 0 only).
     pub fn take_step(&mut self, step: Step) {
         if let Some(view) = step.view {

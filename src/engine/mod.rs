@@ -47,6 +47,7 @@ pub mod slot_usage;
 pub mod spec;
 pub mod stats;
 pub mod table;
+mod time;
 pub mod tracking;
 pub mod transactions;
 pub mod watch;

@@ -235,7 +235,7 @@ impl Keyspace {
         }
     }
 
-    /// Sets the time for expiries and access times. The runtime calls this once per turn. With `keeps_expired`, only a
+    /// Sets the time for expiries and access times. The engine calls this between requests. With `keeps_expired`, only a
     /// change removes an expired key. Readers do not find it in either case.
     pub fn set_clock(&mut self, now: UnixMillis, keeps_expired: bool) {
         self.now = now;

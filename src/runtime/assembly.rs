@@ -24,7 +24,7 @@ use super::server::message::Message;
 use super::server::worker::Worker;
 use super::server::{CoreServer, host};
 use crate::acl::Users;
-use crate::base::clock::{Clock, NanoClock};
+use crate::base::clock::{Clock, NanoClock, CoreClock};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
@@ -251,6 +251,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         unread_bytes: 0,
         journal: Default::default(),
         clock: Clock::read(),
+        core_clock: CoreClock::read(),
         nanos: NanoClock::new(),
         random,
         stats: CoreStats::new(crate::engine::table::table().len()),

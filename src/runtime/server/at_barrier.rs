@@ -23,7 +23,7 @@ use super::message::Message;
 use super::waits::Until;
 use super::work::Work;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::{Clock, TurnClock};
+use crate::base::clock::Clock;
 use crate::engine::transactions::{self, Objection};
 use crate::runtime::cores::barrier::{Meeting, Report};
 use crate::runtime::features::aof::{relay, writer};
@@ -90,16 +90,12 @@ impl CoreServer {
 
     /// Arrives at the barrier, or does this core's work after a meeting and arrives at the next one.
     #[cold]
-    pub fn step_barrier(&mut self, clock: &mut TurnClock) -> BarrierStep {
-        let time_of_keys = self.core.keyspace.now();
-        self.set_clock(clock);
-        if self.core.pause.is_at_barrier {
-            self.core.set_time_of_keys(time_of_keys);
-        }
+    pub fn step_barrier(&mut self) -> BarrierStep {
+        self.begin_pass();
         let Some(stopped_at) = self.at_barrier.stopped_at else {
             self.at_barrier.stopped_at = Some(self.core.clock);
             writer::recorder(self).hold_turn();
-            return self.arrive(true, clock);
+            return self.arrive(true);
         };
         // A transaction may have many steps, or a slow script on another core.
         self.core.show_life(stopped_at);
@@ -114,7 +110,7 @@ impl CoreServer {
         }
         if is_lent && meeting != Meeting::Waiting && self.step_loan() {
             // The messages of core 0 can wait for the next turn, unless they begin a cut.
-            return self.meet(self.connections.is_output_held, clock);
+            return self.meet(self.connections.is_output_held);
         }
         match meeting {
             Meeting::Waiting => self.spin_or_sleep(),
@@ -123,9 +119,9 @@ impl CoreServer {
                     self.begin_step(all);
                 }
                 if self.lending.is_under_way() {
-                    self.meet(self.loan_needs_all_cores(), clock)
+                    self.meet(self.loan_needs_all_cores())
                 } else {
-                    self.arrive(false, clock)
+                    self.arrive(false)
                 }
             }
             Meeting::Complete(_) | Meeting::Left => {
@@ -180,17 +176,17 @@ impl CoreServer {
 
     /// Handles the messages that have come, and arrives at the next meeting. `has_served` is true if the core comes
     /// from an ordinary turn, in which it may have sent messages.
-    fn arrive(&mut self, has_served: bool, clock: &mut TurnClock) -> BarrierStep {
+    fn arrive(&mut self, has_served: bool) -> BarrierStep {
         self.core.gained_bytes = self.mesh.gained_bytes();
         self.take_messages();
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
         relay::flush(self);
-        self.meet(has_served || self.mesh.has_outgoing(), clock)
+        self.meet(has_served || self.mesh.has_outgoing())
     }
 
     /// Sends this core's messages, and arrives at the next meeting.
-    fn meet(&mut self, has_messages: bool, clock: &mut TurnClock) -> BarrierStep {
+    fn meet(&mut self, has_messages: bool) -> BarrierStep {
         let wants_loan = self.wants_loan() && !self.lending.is_about_to_run();
         let report = Report {
             has_messages,
@@ -201,8 +197,8 @@ impl CoreServer {
         };
         self.mesh.flush();
         // The messages may have contained a slow command.
-        let (now, _) = clock.now(&mut self.core.nanos);
-        self.mesh.barrier.arrive(report, now.monotonic_us());
+        self.core.read_clock();
+        self.mesh.barrier.arrive(report, self.core.clock.monotonic_us());
         self.at_barrier.polls_count = 0;
         BarrierStep::Spin
     }

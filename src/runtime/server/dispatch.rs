@@ -65,6 +65,7 @@ impl CoreServer {
                     place += 1;
                     let has_more_to_do = if owner == core.id {
                         connection.reply(|out| execute::run(core, call, out));
+                        core.advance_clock();
                         core.has_effects() || connection.unsent_bytes() > run.output_max_bytes
                     } else {
                         core.stats.requests_forwarded += 1;
@@ -87,12 +88,13 @@ impl CoreServer {
         place
     }
 
-    /// The step after every request, on the core that has run it: serves blocked clients and carries out the effects,
-    /// such as messages, invalidations and lines for monitors. If that has filled a queue to another core, the client's
-    /// next request here waits for room.
+    /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
+    /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
+    /// another core, the client's next request here waits for room.
     #[inline]
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
+        self.core.advance_clock();
         if may_write && self.core.journal.is_fed() {
             // The journal goes to core 0 only at the end of the turn.
             self.mesh.count(CoreId::FIRST, 0);

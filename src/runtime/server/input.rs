@@ -112,6 +112,7 @@ impl CoreServer {
 
     #[inline]
     pub(super) fn begin_run(&mut self, client: ClientRef) -> InputRun {
+        self.core.begin_requests();
         self.mesh.take_filled();
         InputRun { client, output_max_bytes: self.connections.at(client.index).unsent_bytes() + OUTPUT_PER_RUN_BYTES }
     }

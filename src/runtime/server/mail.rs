@@ -28,6 +28,8 @@ impl CoreServer {
     fn open_envelopes(&mut self) -> bool {
         let mut worked = replication::stream::apply_if_due(self);
         self.mesh.collect();
+        // The requests may have been sent since this turn began.
+        self.core.begin_requests();
         self.prefetch_for_small_batches();
         while let Some((from, mut envelope)) = self.mesh.receive() {
             worked = true;
@@ -152,6 +154,7 @@ impl CoreServer {
             if is_clear && is_ordinary {
                 let core = &mut self.core;
                 if !(self.mesh.reply(from, target, |out| execute::run(core, &call, out)) || core.has_effects()) {
+                    core.advance_clock();
                     continue;
                 }
             } else if self.needs_second_check(&call, checked_version) {

@@ -64,7 +64,6 @@ use waits::Waits;
 use super::cores::census::Census;
 use super::cores::mesh::Mesh;
 use super::features::{self, Features, loading, migration};
-use crate::base::clock::TurnClock;
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
 use crate::engine::{blocking, flush, tracking};
@@ -138,11 +137,10 @@ impl CoreServer {
         }
     }
 
-    /// Sets the time for the requests that run next.
+    /// Sets the clock for a turn, or for a step at the barrier.
     #[inline]
-    pub fn set_clock(&mut self, clock: &mut TurnClock) {
-        let (now, now_ns) = clock.now(&mut self.core.nanos);
-        self.core.set_clock(now);
+    pub fn begin_pass(&mut self) {
+        let now_ns = self.core.read_clock();
         self.core.stats.turn_begins(now_ns);
     }
 

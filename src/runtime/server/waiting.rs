@@ -114,7 +114,7 @@ impl CoreServer {
         let has_work = !work.is_empty();
         self.stop_waiting(client);
         while let Some(next) = work.pop_front() {
-            self.core.stats.last_instant_ns = self.core.nanos.now_ns();
+            self.core.begin_requests();
             self.admit(next, true);
             if let Some(wait) = self.waits.get_mut(client.id) {
                 // This moves only the short new queue, however long the old one is.

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use super::CoreServer;
 use super::at_barrier::BarrierStep;
-use crate::base::clock::TurnClock;
 use crate::engine::client::Client;
 use crate::engine::memory_limit;
 use crate::persistence::snapshots::saving::ShutdownOptions;
@@ -75,7 +74,6 @@ pub struct Worker<B> {
     /// Accepting clients has failed. The next tick tries again.
     accept_is_stuck: bool,
     sends: TurnSends,
-    turn_clock: TurnClock,
     /// Whether the nap timer is running.
     is_napping: bool,
     /// Whether other cores have been told that this core sleeps.
@@ -106,7 +104,6 @@ impl<B: Backend> Worker<B> {
             read_budgets: ReadBudgets::default(),
             accept_is_stuck: false,
             sends: TurnSends::default(),
-            turn_clock: TurnClock::read(),
             is_napping: false,
             is_waiting: false,
             is_at_barrier: false,
@@ -168,7 +165,7 @@ impl<B: Backend> Worker<B> {
     /// completions are only collected.
     #[cold]
     fn step_barrier(&mut self) -> io::Result<bool> {
-        let step = self.server.step_barrier(&mut self.turn_clock);
+        let step = self.server.step_barrier();
         self.is_at_barrier = !matches!(step, BarrierStep::Left);
         match step {
             BarrierStep::Left => {}
@@ -191,7 +188,7 @@ impl<B: Backend> Worker<B> {
     /// Does the work of one turn. `worked` is true if the core has just left the barrier. Returns true if there is more
     /// to do at once.
     fn turn(&mut self, mut worked: bool) -> bool {
-        self.set_clock();
+        self.server.begin_pass();
         features::begin_turn(&mut self.server);
         // Messages that other cores had sent before these bytes arrived come first (see `mesh`).
         worked |= self.server.take_messages();
@@ -220,10 +217,6 @@ impl<B: Backend> Worker<B> {
         }
         self.server.mesh.flush();
         !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
-    }
-
-    fn set_clock(&mut self) {
-        self.server.set_clock(&mut self.turn_clock);
     }
 
     /// Submits all operations, and sleeps if the core has nothing else to do.
@@ -509,7 +502,7 @@ impl<B: Backend> Worker<B> {
     /// Does one pass of a core that is stopping.
     #[cold]
     fn continue_stop(&mut self, options: Option<ShutdownOptions>) -> io::Result<Step> {
-        self.set_clock();
+        self.server.begin_pass();
         for completion in std::mem::take(&mut self.completions) {
             use Operation::{DiskSync, DiskWrite, Send};
             if matches!(completion.operation, DiskWrite | DiskSync | Send(_) | Operation::Timer(Timer::Nap)) {

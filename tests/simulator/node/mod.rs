@@ -15,4 +15,5 @@ mod queues;
 mod reply;
 mod scaling;
 mod script;
+mod time;
 mod waits;

@@ -219,10 +219,16 @@ impl CoreStats {
         self.turn_begun_commands = self.commands_processed;
     }
 
+    /// The time from the beginning of the turn to the end of its last call. Between turns, that of the last turn.
+    #[inline]
+    pub fn turn_ns(&self) -> u64 {
+        self.last_instant_ns.saturating_sub(self.turn_begun_ns)
+    }
+
     /// A turn that had something to do ends.
     #[inline]
     pub fn turn_ends(&mut self) {
-        let duration_ns = self.last_instant_ns.saturating_sub(self.turn_begun_ns);
+        let duration_ns = self.turn_ns();
         self.turns += 1;
         self.turns_ns += duration_ns;
         self.turn_max_ns = self.turn_max_ns.max(duration_ns);

@@ -16,6 +16,8 @@ const CALM_PER_REQUEST_NS: u64 = 2_000_000;
 const CALM_MAX_NS: u64 = 50_000_000;
 /// What is earned at most while nothing can be spent: how far the walk may catch up in one go.
 const CREDIT_MAX_NS: i64 = 500_000;
+/// The longest slice, after a long turn. Requests that come meanwhile wait for it.
+const SLICE_MAX_NS: u64 = 5_000_000;
 /// What one slice costs at most. The clock may have jumped meanwhile.
 const SPENT_MAX_NS: u64 = 100_000_000;
 
@@ -54,6 +56,12 @@ impl Pace {
             None => CREDIT_MAX_NS,
         };
         self.credit_ns = self.credit_ns.saturating_add(earned).min(CREDIT_MAX_NS);
+    }
+
+    /// How long the next slice may take: `usual_ns`, or the walk's share of the last turn if that is more. With slices
+    /// of a fixed length, the share would shrink as the load makes the turns longer.
+    pub fn slice_ns(&self, usual_ns: u64, turn_ns: u64) -> u64 {
+        (turn_ns / self.share.map_or(1, i64::unsigned_abs)).min(SLICE_MAX_NS).max(usual_ns)
     }
 
     /// From now on somebody waits for the end.
@@ -107,6 +115,22 @@ mod tests {
         }
         assert!(spent_ns(Pace::new(Pace::share(false, 1), 0, 0), 0) > 780_000_000);
         assert!(spent_ns(Pace::new(Pace::share(true, 1), 0, 0), 100_000) > 820_000_000);
+    }
+
+    #[test]
+    fn long_turns_leave_the_walk_its_share() {
+        for turn_ns in [1_000_000, 3_000_000, 20_000_000] {
+            let (mut pace, mut now_ns, mut walked_ns) = (Pace::new(Pace::share(false, 1), 0, 0), 0, 0);
+            for turn in 1..=1000 {
+                now_ns += turn_ns;
+                pace.earn(now_ns, turn * 1000);
+                let slice_ns = if pace.is_behind() { pace.slice_ns(100_000, turn_ns) } else { 0 };
+                pace.spend(slice_ns);
+                now_ns += slice_ns;
+                walked_ns += slice_ns;
+            }
+            assert_eq!(walked_ns / turn_ns, 250);
+        }
     }
 
     #[test]

@@ -171,8 +171,9 @@ fn for_a_slice(core: &mut Core, pace: &mut Option<Pace>, mut step: impl FnMut(&m
     let share = Pace::share(false, core.facts.cores_count);
     let pace = pace.get_or_insert_with(|| Pace::new(share, begun_ns, requests_count));
     pace.earn(begun_ns, requests_count);
+    let slice_ns = pace.slice_ns(SLICE_NS, core.stats.turn_ns());
     let mut spent_ns = 0;
-    while pace.has_time() && spent_ns < SLICE_NS && step(core) {
+    while pace.has_time() && spent_ns < slice_ns && step(core) {
         spent_ns = core.nanos.now_ns().saturating_sub(begun_ns);
     }
     pace.spend(spent_ns);

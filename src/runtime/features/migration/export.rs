@@ -63,7 +63,8 @@ impl Exporting {
         if !self.pace.has_time() || is_asked && !self.pace.is_behind() {
             return;
         }
-        while core.nanos.now_ns().saturating_sub(begun_ns) < SLICE_NS && self.exports.step(core) {}
+        let slice_ns = self.pace.slice_ns(SLICE_NS, core.stats.turn_ns());
+        while core.nanos.now_ns().saturating_sub(begun_ns) < slice_ns && self.exports.step(core) {}
         self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
     }
 }

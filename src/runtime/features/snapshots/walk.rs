@@ -17,7 +17,7 @@ const SPARE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 pub const WINDOW_BYTES: usize = 2 << 20;
 /// Encoded bytes between two looks at the clock.
 const STEP_BYTES: usize = 8 << 10;
-/// How long the walk goes on at the end of a turn. Requests that come meanwhile wait for it.
+/// How long the walk goes on at the end of a short turn. Requests that come meanwhile wait for it.
 const SLICE_NS: u64 = 100_000;
 /// While writes wait for it, the walk goes on for as long as the turn has taken, up to this.
 const AWAITED_SLICE_NS_MAX: u64 = 1_000_000;
@@ -130,6 +130,7 @@ impl CoreWalk {
 
     fn slice(&mut self, core: &mut Core, begun_ns: u64) {
         let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
+        let slice_ns = self.pace.slice_ns(SLICE_NS, core.stats.turn_ns());
         loop {
             self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
             if self.is_delayed {
@@ -137,7 +138,7 @@ impl CoreWalk {
             }
             self.is_under_way = core.keyspace.snapshot_slice(if delay_us != 0 { 1 } else { STEP_BYTES });
             let is_over = !self.is_under_way || self.output.borrow().has_enough();
-            if is_over || core.nanos.now_ns().saturating_sub(begun_ns) >= SLICE_NS {
+            if is_over || core.nanos.now_ns().saturating_sub(begun_ns) >= slice_ns {
                 return;
             }
         }

@@ -103,7 +103,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::clock::{self, Clock, NanoClock, CoreClock};
+    use crate::base::clock::{self, Clock, CoreClock, NanoClock};
 
     #[test]
     fn a_seed_gives_the_same_times_and_entropy_until_the_simulation_ends() {

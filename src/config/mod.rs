@@ -202,6 +202,7 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("aof-rewrite-cpulist", "of Redis 8.8 and Valkey 9.1"),
     ("bgsave-cpulist", "of Redis 8.8 and Valkey 9.1"),
     ("max-new-connections-per-cycle", "of Redis 8.8 and Valkey 9.1"),
+    ("repl-throttle-writes", "ours: whether a slow replica slows the writers down"),
     ("slots-rebalance", "ours: whether slots change their core by themselves"),
     ("server-cpulist", "a second name for server_cpulist, spelled like all others"),
 ];

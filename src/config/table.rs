@@ -329,6 +329,7 @@ directives! {
     /// Seconds.
     repl_backlog_ttl: u64 = 3600; "repl-backlog-ttl", integer(0, LONG), [], Now;
     repl_disable_tcp_nodelay: bool = false; "repl-disable-tcp-nodelay", YesNo, [], Now;
+    repl_throttle_writes: bool = true; "repl-throttle-writes", YesNo, [], Now;
     repl_diskless_sync: bool = true; "repl-diskless-sync", YesNo, [DEBUG], Now;
     /// Seconds.
     repl_diskless_sync_delay: u32 = 5; "repl-diskless-sync-delay", integer(0, INT), [], Now;

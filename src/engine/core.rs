@@ -35,7 +35,7 @@ use super::stats::CoreStats;
 use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
 use crate::base::client_ref::ClientRef;
-use crate::base::clock::{Clock, NanoClock, CoreClock};
+use crate::base::clock::{Clock, CoreClock, NanoClock};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;

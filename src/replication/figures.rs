@@ -1,6 +1,7 @@
 //! What INFO tells of replication: of this node's replicas, and of its primary.
 
 use super::state::Replication;
+use super::throttle::WriteLimit;
 use super::upstream::UpstreamFigures;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
@@ -28,6 +29,7 @@ pub struct ReplicationFigures {
     pub log_begin: u64,
     pub log_bytes: u64,
     pub log_memory_bytes: usize,
+    pub write_limit: WriteLimit,
     pub syncs_full: u64,
     pub syncs_partial: u64,
     pub syncs_partial_refused: u64,
@@ -59,6 +61,7 @@ impl ReplicationFigures {
             log_begin: log.begin(),
             log_bytes: log.kept_bytes(),
             log_memory_bytes: log.memory_bytes(),
+            write_limit: replicas.write_limit,
             syncs_full: replicas.syncs_full,
             syncs_partial: replicas.syncs_partial,
             syncs_partial_refused: replicas.syncs_partial_refused,
@@ -86,6 +89,7 @@ impl Default for ReplicationFigures {
             log_begin: 0,
             log_bytes: 0,
             log_memory_bytes: 0,
+            write_limit: WriteLimit::default(),
             syncs_full: 0,
             syncs_partial: 0,
             syncs_partial_refused: 0,

@@ -6,6 +6,7 @@
 //! - `history`: the names of what a node has written, by which a replica is recognised. `role`: when they change
 //! - `intake`: what several cores record, in one order
 //! - `log`: the last bytes of it, from which replicas read on. `screen`: what a replica must not get of them
+//! - `throttle`: how fast the node may write while a replica is behind
 //! - `handshake`, `payload`: what a replica says to its primary, and the data that it gets
 //!
 //! `commands::replication` has the commands. `runtime::features::replication` serves the connections.
@@ -23,4 +24,5 @@ mod role;
 pub mod screen;
 pub mod selection;
 pub mod state;
+pub mod throttle;
 pub mod upstream;

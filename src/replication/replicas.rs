@@ -5,6 +5,7 @@
 //! the history, which it tells each second.
 
 use super::screen::ReplicaKind;
+use super::throttle::{DrainMeter, WriteLimit};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
@@ -110,6 +111,7 @@ pub struct Replica {
     pub acked_durable: Option<u64>,
     /// When it last said so.
     pub heard: MonotonicMillis,
+    pub drain: DrainMeter,
 }
 
 impl Replica {
@@ -132,6 +134,7 @@ impl Replica {
             acked: None,
             acked_durable: None,
             heard: now,
+            drain: DrainMeter::default(),
         }
     }
 
@@ -211,6 +214,9 @@ pub struct Gap {
 /// Core 0's list of them, and who waits for them.
 #[derive(Default)]
 pub struct Replicas {
+    /// Where the log ended when they were last given its new bytes.
+    pub fed_offset: u64,
+    pub write_limit: WriteLimit,
     /// The dialect of the last snapshot for replicas.
     pub snapshot_dialect: Dialect,
     pub list: Vec<Replica>,

@@ -240,6 +240,19 @@ impl ReplyBuffer {
         }
     }
 
+    /// Moves all bytes of `other` to the end. They are copied only if some were taken from its front.
+    pub fn take_all_of(&mut self, other: &mut ReplyBuffer) {
+        if other.taken > 0 || other.is_empty() {
+            return other.drain_into(self, other.length);
+        }
+        if !self.tail.is_empty() {
+            self.pieces.push_back(Piece::Owned(std::mem::take(&mut self.tail)));
+        }
+        self.pieces.append(&mut other.pieces);
+        self.tail = std::mem::take(&mut other.tail);
+        self.length += std::mem::take(&mut other.length);
+    }
+
     pub fn mark(&self) -> Mark {
         Mark { pieces: self.pieces.len(), tail: self.tail.len(), length: self.length }
     }

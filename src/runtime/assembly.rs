@@ -24,7 +24,7 @@ use super::server::message::Message;
 use super::server::worker::Worker;
 use super::server::{CoreServer, host};
 use crate::acl::Users;
-use crate::base::clock::{Clock, NanoClock, CoreClock};
+use crate::base::clock::{Clock, CoreClock, NanoClock};
 use crate::base::core_id::CoreId;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;

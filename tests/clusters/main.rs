@@ -23,6 +23,7 @@ mod replication;
 mod resharding;
 mod run;
 mod seeds;
+mod slow_replicas;
 mod slow_scripts;
 mod standalone;
 mod units;

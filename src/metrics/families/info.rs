@@ -201,6 +201,11 @@ pub(super) const FAMILIES: &[Family] = &[
         "Bytes received from the primary.",
     ),
     counter("replication_sent_bytes_total", field("total_net_repl_output_bytes"), "Bytes sent to replicas."),
+    counter(
+        "replication_throttled_seconds_total",
+        milliseconds("repl_writes_throttled_ms"),
+        "Time in which a slow replica has limited writes.",
+    ),
     counter("replication_syncs_total", SYNCS, "Synchronisations that replicas have asked for."),
     counter(
         "replication_errors_total",

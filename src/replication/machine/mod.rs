@@ -1,12 +1,14 @@
 //! Replication as state machines of core 0: events in, actions out.
 //!
-//! - `serving`: this node's replicas, from PSYNC to the log. `waits`: clients that wait for them
+//! - `serving`: this node's replicas, from PSYNC to the log. `feeding`: the log to their connections
+//! - `waits`: clients that wait for them
 //! - `following`: the link to this node's primary. `applying`: how far the cores have applied its stream
 //! - `holds`: how writes come to a stop on all cores. `hand_over`: FAILOVER
 //!
 //! They share the books (`state::Replication`), which commands read too.
 
 mod applying;
+mod feeding;
 mod following;
 pub mod hand_over;
 mod holds;
@@ -14,9 +16,10 @@ mod serving;
 mod waits;
 
 pub use applying::{Applying, Ticket};
+pub use feeding::{Outputs, feed, output_limit};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
-pub use serving::{Delivery, Outputs, Serving, feed};
+pub use serving::{Delivery, Serving};
 pub use waits::{LogMark, Waits};
 
 use super::state::{Hold, Replication};

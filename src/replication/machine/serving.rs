@@ -8,14 +8,10 @@ use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hash::HashSet;
 use crate::base::hex::HexId;
-use crate::replication::log::{Log, Piece};
-use crate::replication::replicas::{Gap, Replica, ReplicaState, SyncRequest};
-use crate::replication::screen::{Obstacle, ReplicaKind, screen};
+use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
+use crate::replication::screen::ReplicaKind;
 use crate::replication::state::{Hold, Replication, Role};
 use crate::resp::write_request;
-
-/// How much of the log a replica's connection holds at most. This is enough to keep its socket busy.
-const WINDOW_BYTES: usize = 256 << 10;
 
 /// How long a replica without field expiry or without databases is refused after a command that it lacked. That command
 /// may have set the first expiry or written the first such key, which the cores report only at their next tick. The replica
@@ -29,21 +25,6 @@ pub enum Delivery {
     Stream,
     /// It goes to the file first: `repl-diskless-sync` is no, or one of them cannot find the end of a stream.
     File,
-}
-
-/// The connections of replicas.
-pub trait Outputs {
-    /// The bytes that have not been sent to a replica. `None` if its connection is being closed.
-    fn unsent_bytes(&self, replica: ClientRef) -> Option<usize>;
-
-    /// Appends a piece of the log to the output of a replica.
-    fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
-
-    /// Closes the connection of a replica that cannot apply the next command.
-    fn close(&mut self, replica: ClientRef);
-
-    /// So many bytes wait for this replica, in its connection and in the log.
-    fn note_waiting(&mut self, replica: &Replica, bytes: u64);
 }
 
 /// The state of the machine, beside the list of replicas in the books.
@@ -305,79 +286,9 @@ impl Serving {
     }
 }
 
-/// A turn ends: gives the replicas what is new in the log, as far as they take it. The log must have everything that
-/// core 0 has recorded. It keeps `backlog_bytes` beyond what they need.
-pub fn feed(books: &mut Replication, backlog_bytes: u64, now: MonotonicMillis, outputs: &mut impl Outputs) {
-    if books.replicas.must_be_asked {
-        let is_wanted = books.leaves_by.is_some() || books.failover.is_some() || books.replicas.is_awaited();
-        books.replicas.must_be_asked = is_wanted && !say(books, &[b"REPLCONF", b"GETACK", b"*"]);
-    }
-    let Replication { log, replicas, history, upstream, .. } = books;
-    let mut gaps = Vec::new();
-    for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
-        let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
-        if replica.state == ReplicaState::Online {
-            let (begin, kind) = (replica.place, replica.facts.kind);
-            let until = log.end().min(begin + WINDOW_BYTES.saturating_sub(unsent_bytes) as u64);
-            let is_relayed = upstream.is_some() || history.is_inherited(begin);
-            if !kind.needs_screening(is_relayed) && !replica.facts.lacks_databases {
-                replica.screened = log.end();
-                send(log, replica, until, outputs);
-            } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
-                gaps.push(Gap { kind, command, history: history.id, end, found: now });
-            }
-            unsent_bytes += (replica.place - begin) as usize;
-        }
-        outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
-    }
-    gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
-    log.trim(backlog_bytes, replicas.least_place());
-}
-
-/// Gives a replica the log up to the place `until`.
-fn send(log: &Log, replica: &mut Replica, until: u64, outputs: &mut impl Outputs) {
-    while let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize) {
-        replica.place += piece.len() as u64;
-        outputs.push(replica.client, piece);
-    }
-}
-
-/// Like `send`, without the commands that the replica lacks. If it needs a snapshot because of one, closes its link and
-/// returns the name of that command and the place behind it.
-fn send_screened(
-    log: &Log,
-    replica: &mut Replica,
-    until: u64,
-    outputs: &mut impl Outputs,
-) -> Option<(&'static str, u64)> {
-    while replica.place < until {
-        let (place, obstacle) =
-            screen(log, replica.facts.kind, replica.facts.lacks_databases, replica.screened.max(replica.place), until);
-        replica.screened = place;
-        send(log, replica, place.min(until), outputs);
-        match obstacle? {
-            Obstacle::LeftOut { name, stand_in } => {
-                if !std::mem::replace(&mut replica.has_left_out, true) {
-                    let replica = replica.name();
-                    tracing::warn!("Replica {replica} cannot hold what {name} changes. Such commands are left out.");
-                }
-                replica.place += stand_in.len() as u64;
-                outputs.push(replica.client, Piece::Borrowed(&stand_in));
-            }
-            Obstacle::NeedsSnapshot { name, end } => {
-                let client = replica.name();
-                tracing::warn!("Disconnecting replica {client}: it cannot apply {name}, and needs a full resync.");
-                outputs.close(replica.client);
-                return Some((name, end));
-            }
-        }
-    }
-    None
-}
-
 /// Appends a command of this node to the log. Returns false if the log must not grow: a replica's log is its primary's,
 /// and a replica that takes over in the cluster has been told where this one ends.
-fn say(books: &mut Replication, words: &[&[u8]]) -> bool {
+pub(super) fn say(books: &mut Replication, words: &[&[u8]]) -> bool {
     if books.role().is_replica() || books.are_writes_held_for(Hold::Cluster) {
         return false;
     }

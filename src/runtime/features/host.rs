@@ -257,6 +257,9 @@ pub trait ClientOutputs {
 
     /// Like `write`, without a copy. Each call adds a piece to the send.
     fn write_shared(&mut self, index: u32, bytes: Bytes);
+
+    /// Makes the end of the turn send this connection's output before that of the others.
+    fn send_first(&mut self, index: u32);
 }
 
 /// A client on its way to another core.

@@ -10,5 +10,6 @@ pub mod read_budget;
 pub mod send_queue;
 pub mod standby;
 pub mod starved;
+pub mod stream_share;
 pub mod tcp;
 pub mod transport;

@@ -118,11 +118,7 @@ impl CoreServer {
                 if !all.has_messages && !is_lent {
                     self.begin_step(all);
                 }
-                if self.lending.is_under_way() {
-                    self.meet(self.loan_needs_all_cores())
-                } else {
-                    self.arrive(false)
-                }
+                if self.lending.is_under_way() { self.meet(self.loan_needs_all_cores()) } else { self.arrive(false) }
             }
             Meeting::Complete(_) | Meeting::Left => {
                 self.at_barrier.stopped_at = None;

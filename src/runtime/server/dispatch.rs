@@ -25,6 +25,7 @@ use crate::resp::{Args, LOOKAHEAD_MAX, Lookahead, Reply, ReplyBuffer, RespVersio
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::migration;
+use crate::runtime::features::replication::throttle;
 
 impl CoreServer {
     /// Begins the requests that were read ahead, until the client must wait or is closed. Returns how many have begun.
@@ -42,9 +43,9 @@ impl CoreServer {
         let mut place = 0;
         while place < keys.len() && (place == 0 || self.may_run(index)) {
             let first = place;
-            // The fast path cannot make a reply wait for the disk, or a writer wait for room in the queue to core 0.
+            // The fast path cannot make a reply wait for the disk, or a writer wait.
             let holds_replies = writer::holds_replies(self);
-            let may_write = !(holds_replies || self.core.journal.is_fed() && self.mesh.is_full(CoreId::FIRST));
+            let may_write = !(holds_replies || self.may_slow_writers());
             if !(holds_replies && writer::holds_reads(self))
                 && let Some(fast) = &mut FastPath::of(&self.core, index, may_write)
             {
@@ -90,22 +91,31 @@ impl CoreServer {
 
     /// The step after every request, on the core that has run it: serves blocked clients, carries out the effects,
     /// such as messages, invalidations and lines for monitors, and advances the clock. If that has filled a queue to
-    /// another core, the client's next request here waits for room.
+    /// another core, or used up what a slow replica lets this core write, the client's next request here waits.
     #[inline]
     pub(super) fn after_request(&mut self, caller: &Caller, may_write: bool) {
         self.carry_out_effects();
         self.core.advance_clock();
+        let mut is_throttled = false;
         if may_write && self.core.journal.is_fed() {
             // The journal goes to core 0 only at the end of the turn.
             self.mesh.count(CoreId::FIRST, 0);
+            is_throttled = throttle::holds_writers(self);
         }
-        if let Some(full) = self.mesh.take_filled()
+        let full = self.mesh.take_filled().map(Until::QueueHasRoom);
+        if let Some(until) = is_throttled.then_some(Until::WritesAreAllowed).or(full)
             && !self.core.pause.is_at_barrier
             // The steps of a migration count on its writes having run. Its source is slowed down instead.
             && (caller.client.core == self.core.id || !caller.is_import)
         {
-            self.wait(caller.client, Until::QueueHasRoom(full));
+            self.wait(caller.client, until);
         }
+    }
+
+    /// Whether `after_request` may make a client wait because of what it has written.
+    #[inline]
+    pub(super) fn may_slow_writers(&self) -> bool {
+        self.core.journal.is_fed() && (self.mesh.is_full(CoreId::FIRST) || throttle::is_on(self))
     }
 
     /// Like `after_request`, on the client's core. Also ends a run that has made much output.

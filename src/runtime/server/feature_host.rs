@@ -298,4 +298,12 @@ impl ClientOutputs for &mut Connections {
         }
         self.mark_dirty(index);
     }
+
+    fn send_first(&mut self, index: u32) {
+        if self.get(index).is_some_and(|connection| connection.is_dirty)
+            && let Some(place) = self.dirty.iter().rposition(|dirty| *dirty == index)
+        {
+            self.dirty[..=place].rotate_right(1);
+        }
+    }
 }

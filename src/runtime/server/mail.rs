@@ -185,7 +185,7 @@ impl CoreServer {
     fn is_clear_for_ordinary(&self, checked_version: u64) -> bool {
         let core = &self.core;
         let may_wait = core.key_moves.is_active() || core.keyspace.is_in_snapshot() || self.waits.has_any_foreign();
-        let may_be_held = writer::holds_replies(self) || core.journal.is_fed() && self.mesh.is_full(CoreId::FIRST);
+        let may_be_held = writer::holds_replies(self) || self.may_slow_writers();
         checked_version == self.mesh.state_version() && !(late::has_own_objections(core) || may_wait || may_be_held)
     }
 }

@@ -59,10 +59,11 @@ use maintenance::Maintenance;
 use message::Message;
 use state_updates::Publishing;
 use turn_progress::TurnProgress;
-use waits::Waits;
+use waits::{Until, Waits};
 
 use super::cores::census::Census;
 use super::cores::mesh::Mesh;
+use super::features::replication::throttle;
 use super::features::{self, Features, loading, migration};
 use crate::engine::core::Core;
 use crate::engine::pubsub::Tally;
@@ -189,15 +190,14 @@ impl CoreServer {
     /// The requests and replies that this turn has collected for other cores, and the time that its commands have taken.
     #[inline]
     pub fn turn_progress(&self) -> TurnProgress {
-        let stats = &self.core.stats;
-        let elapsed_ns = stats.last_instant_ns.saturating_sub(stats.turn_begun_ns);
-        TurnProgress { hops_count: self.mesh.hops_count(), elapsed_ns }
+        TurnProgress { hops_count: self.mesh.hops_count(), elapsed_ns: self.core.stats.turn_ns() }
     }
 
     /// Whether the next turn must follow at once.
     pub fn has_more_to_do(&self) -> bool {
         self.connections.has_work()
             || self.waits.has_over()
+            || self.waits.first(Until::WritesAreAllowed).is_some() && !throttle::is_on(self)
             || self.has_pause_changed
             || self.limits.is_evicting
             || self.needs_maintenance()

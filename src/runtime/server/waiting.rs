@@ -13,6 +13,7 @@ use crate::engine::blocking;
 use crate::engine::client::{CloseReason, WaitState};
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::relocation;
+use crate::runtime::features::replication::throttle;
 
 impl CoreServer {
     /// Lets no further request of a client begin on this core until the wait ends.
@@ -99,13 +100,25 @@ impl CoreServer {
                 _ => false,
             });
         }
+        self.resume_ended_waits();
+        if self.waits.has_lines() {
+            // One at a time, so that each client gets a whole run, and those that have waited longest go first.
+            while let Some(client) = self.waits.first(Until::WritesAreAllowed)
+                && !throttle::holds_writers(self)
+            {
+                self.waits.end(client.id);
+                self.resume_ended_waits();
+            }
+            self.waits.end_all(|until| until == Until::NextTurn);
+        }
+    }
+
+    #[inline]
+    fn resume_ended_waits(&mut self) {
         while self.waits.has_over()
             && let Some(wait) = self.waits.take_over()
         {
             self.resume(wait);
-        }
-        if self.waits.has_lines() {
-            self.waits.end_all(|until| until == Until::NextTurn);
         }
     }
 

@@ -34,6 +34,8 @@ pub enum Until {
     ScriptEnds,
     /// The queue to this core, which the client has filled, has room again.
     QueueHasRoom(CoreId),
+    /// The core may write again under the limit that a slow replica has set, and it is this client's turn.
+    WritesAreAllowed,
     /// The next turn. The output limits are applied before it.
     NextTurn,
     NextTick,
@@ -42,7 +44,7 @@ pub enum Until {
 impl Until {
     /// Whether the wait only slows the client down, so that any other wait may replace it.
     pub fn is_backpressure(self) -> bool {
-        matches!(self, Until::QueueHasRoom(_) | Until::NextTurn)
+        matches!(self, Until::QueueHasRoom(_) | Until::WritesAreAllowed | Until::NextTurn)
     }
 
     /// Whether the client's own requests end the wait. Otherwise it ends with all others of its kind.

@@ -31,6 +31,7 @@ use crate::runtime::net::acceptor::Acceptor;
 use crate::runtime::net::connection::Connection;
 use crate::runtime::net::read_budget::{ReadBudgets, Verdict};
 use crate::runtime::net::starved::Starved;
+use crate::runtime::net::stream_share::StreamShare;
 
 /// Longest sleep of a core that has work to continue. Examples are a snapshot that has used up its share of the time,
 /// and a send that found its socket full.
@@ -71,6 +72,7 @@ pub struct Worker<B> {
     deferred: Vec<Completion>,
     starved: Starved,
     read_budgets: ReadBudgets,
+    stream_share: StreamShare,
     /// Accepting clients has failed. The next tick tries again.
     accept_is_stuck: bool,
     sends: TurnSends,
@@ -102,6 +104,7 @@ impl<B: Backend> Worker<B> {
             deferred: Vec::new(),
             starved: Starved::default(),
             read_budgets: ReadBudgets::default(),
+            stream_share: StreamShare::default(),
             accept_is_stuck: false,
             sends: TurnSends::default(),
             is_napping: false,
@@ -204,6 +207,8 @@ impl<B: Backend> Worker<B> {
             worked = true;
             self.server.keep_limits();
         }
+        let core = &self.server.core;
+        self.stream_share.end_turn(|| core.nanos.now_ns().saturating_sub(core.stats.turn_begun_ns));
         features::end_turn(&mut self.server);
         features::write_journal(&mut self.server, &mut self.backend);
         memory_limit::enter_spared(&mut self.server.core);
@@ -260,14 +265,8 @@ impl<B: Backend> Worker<B> {
 
     fn handle(&mut self, completion: Completion) {
         match completion.operation {
-            Operation::Receive(index) => {
-                match self.read_budgets.judge(index, completion.result.max(0) as u32, !completion.more) {
-                    Verdict::Take => return self.on_received(index, completion),
-                    Verdict::Defer => {}
-                    Verdict::DeferAndStop => self.backend.cancel(Operation::Receive(index)),
-                }
-                self.deferred.push(completion);
-            }
+            Operation::Receive(index) if self.is_stream(index, completion) => self.receive_stream(index, completion),
+            Operation::Receive(index) => self.receive(index, completion, completion.result.max(0) as u32),
             // The receive that replaces the cancelled one finds the end of the stream.
             Operation::PeerEnded(_) if completion.result == -libc::ECANCELED => {}
             Operation::PeerEnded(index) => self.backend.cancel(Operation::Receive(index)),
@@ -290,6 +289,32 @@ impl<B: Backend> Worker<B> {
             Operation::Wake | Operation::Cancel => {}
             operation => features::on_completion(&mut self.server, &mut self.backend, operation, completion.result),
         }
+    }
+
+    /// Handles a completion of a receive now or in a later turn. `counted_bytes` count against the read budget.
+    #[inline]
+    fn receive(&mut self, index: u32, completion: Completion, counted_bytes: u32) {
+        match self.read_budgets.judge(index, counted_bytes, !completion.more) {
+            Verdict::Take => return self.on_received(index, completion),
+            Verdict::Defer => {}
+            Verdict::DeferAndStop => self.backend.cancel(Operation::Receive(index)),
+        }
+        self.deferred.push(completion);
+    }
+
+    /// Whether this is a full buffer of the stream of another node. Less than that always fits into the read budget.
+    #[inline]
+    fn is_stream(&self, index: u32, completion: Completion) -> bool {
+        completion.result >= RECEIVE_BUFFER_BYTES as i32
+            && self.server.core.clients.get(index as usize).is_some_and(Client::is_node)
+    }
+
+    #[inline(never)]
+    fn receive_stream(&mut self, index: u32, completion: Completion) {
+        let is_free = self.stream_share.has_time() && !self.read_budgets.is_behind(index);
+        let begun_ns = self.server.core.nanos.now_ns();
+        self.receive(index, completion, if is_free { 1 } else { completion.result.unsigned_abs() });
+        self.stream_share.spend(self.server.core.nanos.now_ns().saturating_sub(begun_ns));
     }
 
     /// Starts a timer for the next deadline of a blocked client or of a feature.
@@ -381,6 +406,10 @@ impl<B: Backend> Worker<B> {
         match usize::try_from(result) {
             Ok(count) => self.server.connections.on_sent(&mut self.server.core, index, count),
             Err(_) if result == -libc::EAGAIN => self.server.connections.on_send_stalled(index),
+            // The socket may still have writes that the failed primary has acknowledged. The receive finds the end.
+            Err(_) if self.server.core.clients.get(index as usize).is_some_and(|client| client.is_upstream) => {
+                self.server.connections.get_mut(index).into_iter().for_each(Connection::send_failed);
+            }
             Err(_) => self.on_send_failed(index),
         }
         self.server.remove_if_finished(index);

@@ -500,6 +500,8 @@ pub const FIELDS: &[Field] = &[
     is(Replicas, "repl_backlog_size", |f| f.config.repl_backlog_size.to_string()),
     is(Replicas, "repl_backlog_first_byte_offset", |f| f.replication.first_byte().to_string()),
     is(Replicas, "repl_backlog_histlen", |f| f.replication.log_bytes.to_string()),
+    is(Replicas, "repl_write_limit_bytes_per_sec", |f| f.replication.write_limit.rate.unwrap_or(0).to_string()),
+    is(Replicas, "repl_writes_throttled_ms", |f| f.replication.write_limit.limited_ms.to_string()),
     //
     is(Cpu, "used_cpu_sys", |f| seconds(f.cpu.process, |time| time.system_us)),
     is(Cpu, "used_cpu_user", |f| seconds(f.cpu.process, |time| time.user_us)),

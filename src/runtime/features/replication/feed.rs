@@ -6,7 +6,7 @@
 
 use slab::Slab;
 
-use super::{ReplicationDriver, ReplicationMessage, step, stream};
+use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
@@ -61,6 +61,7 @@ fn flush_journal_now(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         flush_journal(host);
+        throttle::charge(host, bytes.len());
         ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)], None));
     }
 }
@@ -115,7 +116,7 @@ pub(super) fn flush_passed(host: &mut impl Host, core: CoreId, term: u64, db: Op
 #[inline]
 pub(super) fn send_to_replicas(host: &mut impl Host) {
     let Some(node) = &host.core().node else { return };
-    if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() {
+    if !node.replication.replicas.list.is_empty() || node.replication.log.is_kept() || throttle::is_on(host) {
         send_to_replicas_now(host);
     }
 }
@@ -124,20 +125,21 @@ fn send_to_replicas_now(host: &mut impl Host) {
     let ahead_bytes = snapshots::ahead_of_replicas_bytes(host);
     let (core, connections) = host.outputs();
     let Core { node: Some(node), clients, config, clock, .. } = core else { return };
-    let limit = config.client_output_buffer_limit.replica;
-    // The log is kept for the size of the backlog whatever replicas do, so a lower limit would save nothing.
-    let hard_bytes = if limit.hard_bytes > 0 { limit.hard_bytes.max(config.repl_backlog_size) } else { 0 };
     let mut outputs = ReplicaOutputs {
         connections,
         clients,
-        limit: OutputLimit { hard_bytes, ..limit },
+        limit: machine::output_limit(config),
         now: clock.monotonic(),
         ahead_bytes,
         overrun: Vec::new(),
         unfit: Vec::new(),
     };
-    machine::feed(&mut node.replication, config.repl_backlog_size, clock.monotonic(), &mut outputs);
+    let has_limit_changed = machine::feed(&mut node.replication, config, clock.monotonic(), &mut outputs);
+    let write_rate = node.replication.replicas.write_limit.rate;
     let (overrun, unfit) = outputs.into_closed();
+    if has_limit_changed {
+        ReplicationDriver::send_to_all(host, || ReplicationMessage::LimitWrites(write_rate));
+    }
     for index in unfit.into_iter().filter(|index| !overrun.contains(index)) {
         host.close(index, CloseReason::Killed);
     }
@@ -187,6 +189,8 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
 
     fn note_waiting(&mut self, replica: &Replica, bytes: u64) {
         let (index, ahead_bytes) = (replica.client.index, self.ahead_bytes);
+        // If the node is killed between two sends, clients then have no reply to a write that the replica lacks.
+        self.connections.send_first(index);
         let bytes = bytes + if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
         if self.limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
             self.overrun.push(index);

@@ -3,7 +3,7 @@
 //! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
 //! - `replicas`: PSYNC, the snapshots for replicas, and WAIT. `arrivals`: a replica's connection moves to core 0
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
-//! - `holds`: writes that stop for a failover or the end of the node
+//! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
 //! - `cluster`: what the cluster decides about this node's role
 
 pub mod apply;
@@ -15,6 +15,7 @@ mod link;
 pub mod primary;
 pub mod replicas;
 pub mod stream;
+pub mod throttle;
 
 use bytes::Bytes;
 
@@ -30,6 +31,7 @@ use crate::replication::machine::{
     Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
 };
 use crate::replication::selection::Selection;
+use crate::replication::throttle::WriteBudget;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -62,6 +64,8 @@ pub enum ReplicationMessage {
         halt: Box<Halt>,
     },
     Hold(HoldMessage),
+    /// From now on the node may write so many bytes a second, or without a limit.
+    LimitWrites(Option<u64>),
 }
 
 /// Core 0's machines.
@@ -79,6 +83,8 @@ pub struct ReplicationDriver {
     arrivals: arrivals::Arrivals,
     core_holds: CoreHolds,
     applier: apply::Applier,
+    /// `None` while writes are not limited.
+    write_budget: Option<WriteBudget>,
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
@@ -112,6 +118,7 @@ impl Feature for ReplicationDriver {
             ReplicationMessage::Applied(batch) => stream::batch_applied(host, batch),
             ReplicationMessage::Failed { origin, halt } => stream::fail(host, origin, *halt),
             ReplicationMessage::Hold(message) => holds::receive(host, message),
+            ReplicationMessage::LimitWrites(rate) => throttle::set_limit(host, rate),
         }
     }
 
@@ -155,6 +162,11 @@ impl Feature for ReplicationDriver {
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
         own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host) || holds::is_still(host)
+    }
+
+    #[inline]
+    fn needs_short_timer(host: &impl Host) -> bool {
+        throttle::is_on(host)
     }
 
     fn pauses_receiving(host: &impl Host, index: u32) -> bool {

@@ -110,6 +110,7 @@ pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
     let delays = host.core().config.repl_disable_tcp_nodelay;
     if let Some(connection) = host.connection_mut(replica.index) {
         connection.set_nodelay(!delays);
+        connection.lift_send_budget();
     }
 }
 

@@ -31,8 +31,9 @@ use super::wake::Waker;
 
 /// Most descriptors of one wait: each can get a receive buffer. The kernel reports the others first in the next wait.
 const EVENTS_MAX: usize = RECEIVE_BUFFERS_COUNT as usize;
-/// Most receives from one connection in one `submit`. A turn does not take more than these bytes (`net::read_budget`).
-const RECEIVES_MAX: usize = 4;
+/// Most receives from one connection in one `submit`, as with io_uring. A turn takes so many only from the stream of
+/// another node (`net::stream_share`).
+const RECEIVES_MAX: usize = 32;
 
 /// A send that has not completed. Its bytes stay in place, as `Backend::send` requires.
 #[derive(Clone, Copy)]

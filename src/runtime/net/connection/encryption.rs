@@ -6,9 +6,7 @@
 use crate::resp::ReplyBuffer;
 use crate::tls::{Fault, Flow, Session};
 
-/// Most bytes that are sealed for one send. This takes about 20 µs.
-const SEALED_BYTES_MAX: usize = 64 * 1024;
-/// Most pieces of the output that are sealed for one send.
+/// Most pieces of the output that are sealed at once.
 const PIECES_MAX: usize = 32;
 
 /// What a connection with TLS has in addition.
@@ -89,24 +87,28 @@ impl Encryption {
         self.record_bytes() > 0
     }
 
-    /// The records to send next: the rest of the last ones, or new ones with the beginning of `output`.
+    /// The records to send next: the rest of the last ones, or new ones with up to `max_bytes` of `output`.
     ///
     /// # Errors
     /// The session can seal nothing any more.
-    pub(super) fn next_flight(&mut self, output: &mut ReplyBuffer) -> Result<&[u8], Fault> {
+    pub(super) fn next_flight(&mut self, output: &mut ReplyBuffer, max_bytes: usize) -> Result<&[u8], Fault> {
         if !self.flight.is_empty() {
             return Ok(&self.flight[self.flight_sent_bytes..]);
         }
         self.flight.append(&mut self.queued);
-        if let Some(session) = self.session.as_mut().filter(|session| session.is_established()) {
-            let (mut pieces, mut count, mut left) = ([&[][..]; PIECES_MAX], 0, SEALED_BYTES_MAX);
+        let Some(session) = self.session.as_mut().filter(|session| session.is_established()) else {
+            return Ok(&self.flight);
+        };
+        while !output.is_empty() && self.flight_plain_bytes < max_bytes {
+            let (mut pieces, mut count) = ([&[][..]; PIECES_MAX], 0);
+            let sealed_before = self.flight_plain_bytes;
             for piece in output.slices(PIECES_MAX) {
-                pieces[count] = &piece[..piece.len().min(left)];
-                (left, count) = (left - pieces[count].len(), count + 1);
+                pieces[count] = &piece[..piece.len().min(max_bytes - self.flight_plain_bytes)];
+                self.flight_plain_bytes += pieces[count].len();
+                count += 1;
             }
             session.seal(&pieces[..count], &mut self.flight)?;
-            self.flight_plain_bytes = SEALED_BYTES_MAX - left;
-            output.advance(self.flight_plain_bytes);
+            output.advance(self.flight_plain_bytes - sealed_before);
         }
         Ok(&self.flight)
     }

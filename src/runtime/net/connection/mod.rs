@@ -4,6 +4,7 @@ mod encryption;
 mod input;
 mod pending;
 mod receive;
+mod send_budget;
 
 use std::os::fd::{OwnedFd, RawFd};
 
@@ -11,6 +12,7 @@ pub use encryption::Encryption;
 use input::Input;
 use pending::PendingReplies;
 use receive::ReceiveState;
+use send_budget::SendBudget;
 
 use crate::base::assertions::test_assert;
 use crate::resp::ReplyBuffer;
@@ -20,8 +22,10 @@ use crate::tls::Fault;
 
 /// Most pieces in one vectored send (the kernel's UIO_MAXIOV).
 const PIECES_MAX: usize = 1024;
-/// Most bytes in one send. Other clients wait while the kernel copies them, so a long reply is sent over several turns.
+/// Most bytes in one send while the output does not pile up (see `send_budget`).
 const SEND_MAX_BYTES: usize = 256 * 1024;
+/// The same with TLS. Sealing them takes about 20 µs.
+const SEALED_MAX_BYTES: usize = 64 * 1024;
 /// Messages of at least this many bytes are shared, not copied.
 const SHARED_MIN_BYTES: usize = 16 * 1024;
 
@@ -47,6 +51,7 @@ pub struct Connection {
     sending: ReplyBuffer,
     /// Length of the send under way.
     send_bytes: usize,
+    send_budget: SendBudget,
     pieces: Vec<libc::iovec>,
     message: Option<Box<libc::msghdr>>,
     /// A receive is in the ring. When none is, all received bytes are in `input` or in `encryption`.
@@ -99,6 +104,7 @@ impl Connection {
             output: ReplyBuffer::new(),
             sending: ReplyBuffer::new(),
             send_bytes: 0,
+            send_budget: SendBudget::default(),
             pieces: Vec::new(),
             message: None,
             receiving: false,
@@ -137,6 +143,11 @@ impl Connection {
     /// Sets TCP_NODELAY. Without effect on Unix sockets.
     pub fn set_nodelay(&self, nodelay: bool) {
         self.socket.set_nodelay(nodelay);
+    }
+
+    /// From now on, each turn sends as much output as the socket takes. The caller must limit what it adds in a turn.
+    pub fn lift_send_budget(&mut self) {
+        self.send_budget = SendBudget::LARGEST;
     }
 
     /// Returns another descriptor of the same socket.
@@ -230,17 +241,24 @@ impl Connection {
         if self.encryption.is_none() {
             return Ok(self.prepare_plain_send());
         }
-        let records = self.encryption.as_mut().map_or(Ok(&[][..]), |own| own.next_flight(&mut self.output))?;
+        let max_bytes = self.send_budget.next(self.output.len_bytes(), SEALED_MAX_BYTES, self.is_stalled);
+        let encryption = self.encryption.as_mut();
+        let records = encryption.map_or(Ok(&[][..]), |own| own.next_flight(&mut self.output, max_bytes))?;
         (self.is_sending, self.send_bytes) = (!records.is_empty(), records.len());
         Ok(self.is_sending.then_some(Outgoing::One(records)))
     }
 
     fn prepare_plain_send(&mut self) -> Option<Outgoing<'_>> {
+        let waiting_bytes = self.sending.len_bytes() + self.output.len_bytes();
+        let max_bytes = self.send_budget.next(waiting_bytes, SEND_MAX_BYTES, self.is_stalled);
         if self.sending.is_empty() {
             std::mem::swap(&mut self.output, &mut self.sending);
+        } else if max_bytes > SEND_MAX_BYTES {
+            // A short rest of earlier output must not take the whole turn.
+            self.sending.take_all_of(&mut self.output);
         }
         self.is_sending = true;
-        self.send_bytes = self.sending.len_bytes().min(SEND_MAX_BYTES);
+        self.send_bytes = self.sending.len_bytes().min(max_bytes);
         if self.sending.as_slice().is_some() {
             return self.sending.as_slice().map(|all| Outgoing::One(&all[..self.send_bytes]));
         }

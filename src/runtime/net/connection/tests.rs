@@ -46,6 +46,22 @@ fn a_long_reply_leaves_in_bounded_sends_and_is_not_done_before_the_last() {
 }
 
 #[test]
+fn a_replica_is_sent_all_its_output_at_once_also_behind_a_rest() {
+    let mut connection = connection();
+    connection.lift_send_budget();
+    connection.push(b"first");
+    assert_eq!(to_send(&mut connection), Some(5));
+    connection.sent(2);
+    connection.push(b"second");
+    assert_eq!(to_send(&mut connection), Some(3), "the socket was full");
+    connection.sent(1);
+    connection.is_stalled = false;
+    connection.push_piece(vec![b'x'; 8 * SEND_MAX_BYTES].into());
+    assert_eq!(to_send(&mut connection), Some(8 + 8 * SEND_MAX_BYTES));
+    assert_eq!(connection.sending.slices(2).collect::<Vec<_>>(), [&b"st"[..], b"second"]);
+}
+
+#[test]
 fn a_client_must_wait_while_too_much_lacks_a_reply() {
     // Many requests, many bytes of requests, and many bytes of replies behind a pending one.
     for (requests, bytes, behind) in

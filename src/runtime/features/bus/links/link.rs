@@ -30,6 +30,8 @@ pub struct BusSocket {
     pub is_broken: bool,
     /// The packets that were taken since this was last reset.
     pub received_bytes: BusBytes,
+    /// How often the next turn reads, if the last one has left input behind. Otherwise 0.
+    pub next_reads_count: usize,
     /// The beginning of a packet.
     input: Vec<u8>,
 }
@@ -42,6 +44,7 @@ impl BusSocket {
             is_dirty: false,
             is_broken: false,
             received_bytes: BusBytes::default(),
+            next_reads_count: 0,
             input: Vec::new(),
         }
     }

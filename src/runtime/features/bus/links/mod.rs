@@ -37,8 +37,10 @@ use crate::tls::Peer;
 
 /// Bytes of one read: two dozen pings of a large cluster.
 const READ_BYTES: usize = 64 << 10;
-/// Reads from one link before others have their turn.
-const READS_MAX: usize = 4;
+/// Reads from one link before others have their turn: at first, and after turns that have left input behind. A link
+/// carries the messages of all publishers of another node.
+const READS_MIN: usize = 4;
+const READS_MAX: usize = 64;
 /// Connections accepted from one listener before other work has its turn.
 const ACCEPTS_MAX: usize = 64;
 
@@ -217,7 +219,8 @@ impl Bus {
     /// not `is_known`, may not send packets of any length. After a [`Damage`] of which `is_lost` is true nothing more is read.
     pub fn receive(&mut self, id: LinkId, is_known: bool, into: &mut Vec<Result<Message, Damage>>) -> Flow {
         let Some(link) = self.links.get_mut(&number_of(id)) else { return Flow::GoesOn };
-        for _ in 0..READS_MAX {
+        let reads_count = std::mem::take(&mut link.next_reads_count).clamp(READS_MIN, READS_MAX);
+        for number in 1..=reads_count {
             let count = match link.socket.read(&mut self.scratch) {
                 Ok(0) => return Flow::Ended,
                 Ok(count) => count,
@@ -238,6 +241,7 @@ impl Bus {
                 // Who the sender is may be told by what has just come.
                 Taken::Judge => break,
                 Taken::All if count < self.scratch.len() => break,
+                Taken::All if number == reads_count && is_known => link.next_reads_count = 2 * reads_count,
                 Taken::All => {}
             }
         }

@@ -1,0 +1,170 @@
+//! Gives the log to the connections of replicas, at the end of each turn of core 0.
+//!
+//! A connection holds only a window of the log, which grows with what the turn has written. So a replica gets the writes
+//! of a turn before their clients get the replies, unless its socket is full. If it stays behind, writers are slowed down
+//! (`throttle`).
+
+use super::serving::say;
+use crate::base::client_ref::ClientRef;
+use crate::base::clock::MonotonicMillis;
+use crate::config::{Config, OutputLimit};
+use crate::replication::log::{Log, Piece};
+use crate::replication::replicas::{Gap, Replica, ReplicaState};
+use crate::replication::screen::{Obstacle, screen};
+use crate::replication::state::Replication;
+
+/// The window of an idle node. This is enough to keep a socket busy.
+const WINDOW_MIN_BYTES: u64 = 256 << 10;
+/// More new bytes than this do not widen the window, because no socket would take them in one turn.
+const NEW_BYTES_MAX: u64 = 4 << 20;
+
+/// The connections of replicas.
+pub trait Outputs {
+    /// The bytes that have not been sent to a replica. `None` if its connection is being closed.
+    fn unsent_bytes(&self, replica: ClientRef) -> Option<usize>;
+
+    /// Appends a piece of the log to the output of a replica.
+    fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
+
+    /// Closes the connection of a replica that cannot apply the next command.
+    fn close(&mut self, replica: ClientRef);
+
+    /// So many bytes wait for this replica, in its connection and in the log.
+    fn note_waiting(&mut self, replica: &Replica, bytes: u64);
+}
+
+/// The limit for what waits for one replica, in its connection and in the log.
+pub fn output_limit(config: &Config) -> OutputLimit {
+    let limit = config.client_output_buffer_limit.replica;
+    // The log is kept for the size of the backlog whatever replicas do, so a lower limit would save nothing.
+    let hard_bytes = if limit.hard_bytes > 0 { limit.hard_bytes.max(config.repl_backlog_size) } else { 0 };
+    OutputLimit { hard_bytes, ..limit }
+}
+
+/// Gives the replicas what is new in the log, as far as they take it. The log must have everything that core 0 has
+/// recorded. Returns true if `Replicas::write_limit` has changed.
+pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outputs: &mut impl Outputs) -> bool {
+    if books.replicas.must_be_asked {
+        let is_wanted = books.leaves_by.is_some() || books.failover.is_some() || books.replicas.is_awaited();
+        books.replicas.must_be_asked = is_wanted && !say(books, &[b"REPLCONF", b"GETACK", b"*"]);
+    }
+    let Replication { log, replicas, history, upstream, .. } = books;
+    let new_bytes = log.end().saturating_sub(std::mem::replace(&mut replicas.fed_offset, log.end()));
+    // With twice the new bytes, a replica that is behind catches up under any load.
+    let window_bytes = WINDOW_MIN_BYTES + 2 * new_bytes.min(NEW_BYTES_MAX);
+    let throttles = config.repl_throttle_writes && upstream.is_none();
+    let mut write_rate = None;
+    let mut gaps = Vec::new();
+    for replica in replicas.list.iter_mut().filter(|replica| replica.state != ReplicaState::WaitsForSnapshot) {
+        let Some(mut unsent_bytes) = outputs.unsent_bytes(replica.client) else { continue };
+        if replica.state == ReplicaState::Online {
+            let (begin, kind) = (replica.place, replica.facts.kind);
+            let until = log.end().min(begin + window_bytes.saturating_sub(unsent_bytes as u64));
+            if throttles {
+                // The socket has not been offered the new bytes yet.
+                let sent_offset = begin.saturating_sub(unsent_bytes as u64);
+                let waiting_bytes = (log.end() - new_bytes).saturating_sub(sent_offset);
+                let rate = replica.drain.update(now, sent_offset, waiting_bytes, output_limit(config));
+                write_rate = write_rate.into_iter().chain(rate).min();
+            }
+            let is_relayed = upstream.is_some() || history.is_inherited(begin);
+            if !kind.needs_screening(is_relayed) && !replica.facts.lacks_databases {
+                replica.screened = log.end();
+                send(log, replica, until, outputs);
+            } else if let Some((command, end)) = send_screened(log, replica, until, outputs) {
+                gaps.push(Gap { kind, command, history: history.id, end, found: now });
+            }
+            unsent_bytes += (replica.place - begin) as usize;
+        }
+        outputs.note_waiting(replica, log.end() - replica.place + unsent_bytes as u64);
+    }
+    gaps.into_iter().for_each(|gap| replicas.note_gap(gap));
+    log.trim(config.repl_backlog_size, replicas.least_place());
+    replicas.write_limit.update(now, write_rate)
+}
+
+/// Gives a replica the log up to the place `until`.
+fn send(log: &Log, replica: &mut Replica, until: u64, outputs: &mut impl Outputs) {
+    while let Some(piece) = log.piece_at(replica.place, (until - replica.place) as usize) {
+        replica.place += piece.len() as u64;
+        outputs.push(replica.client, piece);
+    }
+}
+
+/// Like `send`, without the commands that the replica lacks. If it needs a snapshot because of one, closes its link and
+/// returns the name of that command and the place behind it.
+fn send_screened(
+    log: &Log,
+    replica: &mut Replica,
+    until: u64,
+    outputs: &mut impl Outputs,
+) -> Option<(&'static str, u64)> {
+    while replica.place < until {
+        let (place, obstacle) =
+            screen(log, replica.facts.kind, replica.facts.lacks_databases, replica.screened.max(replica.place), until);
+        replica.screened = place;
+        send(log, replica, place.min(until), outputs);
+        match obstacle? {
+            Obstacle::LeftOut { name, stand_in } => {
+                if !std::mem::replace(&mut replica.has_left_out, true) {
+                    let replica = replica.name();
+                    tracing::warn!("Replica {replica} cannot hold what {name} changes. Such commands are left out.");
+                }
+                replica.place += stand_in.len() as u64;
+                outputs.push(replica.client, Piece::Borrowed(&stand_in));
+            }
+            Obstacle::NeedsSnapshot { name, end } => {
+                let client = replica.name();
+                tracing::warn!("Disconnecting replica {client}: it cannot apply {name}, and needs a full resync.");
+                outputs.close(replica.client);
+                return Some((name, end));
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Random;
+    use crate::replication::replicas::PeerFacts;
+    use crate::replication::screen::ReplicaKind;
+
+    /// A connection whose socket takes everything after each turn.
+    #[derive(Default)]
+    struct Sent(u64);
+
+    impl Outputs for Sent {
+        fn unsent_bytes(&self, _: ClientRef) -> Option<usize> {
+            Some(0)
+        }
+
+        fn push(&mut self, _: ClientRef, piece: Piece<'_>) {
+            self.0 += piece.len() as u64;
+        }
+
+        fn close(&mut self, _: ClientRef) {
+            panic!("the replica has all commands");
+        }
+
+        fn note_waiting(&mut self, _: &Replica, _: u64) {}
+    }
+
+    #[test]
+    fn a_replica_catches_up_under_load_and_then_gets_all_that_each_turn_writes() {
+        let (books, config, now) =
+            (&mut Replication::new(&mut Random::new(1), 1), &Config::default(), Default::default());
+        let (turn, mut sent) = (vec![0; 2 << 20], Sent::default());
+        books.log.keep();
+        (0..5).for_each(|_| books.log.append(&turn));
+        let facts = PeerFacts { kind: ReplicaKind::Complete, ..PeerFacts::default() };
+        let replica = Replica::waiting(facts, String::new(), ClientRef::default(), now);
+        books.replicas.add(Replica { state: ReplicaState::Online, ..replica });
+        for number in 0..8 {
+            books.log.append(&turn);
+            feed(books, config, now, &mut sent);
+            assert!(number < 4 || sent.0 == books.log.end() && books.replicas.write_limit.rate.is_none());
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! A replica that reads its stream more slowly than the primary's clients write, or not at all.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::cluster::script::{sleep_ms, with_cores};
+use crate::cluster::{Cluster, Node, wait_until};
+use crate::run::simulate;
+
+const LIMITS: &str = "CONFIG SET repl-backlog-size 16kb client-output-buffer-limit \"replica 2mb 0 0\"";
+const WRITERS_COUNT: usize = 4;
+const WRITES_EACH: usize = 150;
+const VALUE_BYTES: usize = 10_000;
+const CLOSED: &str = "client_output_buffer_limit_disconnections";
+
+/// Starts a primary, and returns it with the link of a replica that the test plays.
+fn primary_and_link(seed: u64, options: &str) -> (Node, TcpStream) {
+    let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no --active-cores all"));
+    let primary = cluster.start_node_with(options);
+    primary.must(LIMITS);
+    let mut link = TcpStream::connect(primary.address()).unwrap();
+    link.write_all(b"SYNC\r\n").unwrap();
+    wait_until("the replica is online", || primary.info("slave0").contains("state=online"));
+    (primary, link)
+}
+
+/// Reads 1 MB a second until the link is closed, or `wanted_bytes` have come. Returns how many have.
+fn read_slowly(mut link: TcpStream, wanted_bytes: usize) -> thread::JoinHandle<usize> {
+    thread::spawn(move || {
+        let (mut buffer, mut read_bytes) = (vec![0; 10_000], 0);
+        while read_bytes < wanted_bytes
+            && let Ok(count @ 1..) = link.read(&mut buffer)
+        {
+            read_bytes += count;
+            sleep_ms(10);
+        }
+        read_bytes
+    })
+}
+
+/// Sends three times the replica's limit, as fast as the node takes it. Returns the longest wait for a reply.
+fn write_all(primary: &Node, command: &'static str) -> Duration {
+    let writer = |number| {
+        let mut client = primary.client();
+        thread::spawn(move || {
+            let write = |key| {
+                let begun = Instant::now();
+                let reply = client.ask(&format!("{command} {number}:{key} {}", "x".repeat(VALUE_BYTES)));
+                assert!(reply == "+OK" || reply == ":0", "{reply}");
+                begun.elapsed()
+            };
+            (0..WRITES_EACH).map(write).max().unwrap()
+        })
+    };
+    let writers: Vec<_> = (0..WRITERS_COUNT).map(writer).collect();
+    writers.into_iter().map(|writer| writer.join().unwrap()).max().unwrap()
+}
+
+#[test]
+fn writers_are_slowed_down_so_that_a_slow_replica_keeps_its_link() {
+    simulate(4, |seed| {
+        let (primary, link) = primary_and_link(seed, "");
+        let all_bytes = WRITERS_COUNT * WRITES_EACH * VALUE_BYTES;
+        let replica = read_slowly(link, all_bytes);
+        let mut reader = primary.client();
+        let reads = thread::spawn(move || {
+            for _ in 0..30 {
+                sleep_ms(100);
+                let begun = Instant::now();
+                assert_eq!(reader.ask("EXISTS nothing"), ":0");
+                assert!(begun.elapsed() < Duration::from_millis(10), "a client that only reads has waited");
+            }
+        });
+        write_all(&primary, if seed == 3 { "PUBLISH" } else { "SET" });
+        reads.join().unwrap();
+        assert_eq!(primary.info(CLOSED), "0");
+        assert_ne!(primary.info("repl_writes_throttled_ms"), "0");
+        assert!(replica.join().unwrap() >= all_bytes);
+        wait_until("the limit ends", || primary.info("repl_write_limit_bytes_per_sec") == "0");
+    });
+}
+
+#[test]
+fn without_throttling_a_slow_replica_loses_its_link() {
+    simulate(1, |seed| {
+        let (primary, link) = primary_and_link(seed, "--repl-throttle-writes no");
+        let replica = read_slowly(link, usize::MAX);
+        write_all(&primary, "SET");
+        assert_eq!([primary.info(CLOSED), primary.info("repl_writes_throttled_ms")], ["1", "0"]);
+        replica.join().unwrap();
+    });
+}
+
+#[test]
+fn a_stalled_replica_stalls_no_writer() {
+    simulate(3, |seed| {
+        let (primary, _link) = primary_and_link(seed, "");
+        let longest = write_all(&primary, "SET");
+        assert!(longest < Duration::from_millis(400), "{longest:?}");
+        assert_eq!(primary.info(CLOSED), "1");
+        let throttled_ms: u64 = primary.info("repl_writes_throttled_ms").parse().unwrap();
+        assert!(throttled_ms < 1100, "{throttled_ms}");
+    });
+}

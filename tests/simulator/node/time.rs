@@ -23,9 +23,14 @@ fn a_lock_that_is_taken_behind_the_slow_command_of_another_client_holds() {
         let mut node = TestNode::new(2, "");
         let [slow, first, second] = [first_core, first_core, 0].map(|core| node.client(core));
         let key = node.key(0, "k");
-        node.send(slow, &slow_command(&key));
-        node.send(first, &format!("SET {key} first NX PX 40"));
-        assert_eq!([node.reply(slow), node.reply(first)].map(|reply| reply.to_string()), ["nil", "+OK"]);
+        // The simulation chooses which of the two requests runs first.
+        let is_behind = (0..20).any(|_| {
+            node.call(first, &format!("DEL {key}"));
+            node.send(slow, &format!("EVAL \"{SPIN} return redis.call('EXISTS', KEYS[1])\" 1 {key} 50"));
+            node.expect(first, &format!("SET {key} first NX PX 40"), &["+OK"]);
+            node.reply(slow).to_string() == ":0"
+        });
+        assert!(is_behind);
         node.expect(second, &format!("SET {key} second NX PX 40"), &["nil"]);
     }
 }

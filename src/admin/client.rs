@@ -11,6 +11,7 @@ use super::own_node::ListenAddress;
 use super::reply::{Reply, read_reply};
 use super::stream::Stream;
 use super::topology::View;
+use crate::base::sorting::CompactSort;
 use crate::base::text::trim_value;
 use crate::resp::write_request;
 use crate::tls::{Connector, Fault};
@@ -559,7 +560,7 @@ fn connect_to(node: &HostPort, limit: Duration) -> Result<Stream, TroubleKind> {
     let mut addresses: Vec<SocketAddr> =
         addresses.map_err(|error| TroubleKind::NoAddress(error.to_string()))?.collect();
     // A node that goes by several addresses would count as several hosts: localhost and 127.0.0.1 should be one.
-    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.compact_sort_by_key(SocketAddr::is_ipv6);
     let mut last = TroubleKind::NoAddress("none".to_owned());
     for address in addresses {
         match Stream::connect(&address, limit) {

@@ -18,6 +18,7 @@ use super::plan::{Affinity, Plan, plan};
 use super::topology::{SlotRange, show_ranges};
 use crate::base::hex::HexId;
 use crate::base::slot::SLOTS_COUNT;
+use crate::base::sorting::CompactSort;
 
 /// Forms a cluster with `replicas` replicas for each primary.
 ///
@@ -88,7 +89,7 @@ fn must_be_distinct(members: &[Member]) -> Result<(), Failure> {
 /// Whether every member knows the members and nobody else.
 fn already_stands(members: &[Member]) -> bool {
     let sorted = |mut ids: Vec<HexId>| {
-        ids.sort_unstable();
+        ids.compact_sort();
         ids
     };
     let wanted = sorted(members.iter().map(Member::id).collect());

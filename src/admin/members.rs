@@ -10,6 +10,7 @@ use super::reply::Reply;
 use super::topology::{ClusterInfo, KnownNode, View, show_ranges};
 use super::{Failure, arguments::Settings, databases, turns};
 use crate::base::hex::HexId;
+use crate::base::sorting::CompactSort;
 
 /// As many characters of an id as tables show, and as many as name a node where they are unambiguous.
 pub const SHORT_ID_LEN: usize = 8;
@@ -269,7 +270,7 @@ impl Cluster {
                 Err(why) => cluster.missing.push(Missing { node, why }),
             }
         }
-        cluster.members.sort_by_key(|member| member.client.address());
+        cluster.members.compact_sort_by_key(|member| member.client.address());
         cluster.missing.iter().for_each(|missing| output.warning(&missing.why));
         Ok(cluster)
     }

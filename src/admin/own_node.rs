@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use nix::ifaddrs::getifaddrs;
 
 use super::client::{Client, Credentials, Trouble};
+use crate::base::sorting::CompactSort;
 use crate::config::Config;
 use crate::tls::Connector;
 
@@ -34,7 +35,7 @@ pub fn places(config: &Config, folder: &Path) -> Vec<ListenAddress> {
     let port = if has_only_tls(config) { config.tls_port } else { config.port };
     let mut ports: Vec<SocketAddr> = config.bind.iter().filter_map(|name| address_of(name, port)).collect();
     ports.retain(|address| address.ip().is_loopback() || own.contains(&address.ip()));
-    ports.sort_by_key(|address| !address.ip().is_loopback());
+    ports.compact_sort_by_key(|address| !address.ip().is_loopback());
     let socket = || ListenAddress::Socket(folder.join(&config.unixsocket));
     let mut places: Vec<ListenAddress> = match (config.port, config.unixsocket.is_empty()) {
         (0, false) => vec![socket()],

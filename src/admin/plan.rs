@@ -8,6 +8,7 @@
 use super::place::Place;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::base::sorting::CompactSort;
 
 /// Fewer cannot agree on a failure when one of them is gone.
 pub const PRIMARIES_MIN: usize = 3;
@@ -194,7 +195,7 @@ impl Domains {
 
     fn new<Name: Ord + Copy>(names: &[Name], replicas: &[PlannedReplica], with_primary: i64) -> Domains {
         let mut distinct = names.to_vec();
-        distinct.sort_unstable();
+        distinct.compact_sort();
         distinct.dedup();
         let of_node: Vec<usize> = names.iter().map(|name| distinct.partition_point(|other| other < name)).collect();
         let mut counts = vec![0; names.len() * distinct.len()];

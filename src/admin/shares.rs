@@ -5,6 +5,7 @@
 
 use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::base::sorting::CompactSort;
 
 /// A primary with what it serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub fn reshard(sources: &[Share], to: HexId, count: usize) -> Vec<Move> {
         return Vec::new();
     }
     let mut sorted: Vec<&Share> = sources.iter().collect();
-    sorted.sort_by_key(|source| std::cmp::Reverse(source.slots.len()));
+    sorted.compact_sort_by_key(|source| std::cmp::Reverse(source.slots.len()));
     let mut moves = Vec::new();
     for (place, source) in sorted.iter().enumerate() {
         let part = count as f32 / total as f32 * source.slots.len() as f32;
@@ -87,8 +88,9 @@ pub fn rebalance(primaries: &[Weighted], threshold_percent: f32) -> Option<Vec<M
 pub fn share_among(shares: Vec<Share>, takers: &[HexId]) -> Vec<Move> {
     let mut primaries: Vec<Weighted> = shares.into_iter().map(|share| Weighted { share, weight: 1.0 }).collect();
     // The remainder of the division stays with those that have the most.
-    primaries
-        .sort_by_key(|primary| (!takers.contains(&primary.share.id), std::cmp::Reverse(primary.share.slots.len())));
+    primaries.compact_sort_by_key(|primary| {
+        (!takers.contains(&primary.share.id), std::cmp::Reverse(primary.share.slots.len()))
+    });
     let count = primaries.iter().filter(|primary| takers.contains(&primary.share.id)).count();
     if count == 0 {
         return Vec::new();
@@ -102,7 +104,7 @@ pub fn share_among(shares: Vec<Share>, takers: &[HexId]) -> Vec<Move> {
 /// Lets those with the most to give serve those that lack the most.
 fn pair_up(primaries: &[Weighted], balances: &[i64]) -> Vec<Move> {
     let mut order: Vec<usize> = (0..primaries.len()).collect();
-    order.sort_by_key(|place| balances[*place]);
+    order.compact_sort_by_key(|place| balances[*place]);
     let mut balances = balances.to_vec();
     let mut given = vec![0usize; primaries.len()];
     let (mut taker, mut giver) = (0, order.len().saturating_sub(1));

@@ -12,6 +12,7 @@ use super::client::HostPort;
 use crate::base::hex::HexId;
 use crate::base::number::{parse_i64, parse_u64};
 use crate::base::slot::Slot;
+use crate::base::sorting::CompactSort;
 
 /// The bus listens this much above the port unless a node says otherwise.
 const BUS_PORT_OFFSET: u16 = 10_000;
@@ -126,7 +127,7 @@ impl View {
     pub fn slot_map(&self) -> Vec<(HexId, &[SlotRange])> {
         let with_slots = self.settled().filter(|node| !node.slots.is_empty());
         let mut map: Vec<_> = with_slots.map(|node| (node.id, node.slots.as_slice())).collect();
-        map.sort_unstable();
+        map.compact_sort();
         map
     }
 }
@@ -161,7 +162,7 @@ fn parse_node(line: &[u8]) -> Option<KnownNode> {
     for word in slots {
         parse_slots(word, &mut node)?;
     }
-    node.slots.sort_unstable();
+    node.slots.compact_sort();
     Some(node)
 }
 

@@ -21,6 +21,7 @@ pub mod number;
 pub mod random;
 pub mod simulated;
 pub mod slot;
+pub mod sorting;
 pub mod sparse;
 pub mod system_memory;
 pub mod tally;

@@ -11,6 +11,7 @@ use super::message::Kind;
 use super::node::{ClusterNode, NodeFlags, NodeIndex};
 use super::state::{ClusterState, Health};
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 /// Who reads the lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +121,7 @@ fn describe_open_slots(state: &ClusterState, text: &mut String) {
     let importing = state.importing_from.iter().filter(|(slot, _)| !state.migrating_to.contains_key(slot));
     let importing = importing.map(|(slot, from)| (*slot, format!(" [{slot}-<-{}]", id(from))));
     let mut open: Vec<(Slot, String)> = migrating.chain(importing).collect();
-    open.sort_by_key(|(slot, _)| *slot);
+    open.compact_sort_by_key(|(slot, _)| *slot);
     open.iter().for_each(|(_, words)| text.push_str(words));
 }
 

@@ -12,6 +12,7 @@ use super::node::{ClusterNode, NodeIndex};
 use super::state::ClusterState;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 use crate::config::EndpointType;
 use crate::resp::{Reply, ReplyBuffer, RespVersion};
 
@@ -159,7 +160,7 @@ fn slots(shown: &Shown<'_>, version: RespVersion) -> Vec<u8> {
         }
     }
     // Nodes learn of one another in different orders, and clients compare their answers.
-    replicas.values_mut().for_each(|of_one| of_one.sort_unstable_by_key(|replica| replica.id));
+    replicas.values_mut().for_each(|of_one| of_one.compact_sort_by_key(|replica| replica.id));
     let mut buffer = ReplyBuffer::new();
     let mut reply = Reply::new(&mut buffer, version);
     let ranges = state.owned_ranges().into_iter().flat_map(|(owner, first, last)| {

@@ -12,6 +12,7 @@ use super::DIRECTIVES;
 use super::include::path_of;
 use super::line::{clean_value, quoted};
 use super::passwords::{PASSWORD_FILE_VARIABLE, asks_for_password, password_in};
+use crate::base::sorting::CompactSort;
 use crate::base::text::{trim, trim_line_ends, trim_value};
 
 /// What all variables of ours begin with.
@@ -74,7 +75,7 @@ impl Environment {
     /// As `read`.
     pub fn read_in(folder: &Path, variables: impl Iterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<Environment, String> {
         let mut variables: Vec<_> = variables.filter(|(_, value)| !value.is_empty()).collect();
-        variables.sort_unstable();
+        variables.compact_sort();
         let mut environment = Environment::default();
         if let Some((_, path)) = variables.iter().find(|(name, _)| name == PASSWORD_FILE_VARIABLE.as_bytes()) {
             environment.take_password_file(folder, path)?;

@@ -2,6 +2,7 @@
 //!
 //! Called by the file reader alone. It decides nothing about what the files say.
 
+use crate::base::sorting::CompactSort;
 use crate::base::{glob, text};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -39,7 +40,7 @@ pub fn expand(path: &Path, folder: &Path) -> Included {
         };
     }
     found.retain(|path| path.exists());
-    found.sort();
+    found.compact_sort();
     Included::Pattern(found)
 }
 

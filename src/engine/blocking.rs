@@ -26,6 +26,7 @@ use crate::base::hash::HashMap;
 use crate::base::long_double::LongDouble;
 use crate::base::number::{parse_f64, parse_i64};
 use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;
 use crate::keyspace::{Key, Keyspace, ValueKind};
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
@@ -304,7 +305,7 @@ impl Blocked {
         let among = self.waiters.iter().filter(|(_, waiter)| waiter.wait.keys.first().is_some_and(is_among));
         let among: Vec<usize> = among.map(|(index, _)| index).collect();
         let mut moved: Vec<Waiter> = among.into_iter().map(|index| self.remove(keyspace, index)).collect();
-        moved.sort_by_key(|waiter| waiter.arrival);
+        moved.compact_sort_by_key(|waiter| waiter.arrival);
         MovedWaiters(moved)
     }
 

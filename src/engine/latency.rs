@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::sorting::CompactSort;
+
 /// Samples kept per event, one per second (Redis's LATENCY_TS_LEN).
 pub const SAMPLES_MAX: usize = 160;
 
@@ -54,7 +56,7 @@ impl LatencyEvents {
             ours.longest_ms = ours.longest_ms.max(theirs.longest_ms);
             ours.samples.extend(theirs.samples);
             // The worst of a second stands first, and the others of that second go.
-            ours.samples.sort_unstable_by_key(|(second, ms)| (*second, std::cmp::Reverse(*ms)));
+            ours.samples.compact_sort_by_key(|(second, ms)| (*second, std::cmp::Reverse(*ms)));
             ours.samples.dedup_by_key(|(second, _)| *second);
             let surplus = ours.samples.len().saturating_sub(SAMPLES_MAX);
             ours.samples.drain(..surplus);

@@ -10,6 +10,7 @@ use super::context::{Context, DataContext};
 use super::core::Core;
 use super::error::CommandError;
 use crate::acl::KeyUse;
+use crate::base::sorting::CompactSort;
 use crate::resp::Args;
 
 /// `Ok` if the handler has written its reply. Otherwise the error is the reply.
@@ -528,7 +529,7 @@ impl CommandSpec {
         if self.flags.has(Flags::BLOCKING) {
             categories.push("@blocking");
         }
-        categories.sort_unstable_by_key(|category| CATEGORIES.iter().position(|known| known == category));
+        categories.compact_sort_by_key(|category| CATEGORIES.iter().position(|known| known == category));
         categories
     }
 

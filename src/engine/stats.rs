@@ -5,6 +5,7 @@ use super::defragmentation::DefragStats;
 use super::durations::{Buckets, Durations};
 use super::table::CommandId;
 use crate::base::hash::HashMap;
+use crate::base::sorting::CompactSort;
 
 /// INFO lists at most this many different error codes, as Redis does (errorstats are switched off beyond).
 const ERROR_CODES_MAX: usize = 128;
@@ -270,7 +271,7 @@ impl CoreStats {
     /// Error codes and their counts, sorted by code. A script's code may be any bytes.
     pub fn errors(&self) -> Vec<(&[u8], u64)> {
         let mut errors: Vec<_> = self.errors.iter().map(|(code, count)| (code.as_ref(), *count)).collect();
-        errors.sort_unstable();
+        errors.compact_sort();
         errors
     }
 

@@ -8,6 +8,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite};
 
 use super::TlsError;
+use crate::base::sorting::CompactSort;
 
 /// Records that one side of a TLS 1.2 connection may send. TLS 1.2 cannot change its keys, so the connection ends then.
 /// rustls allows 2^24 with AES-GCM, which a busy client uses up in minutes; OpenSSL has no limit. If all these records
@@ -119,18 +120,18 @@ fn tls12_ciphers(list: &str) -> Result<Vec<&'static Cipher>, &'static str> {
         // The sorts are stable, and put `true` last.
         match (sign, words) {
             ("@", "STRENGTH") => {
-                order.sort_by_key(|(cipher, chosen)| (*chosen, *chosen && cipher.answers_to("AES128")))
+                order.compact_sort_by_key(|(cipher, chosen)| (*chosen, *chosen && cipher.answers_to("AES128")))
             }
             ("@", "SECLEVEL=0" | "SECLEVEL=1" | "SECLEVEL=2") => {}
             ("@", _) => return Err("only @STRENGTH and @SECLEVEL=0 to 2 are supported"),
             ("!", _) => order.retain(|(cipher, _)| !matches(cipher)),
-            ("+", _) => order.sort_by_key(|(cipher, chosen)| *chosen && matches(cipher)),
+            ("+", _) => order.compact_sort_by_key(|(cipher, chosen)| *chosen && matches(cipher)),
             ("-", _) => {
-                order.sort_by_key(|(cipher, chosen)| !(*chosen && matches(cipher)));
+                order.compact_sort_by_key(|(cipher, chosen)| !(*chosen && matches(cipher)));
                 order.iter_mut().for_each(|(cipher, chosen)| *chosen &= !matches(cipher));
             }
             _ => {
-                order.sort_by_key(|(cipher, chosen)| !*chosen && matches(cipher));
+                order.compact_sort_by_key(|(cipher, chosen)| !*chosen && matches(cipher));
                 order.iter_mut().for_each(|(cipher, chosen)| *chosen |= matches(cipher));
                 names_a_cipher |= words.split(['+', '-']).all(is_known);
             }

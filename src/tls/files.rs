@@ -12,6 +12,7 @@ use super::certificate::{Certificate, CertificateFacts};
 use super::trust::Trust;
 use super::{TlsError, key, now_s, pem};
 use crate::base::folder::reason;
+use crate::base::sorting::CompactSort;
 use crate::base::text;
 use crate::config::Config;
 
@@ -120,7 +121,7 @@ impl<'a> Files<'a> {
         let contents = file.into_iter().chain(in_folders).flat_map(|name| self.read(&name));
         let mut certificates: Vec<_> = contents.flat_map(|contents| pem::certificates(&contents)).flatten().collect();
         // The bundle and the folder usually have the same CAs.
-        certificates.sort_unstable_by(|one, other| one.as_ref().cmp(other.as_ref()));
+        certificates.compact_sort_by(|one, other| one.as_ref().cmp(other.as_ref()));
         certificates.dedup();
         let mut trust = Trust::default();
         certificates.into_iter().for_each(|der| _ = trust.add(der));
@@ -153,7 +154,7 @@ impl<'a> Files<'a> {
                 names.push(format!("{folder}/{name}"));
             }
         }
-        names.sort();
+        names.compact_sort();
         Ok(names)
     }
 

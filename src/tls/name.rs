@@ -8,6 +8,7 @@
 //! space at the ends or repeated. Tools differ in these when they renew a CA or copy its name.
 
 use super::der::{self, Element, OID, Reader, SEQUENCE, SET};
+use crate::base::sorting::CompactSort;
 
 const COMMON_NAME: &[u8] = b"\x55\x04\x03";
 const UTF8_STRING: u8 = 0x0c;
@@ -29,7 +30,7 @@ impl Name<'_> {
             while !part.is_empty() {
                 attributes.push(canonical_attribute(part.sequence()?)?);
             }
-            attributes.sort_unstable();
+            attributes.compact_sort();
             canonical.extend(der::wrap(SET, &[&attributes.concat()]));
         }
         Some(canonical)

@@ -20,6 +20,7 @@ use crate::admin::reply::Reply;
 use crate::admin::reshard::Rebalancing;
 use crate::admin::topology::{KnownNode, View};
 use crate::base::hex::HexId;
+use crate::base::sorting::CompactSort;
 
 /// Slots that move between two looks, so that a long move does not keep discovery from its other work.
 const SLOTS_PER_LOOK: usize = 1024;
@@ -75,7 +76,7 @@ impl Arranger {
         let mut changes = layout::plan(&survey.nodes, Rules { replicas: self.replicas, may_resize, may_swap });
         changes.retain(|change| resizes || subject(change) == Some(me.id()));
         // If the coordinator leaves, it goes last.
-        changes.sort_by_key(|change| *change == Change::Remove(me.id()));
+        changes.compact_sort_by_key(|change| *change == Change::Remove(me.id()));
         // Only a vacancy is urgent. Other changes wait for a second look that plans the same: by then nodes that leave
         // together have all said so, and clients have learned the last change.
         let before = std::mem::replace(&mut self.planned, changes.clone());
@@ -92,7 +93,7 @@ impl Arranger {
 
     fn is_coordinator(&mut self, view: &View, access: Access<'_>) -> bool {
         let mut lower: Vec<&KnownNode> = view.settled().filter(|node| node.id < view.myself().id).collect();
-        lower.sort_by_key(|node| node.id);
+        lower.compact_sort_by_key(|node| node.id);
         !lower.into_iter().filter(|node| is_well(node)).any(|node| {
             self.peers.with(node, access, |member| Profile::ask(&mut member.client)).is_ok_and(|other| other.resizes)
         })

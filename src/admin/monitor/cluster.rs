@@ -14,6 +14,7 @@ use crate::admin::client::HostPort;
 use crate::admin::topology::{KnownNode, View};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 
 /// One node of the cluster.
 struct Member<'a> {
@@ -122,7 +123,7 @@ fn reference_view<'a>(entry: &HostPort, addresses: &'a Addresses) -> Option<&'a 
     for (address, watched) in addresses {
         let Some(view) = watched.view() else { continue };
         let mut ids: Vec<HexId> = view.settled().map(|node| node.id).collect();
-        ids.sort_unstable();
+        ids.compact_sort();
         groups.entry((watched.current().is_some(), ids)).or_default().push((address, watched));
     }
     let (_, group) = groups.into_iter().max_by_key(|((answers, ids), group)| {
@@ -144,7 +145,7 @@ fn primary_of<'m, 'a>(member: &Member<'a>, members: &'m BTreeMap<HexId, Member<'
 /// Returns the slots of each primary, and those of none.
 fn assign_slots(members: &BTreeMap<HexId, Member<'_>>) -> (BTreeMap<HexId, SlotSet>, SlotSet) {
     let mut primaries: Vec<&Member<'_>> = members.values().filter(|member| !member.line.is_replica).collect();
-    primaries.sort_by_key(|member| Reverse(member.line.config_epoch));
+    primaries.compact_sort_by_key(|member| Reverse(member.line.config_epoch));
     let own_claims = primaries.iter().map(|member| member.line);
     // During a move or a failover, the old owner may have reported after the change, and the new one before it.
     let listed_claims = primaries.iter().map(|member| member.listed);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::model::{Core, Load, Stats};
 use super::text::{is_host, printable};
 use crate::admin::client::HostPort;
+use crate::base::sorting::CompactSort;
 
 /// Commands that monitors and nodes send all the time. They are not counted as requests.
 const NOT_REQUESTS: [&str; 9] =
@@ -60,7 +61,7 @@ impl Info {
     fn numbered<'a>(&'a self, prefix: &'a str) -> Vec<(u64, &'a str)> {
         let fields = self.starting_with(prefix).filter_map(|(number, value)| Some((number.parse().ok()?, value)));
         let mut fields: Vec<_> = fields.collect();
-        fields.sort_unstable();
+        fields.compact_sort();
         fields
     }
 

@@ -13,6 +13,7 @@ use crate::admin::client::{Client, Trouble};
 use crate::admin::reply::Reply;
 use crate::admin::topology::View;
 use crate::base::slot::{SLOTS_COUNT, Slot};
+use crate::base::sorting::CompactSort;
 
 const SLOW_ENTRIES_MAX: &str = "50";
 const CLIENTS_MAX: usize = 100;
@@ -143,7 +144,7 @@ pub fn clients(client: &mut Client) -> Result<Clients, Trouble> {
     let reply = client.ask(&["CLIENT", "LIST"])?;
     let mut largest: Vec<ClientEntry> = reply.bytes().split(|byte| *byte == b'\n').filter_map(entry).collect();
     let count = largest.len();
-    largest.sort_by_key(|entry| (Reverse(entry.memory_bytes), entry.id));
+    largest.compact_sort_by_key(|entry| (Reverse(entry.memory_bytes), entry.id));
     largest.truncate(CLIENTS_MAX);
     Ok(Clients { count, largest })
 }

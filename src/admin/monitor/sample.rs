@@ -12,6 +12,7 @@ use super::info::Info;
 use super::text::printable;
 use crate::admin::client::{Client, Trouble};
 use crate::admin::reply::Reply;
+use crate::base::sorting::CompactSort;
 use crate::base::words::split_words;
 
 const KEYS_SHOWN: usize = 20;
@@ -96,7 +97,7 @@ pub fn largest_keys(client: &mut Client) -> Result<LargestKeys, Trouble> {
     }
     // Keys may have been added meanwhile.
     largest.total = largest.total.max(largest.sampled);
-    largest.keys.sort_by_key(|key| Reverse(key.memory_bytes));
+    largest.keys.compact_sort_by_key(|key| Reverse(key.memory_bytes));
     largest.keys.truncate(KEYS_SHOWN);
     Ok(largest)
 }
@@ -184,7 +185,7 @@ fn first_key(line: &[u8], positions: &BTreeMap<Vec<u8>, usize>) -> Option<(u64, 
 /// Returns the entries with the highest values, the highest first.
 fn top<K>(values: BTreeMap<K, u64>) -> impl Iterator<Item = (K, u64)> {
     let mut entries: Vec<(K, u64)> = values.into_iter().collect();
-    entries.sort_by_key(|(_, value)| Reverse(*value));
+    entries.compact_sort_by_key(|(_, value)| Reverse(*value));
     entries.into_iter().take(KEYS_SHOWN)
 }
 

@@ -7,6 +7,7 @@ use super::poller::Outcome;
 use super::watched::{Addresses, Watched};
 use super::{HISTORY_S, cluster, findings, standalone};
 use crate::admin::client::HostPort;
+use crate::base::sorting::CompactSort;
 
 /// A cluster has at most about 1000 nodes. The limit is for a node that lists nonsense.
 const ADDRESSES_MAX: usize = 2048;
@@ -121,10 +122,10 @@ impl Tracker {
 
 fn sort(snapshot: &mut Snapshot) {
     let place = |node: &Node| (node.host.clone(), node.port, node.id.clone());
-    snapshot
-        .shards
-        .sort_by_cached_key(|shard| (shard.slots.first().map_or(u16::MAX, |range| range.first), place(&shard.primary)));
-    snapshot.shards.iter_mut().for_each(|shard| shard.replicas.sort_by_cached_key(place));
+    snapshot.shards.compact_sort_by_cached_key(|shard| {
+        (shard.slots.first().map_or(u16::MAX, |range| range.first), place(&shard.primary))
+    });
+    snapshot.shards.iter_mut().for_each(|shard| shard.replicas.compact_sort_by_cached_key(place));
 }
 
 fn add_totals(snapshot: &mut Snapshot) {

@@ -8,6 +8,7 @@ use crate::admin::monitor::Monitor;
 use crate::admin::monitor::inspect::{self, Clients, SlotHeat, SlowEntry};
 use crate::admin::monitor::model::{Node, Shard, Snapshot, Stats, Status};
 use crate::admin::monitor::sample::{self, HottestKeys, LargestKeys};
+use crate::base::sorting::CompactSort;
 
 const FILTER_CHARACTERS_MAX: usize = 64;
 
@@ -168,7 +169,7 @@ impl NodeList {
         let mut rows: Vec<NodeRow<'a>> = rows.filter(|row| self.passes(row.node)).collect();
         let figure =
             |row: &NodeRow<'_>| row.node.stats.as_ref().and_then(|stats| self.order.figure(stats)).unwrap_or(-1.0);
-        rows.sort_by(|one, other| figure(other).total_cmp(&figure(one)));
+        rows.compact_sort_by(|one, other| figure(other).total_cmp(&figure(one)));
         let selected = rows.iter().position(|row| Some(&row.node.id) == self.selected_id.as_ref());
         self.cursor.row = selected.unwrap_or(self.cursor.row).min(rows.len().saturating_sub(1));
         rows

@@ -21,6 +21,7 @@ use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeIndex};
 use super::{Machine, Now};
 use crate::base::hex::HexId;
+use crate::base::sorting::CompactSort;
 
 /// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
 const TIMEOUTS_PER_ELECTION: u64 = 2;
@@ -207,7 +208,7 @@ impl Machine {
         };
         let candidates = self.state.nodes().iter().filter(|node| node.is_replica() && !node.is_unreachable());
         let mut ahead: Vec<NodeIndex> = candidates.filter_map(|node| node.primary).filter(is_ahead).collect();
-        ahead.sort_unstable();
+        ahead.compact_sort();
         ahead.dedup();
         ahead.len().min(SHARDS_AHEAD_MAX)
     }

@@ -26,6 +26,7 @@ use super::{LinkId, Machine, Now};
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
+use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;
 
 /// A delayed packet arrives within this many node timeouts.
@@ -190,7 +191,7 @@ impl Machine {
     pub(super) fn ordered_slots(&self) -> Vec<OrderedSlots> {
         let mut slots: Vec<(Epoch, Slot)> =
             self.taken.by_order.iter().map(|(slot, taken)| (taken.epoch, *slot)).collect();
-        slots.sort_unstable_by_key(|(epoch, slot)| (std::cmp::Reverse(*epoch), *slot));
+        slots.compact_sort_by_key(|(epoch, slot)| (std::cmp::Reverse(*epoch), *slot));
         let runs =
             slots.chunk_by(|(epoch, slot), (next_epoch, next)| epoch == next_epoch && slot.get() + 1 == next.get());
         let mut runs = runs.map(|run| OrderedSlots { epoch: run[0].0, first: run[0].1, last: run[run.len() - 1].1 });

@@ -1,6 +1,7 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO. `engine::tracking` sends the invalidations.
 
 use crate::base::client_ref::ClientRef;
+use crate::base::sorting::CompactSort;
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::client::Client;
 use crate::engine::context::Context;
@@ -229,7 +230,7 @@ fn trackinginfo(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     reply.integer(redirection);
     reply.bulk(b"prefixes");
     let mut prefixes = tracking.prefixes;
-    prefixes.sort_unstable();
+    prefixes.compact_sort();
     reply.array(prefixes.len());
     prefixes.iter().for_each(|prefix| reply.bulk(prefix));
     Ok(())

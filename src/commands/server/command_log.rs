@@ -1,5 +1,6 @@
 //! COMMANDLOG, and SLOWLOG, which shows one of its three logs. Each core has the entries of its own clients.
 
+use crate::base::sorting::CompactSort;
 use crate::engine::arguments::integer;
 use crate::engine::command_log::{LogEntry, LogKind};
 use crate::engine::context::Context;
@@ -185,7 +186,7 @@ fn get_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError>
 
 fn get_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let mut entries: Vec<LogEntry> = parts.into_iter().flat_map(Part::take::<Vec<LogEntry>>).collect();
-    entries.sort_by_key(|entry| std::cmp::Reverse((entry.unix_us, entry.id)));
+    entries.compact_sort_by_key(|entry| std::cmp::Reverse((entry.unix_us, entry.id)));
     entries.truncate(count(args)?.min(kind(args)?.length_max(&cx.core.config)));
     cx.reply.array(entries.len());
     for entry in &entries {

@@ -4,6 +4,7 @@ use super::Layout;
 use super::scaling::CoreLoad;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::sorting::CompactSort;
 
 /// After so many samples in a row with keys of one core, a client counts as using only that core.
 const STREAK_MIN: u8 = 32;
@@ -83,7 +84,7 @@ pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim) -> Vec<(ClientRef, Cor
     let is_overloaded: Vec<bool> = loads.iter().map(|load| *load > limit).collect();
     // Clients that are with their keys leave last.
     let is_with_keys = |one: &Costed| layout.slot_cores > 1 && one.load.keys_core == Some(one.load.client.core);
-    staying.sort_by(|a, b| is_with_keys(a).cmp(&is_with_keys(b)).then(b.cost.total_cmp(&a.cost)));
+    staying.compact_sort_by(|a, b| is_with_keys(a).cmp(&is_with_keys(b)).then(b.cost.total_cmp(&a.cost)));
     for one in staying {
         let core = one.load.client.core.index();
         if is_overloaded[core] && loads[core] - mean > one.cost / 2.0 {
@@ -91,7 +92,7 @@ pub fn plan(cores: &[CoreLoad], layout: Layout, aim: Aim) -> Vec<(ClientRef, Cor
             floating.push(one);
         }
     }
-    floating.sort_by(|a, b| b.cost.total_cmp(&a.cost));
+    floating.compact_sort_by(|a, b| b.cost.total_cmp(&a.cost));
     for Costed { load: ClientLoad { client, .. }, cost } in floating {
         let least = (0..loads.len()).min_by(|a, b| loads[*a].total_cmp(&loads[*b])).unwrap_or(0);
         loads[least] += cost;

@@ -21,6 +21,7 @@ use crate::admin::place::Place;
 use crate::admin::plan::PRIMARIES_MIN;
 use crate::base::hex::HexId;
 use crate::base::slot::SLOTS_COUNT;
+use crate::base::sorting::CompactSort;
 use seating::{Seating, Shard};
 
 /// Slots count as even while the fullest and the emptiest shard differ by at most this part of a shard's share.
@@ -79,7 +80,7 @@ pub struct TooFewNodes {
 /// The result does not depend on the order of `nodes`.
 pub fn plan(nodes: &[Node], rules: Rules) -> Vec<Change> {
     let mut nodes: Vec<&Node> = nodes.iter().collect();
-    nodes.sort_by_key(|node| node.id);
+    nodes.compact_sort_by_key(|node| node.id);
     let may_resize = rules.may_resize && is_consistent(&nodes) && check_remaining(nodes.iter().copied()).is_ok();
     if !may_resize {
         let mut seating = Seating::new(&nodes, rules.replicas);
@@ -141,9 +142,9 @@ fn shrink(nodes: &[&Node], replicas: usize) -> Option<Vec<HexId>> {
         nodes.iter().filter(|node| !node.is_leaving && node.primary.unwrap_or(node.id) == primary.id).count()
     };
     // The fewest slots break a tie, so a shard that has begun to give away its slots remains the one to go.
-    primaries.sort_by_cached_key(|primary| Reverse((staying_in(primary), primary.slots_count)));
+    primaries.compact_sort_by_cached_key(|primary| Reverse((staying_in(primary), primary.slots_count)));
     let mut remaining: Vec<HexId> = primaries.iter().take(shards_count).map(|primary| primary.id).collect();
-    remaining.sort_unstable();
+    remaining.compact_sort();
     (primaries.len() > shards_count).then_some(remaining)
 }
 
@@ -164,6 +165,6 @@ fn even_out(shards: &[Shard<'_>]) -> Option<Change> {
     let difference = counts.clone().max()? - counts.min()?;
     let tolerance = (SLOTS_COUNT / shards.len() * UNEVEN_PERCENT_MAX / 100).max(1);
     let mut primaries: Vec<HexId> = shards.iter().map(|shard| shard.primary.id).collect();
-    primaries.sort_unstable();
+    primaries.compact_sort();
     (difference > tolerance && shards.iter().all(Shard::is_synchronised)).then_some(Change::Share(primaries))
 }

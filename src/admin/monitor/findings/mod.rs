@@ -5,6 +5,7 @@ mod outages;
 use super::model::{Finding, Node, Severity, Shard, Snapshot, Stats, Status, slots_count};
 use crate::admin::output::{count, duration};
 use crate::base::slot::SLOTS_COUNT;
+use crate::base::sorting::CompactSort;
 use crate::base::system_memory::{MAXMEMORY_ADVISED_PERCENT, is_maxmemory_unsafe};
 
 /// The share of `maxmemory` or `maxclients` from which a node is near its limit.
@@ -43,7 +44,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
     }
     findings.check_hosts();
     findings.check_zones();
-    findings.found.sort_by_key(|finding| finding.severity);
+    findings.found.compact_sort_by_key(|finding| finding.severity);
     findings.found
 }
 

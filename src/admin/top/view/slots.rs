@@ -15,6 +15,7 @@ use crate::admin::monitor::inspect::SlotHeat;
 use crate::admin::monitor::model::{Move, Range, Snapshot, Status, slots_count};
 use crate::admin::output::count;
 use crate::base::slot::SLOTS_COUNT;
+use crate::base::sorting::CompactSort;
 
 const MOVES_SHOWN_MAX: usize = 3;
 /// The cells of the heat map, from the lowest value above 0 to the highest.
@@ -89,7 +90,7 @@ fn owners(snapshot: &Snapshot, width: usize) -> Vec<Option<usize>> {
     let mut ranges: Vec<(usize, Range)> =
         shards.flat_map(|(index, shard)| shard.slots.iter().map(move |range| (index, *range))).collect();
     // Short ranges are drawn last, so that long ones do not hide them.
-    ranges.sort_by_key(|(_, range)| Reverse(range.last - range.first));
+    ranges.compact_sort_by_key(|(_, range)| Reverse(range.last - range.first));
     let mut owners = vec![None; width];
     ranges.into_iter().for_each(|(index, range)| owners[cells_of(range, width)].fill(Some(index)));
     owners
@@ -147,7 +148,7 @@ pub fn draw_heat(heat: &SlotHeat, prefers_cpu: bool, block: Block<'static>, area
         |row: &[(usize, f64)]| [format!("{:>5} ", row[0].0).dim()].into_iter().chain(row.iter().map(symbol)).collect();
     let mut lines: Vec<Line<'_>> = cells.chunks(columns).map(row).collect();
 
-    slots.sort_by_key(|(_, value)| Reverse(*value));
+    slots.compact_sort_by_key(|(_, value)| Reverse(*value));
     let hottest = slots.iter().take(HOTTEST_SLOTS_SHOWN).filter(|(_, value)| *value > 0);
     let named = hottest.map(|(slot, value)| vec![format!("slot {slot}: ").dim(), text(*value as f64).bold()]);
     lines.insert(0, fitting(named, inner.width));

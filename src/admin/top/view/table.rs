@@ -10,6 +10,7 @@ use ratatui::widgets::{
 
 use super::SELECTED;
 use crate::admin::top::app::Cursor;
+use crate::base::sorting::CompactSort;
 
 /// A column is never wider than this, unless it gets the rest of the line.
 const COLUMN_WIDTH_MAX: usize = 48;
@@ -116,7 +117,7 @@ fn choose<'c, 'a, T>(
     spacing: usize,
 ) -> Vec<(&'c Column<'a, T>, usize)> {
     let mut by_rank: Vec<(usize, &Column<'a, T>)> = columns.iter().enumerate().collect();
-    by_rank.sort_by_key(|(_, column)| column.rank);
+    by_rank.compact_sort_by_key(|(_, column)| column.rank);
     let (mut chosen, mut left) = (Vec::new(), width + spacing);
     for (place, column) in by_rank {
         let needed = column.width(items).min(width);
@@ -124,7 +125,7 @@ fn choose<'c, 'a, T>(
         chosen.push((place, column, needed));
         left = rest;
     }
-    chosen.sort_by_key(|(place, ..)| *place);
+    chosen.compact_sort_by_key(|(place, ..)| *place);
     chosen
         .into_iter()
         .map(|(_, column, needed)| (column, if column.takes_rest { needed + left } else { needed }))

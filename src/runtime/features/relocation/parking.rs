@@ -3,6 +3,7 @@
 use super::{RelocationDriver, RelocationMessage, state, state_mut, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::sorting::CompactSort;
 use crate::engine::client::Client;
 use crate::runtime::features::{Driver, Host};
 use crate::runtime::net::connection::Connection;
@@ -52,7 +53,7 @@ pub fn begin(host: &mut impl Host) {
     let attempt = state(host).attempt.as_ref().expect("all cores have prepared");
     let is_parked = |client: ClientRef| client.core == host.core().id && still_can_move(host, client);
     let mut clients: Vec<_> = attempt.relocation.clients.iter().copied().filter(|(one, _)| is_parked(*one)).collect();
-    clients.sort_unstable_by_key(|(client, _)| client.index);
+    clients.compact_sort_by_key(|(client, _)| client.index);
     let unreported = Some(attempt.number);
     clients.iter().for_each(|(client, _)| host.pause_receiving(client.index));
     state_mut(host).parking = Parking { clients, since_ms: host.now_ms(), unreported };

@@ -74,6 +74,18 @@ pub fn hash_tag(key: &[u8]) -> &[u8] {
     }
 }
 
+/// The slot of all keys that a pattern can match, if they have one: the pattern has no wildcard, or a hash tag before
+/// the first one.
+pub fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
+    let Some(wildcard) = pattern.iter().position(|byte| b"*?[\\".contains(byte)) else {
+        return Some(key_slot(pattern));
+    };
+    let literal = &pattern[..wildcard];
+    let open = literal.iter().position(|byte| *byte == b'{')?;
+    let tag_len = literal[open + 1..].iter().position(|byte| *byte == b'}')?;
+    (tag_len > 0).then(|| key_slot(literal))
+}
+
 /// The first `{` of a short key is looked for eight bytes at a time: a call of `memchr` costs more than the hash itself.
 #[inline]
 fn position_of(key: &[u8], wanted: u8) -> Option<usize> {
@@ -353,6 +365,16 @@ impl fmt::Debug for SlotSet {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_pattern_has_a_slot_if_its_hash_tag_is_literal() {
+        for (pattern, key) in [("{a}*", "a"), ("x{a}?{b}", "a"), ("plain", "plain"), ("{}{a}", "{}{a}")] {
+            assert_eq!(slot_of_pattern(pattern.as_bytes()), Some(key_slot(key.as_bytes())), "{pattern}");
+        }
+        for pattern in ["a*", "*{a}", "{a*}", "{}{a}*", "\\{a}", "{a[}]"] {
+            assert_eq!(slot_of_pattern(pattern.as_bytes()), None, "{pattern}");
+        }
+    }
 
     #[test]
     fn crc16_of_the_specifications_example() {

@@ -51,8 +51,20 @@ impl Keyspace {
         count: usize,
         visit: &mut dyn FnMut(Slot, &[u8], &Value<'_>),
     ) -> ScanCursor {
+        self.scan_until(db, cursor, SLOTS_COUNT, count, visit)
+    }
+
+    /// Like [`Keyspace::scan`], but ends before the slot with the index `end_slot`.
+    pub fn scan_until(
+        &mut self,
+        db: usize,
+        cursor: ScanCursor,
+        end_slot: usize,
+        count: usize,
+        visit: &mut dyn FnMut(Slot, &[u8], &Value<'_>),
+    ) -> ScanCursor {
         let mut expired = Vec::new();
-        let next = self.scan_entries(db, cursor, count, &mut |slot, entry| {
+        let next = self.scan_entries(db, cursor, end_slot, count, &mut |slot, entry| {
             if entry.expiry().is_some_and(|expiry| self.is_due(expiry)) {
                 expired.push((slot, entry.key().to_vec()));
             } else {
@@ -69,13 +81,14 @@ impl Keyspace {
         &self,
         db: usize,
         cursor: ScanCursor,
+        end_slot: usize,
         count: usize,
         visit: &mut dyn FnMut(Slot, EntryRef<'_>),
     ) -> ScanCursor {
         let database = &self.databases[db];
         let mut left = count.max(1);
         let mut next = database.next_occupied(cursor.slot_index());
-        while let Some(slot) = next {
+        while let Some(slot) = next.filter(|slot| *slot < end_slot) {
             if left == 0 {
                 return ScanCursor::at(slot, 0);
             }

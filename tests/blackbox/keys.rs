@@ -259,3 +259,30 @@ fn high_databases_keep_their_keys_through_growth_swaps_flushes_and_files() {
         check(client, &[("KEYS *", "[]"), ("SELECT 20", "+OK"), ("DBSIZE", ":0")]);
     });
 }
+
+#[test]
+fn a_scan_for_one_hash_tag_looks_only_at_its_slot() {
+    let server = crate::support::Server::slotcore(&["--enable-debug-command", "yes"]);
+    let mut client = server.connect();
+    client.must("DEBUG POPULATE 3000");
+    let texts = |keys: &crate::support::Value| keys.items().iter().map(|key| key.text()).collect::<Vec<_>>();
+    // These tags have the first slot, one in the middle, and the last one.
+    for tag in ["06S", "tenant", "6ZJ"] {
+        let mut expected: Vec<String> = (0..100).map(|number| format!("{{{tag}}}:{number}")).collect();
+        client.must(&format!("MSET {} 1 {{{tag}}}other 1", expected.join(" 1 ")));
+        expected.sort();
+        let (mut found, mut cursor, mut calls_count) = (Vec::new(), "0".to_owned(), 0);
+        while calls_count == 0 || cursor != "0" {
+            let reply = client.must(&format!("SCAN {cursor} MATCH {{{tag}}}:* COUNT 30"));
+            cursor = reply.items()[0].text();
+            found.extend(texts(&reply.items()[1]));
+            calls_count += 1;
+        }
+        let mut listed = texts(&client.must(&format!("KEYS {{{tag}}}:*")));
+        found.sort();
+        listed.sort();
+        assert_eq!((&found, &listed), (&expected, &expected));
+        assert!(calls_count <= 4, "{tag}: {calls_count} calls");
+    }
+    check(&mut client, &[("SCAN 0 MATCH key:7", "['0', ['key:7']]"), ("KEYS *{tenant}other", "['{tenant}other']")]);
+}

@@ -8,7 +8,7 @@ use super::needs_cluster;
 use super::slots::slot as parse_slot;
 use crate::base::glob;
 use crate::base::number::parse_u64;
-use crate::base::slot::{Slot, key_slot, tag_of_slot};
+use crate::base::slot::{Slot, key_slot, slot_of_pattern, tag_of_slot};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -58,18 +58,6 @@ impl<'a> Options<'a> {
         self.type_name.is_none_or(|wanted| wanted == type_name)
             && self.pattern.is_none_or(|pattern| glob::matches(pattern, key, false))
     }
-}
-
-/// The slot of all keys that a pattern can match, if they have one: the pattern has no wildcard, or a hash tag before
-/// the first one.
-fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
-    let Some(wildcard) = pattern.iter().position(|byte| b"*?[\\".contains(byte)) else {
-        return Some(key_slot(pattern));
-    };
-    let literal = &pattern[..wildcard];
-    let open = literal.iter().position(|byte| *byte == b'{')?;
-    let tag_len = literal[open + 1..].iter().position(|byte| *byte == b'}')?;
-    (tag_len > 0).then(|| key_slot(literal))
 }
 
 /// Reads a cursor other than `0`.
@@ -155,16 +143,6 @@ fn scan(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_pattern_has_a_slot_if_its_hash_tag_is_literal() {
-        for (pattern, key) in [("{a}*", "a"), ("x{a}?{b}", "a"), ("plain", "plain"), ("{}{a}", "{}{a}")] {
-            assert_eq!(slot_of_pattern(pattern.as_bytes()), Some(key_slot(key.as_bytes())), "{pattern}");
-        }
-        for pattern in ["a*", "*{a}", "{a*}", "{}{a}*", "\\{a}", "{a[}]"] {
-            assert_eq!(slot_of_pattern(pattern.as_bytes()), None, "{pattern}");
-        }
-    }
 
     #[test]
     fn the_cursor_of_each_slot_leads_to_that_slot() {

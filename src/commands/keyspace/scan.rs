@@ -1,9 +1,9 @@
 //! Walks over all keys of a database: SCAN, KEYS, RANDOMKEY, DBSIZE. Every core does its share.
-//! On a core's own port that core alone is asked.
+//! On a core's own port that core alone is asked. A pattern that names a hash tag limits the walk to the slot of that tag.
 
 use crate::base::glob;
 use crate::base::number::parse_u64_lenient;
-use crate::base::slot::Slot;
+use crate::base::slot::{SLOTS_COUNT, Slot, slot_of_pattern};
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -117,11 +117,16 @@ struct ScanShare {
 fn scan_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let scan = Scan::parse(args)?;
     let mut found = Found::default();
-    let next = cx.core.keyspace.scan(cx.caller.db as usize, scan.cursor, scan.count, &mut |slot, key, value| {
-        if scan.wants(key, value.type_name()) {
-            found.push(slot, key);
-        }
-    });
+    let (cursor, end_slot) = match scan.pattern.and_then(slot_of_pattern) {
+        Some(slot) => (scan.cursor.max(ScanCursor::before(slot)), slot.index() + 1),
+        None => (scan.cursor, SLOTS_COUNT),
+    };
+    let next =
+        cx.core.keyspace.scan_until(cx.caller.db as usize, cursor, end_slot, scan.count, &mut |slot, key, value| {
+            if scan.wants(key, value.type_name()) {
+                found.push(slot, key);
+            }
+        });
     Ok(Part::new(ScanShare { found, next }))
 }
 
@@ -148,11 +153,16 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     let pattern = &args[1];
     let all = pattern == b"*";
     let mut found = Found::default();
-    cx.core.keyspace.for_each(cx.caller.db as usize, &mut |slot, key, _| {
+    let mut visit = |slot: Slot, key: &[u8]| {
         if all || glob::matches(pattern, key, false) {
             found.push(slot, key);
         }
-    });
+    };
+    let (keyspace, db) = (&cx.core.keyspace, cx.caller.db as usize);
+    match slot_of_pattern(pattern) {
+        Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
+        None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
+    }
     Ok(Part::new(found))
 }
 

@@ -25,10 +25,11 @@ fn scanned(hash: &Hash, count: usize) -> Model {
 
 #[test]
 fn a_hash_with_expiries_behaves_as_a_map() {
+    // With the lowest seeds, a hash has so few fields that it stays small.
     for seed in 0..20 {
         let (mut hash, mut model, mut random) = (Hash::default(), Model::new(), Random::new(seed));
         for step in 0..600_u64 {
-            let field = random.below(10 + seed * 10).to_string().into_bytes();
+            let field = random.below(2 + seed * seed / 2).to_string().into_bytes();
             let (value, time) = (step.to_string().into_bytes(), UnixMillis(1 + random.below(40) as i64));
             let old = model.get(&field).map(|(_, expiry)| *expiry);
             match random.below(8) {
@@ -48,7 +49,7 @@ fn a_hash_with_expiries_behaves_as_a_map() {
                     assert_eq!(hash.pop_expired(time).and_then(|field| model.remove(&*field)?.1), earliest);
                 }
                 _ => {
-                    assert_eq!(hash.set_expiring(&field, &value, time), old.is_none());
+                    assert_eq!(hash.set_expiring(&field, &value, time, LIMITS), old.is_none());
                     model.insert(field, (value, Some(time)));
                 }
             }
@@ -77,7 +78,7 @@ fn fill(keyspace: &mut Keyspace, key: &[u8], count: u64) {
     let mut entry = keyspace.write(0, Key::new(key));
     entry.collection_or_new::<Hash>().expect("a hash");
     for field in 0..count {
-        entry.edit_hash(|hash| hash.set_expiring(&field.to_le_bytes(), b"v", UnixMillis(START_MS + 1000)));
+        entry.edit_hash(|hash| hash.set_expiring(&field.to_le_bytes(), b"v", UnixMillis(START_MS + 1000), LIMITS));
     }
     entry.commit(count);
 }

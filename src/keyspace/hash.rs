@@ -3,16 +3,20 @@
 //! Called by the hash commands, by SORT and by whatever writes values out. The limits of the small form come with every call
 //! that adds: the keyspace knows no configuration.
 //!
-//! A field with an expiry makes the hash large, and is kept in `expiring`. A `Hash` knows no clock and shows all fields.
-//! Clients see it through [`LiveHash`].
+//! While a field has an expiry, a small hash is a row of records (`small_expiring`). A large one keeps such fields
+//! apart (`expiring`). A `Hash` knows no clock and shows all fields. Clients see it through [`LiveHash`].
 
 mod expiring;
 mod live;
+mod small_expiring;
+#[cfg(test)]
+mod tests;
 
 use expiring::ExpiringFields;
 pub use expiring::FIELD_EXPIRY_MAX;
 pub(super) use live::BEFORE_ALL;
 pub use live::LiveHash;
+use small_expiring::SmallExpiring;
 
 use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
@@ -43,6 +47,8 @@ pub struct Hash {
 enum Form {
     /// Field, value, field, value ... in the order in which the fields came.
     Small(Listpack),
+    /// At least one field has an expiry.
+    SmallExpiring(SmallExpiring),
     /// The fields without an expiry, and those with one if there are any. No field is in both.
     Large(Box<PackedMap>, Option<Box<ExpiringFields>>),
 }
@@ -92,15 +98,22 @@ impl Hash {
         Hash { form: Form::Large(Box::new(map), None) }
     }
 
-    /// The pairs as a listpack, while the hash is small.
+    /// The pairs as a listpack, while the hash is small and no field has an expiry.
     pub fn listpack(&self) -> Option<&Listpack> {
         if let Form::Small(listpack) = &self.form { Some(listpack) } else { None }
     }
 
-    /// What OBJECT ENCODING answers.
+    /// Whether the hash has left its small forms.
+    #[inline]
+    pub fn is_large(&self) -> bool {
+        matches!(self.form, Form::Large(..))
+    }
+
+    /// What OBJECT ENCODING answers: Redis's name for the like form.
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
             Form::Small(_) => "listpack",
+            Form::SmallExpiring(_) => "listpackex",
             Form::Large(..) => "hashtable",
         }
     }
@@ -110,6 +123,7 @@ impl Hash {
     pub fn len(&self) -> usize {
         match &self.form {
             Form::Small(listpack) => listpack.len() / 2,
+            Form::SmallExpiring(small) => small.len(),
             Form::Large(map, expiring) => map.len() + expiring.as_ref().map_or(0, |expiring| expiring.len()),
         }
     }
@@ -118,6 +132,7 @@ impl Hash {
     pub fn is_empty(&self) -> bool {
         match &self.form {
             Form::Small(listpack) => listpack.is_empty(),
+            Form::SmallExpiring(_) => false,
             Form::Large(map, expiring) => map.is_empty() && expiring.is_none(),
         }
     }
@@ -126,6 +141,7 @@ impl Hash {
     pub fn memory_bytes(&self, samples: usize) -> usize {
         match &self.form {
             Form::Small(listpack) => listpack.memory_bytes(),
+            Form::SmallExpiring(small) => small.memory_bytes(),
             Form::Large(map, expiring) => {
                 let expiring = expiring.as_ref().map_or(0, |expiring| expiring.memory_bytes(samples));
                 size_of::<PackedMap>() + map.memory_bytes(samples) + expiring
@@ -136,7 +152,7 @@ impl Hash {
     /// Allocations, about.
     pub fn free_effort(&self) -> usize {
         match &self.form {
-            Form::Small(_) => 1,
+            Form::Small(_) | Form::SmallExpiring(_) => 1,
             Form::Large(map, expiring) => {
                 map.free_effort() + expiring.as_ref().map_or(0, |expiring| expiring.free_effort())
             }
@@ -163,6 +179,10 @@ impl Hash {
                 let at = find_field(listpack, field)?;
                 Some(listpack.get(listpack.next(at)?))
             }
+            Form::SmallExpiring(small) => {
+                let (_, value, expiry) = small.get(field)?;
+                expiry.is_none_or(|expiry| expiry >= now).then_some(Element::Bytes(value))
+            }
             Form::Large(map, expiring) => {
                 let of_expiring = || expiring.as_ref()?.get(field).filter(|(_, expiry)| *expiry >= now);
                 map.get(field).or_else(|| Some(of_expiring()?.0)).map(Element::Bytes)
@@ -173,7 +193,7 @@ impl Hash {
     pub fn contains(&self, field: &[u8]) -> bool {
         match &self.form {
             Form::Small(listpack) => find_field(listpack, field).is_some(),
-            Form::Large(..) => self.get(field).is_some(),
+            Form::SmallExpiring(_) | Form::Large(..) => self.get(field).is_some(),
         }
     }
 
@@ -202,6 +222,7 @@ impl Hash {
         }
         match &mut self.form {
             Form::Large(map, expiring) => map.insert(field, value) && !remove_expiring(expiring, field),
+            Form::SmallExpiring(_) => self.set_within(field, value, None, limits),
             Form::Small(listpack) => {
                 let found = find_field(listpack, field).and_then(|at| listpack.next(at));
                 match found {
@@ -225,6 +246,7 @@ impl Hash {
     pub fn remove(&mut self, field: &[u8]) -> bool {
         match &mut self.form {
             Form::Large(map, expiring) => map.remove(field) || remove_expiring(expiring, field),
+            Form::SmallExpiring(_) => self.edit_small_expiring(|small| small.remove(field)),
             Form::Small(listpack) => {
                 let found = find_field(listpack, field);
                 if let Some(at) = found {
@@ -235,7 +257,7 @@ impl Hash {
         }
     }
 
-    /// Every field with its value: in the order in which they came while the hash is small, in none after.
+    /// Every field with its value: in the order in which they came while the hash is small and has no expiries.
     pub fn iter(&self) -> HashIter<'_> {
         self.iter_at(BEFORE_ALL)
     }
@@ -244,6 +266,11 @@ impl Hash {
     fn iter_at(&self, now: UnixMillis) -> HashIter<'_> {
         match &self.form {
             Form::Small(listpack) => HashIter::Small(listpack.iter()),
+            Form::SmallExpiring(small) => {
+                let mut records = small.iter();
+                small.before(now).for_each(|_| _ = records.next());
+                HashIter::SmallExpiring(records)
+            }
             Form::Large(map, None) => HashIter::Large(map.iter()),
             Form::Large(map, Some(expiring)) => HashIter::Expiring(Box::new((map.iter(), expiring.iter())), now),
         }
@@ -258,6 +285,7 @@ impl Hash {
             Form::Large(map, _) => {
                 map.random(random).map(|(field, value)| (Element::Bytes(field), Element::Bytes(value)))
             }
+            Form::SmallExpiring(small) => self.iter().nth(random.below(small.len() as u64) as usize),
             Form::Small(listpack) => {
                 let nth = random.below(listpack.len() as u64 / 2);
                 let at = listpack.seek(nth as i64 * 2)?;
@@ -286,6 +314,12 @@ impl Hash {
             Form::Large(map, Some(expiring)) => expiring.scan_with(map, cursor, count, &mut |field, value, expiry| {
                 visit(Element::Bytes(field), Element::Bytes(value), expiry);
             }),
+            Form::SmallExpiring(small) => {
+                small
+                    .iter()
+                    .for_each(|(field, value, expiry)| visit(Element::Bytes(field), Element::Bytes(value), expiry));
+                0
+            }
             Form::Small(_) => {
                 self.iter().for_each(|(field, value)| visit(field, value, None));
                 0
@@ -293,39 +327,109 @@ impl Hash {
         }
     }
 
-    #[inline]
-    fn expiring(&self) -> Option<&ExpiringFields> {
-        if let Form::Large(_, expiring) = &self.form { expiring.as_deref() } else { None }
-    }
-
     /// Whether any field has an expiry. In the keyspace, only `Entry::edit_hash` may change such a hash or make one.
     #[inline]
     pub fn has_expiries(&self) -> bool {
-        self.expiring().is_some()
+        matches!(self.form, Form::SmallExpiring(_) | Form::Large(_, Some(_)))
     }
 
     /// The expiry of a field. `None` if the field has none, or does not exist.
     pub fn expiry(&self, field: &[u8]) -> Option<UnixMillis> {
-        self.expiring()?.get(field).map(|(_, expiry)| expiry)
+        match &self.form {
+            Form::Small(_) => None,
+            Form::SmallExpiring(small) => small.get(field)?.2,
+            Form::Large(_, expiring) => expiring.as_ref()?.get(field).map(|(_, expiry)| expiry),
+        }
     }
 
     #[inline]
     pub fn earliest_expiry(&self) -> Option<UnixMillis> {
-        self.expiring()?.earliest()
+        match &self.form {
+            Form::Small(_) => None,
+            Form::SmallExpiring(small) => small.earliest(),
+            Form::Large(_, expiring) => expiring.as_ref()?.earliest(),
+        }
+    }
+
+    /// Counts the fields whose expiry is before `now`.
+    #[inline]
+    fn count_before(&self, now: UnixMillis) -> usize {
+        match &self.form {
+            Form::Small(_) | Form::Large(_, None) => 0,
+            Form::SmallExpiring(small) => small.before(now).count(),
+            Form::Large(_, Some(expiring)) => expiring.count_before(now),
+        }
     }
 
     /// The fields that have an expiry, in no particular order.
     pub fn expiries(&self) -> impl Iterator<Item = (&[u8], UnixMillis)> {
-        self.expiring().into_iter().flat_map(ExpiringFields::iter).map(|(field, _, expiry)| (field, expiry))
+        let (small, large) = match &self.form {
+            Form::Small(_) => (None, None),
+            Form::SmallExpiring(small) => (Some(small.iter()), None),
+            Form::Large(_, expiring) => (None, expiring.as_ref().map(|expiring| expiring.iter())),
+        };
+        let of_small = small.into_iter().flatten().map_while(|(field, _, expiry)| Some((field, expiry?)));
+        of_small.chain(large.into_iter().flatten().map(|(field, _, expiry)| (field, expiry)))
     }
 
     /// Sets the value and the expiry of a field; true when the field is new. The expiry is brought into the range 1 to
     /// [`FIELD_EXPIRY_MAX`].
-    pub fn set_expiring(&mut self, field: &[u8], value: &[u8], expiry: UnixMillis) -> bool {
-        if matches!(self.form, Form::Small(_)) {
+    pub fn set_expiring(&mut self, field: &[u8], value: &[u8], expiry: UnixMillis, limits: HashLimits) -> bool {
+        self.set_within(field, value, Some(expiry), limits)
+    }
+
+    /// As [`Hash::set`], but the field keeps its expiry.
+    #[inline]
+    pub fn update(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {
+        match self.expiry(field) {
+            Some(expiry) => self.set_expiring(field, value, expiry, limits),
+            None => self.set(field, value, limits),
+        }
+    }
+
+    /// Sets or removes the expiry of a field, if the field exists.
+    pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
+        if let Some(value) = self.get(field).map(|value| value.to_vec()) {
+            self.store(field, &value, expiry);
+        }
+    }
+
+    /// Removes and returns the field with the earliest expiry, if that is before `now`.
+    pub fn pop_expired(&mut self, now: UnixMillis) -> Option<Box<[u8]>> {
+        let field: Box<[u8]> = match &self.form {
+            Form::Small(_) => return None,
+            Form::SmallExpiring(small) => small.before(now).next()?.into(),
+            Form::Large(_, expiring) => expiring.as_ref()?.first_before(now)?.into(),
+        };
+        self.remove(&field);
+        Some(field)
+    }
+
+    /// As [`Hash::store`], and makes the hash large if it exceeds the limits.
+    #[inline(never)]
+    fn set_within(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>, limits: HashLimits) -> bool {
+        let total_bytes = match &self.form {
+            Form::Small(listpack) => listpack.total_bytes(),
+            Form::SmallExpiring(small) => small.memory_bytes(),
+            Form::Large(..) => return self.store(field, value, expiry),
+        };
+        let longest = field.len().max(value.len()) as u64;
+        if longest > limits.value_bytes || total_bytes + field.len() + value.len() > LISTPACK_MAX_BYTES {
             self.make_large();
         }
-        let Form::Large(map, expiring) = &mut self.form else { unreachable!("it is large now") };
+        let is_new = self.store(field, value, expiry);
+        if !self.is_large() && self.len() as u64 > limits.entries {
+            self.make_large();
+        }
+        is_new
+    }
+
+    /// Sets the value and the expiry of a field, and returns whether the field is new. A small hash stays small.
+    fn store(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>) -> bool {
+        let Form::Large(map, expiring) = &mut self.form else {
+            return self.edit_small_expiring(|small| small.insert(field, value, expiry));
+        };
+        let Some(expiry) = expiry else { return map.insert(field, value) && !remove_expiring(expiring, field) };
         let was_plain = map.remove(field);
         if was_plain && map.is_empty() {
             **map = PackedMap::new();
@@ -333,42 +437,26 @@ impl Hash {
         expiring.get_or_insert_default().insert(field, value, expiry) && !was_plain
     }
 
-    /// As [`Hash::set`], but the field keeps its expiry.
-    #[inline]
-    pub fn update(&mut self, field: &[u8], value: &[u8], limits: HashLimits) -> bool {
-        match self.expiry(field) {
-            Some(expiry) => self.set_expiring(field, value, expiry),
-            None => self.set(field, value, limits),
+    /// Changes a small hash in its form with expiries. If no expiry is left, it becomes a listpack again.
+    #[inline(never)]
+    fn edit_small_expiring(&mut self, edit: impl FnOnce(&mut SmallExpiring) -> bool) -> bool {
+        if let Form::Small(pairs) = &self.form {
+            self.form = Form::SmallExpiring(SmallExpiring::of_pairs(pairs));
         }
-    }
-
-    /// Sets or removes the expiry of a field, if the field exists.
-    pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
-        let Some(value) = self.get(field).map(|value| value.to_vec()) else { return };
-        match (expiry, &mut self.form) {
-            (Some(expiry), _) => _ = self.set_expiring(field, &value, expiry),
-            (None, Form::Large(map, expiring)) => {
-                remove_expiring(expiring, field);
-                map.insert(field, &value);
-            }
-            (None, Form::Small(_)) => {}
+        let Form::SmallExpiring(small) = &mut self.form else { unreachable!("the hash is small") };
+        let outcome = edit(small);
+        if small.earliest().is_none() {
+            self.form = Form::Small(small.to_pairs());
         }
-    }
-
-    /// Removes and returns the field with the earliest expiry, if that is before `now`.
-    pub fn pop_expired(&mut self, now: UnixMillis) -> Option<Box<[u8]>> {
-        let Form::Large(_, expiring) = &mut self.form else { return None };
-        let field: Box<[u8]> = expiring.as_ref()?.first_before(now)?.into();
-        remove_expiring(expiring, &field);
-        Some(field)
+        outcome
     }
 
     fn make_large(&mut self) {
-        let mut map = PackedMap::new();
-        for (field, value) in self.iter() {
-            map.insert(field.as_bytes(&mut Default::default()), value.as_bytes(&mut Default::default()));
-        }
-        self.form = Form::Large(Box::new(map), None);
+        let mut large = Hash::large();
+        self.scan_with_expiries(0, usize::MAX, &mut |field, value, expiry| {
+            large.store(field.as_bytes(&mut Default::default()), value.as_bytes(&mut Default::default()), expiry);
+        });
+        *self = large;
     }
 
     /// Defragments one part, for `Object::move_part`.
@@ -376,6 +464,10 @@ impl Hash {
         match &mut self.form {
             Form::Small(listpack) => {
                 listpack.move_blocks(mover);
+                false
+            }
+            Form::SmallExpiring(small) => {
+                small.move_blocks(mover);
                 false
             }
             Form::Large(map, expiring) => {
@@ -390,7 +482,7 @@ impl Share for Hash {
     fn share(&mut self) -> Self {
         match &mut self.form {
             Form::Large(map, expiring) => Hash { form: Form::Large(map.share(), expiring.as_mut().map(Share::share)) },
-            Form::Small(_) => self.clone(),
+            Form::Small(_) | Form::SmallExpiring(_) => self.clone(),
         }
     }
 }
@@ -414,6 +506,7 @@ fn find_field(listpack: &Listpack, field: &[u8]) -> Option<At> {
 #[derive(Clone)]
 pub enum HashIter<'a> {
     Small(listpack::Iter<'a>),
+    SmallExpiring(small_expiring::Iter<'a>),
     Large(packed_map::Iter<'a>),
     /// Leaves out the fields whose expiry is before this time.
     Expiring(Box<(packed_map::Iter<'a>, expiring::Iter<'a>)>, UnixMillis),
@@ -426,84 +519,14 @@ impl<'a> Iterator for HashIter<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         match self {
             HashIter::Small(elements) => Some((elements.next()?, elements.next()?)),
+            HashIter::SmallExpiring(records) => {
+                records.next().map(|(field, value, _)| (Element::Bytes(field), Element::Bytes(value)))
+            }
             HashIter::Large(pairs) => pairs.next().map(|(field, value)| (Element::Bytes(field), Element::Bytes(value))),
             HashIter::Expiring(both, now) => {
                 let (plain, expiring) = &mut **both;
                 let live = || expiring.find(|(.., expiry)| *expiry >= *now).map(|(field, value, _)| (field, value));
                 plain.next().or_else(live).map(|(field, value)| (Element::Bytes(field), Element::Bytes(value)))
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const LIMITS: HashLimits = HashLimits { entries: 3, value_bytes: 5 };
-
-    fn pairs(hash: &Hash) -> Vec<(Vec<u8>, Vec<u8>)> {
-        hash.iter().map(|(field, value)| (field.to_vec(), value.to_vec())).collect()
-    }
-
-    #[test]
-    fn a_small_hash_keeps_the_order_in_which_fields_came() {
-        let mut hash = Hash::default();
-        for (field, value) in [("b", "1"), ("a", "2"), ("b", "3"), ("10", "x")] {
-            hash.set(field.as_bytes(), value.as_bytes(), LIMITS);
-        }
-        let expected =
-            [("b", "3"), ("a", "2"), ("10", "x")].map(|(f, v)| (f.as_bytes().to_vec(), v.as_bytes().to_vec()));
-        assert_eq!((hash.encoding_name(), pairs(&hash)), ("listpack", expected.to_vec()));
-        assert!(hash.set(b"c", b"", LIMITS));
-        assert_eq!((hash.encoding_name(), hash.len()), ("hashtable", 4));
-    }
-
-    #[test]
-    fn room_is_made_before_too_much_is_set() {
-        let encoding_after = |parts: &[&'static str]| {
-            let mut hash = Hash::default();
-            hash.make_room(parts.iter().map(|part| part.as_bytes()), LIMITS);
-            hash.encoding_name()
-        };
-        assert_eq!(encoding_after(&["a", "1", "b", "2", "c", "12345"]), "listpack");
-        assert_eq!(encoding_after(&["a", "1", "a", "1", "a", "1", "a", "1"]), "hashtable");
-        assert_eq!(encoding_after(&["a", "123456"]), "hashtable");
-        assert_eq!(encoding_after(&["abcdef", ""]), "hashtable");
-    }
-
-    fn any_text() -> impl Strategy<Value = Vec<u8>> {
-        prop_oneof![
-            (-5i64..5).prop_map(|number| number.to_string().into_bytes()),
-            "[a-c]{0,2}".prop_map(String::into_bytes),
-            "[0-9]{4,7}".prop_map(String::into_bytes),
-        ]
-    }
-
-    proptest! {
-        #[test]
-        fn does_what_a_map_does_in_either_form(
-            steps in proptest::collection::vec((0u8..3, any_text(), any_text()), 0..60),
-        ) {
-            let (mut hash, mut model) = (Hash::default(), BTreeMap::new());
-            for (kind, field, value) in steps {
-                if kind > 0 {
-                    let new = model.insert(field.clone(), value.clone()).is_none();
-                    prop_assert_eq!(hash.set(&field, &value, LIMITS), new);
-                } else {
-                    prop_assert_eq!(hash.remove(&field), model.remove(&field).is_some());
-                }
-                prop_assert_eq!(hash.get(&field).map(|value| value.to_vec()), model.get(&field).cloned());
-                prop_assert_eq!(hash.contains(&field), model.contains_key(&field));
-                prop_assert_eq!((hash.len(), hash.is_empty()), (model.len(), model.is_empty()));
-                prop_assert_eq!(pairs(&hash).into_iter().collect::<BTreeMap<_, _>>(), model.clone());
-                let drawn = hash.random(&mut Random::new(model.len() as u64));
-                let is_there = drawn.map(|(field, value)| model.get(&field.to_vec()) == Some(&value.to_vec()));
-                prop_assert_eq!(is_there, (!model.is_empty()).then_some(true));
             }
         }
     }

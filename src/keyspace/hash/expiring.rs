@@ -1,4 +1,4 @@
-//! The fields of one hash that have an expiry. They are kept apart from the others, so that those pay nothing.
+//! The fields of one large hash that have an expiry. They are kept apart from the others, so that those pay nothing.
 //!
 //! ```text
 //! map     field -> value, expiry (6 bytes, little-endian)
@@ -18,7 +18,7 @@ pub const FIELD_EXPIRY_MAX: UnixMillis = UnixMillis((1 << (u64::BITS - HASH_BITS
 
 const HASH_BITS: u32 = 18;
 const HASH_MASK: u64 = (1 << HASH_BITS) - 1;
-const EXPIRY_BYTES: usize = 6;
+pub const EXPIRY_BYTES: usize = 6;
 /// A run of the order with more words is split.
 const RUN_WORDS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// A run grows by this many words at a time.
@@ -58,9 +58,9 @@ impl ExpiringFields {
         counts.take_while(|count| *count > 0).sum()
     }
 
-    /// Sets a field, and returns whether it is new. The expiry is brought into the range 1 to [`FIELD_EXPIRY_MAX`].
+    /// Sets a field, and returns whether it is new. The expiry is [`clamped`].
     pub fn insert(&mut self, field: &[u8], value: &[u8], expiry: UnixMillis) -> bool {
-        let expiry = expiry.clamp(UnixMillis(1), FIELD_EXPIRY_MAX);
+        let expiry = clamped(expiry);
         let before = self.get(field).map(|(_, before)| before);
         if before != Some(expiry) {
             if let Some(before) = before {
@@ -184,6 +184,11 @@ impl Share for ExpiringFields {
     fn share(&mut self) -> Self {
         ExpiringFields { map: self.map.share(), order: self.order.iter_mut().map(Share::share).collect() }
     }
+}
+
+/// Brings an expiry into the range that a hash can store: 1 to [`FIELD_EXPIRY_MAX`].
+pub fn clamped(expiry: UnixMillis) -> UnixMillis {
+    expiry.clamp(UnixMillis(1), FIELD_EXPIRY_MAX)
 }
 
 fn expiry_of(word: u64) -> UnixMillis {

@@ -24,7 +24,7 @@ impl<'a> LiveHash<'a> {
     /// How many fields there are. The count may be 0.
     #[inline]
     pub fn count(self) -> usize {
-        self.hash.len() - self.hash.expiring().map_or(0, |expiring| expiring.count_before(self.now))
+        self.hash.len() - self.hash.count_before(self.now)
     }
 
     /// The value of a field.
@@ -55,7 +55,7 @@ impl<'a> LiveHash<'a> {
 
     /// Whether [`LiveHash::random`] takes constant time. It does not in a listpack, or if most fields have expired.
     pub fn draws_quickly(self) -> bool {
-        self.hash.listpack().is_none() && self.count() * 2 >= self.hash.len()
+        self.hash.is_large() && self.count() * 2 >= self.hash.len()
     }
 
     /// Any field with its value, each as likely as the others.

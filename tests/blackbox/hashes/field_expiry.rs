@@ -109,7 +109,7 @@ fn the_spellings_of_either_peer_are_accepted() {
         ("HGETEX h FIELDS 1 a PXAT 4102444800001", "['1']"),
         ("HEXPIRETIME h FIELDS 1 a", "[:4102444801]"),
         ("HPEXPIREAT h 70368744177664 FIELDS 1 a", "-ERR invalid expire time in 'hpexpireat' command"),
-        ("OBJECT ENCODING h", "'hashtable'"),
+        ("OBJECT ENCODING h", "'listpackex'"),
     ];
     check(&mut Server::slotcore(&[]).connect(), &table);
 }
@@ -408,4 +408,46 @@ fn expiries_take_no_more_memory_than_in_valkey() {
     };
     let (ours, theirs) = (bytes_of(Kind::Slotcore), bytes_of(Kind::Valkey));
     assert!(ours[0] <= theirs[0] && ours[1] <= theirs[1], "{ours:?}, in Valkey {theirs:?}");
+}
+
+#[test]
+fn a_small_hash_with_expiries_stays_small_within_the_limits() {
+    let limits =
+        ["--hash-max-listpack-entries", "3", "--hash-max-listpack-value", "8", "--enable-debug-command", "yes"];
+    let table = [
+        ("HSET h 1 one b two", ":2"),
+        ("HPEXPIREAT h 4102444800002 FIELDS 1 b", "[:1]"),
+        ("HSETEX h PXAT 4102444800001 FIELDS 1 3 33", ":1"),
+        ("COPY h long", ":1"),
+        ("COPY h many", ":1"),
+        ("HSETEX long KEEPTTL FIELDS 1 b 123456789", ":1"),
+        ("HSET many d 4", ":1"),
+        ("OBJECT ENCODING long", "'hashtable'"),
+        ("OBJECT ENCODING many", "'hashtable'"),
+        ("DEBUG RELOAD", "+OK"),
+        ("OBJECT ENCODING h", "'listpackex'"),
+        ("OBJECT ENCODING long", "'hashtable'"),
+        ("OBJECT ENCODING many", "'hashtable'"),
+        ("HPEXPIRETIME h FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
+        ("HPEXPIRETIME long FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
+        ("HPEXPIRETIME many FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
+        ("HPERSIST h FIELDS 1 b", "[:1]"),
+        ("HDEL h 3", ":1"),
+        ("OBJECT ENCODING h", "'listpack'"),
+        ("HMGET h 1 b 3", "['one', 'two', nil]"),
+    ];
+    check(&mut Server::slotcore(&limits).connect(), &table);
+}
+
+#[test]
+fn an_expiry_adds_few_bytes_to_a_small_hash() {
+    let server = Server::slotcore(&[]);
+    let mut client = server.connect();
+    for count in [1, 5, 100] {
+        let pairs: String = (0..count).map(|number| format!(" field:{number} value:{number}")).collect();
+        client.must(&format!("HSET a{count}{pairs}"));
+        client.must(&format!("HSETEX b{count} EX 5000 FIELDS {count}{pairs}"));
+        let [plain, expiring] = ["a", "b"].map(|key| client.must(&format!("MEMORY USAGE {key}{count}")).integer());
+        assert!(expiring <= plain + 8 + 6 * count, "{count} fields: {expiring} bytes, without expiries {plain}");
+    }
 }

@@ -221,7 +221,7 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
                 _ if deletes => hash.remove(field),
                 Lifetime::Keep => hash.update(field, value, limits),
                 Lifetime::Persist => hash.set(field, value, limits),
-                Lifetime::Until(expiry) => hash.set_expiring(field, value, expiry),
+                Lifetime::Until(expiry) => hash.set_expiring(field, value, expiry, limits),
             };
         }
     });

@@ -69,7 +69,7 @@ impl Field<'_> {
     #[inline]
     pub fn add_to(&self, hash: &mut Hash, limits: HashLimits) -> bool {
         match self.expiry {
-            Some(expiry) => hash.set_expiring(&self.name, &self.value, expiry),
+            Some(expiry) => hash.set_expiring(&self.name, &self.value, expiry, limits),
             None => hash.set(&self.name, &self.value, limits),
         }
     }
@@ -116,6 +116,6 @@ fn of_fields(fields: &[Field<'_>], limits: HashLimits) -> Option<Hash> {
     if fields.iter().all(|field| field.expiry.is_none()) {
         return Hash::from_pairs(fields.iter().map(|field| (&*field.name, &*field.value)), limits);
     }
-    let mut hash = Hash::large();
+    let mut hash = if fields.len() as u64 > limits.entries { Hash::large() } else { Hash::default() };
     fields.iter().all(|field| field.add_to(&mut hash, limits)).then_some(hash)
 }

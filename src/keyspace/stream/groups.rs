@@ -9,18 +9,59 @@ use slab::Slab;
 
 use super::id::StreamId;
 use super::log::Log;
+use super::references::References;
 use crate::keyspace::defragmentation::Mover;
+
+/// Up to so many groups, asking each of them about an entry costs less than keeping an index.
+const UNINDEXED_GROUPS_MAX: usize = 8;
 
 /// The groups of a stream by name. Most streams have none: that takes no memory.
 #[derive(Clone, Debug, Default)]
-pub struct Groups {
-    #[expect(clippy::box_collection, reason = "three words more in every object, for groups that few streams have")]
-    by_name: Option<Box<BTreeMap<Box<[u8]>, Group>>>,
+pub struct Groups(Option<Box<Table>>);
+
+#[derive(Clone, Debug, Default)]
+struct Table {
+    by_name: BTreeMap<Box<[u8]>, Group>,
+    references: Option<Box<References>>,
+}
+
+/// Tells which groups of a stream still need an entry. The cost does not grow with the number of groups.
+pub struct Referrers<'a>(&'a Groups);
+
+impl<'a> Referrers<'a> {
+    /// The last id that all groups have read. [`StreamId::MAX`] if there is no group.
+    pub fn least_read(&self) -> StreamId {
+        let least = match self.index() {
+            Some(index) => index.least_read(),
+            None => self.0.iter().map(|(_, group)| group.last_id).min(),
+        };
+        least.unwrap_or(StreamId::MAX)
+    }
+
+    /// Whether an entry is pending in any group.
+    pub fn is_pending(&self, id: StreamId) -> bool {
+        match self.index() {
+            Some(index) => index.pending_in(id).next().is_some(),
+            None => self.0.iter().any(|(_, group)| group.pending.contains_key(&id)),
+        }
+    }
+
+    /// The names of the groups in which an entry is pending.
+    pub fn pending_in(&self, id: StreamId) -> Vec<&'a [u8]> {
+        match self.index() {
+            Some(index) => index.pending_in(id).collect(),
+            None => self.0.iter().filter(|(_, group)| group.pending.contains_key(&id)).map(|(name, _)| name).collect(),
+        }
+    }
+
+    fn index(&self) -> Option<&'a References> {
+        self.0.0.as_ref()?.references.as_deref()
+    }
 }
 
 impl Groups {
     pub fn len(&self) -> usize {
-        self.by_name.as_ref().map_or(0, |groups| groups.len())
+        self.0.as_ref().map_or(0, |table| table.by_name.len())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -28,58 +69,78 @@ impl Groups {
     }
 
     pub fn get(&self, name: &[u8]) -> Option<&Group> {
-        self.by_name.as_ref()?.get(name)
+        self.0.as_ref()?.by_name.get(name)
     }
 
     pub fn get_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
-        self.by_name.as_mut()?.get_mut(name)
+        let Table { by_name, references } = &mut **self.0.as_mut()?;
+        match references {
+            Some(references) => references.open(by_name, name),
+            None => by_name.get_mut(name),
+        }
     }
 
-    /// Groups in the order of their names, to be changed.
+    /// Groups in the order of their names, to be changed. Drops the index of references.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Group> {
-        self.by_name.iter_mut().flat_map(|groups| groups.values_mut())
+        self.0.iter_mut().flat_map(|table| {
+            if let Some(mut references) = table.references.take() {
+                references.update(&mut table.by_name);
+            }
+            table.by_name.values_mut()
+        })
     }
 
-    /// Like [`Groups::iter_mut`], with the names.
-    pub fn named_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Group)> {
-        self.by_name.iter_mut().flat_map(|groups| groups.iter_mut()).map(|(name, group)| (&**name, group))
-    }
-
-    /// Whether a group has yet to read or to acknowledge the entry with this id.
-    pub fn refer_to(&self, id: StreamId) -> bool {
-        self.iter().any(|(_, group)| id > group.last_id || group.pending.contains_key(&id))
+    /// Prepares questions about the references to entries. With many groups, the first call builds an index, in
+    /// O(N log N) for N pending entries.
+    pub fn referrers(&mut self) -> Referrers<'_> {
+        if let Some(Table { by_name, references }) = self.0.as_deref_mut() {
+            match references {
+                Some(references) => references.update(by_name),
+                None if by_name.len() > UNINDEXED_GROUPS_MAX => *references = Some(Box::new(References::of(by_name))),
+                None => {}
+            }
+        }
+        Referrers(self)
     }
 
     /// Groups in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Group)> {
-        self.by_name.iter().flat_map(|groups| groups.iter()).map(|(name, group)| (&**name, group))
+        self.0.iter().flat_map(|table| table.by_name.iter()).map(|(name, group)| (&**name, group))
     }
 
     /// Adds a group; false when there is one of this name.
     pub fn create(&mut self, name: &[u8], group: Group) -> bool {
-        let groups = self.by_name.get_or_insert_default();
-        if groups.contains_key(name) {
+        let Table { by_name, references } = &mut **self.0.get_or_insert_default();
+        if by_name.contains_key(name) {
             return false;
         }
-        groups.insert(name.into(), group);
+        if let Some(references) = references {
+            references.add(name, &group);
+        }
+        by_name.insert(name.into(), group);
         true
     }
 
     /// Takes a group out.
     pub fn remove(&mut self, name: &[u8]) -> Option<Group> {
-        self.by_name.as_mut()?.remove(name)
+        let Table { by_name, references } = &mut **self.0.as_mut()?;
+        let Some(references) = references else { return by_name.remove(name) };
+        references.update(by_name);
+        by_name.remove(name).inspect(|group| references.remove(name, group))
     }
 
     /// Bytes allocated, about.
     pub fn memory_bytes(&self) -> usize {
-        self.iter().map(|(name, group)| name.len() + group.memory_bytes()).sum()
+        let index = self.0.as_ref().and_then(|table| table.references.as_deref()).map_or(0, References::memory_bytes);
+        index + self.iter().map(|(name, group)| name.len() + group.memory_bytes()).sum::<usize>()
     }
 
     /// Copies all groups if `mover` picks one of their allocations. The nodes of a B-tree cannot move by themselves, so
     /// groups that are too large for one step stay.
     pub(super) fn move_blocks(&mut self, mover: &mut Mover<'_>) {
         const ITEMS_MAX: usize = 1024;
-        let Some(groups) = self.by_name.as_mut().filter(|groups| groups.len() <= ITEMS_MAX) else { return };
+        let Some(table) = self.0.as_mut().filter(|table| table.by_name.len() <= ITEMS_MAX) else { return };
+        let groups = &table.by_name;
         let items_count: usize =
             groups.values().map(|group| 1 + group.pending.len() + group.consumers.capacity()).sum();
         let mut picks = |name: &[u8], group: &Group| {
@@ -91,15 +152,18 @@ impl Groups {
                 })
         };
         if items_count <= ITEMS_MAX && groups.iter().any(|(name, group)| picks(name, group)) {
-            *groups = groups.clone();
+            *table = table.clone();
         }
         mover.spend(items_count);
     }
 
     /// Frees groups, for `Object::dismantle`.
     pub(super) fn dismantle(&mut self, budget: &mut usize) -> bool {
-        let Some(groups) = &mut self.by_name else { return true };
-        while let Some(mut first) = groups.first_entry() {
+        let Some(table) = &mut self.0 else { return true };
+        if table.references.as_mut().is_some_and(|references| !references.dismantle(budget)) {
+            return false;
+        }
+        while let Some(mut first) = table.by_name.first_entry() {
             if !first.get_mut().dismantle(budget) {
                 return false;
             }
@@ -181,6 +245,8 @@ pub struct Group {
     released: Released,
     /// The entries that have a consumer, by time of delivery. Only a group that XREADGROUP CLAIM reads has this index.
     by_time: Option<BTreeSet<(i64, StreamId)>>,
+    /// While the index of references has this group open: the ids that have entered or left `pending`.
+    changed: Option<Vec<StreamId>>,
 }
 
 impl Group {
@@ -257,6 +323,7 @@ impl Group {
         let id = self.by_name.remove(name)?;
         let (consumer, mut remains) = (self.consumers.remove(id.0 as usize), Group::default());
         let count = consumer.pending.len();
+        self.note_changed(consumer.pending.iter().copied());
         if count > 2 * (self.pending.len() - count + self.consumers.capacity()) {
             // It costs less to copy the entries that stay.
             let owned = self.consumers.iter().flat_map(|(_, other)| &other.pending);
@@ -321,8 +388,9 @@ impl Group {
 
     /// Makes `pending` what is known of an entry, and moves it to its consumer.
     pub fn assign(&mut self, id: StreamId, pending: Pending) {
-        if let Some(old) = self.pending.insert(id, pending) {
-            self.unlist(id, &old);
+        match self.pending.insert(id, pending) {
+            Some(old) => self.unlist(id, &old),
+            None => self.note_changed([id]),
         }
         if pending.is_released() {
             let number = self.released.by_number.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -345,7 +413,24 @@ impl Group {
     pub fn acknowledge(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
         self.unlist(id, &pending);
+        self.note_changed([id]);
         true
+    }
+
+    /// From now on, remembers the ids that become pending or cease to be.
+    pub(super) fn begin_noting_changes(&mut self) {
+        self.changed = Some(Vec::new());
+    }
+
+    /// Returns the ids since [`Group::begin_noting_changes`].
+    pub(super) fn end_noting_changes(&mut self) -> Vec<StreamId> {
+        self.changed.take().unwrap_or_default()
+    }
+
+    fn note_changed(&mut self, ids: impl IntoIterator<Item = StreamId>) {
+        if let Some(changed) = &mut self.changed {
+            changed.extend(ids);
+        }
     }
 
     /// Removes an entry from all lists but `pending`.

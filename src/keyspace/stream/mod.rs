@@ -1,5 +1,6 @@
 //! Streams: `log` has the entries, `groups` who reads them together; `node` is the byte format of Redis for entries that lie
-//! together, `id` what they are ordered by, `idempotency` what recognises a repeated XADD.
+//! together, `id` what they are ordered by, `idempotency` what recognises a repeated XADD, `references` which groups
+//! still need an entry.
 //!
 //! Called by the stream commands through [`Stream`], whose two halves may be borrowed apart: a group is changed while entries
 //! are read. Nothing here reads a clock; times come in with each call.
@@ -10,6 +11,7 @@ mod idempotency;
 mod log;
 mod node;
 mod nodes;
+mod references;
 
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::sharing::Share;
@@ -17,7 +19,7 @@ use crate::keyspace::sharing::Share;
 #[cfg(test)]
 mod tests;
 
-pub use groups::{Consumer, ConsumerId, Group, Groups, Pending};
+pub use groups::{Consumer, ConsumerId, Group, Groups, Pending, Referrers};
 pub use id::{IdText, StreamId};
 pub use idempotency::{Idempotency, Producer, Retention, id_of_content};
 pub use log::{Entry, Log, NODE_BYTES_MAX, NodeLimits, Threshold, Trim};

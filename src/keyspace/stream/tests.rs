@@ -385,3 +385,36 @@ fn a_consumer_with_most_entries_leaves_those_of_others_and_the_released_ones() {
     assert_eq!(group.longest_idle_first().map(|(id, _)| id).collect::<Vec<_>>(), [id(70), id(50)]);
     assert_eq!(group.pending().len(), 2);
 }
+
+#[test]
+fn the_index_of_references_follows_every_change_of_the_groups() {
+    for seed in 0..10 {
+        let (mut groups, mut random) = (Groups::default(), crate::base::random::Random::new(seed));
+        for _ in 0..2000 {
+            let (name, entry) = ([random.below(4 + 2 * seed) as u8], id(1 + random.below(12), 0));
+            match (random.below(12), groups.get_mut(&name)) {
+                (_, None) => assert!(groups.create(&name, Group::new(entry, None))),
+                (0, _) => assert!(groups.remove(&name).is_some()),
+                (1, Some(group)) => group.last_id = entry,
+                (2, Some(group)) => group.release(entry, 1),
+                (3, Some(group)) => _ = group.remove_consumer(&[random.below(2) as u8]),
+                (4..=7, Some(group)) => _ = group.acknowledge(entry),
+                (_, Some(group)) => {
+                    let (consumer, _) = group.consumer_or_new(&[random.below(2) as u8], 0);
+                    group.deliver(entry, consumer, 0);
+                }
+            }
+            if random.below(3) == 0 {
+                let asked = groups.clone();
+                let holders = asked.iter().filter(|(_, group)| group.pending().contains_key(&entry));
+                let expected: Vec<&[u8]> = holders.map(|(name, _)| name).collect();
+                let least_read = asked.iter().map(|(_, group)| group.last_id).min().unwrap_or(StreamId::MAX);
+                let referrers = groups.referrers();
+                let mut found = referrers.pending_in(entry);
+                found.sort_unstable();
+                assert_eq!(referrers.is_pending(entry), !expected.is_empty(), "seed {seed}");
+                assert_eq!((found, referrers.least_read()), (expected, least_read), "seed {seed}");
+            }
+        }
+    }
+}

@@ -4,6 +4,7 @@
 //! A core enters its ring once per turn, through libc's `syscall`. Callgrind writes a file there. So each file has the
 //! instructions of one turn: the time for which other clients would wait.
 
+mod growth;
 mod hops;
 mod requests;
 mod stalls;

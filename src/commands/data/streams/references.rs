@@ -2,6 +2,8 @@
 //!
 //! The journal gets the effects as XACK, XDEL and XTRIM, which Redis 7 and Valkey understand.
 
+use std::collections::BTreeMap;
+
 use super::{SHRINK, ids};
 use crate::base::number::parse_i64;
 use crate::config::NotifyFlags;
@@ -57,10 +59,9 @@ impl Removals {
         if policy == Policy::Keep {
             removals.trimmed_count = stream.log.trim(trim);
         } else {
-            let Stream { log, groups } = &*stream;
-            let least_read = groups.iter().map(|(_, group)| group.last_id).min();
-            let end = least_read.filter(|_| policy == Policy::Acknowledged).unwrap_or(StreamId::MAX);
-            let mut ids = log.ids_to_trim(trim, end, |id| policy == Policy::Delete || !groups.refer_to(id));
+            let (log, referrers) = (&stream.log, stream.groups.referrers());
+            let end = if policy == Policy::Acknowledged { referrers.least_read() } else { StreamId::MAX };
+            let mut ids = log.ids_to_trim(trim, end, |id| policy == Policy::Delete || !referrers.is_pending(id));
             let front = log.range(StreamId::MIN, end).zip(&ids).take_while(|(entry, id)| entry.id() == **id).count();
             if policy == Policy::Delete {
                 removals.remove_references(stream, &ids);
@@ -82,20 +83,30 @@ impl Removals {
     }
 
     fn remove_references(&mut self, stream: &mut Stream, ids: &[StreamId]) {
-        for (name, group) in stream.groups.named_mut() {
-            let acknowledged: Vec<StreamId> = ids.iter().copied().filter(|id| group.acknowledge(*id)).collect();
-            if !acknowledged.is_empty() {
-                self.acknowledged.push((name.to_vec(), acknowledged));
-            }
+        let referrers = stream.groups.referrers();
+        let mut by_group: BTreeMap<&[u8], Vec<StreamId>> = BTreeMap::new();
+        for id in ids {
+            referrers.pending_in(*id).into_iter().for_each(|name| by_group.entry(name).or_default().push(*id));
+        }
+        let first = self.acknowledged.len();
+        self.acknowledged.extend(by_group.into_iter().map(|(name, ids)| (name.to_vec(), ids)));
+        for (name, ids) in &self.acknowledged[first..] {
+            let group = stream.groups.get_mut(name).expect("a group that refers to an entry exists");
+            ids.iter().for_each(|id| _ = group.acknowledge(*id));
         }
     }
 
     /// Deletes an entry if the policy allows it, and returns the reply for its id.
     fn delete(&mut self, stream: &mut Stream, id: StreamId, policy: Policy) -> i64 {
         match policy {
-            Policy::Acknowledged if stream.groups.refer_to(id) => return STILL_REFERENCED,
+            Policy::Acknowledged => {
+                let referrers = stream.groups.referrers();
+                if id > referrers.least_read() || referrers.is_pending(id) {
+                    return STILL_REFERENCED;
+                }
+            }
             Policy::Delete => self.remove_references(stream, &[id]),
-            Policy::Acknowledged | Policy::Keep => {}
+            Policy::Keep => {}
         }
         if stream.log.delete([id].into_iter()) == 0 {
             return NOT_FOUND;
@@ -205,7 +216,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         group: Group::Stream,
         since: "8.2.0",
         summary: "Removes entries from a stream, with regard to the groups that refer to them.",
-        complexity: "O(1) for each entry, with DELREF or ACKED O(N) in the number of groups",
+        complexity: "O(1) for each entry, with DELREF O(N) in the number of groups in which it is pending",
         syntax: "key [KEEPREF | DELREF | ACKED] IDS <numids id [id ...]>",
         run: Run::OnKeys(xdelex),
     },
@@ -217,7 +228,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         group: Group::Stream,
         since: "8.2.0",
         summary: "Acknowledges entries for a group, and removes them from the stream.",
-        complexity: "O(1) for each entry, with DELREF or ACKED O(N) in the number of groups",
+        complexity: "O(1) for each entry, with DELREF O(N) in the number of groups in which it is pending",
         syntax: "key group [KEEPREF | DELREF | ACKED] IDS <numids id [id ...]>",
         run: Run::OnKeys(xackdel),
     },

@@ -31,6 +31,33 @@ fn sparse_pages_go_back_to_the_system_once_activedefrag_is_on() {
 }
 
 #[test]
+fn the_spare_capacity_of_large_values_hides_no_waste() {
+    let server = Server::slotcore(&["--active-defrag-threshold-lower", "5", "--active-defrag-ignore-bytes", "10mb"]);
+    let mut client = server.connect();
+    // APPEND doubles the capacity, and the second half is never written.
+    let grow = "redis.call('SETRANGE', 'large' .. i, 270000, v) redis.call('APPEND', 'large' .. i, v)";
+    for_each(&mut client, &format!("if i <= 400 then {grow} end redis.call('SET', i, v)"));
+    assert!(holds_within(SOON, || client.info_number("active_defrag_running") == 0));
+    let before_bytes = client.info_number("used_memory_rss");
+    for_each(&mut client, "if i % 5 > 0 then redis.call('DEL', i) end");
+    assert!(holds_within(SOON, || client.info_number("used_memory_rss") < before_bytes - (20 << 20)));
+}
+
+#[test]
+fn a_large_value_counts_as_the_pages_that_it_fills() {
+    let server = Server::slotcore(&["--enable-debug-command", "yes"]);
+    let mut client = server.connect();
+    // The first key of a core and of a slot allocates tables.
+    client.must("DEBUG POPULATE 1000 {tag}");
+    for bytes in [33_000, 66_000, 270_000, 530_000] {
+        let before_bytes = client.info_number("used_memory");
+        client.must(&format!("DEBUG POPULATE 100 {{tag}}{bytes} {bytes}"));
+        let each_bytes = (client.info_number("used_memory") - before_bytes) / 100;
+        assert!((bytes..bytes + 7000).contains(&each_bytes), "{bytes} bytes count as {each_bytes}");
+    }
+}
+
+#[test]
 fn the_memory_of_a_slot_counts_for_the_core_that_has_it() {
     let server = Server::slotcore(&["--cores", "2", "--active-cores", "1"]);
     let mut client = server.connect();

@@ -39,6 +39,9 @@ pub struct DefragDriver {
     /// The releaser is at work. The cores get `Order::Release` afterwards.
     awaits_releaser: bool,
     peak_bytes: u64,
+    /// The most that the used memory has exceeded the resident size since the last rounds. So much is allocated and was
+    /// never written, such as the spare capacity of large strings. It would hide as much waste.
+    untouched_bytes: u64,
     /// The last tick, and the last reading with its count of changes. Times are monotonic milliseconds.
     ticked_ms: u64,
     last_reading: (u64, u64),
@@ -78,7 +81,11 @@ impl Feature for DefragDriver {
             DefragMessage::Answer(outcome) => {
                 if own.machine.on_answer(outcome, core.facts.cores_count) {
                     let (reading, (core, own)) = (read(host), host.split::<Self>());
+                    let had_rounds = own.machine.effort_percent() > 0;
                     let order = own.machine.advance(reading, &core.config);
+                    if had_rounds && order.is_none() {
+                        own.untouched_bytes = 0;
+                    }
                     give(host, order);
                 }
             }
@@ -187,7 +194,9 @@ fn read(host: &mut impl Host) -> Option<Reading> {
     if !may_have_waste || !core.config.activedefrag || core.disk.loading || simulated::must_repeat() {
         return None;
     }
-    let waste_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?.saturating_sub(used_bytes);
+    let resident_bytes = system_memory::kib_line("/proc/self/status", "RssAnon:")?;
+    own.untouched_bytes = own.untouched_bytes.max(used_bytes.saturating_sub(resident_bytes)).min(used_bytes);
+    let waste_bytes = resident_bytes + own.untouched_bytes - used_bytes;
     Some(Reading {
         now_ms: core.clock.monotonic_us() / 1000,
         used_bytes,

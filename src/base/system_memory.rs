@@ -15,9 +15,9 @@ pub fn kib_line(path: &str, name: &str) -> Option<u64> {
     value.trim().trim_end_matches(" kB").parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The physical memory of the machine, in bytes.
+/// The physical memory of the machine, in bytes. The table comes first, because some containers show their limit there.
 pub fn machine_bytes() -> Option<u64> {
-    kib_line("/proc/meminfo", "MemTotal:")
+    kib_line("/proc/meminfo", "MemTotal:").or_else(|| Some(nix::sys::sysinfo::sysinfo().ok()?.ram_total()))
 }
 
 /// The lowest limit of this process's cgroup and of those above it, in bytes. `None` unless it is below the machine's memory.

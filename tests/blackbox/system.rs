@@ -12,7 +12,7 @@ use slotcore::config::{Config, DIRECTIVES, Origin};
 
 use crate::support::ports::free_port;
 use crate::support::server::fresh_dir;
-use crate::support::{Kind, Server, check, holds_within};
+use crate::support::{Kind, Server, check, holds_within, small_disk};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -102,4 +102,25 @@ fn the_password_variable_of_another_image_leaves_no_node_open_in_silence() {
 fn the_first_variable_of_an_env_file_with_a_byte_order_mark_counts() {
     let server = Server::slotcore_behind(&["env", "\u{feff}SLOTCORE_REQUIREPASS=secret\r"], &[]);
     check(&mut server.connect(), &[("AUTH secret", "+OK")]);
+}
+
+#[test]
+fn a_replica_without_proc_loads_from_memory_and_keeps_the_data() {
+    if !small_disk::can_be_mounted("a_replica_without_proc_loads_from_memory_and_keeps_the_data") {
+        return;
+    }
+    let primary = Server::slotcore(&["--repl-diskless-sync-delay", "0"]);
+    primary.connect().must("SET a 1");
+    let runner = small_disk::prefix("/proc".as_ref(), 4096);
+    let runner: Vec<&str> = runner.iter().map(String::as_str).collect();
+    let args = ["--repl-diskless-load", "swapdb", "--appendonly", "yes", "--maxmemory", "50%"];
+    let mut replica = Server::slotcore_behind(&runner, &args);
+    let mut client = replica.connect();
+    assert!(client.info_number("maxmemory") > 0);
+    client.must(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
+    assert!(holds_within(LIMIT, || client.info("master_link_status").as_deref() == Some("up")), "{}", replica.log());
+    assert!(!replica.log().contains("not in the AOF"), "{}", replica.log());
+    replica.restart();
+    let mut client = replica.connect();
+    assert!(holds_within(LIMIT, || client.line("GET a").to_string() == "'1'"), "{}", replica.log());
 }

@@ -12,7 +12,7 @@ use nix::unistd::{ForkResult, fork};
 /// Whether the system call that `attempt` makes is allowed here. `attempt` must change nothing that outlives its process, and do nothing
 /// but system calls. Must be called before the first thread is started.
 pub fn is_allowed(attempt: impl FnOnce() -> nix::Result<()>) -> bool {
-    !is_filtered() || matches!(run_in_child(attempt), Ok(WaitStatus::Exited(_, 0)))
+    !may_be_filtered() || matches!(run_in_child(attempt), Ok(WaitStatus::Exited(_, 0)))
 }
 
 /// Whether a filter ends the process that makes the system calls of `attempt`. Calls that merely fail are not fatal. The
@@ -22,7 +22,7 @@ pub fn is_fatal(attempt: fn()) -> bool {
         attempt();
         Ok(())
     };
-    is_filtered() && matches!(run_in_child(attempt), Ok(WaitStatus::Signaled(..)))
+    may_be_filtered() && matches!(run_in_child(attempt), Ok(WaitStatus::Signaled(..)))
 }
 
 /// Runs `attempt` in a child process, whose exit code is 1 if it fails.
@@ -42,8 +42,8 @@ fn run_in_child(attempt: impl FnOnce() -> nix::Result<()>) -> nix::Result<WaitSt
     }
 }
 
-/// Whether system calls of this process are filtered at all.
-fn is_filtered() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+/// Whether system calls of this process may be filtered. Without `/proc`, it must assume so.
+fn may_be_filtered() -> bool {
+    let Ok(status) = std::fs::read_to_string("/proc/self/status") else { return true };
     status.lines().any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2"))
 }

@@ -229,17 +229,23 @@ impl Folder {
     }
 
     /// Makes a snapshot that a primary has sent the base, in place of all files. Returns new files for `writers` cores,
-    /// in their order. `snapshot` stays where it is.
+    /// in their order. The snapshot stays where it is: at `path`, or in memory. `open` gives its bytes.
     ///
     /// # Errors
     /// A line for the log. The manifest is as it was, or names the new base.
-    pub fn begin_with_snapshot(&mut self, snapshot: &Path, writers: usize) -> Result<Vec<AppendFile>, String> {
+    pub fn begin_with_snapshot(
+        &mut self,
+        path: Option<&Path>,
+        open: impl FnOnce() -> io::Result<File>,
+        writers: usize,
+    ) -> Result<Vec<AppendFile>, String> {
         let cores: Vec<CoreId> = (0..writers).map(CoreId::new).collect();
         let written = self.path.join(self.temporary_name("sync", 0));
         let done = self.attempt(|folder| {
             // A snapshot in memory, or on another file system, must be copied.
-            fs::hard_link(snapshot, &written)
-                .or_else(|_| io::copy(&mut File::open(snapshot)?, &mut File::create(&written)?).map(drop))?;
+            if path.is_none_or(|path| fs::hard_link(path, &written).is_err()) {
+                io::copy(&mut open()?, &mut File::create(&written)?)?;
+            }
             File::open(&written)?.sync_all()?;
             let base = folder.place_base(&written)?;
             folder.add(&cores, Some(base), folder.last_increment + 1)

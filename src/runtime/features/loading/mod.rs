@@ -43,7 +43,7 @@ use plan::Source;
 pub use job::{Prepared, Reading};
 pub use parcel::Inbox;
 pub use part::KeyRules;
-pub use plan::Plan;
+pub use plan::{Location, Plan};
 
 /// What the cores tell each other about loading.
 pub enum LoadingMessage {

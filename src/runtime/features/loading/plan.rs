@@ -1,8 +1,9 @@
 //! What there is to load: which files, in which order. Looks at the folder and its manifest, not at the data.
 
-use std::fs;
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Seek};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::base::folder::reason;
 use crate::config::Config;
@@ -18,10 +19,36 @@ pub enum Source {
     AppendOnly,
 }
 
+/// Where the bytes of a file are.
+#[derive(Clone, Debug)]
+pub enum Location {
+    Path(PathBuf),
+    /// An anonymous file in memory (`repl-diskless-load`).
+    Memory(Arc<File>),
+}
+
+impl Location {
+    /// `None` for a file in memory.
+    pub fn path(&self) -> Option<&Path> {
+        if let Location::Path(path) = self { Some(path) } else { None }
+    }
+
+    /// Opens the file for reading from its first byte. A file in memory can have only one reader at a time.
+    ///
+    /// # Errors
+    /// Those of the system.
+    pub fn open(&self) -> io::Result<File> {
+        match self {
+            Location::Path(path) => File::open(path),
+            Location::Memory(file) => file.try_clone().and_then(|mut file| file.rewind().map(|()| file)),
+        }
+    }
+}
+
 /// One file.
 #[derive(Clone, Debug)]
 pub struct PlannedFile {
-    pub path: PathBuf,
+    pub location: Location,
     /// As the log calls it.
     pub name: String,
     pub bytes: u64,
@@ -54,12 +81,12 @@ pub struct Afterwards {
 impl Plan {
     /// A snapshot that was received from a primary. A file takes the place of `dbfilename`, unless nothing is kept on disk here and
     /// `rdb-del-sync-files` says so.
-    pub fn received(path: PathBuf, bytes: u64, is_file: bool, config: &Config) -> Plan {
-        let name = path.display().to_string();
+    pub fn received(location: Location, bytes: u64, config: &Config) -> Plan {
+        let name = location.path().map_or_else(|| "in memory".to_owned(), |path| path.display().to_string());
         let keeps_nothing = config.rdb_del_sync_files && config.save.is_empty() && !config.appendonly;
         let becomes = (!keeps_nothing).then(|| PathBuf::from(&config.dir).join(&config.dbfilename));
-        let file = PlannedFile { path: path.clone(), name, bytes, sequence: None, writer: None, may_be_cut: false };
-        let afterwards = is_file.then_some(Afterwards { path, becomes });
+        let afterwards = location.path().map(|path| Afterwards { path: path.to_owned(), becomes });
+        let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
         Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards }
     }
 
@@ -75,8 +102,8 @@ impl Plan {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(format!("Fatal error: can't open the RDB file {name} for reading: {error}")),
         };
-        let path = PathBuf::from(&name);
-        let file = PlannedFile { path, name, bytes, sequence: None, writer: None, may_be_cut: false };
+        let location = Location::Path(PathBuf::from(&name));
+        let file = PlannedFile { location, name, bytes, sequence: None, writer: None, may_be_cut: false };
         Ok(Some(Plan { source: Source::Snapshot, files: vec![file], total_bytes: bytes, afterwards: None }))
     }
 
@@ -97,7 +124,8 @@ impl Plan {
             let (path, name) = (folder.path_of(entry), shown(&entry.name));
             let found = fs::metadata(&path)
                 .map_err(|error| format!("Unable to obtain the AOF file {name} length. stat: {}", reason(&error)))?;
-            Ok(PlannedFile { path, name, bytes: found.len(), sequence, writer, may_be_cut: !has_increments })
+            let location = Location::Path(path);
+            Ok(PlannedFile { location, name, bytes: found.len(), sequence, writer, may_be_cut: !has_increments })
         });
         let mut files = files.collect::<Result<Vec<PlannedFile>, String>>()?;
         let is_empty: Vec<bool> =

@@ -5,7 +5,7 @@
 //! after, which is all that the order of a file says.
 
 use std::borrow::Cow;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -117,13 +117,15 @@ impl FileReader {
     fn take_up_folder(&mut self, loaded: &[PlannedFile]) -> Result<(), Failure> {
         let Some((mut folder, writers)) = self.folder.take() else { return Ok(()) };
         let files = match loaded {
-            [snapshot] if self.is_of_snapshot() => match folder.begin_with_snapshot(&snapshot.path, writers) {
-                Ok(files) => files,
-                Err(line) => {
-                    tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
-                    return Ok(());
+            [snapshot] if self.is_of_snapshot() => {
+                match folder.begin_with_snapshot(snapshot.location.path(), || snapshot.location.open(), writers) {
+                    Ok(files) => files,
+                    Err(line) => {
+                        tracing::warn!("The master's data are not in the AOF until it has been rewritten: {line}");
+                        return Ok(());
+                    }
                 }
-            },
+            }
             _ => folder.begin(writers, &self.found).map_err(Failure::Fatal)?,
         };
         self.dealer.shared.leave_folder(folder, files);
@@ -131,7 +133,9 @@ impl FileReader {
     }
 
     fn snapshot(&mut self, file: &PlannedFile) -> Result<(), Failure> {
-        let opened = File::open(&file.path)
+        let opened = file
+            .location
+            .open()
             .map_err(|error| format!("Fatal error: can't open the RDB file {} for reading: {error}", file.name));
         let mut window = Window::new(opened.map_err(Failure::Fatal)?, &file.name);
         fill(&mut window, 0, file)?;
@@ -143,7 +147,9 @@ impl FileReader {
             return Ok(());
         }
         let begun = Instant::now();
-        let opened = File::open(&file.path)
+        let opened = file
+            .location
+            .open()
             .map_err(|error| format!("Fatal error: can't open the append log file {} for reading: {error}", file.name));
         let mut window = Window::new(opened.map_err(Failure::Fatal)?, &file.name);
         fill(&mut window, 0, file)?;
@@ -552,7 +558,8 @@ impl FileReader {
 }
 
 fn trim(file: &PlannedFile, whole_bytes: u64) -> Result<(), Failure> {
-    let opened = OpenOptions::new().write(true).open(&file.path);
+    let path = file.location.path().expect("append-only files are on disk");
+    let opened = OpenOptions::new().write(true).open(path);
     let trimmed = opened.and_then(|opened| opened.set_len(whole_bytes).and_then(|()| opened.sync_all()));
     trimmed.map_err(|error| Failure::Fatal(format!("Error truncating the AOF file {}: {error}", file.name)))
 }

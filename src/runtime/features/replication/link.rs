@@ -8,7 +8,6 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -24,6 +23,7 @@ use crate::engine::core::MemoryFigures;
 use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
+use crate::runtime::features::loading::Location;
 use crate::runtime::features::retired::Retired;
 use crate::runtime::io::wake::Waker;
 use crate::runtime::net::tcp;
@@ -91,9 +91,7 @@ pub struct Made {
 
 /// The primary's data, and the link over which the rest comes.
 pub struct Received {
-    pub path: PathBuf,
-    /// What keeps a file of memory alive; the path leads to it.
-    pub memory: Option<File>,
+    pub location: Location,
     pub bytes: u64,
     /// Their end was known by a mark: the primary waits to hear that they have come.
     pub by_mark: bool,
@@ -128,8 +126,8 @@ pub struct PrimaryAttempt {
 impl Received {
     /// Nobody wants the data any more.
     pub fn discard(&self) {
-        if self.memory.is_none() {
-            let _ = fs::remove_file(&self.path);
+        if let Some(path) = self.location.path() {
+            let _ = fs::remove_file(path);
         }
     }
 }
@@ -241,13 +239,12 @@ impl Attempt {
                         }
                     };
                     let (bytes, link) = (target.bytes, peer.into_made()?);
-                    let (path, memory) = match self.settings.in_memory {
-                        true => (format!("/proc/self/fd/{}", target.file.as_raw_fd()).into(), Some(target.file)),
-                        false => (self.temporary.clone(), None),
+                    let location = match self.settings.in_memory {
+                        true => Location::Memory(Arc::new(target.file)),
+                        false => Location::Path(self.temporary.clone()),
                     };
                     return Ok(Report::Received(Box::new(Received {
-                        path,
-                        memory,
+                        location,
                         bytes,
                         by_mark,
                         libraries,

@@ -273,7 +273,7 @@ fn load_received(host: &mut impl Host) {
     }
     let is_ready = !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
-    let plan = Plan::received(received.path.clone(), received.bytes, received.memory.is_none(), &host.core().config);
+    let plan = Plan::received(received.location.clone(), received.bytes, &host.core().config);
     step(host, |machines, cx| machines.following.begin_loading(cx));
     tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
     match loading::load_primarys(host, plan) {

@@ -5,22 +5,42 @@
 //! 11000000  22221111  33333322     digits: the register that the bit belongs to
 //! ```
 
-use super::REGISTERS;
+use super::{REGISTERS, Registers};
 
 const REGISTER_BITS: usize = 6;
 const REGISTER_MAX: u8 = (1 << REGISTER_BITS) - 1;
-/// Four registers take three bytes.
-const GROUP_BYTES: usize = 3;
+/// Eight registers take six bytes.
+const GROUP_BYTES: usize = 6;
+/// Three steps spread a group over the eight bytes of a word. Each halves the runs of bits, and moves the upper halves up.
+/// A step has the mask of the lower halves, their width, and the gap that it opens.
+const STEPS: [(u64, u32, u32); 3] = [(0xff_ffff, 24, 8), (0x0fff_0000_0fff, 12, 4), (0x003f_003f_003f_003f, 6, 2)];
 
 pub(super) const DENSE_REGISTERS_BYTES: usize = REGISTERS * REGISTER_BITS / 8;
 
+/// Raises `registers` to the packed values.
+pub(super) fn merge_into(registers: &mut Registers, packed: &[u8]) {
+    let mut values = [0; REGISTERS];
+    for (eight, &[a, b, c, d, e, f]) in values.as_chunks_mut().0.iter_mut().zip(packed.as_chunks::<GROUP_BYTES>().0) {
+        let group = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+        *eight =
+            STEPS.iter().fold(group, |word, (low, bits, gap)| word & low | (word & low << bits) << gap).to_le_bytes();
+    }
+    registers.iter_mut().zip(&values).for_each(|(old, new)| *old = (*old).max(*new));
+}
+
+/// Overwrites all packed values. Those of `registers` must fit six bits.
+pub(super) fn set_all(packed: &mut [u8], registers: &Registers) {
+    for (group, eight) in packed.as_chunks_mut::<GROUP_BYTES>().0.iter_mut().zip(registers.as_chunks().0) {
+        let join = |word: u64, (low, bits, gap): &(u64, u32, u32)| word & low | word >> gap & low << bits;
+        group.copy_from_slice(&STEPS.iter().rfold(u64::from_le_bytes(*eight), join).to_le_bytes()[..GROUP_BYTES]);
+    }
+}
+
 /// All values in their order.
-pub(super) fn values(packed: &[u8]) -> impl Iterator<Item = u8> + '_ {
-    let (groups, _) = packed.as_chunks::<GROUP_BYTES>();
-    groups.iter().flat_map(|[first, second, third]| {
-        let group = u32::from_le_bytes([*first, *second, *third, 0]);
-        [0, 6, 12, 18].map(|shift| (group >> shift) as u8 & REGISTER_MAX)
-    })
+pub(super) fn values(packed: &[u8]) -> Registers {
+    let mut registers = [0; REGISTERS];
+    merge_into(&mut registers, packed);
+    registers
 }
 
 /// The bytes that a register lies in, as one number, and how far from its right end. The last one has no second byte
@@ -71,7 +91,10 @@ mod tests {
                 *value = random.next_u32() as u8 & REGISTER_MAX;
                 set(&mut packed, index, *value);
             }
-            assert!(values(&packed).eq(expected.iter().copied()));
+            assert_eq!(values(&packed)[..], expected[..]);
+            let mut again = vec![0xff; DENSE_REGISTERS_BYTES];
+            set_all(&mut again, &values(&packed));
+            assert_eq!(again, packed);
             assert!((0..REGISTERS).all(|index| get(&packed, index) == expected[index]));
         }
     }

@@ -1,7 +1,7 @@
 //! From registers to a number: the improved estimator of Otmar Ertl, "New cardinality estimation algorithms for
 //! HyperLogLog sketches" (arXiv:1702.01284), which Redis uses.
 
-use super::{REGISTERS, RUN_BITS};
+use super::{REGISTERS, RUN_BITS, Registers};
 
 /// Half the inverse of the natural logarithm of 2: the limit of the estimator's factor for many registers.
 const ALPHA: f64 = 0.721_347_520_444_481_7;
@@ -16,6 +16,16 @@ impl Default for Histogram {
 }
 
 impl Histogram {
+    /// Counts values that are below 64.
+    pub(super) fn of(registers: &Registers) -> Histogram {
+        // Neighbours often have the same value. With counters of their own, one increment need not wait for the last.
+        let mut lanes = [[0; 64]; 8];
+        for eight in registers.as_chunks::<8>().0 {
+            lanes.iter_mut().zip(eight).for_each(|(counts, value)| counts[usize::from(value % 64)] += 1);
+        }
+        Histogram(std::array::from_fn(|value| lanes.iter().map(|counts| counts[value]).sum()))
+    }
+
     /// `value` is below 64.
     pub(super) fn add(&mut self, value: u8, registers_count: u32) {
         self.0[usize::from(value)] += registers_count;

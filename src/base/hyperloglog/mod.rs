@@ -141,6 +141,12 @@ fn raise(bytes: &mut Vec<u8>, index: usize, value: u8, sparse_max_bytes: u64) ->
 /// # Errors
 /// `Damaged`; some registers may have been raised.
 pub fn raise_all(bytes: &mut Vec<u8>, registers: &Registers, sparse_max_bytes: u64) -> Result<(), Damaged> {
+    if let (Encoding::Dense, packed) = split(bytes) {
+        let mut raised = *registers;
+        dense::merge_into(&mut raised, packed);
+        dense::set_all(&mut bytes[HEADER_BYTES..], &raised);
+        return Ok(());
+    }
     for (index, value) in registers.iter().enumerate().filter(|(_, value)| **value != 0) {
         raise(bytes, index, *value, sparse_max_bytes)?;
     }
@@ -154,11 +160,13 @@ pub fn raise_all(bytes: &mut Vec<u8>, registers: &Registers, sparse_max_bytes: u
 pub fn merge_into(registers: &mut Registers, bytes: &[u8]) -> Result<(), Damaged> {
     match split(bytes) {
         (Encoding::Dense, packed) => {
-            registers.iter_mut().zip(dense::values(packed)).for_each(|(old, new)| *old = (*old).max(new));
+            dense::merge_into(registers, packed);
             Ok(())
         }
         (Encoding::Sparse, runs) => sparse::for_each_run(runs, |range, value| {
-            registers[range].iter_mut().for_each(|old| *old = (*old).max(value))
+            if value != 0 {
+                registers[range].iter_mut().for_each(|old| *old = (*old).max(value));
+            }
         }),
     }
 }
@@ -168,21 +176,19 @@ pub fn merge_into(registers: &mut Registers, bytes: &[u8]) -> Result<(), Damaged
 /// # Errors
 /// `Damaged`.
 pub fn count(bytes: &[u8]) -> Result<i64, Damaged> {
-    let mut histogram = estimate::Histogram::default();
     match split(bytes) {
-        (Encoding::Dense, packed) => dense::values(packed).for_each(|value| histogram.add(value, 1)),
+        (Encoding::Dense, packed) => Ok(count_merged(&dense::values(packed))),
         (Encoding::Sparse, runs) => {
+            let mut histogram = estimate::Histogram::default();
             sparse::for_each_run(runs, |range, value| histogram.add(value, range.len() as u32))?;
+            Ok(histogram.estimate())
         }
     }
-    Ok(histogram.estimate())
 }
 
 /// About how many different elements were added to what was merged into `registers`.
 pub fn count_merged(registers: &Registers) -> i64 {
-    let mut histogram = estimate::Histogram::default();
-    registers.iter().for_each(|value| histogram.add(*value, 1));
-    histogram.estimate()
+    estimate::Histogram::of(registers).estimate()
 }
 
 /// Do the runs of a sparse one add up? A dense one is never damaged.
@@ -214,7 +220,7 @@ pub fn make_dense(bytes: &mut Vec<u8>) -> Result<bool, Damaged> {
 
 /// The values of the registers in their order, of a dense one.
 pub fn register_values(bytes: &[u8]) -> impl Iterator<Item = u8> + '_ {
-    dense::values(&bytes[HEADER_BYTES..])
+    dense::values(&bytes[HEADER_BYTES..]).into_iter()
 }
 
 /// The runs of a sparse one in PFDEBUG DECODE's notation.

@@ -11,6 +11,7 @@ use super::id::StreamId;
 use super::log::Log;
 use super::references::References;
 use crate::keyspace::defragmentation::Mover;
+use crate::keyspace::object::extrapolate;
 
 /// Up to so many groups, asking each of them about an entry costs less than keeping an index.
 const UNINDEXED_GROUPS_MAX: usize = 8;
@@ -129,10 +130,11 @@ impl Groups {
         by_name.remove(name).inspect(|group| references.remove(name, group))
     }
 
-    /// Bytes allocated, about.
-    pub fn memory_bytes(&self) -> usize {
+    /// Bytes allocated, about. The first `samples` groups, and as many consumers of each, stand for the others.
+    pub fn memory_bytes(&self, samples: usize) -> usize {
         let index = self.0.as_ref().and_then(|table| table.references.as_deref()).map_or(0, References::memory_bytes);
-        index + self.iter().map(|(name, group)| name.len() + group.memory_bytes()).sum::<usize>()
+        let groups = self.iter().map(|(name, group)| (1, name.len() + group.memory_bytes(samples)));
+        index + extrapolate(groups, self.len(), samples)
     }
 
     /// Copies all groups if `mover` picks one of their allocations. The nodes of a B-tree cannot move by themselves, so
@@ -446,9 +448,9 @@ impl Group {
     }
 
     /// Bytes allocated, about: both orders of pending entries with the maps' spare places.
-    fn memory_bytes(&self) -> usize {
+    fn memory_bytes(&self, samples: usize) -> usize {
         let pending = self.pending.len() * (2 * size_of::<StreamId>() + size_of::<Pending>()) * 3 / 2;
-        let names: usize = self.by_name.keys().map(|name| 2 * name.len()).sum();
+        let names = extrapolate(self.by_name.keys().map(|name| (1, 2 * name.len())), self.by_name.len(), samples);
         let consumers = self.by_name.len() * (size_of::<Consumer>() + size_of::<(Box<[u8]>, ConsumerId)>() * 3 / 2);
         let ordered_count = 2 * self.released.numbers.len() + self.by_time.as_ref().map_or(0, BTreeSet::len);
         size_of::<Group>() + pending + names + consumers + ordered_count * size_of::<(i64, StreamId)>() * 3 / 2

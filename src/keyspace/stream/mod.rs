@@ -40,7 +40,7 @@ impl Stream {
 
     /// Bytes allocated; see `Object::memory_bytes`.
     pub fn memory_bytes(&self, samples: usize) -> usize {
-        size_of::<Log>() + self.log.memory_bytes(samples) + self.groups.memory_bytes()
+        size_of::<Log>() + self.log.memory_bytes(samples) + self.groups.memory_bytes(samples)
     }
 
     /// Allocations, about, without a look at all of them: the first group stands for the others.

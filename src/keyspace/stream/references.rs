@@ -84,9 +84,10 @@ impl References {
         self.pending.range((id, 0)..=(id, usize::MAX)).map(|(_, number)| &*self.groups[*number].0)
     }
 
-    /// Bytes allocated, about, with the spare places of the B-trees.
+    /// Bytes allocated, about, with the spare places of the B-trees. The first name stands for all.
     pub fn memory_bytes(&self) -> usize {
-        let names: usize = self.numbers.keys().map(|name| 2 * (name.len() + size_of::<(Box<[u8]>, StreamId)>())).sum();
+        let name_bytes = self.numbers.keys().next().map_or(0, |name| name.len() + size_of::<(Box<[u8]>, StreamId)>());
+        let names = 2 * self.numbers.len() * name_bytes;
         size_of::<Self>() + names + (self.last_ids.len() + self.pending.len()) * size_of::<(StreamId, usize)>() * 3 / 2
     }
 

@@ -47,6 +47,7 @@ fn removing_entries_costs_the_same_with_many_groups() {
             "XDELEX s DELREF IDS 1 3-@",
             "XTRIM s MINID 4-@ DELREF",
             "XADD s MAXLEN 1 ACKED 5-@ f v",
+            "MEMORY USAGE s",
         ],
     );
 }

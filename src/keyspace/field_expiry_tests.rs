@@ -25,7 +25,7 @@ fn scanned(hash: &Hash, count: usize) -> Model {
 
 #[test]
 fn a_hash_with_expiries_behaves_as_a_map() {
-    // With the lowest seeds, a hash has so few fields that it stays small.
+    // With the lowest seeds, a hash has so few fields that it stays small or tiny.
     for seed in 0..20 {
         let (mut hash, mut model, mut random) = (Hash::default(), Model::new(), Random::new(seed));
         for step in 0..600_u64 {

@@ -4,7 +4,8 @@
 //! that adds: the keyspace knows no configuration.
 //!
 //! While a field has an expiry, a small hash is a row of records (`small_expiring`). A large one keeps such fields
-//! apart (`expiring`). A `Hash` knows no clock and shows all fields. Clients see it through [`LiveHash`].
+//! apart (`expiring`). That takes some hundred bytes, so a tiny hash with an expiry has records whatever the limits say.
+//! A `Hash` knows no clock and shows all fields. Clients see it through [`LiveHash`].
 
 mod expiring;
 mod live;
@@ -27,6 +28,9 @@ use crate::base::random::Random;
 
 /// A listpack does not grow beyond this, whatever the settings say.
 pub(super) const LISTPACK_MAX_BYTES: usize = 1 << 30;
+/// A hash with at most so many fields, and so many bytes in its fields and values, is tiny.
+const TINY_FIELDS_MAX: usize = 16;
+const TINY_BYTES_MAX: usize = 4096;
 
 /// When a hash leaves its small form.
 #[derive(Clone, Copy, Debug)]
@@ -113,8 +117,8 @@ impl Hash {
     pub fn encoding_name(&self) -> &'static str {
         match &self.form {
             Form::Small(_) => "listpack",
-            Form::SmallExpiring(_) => "listpackex",
-            Form::Large(..) => "hashtable",
+            Form::SmallExpiring(small) if !small.has_outgrown() => "listpackex",
+            Form::SmallExpiring(_) | Form::Large(..) => "hashtable",
         }
     }
 
@@ -391,6 +395,7 @@ impl Hash {
     pub fn set_expiry(&mut self, field: &[u8], expiry: Option<UnixMillis>) {
         if let Some(value) = self.get(field).map(|value| value.to_vec()) {
             self.store(field, &value, expiry);
+            self.compact_if_tiny();
         }
     }
 
@@ -405,26 +410,35 @@ impl Hash {
         Some(field)
     }
 
-    /// As [`Hash::store`], and makes the hash large if it exceeds the limits.
+    /// As [`Hash::store`], and chooses the form that the limits and the size of the hash ask for.
     #[inline(never)]
     fn set_within(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>, limits: HashLimits) -> bool {
         let total_bytes = match &self.form {
             Form::Small(listpack) => listpack.total_bytes(),
             Form::SmallExpiring(small) => small.memory_bytes(),
-            Form::Large(..) => return self.store(field, value, expiry),
+            Form::Large(..) => {
+                let is_new = self.store(field, value, expiry);
+                self.compact_if_tiny();
+                return is_new;
+            }
         };
-        let longest = field.len().max(value.len()) as u64;
-        if longest > limits.value_bytes || total_bytes + field.len() + value.len() > LISTPACK_MAX_BYTES {
+        let longest = field.len().max(value.len());
+        let is_too_long = longest as u64 > limits.value_bytes;
+        if is_too_long && longest > TINY_BYTES_MAX || total_bytes + field.len() + value.len() > LISTPACK_MAX_BYTES {
             self.make_large();
         }
         let is_new = self.store(field, value, expiry);
-        if !self.is_large() && self.len() as u64 > limits.entries {
-            self.make_large();
+        let had_outgrown = matches!(&self.form, Form::SmallExpiring(small) if small.has_outgrown());
+        if !self.is_large() && (had_outgrown || is_too_long || self.len() as u64 > limits.entries) {
+            match (self.is_tiny(), &mut self.form) {
+                (true, Form::SmallExpiring(small)) => small.mark_outgrown(),
+                _ => self.make_large(),
+            }
         }
         is_new
     }
 
-    /// Sets the value and the expiry of a field, and returns whether the field is new. A small hash stays small.
+    /// Sets the value and the expiry of a field, and returns whether the field is new. Looks at no limits.
     fn store(&mut self, field: &[u8], value: &[u8], expiry: Option<UnixMillis>) -> bool {
         let Form::Large(map, expiring) = &mut self.form else {
             return self.edit_small_expiring(|small| small.insert(field, value, expiry));
@@ -437,7 +451,7 @@ impl Hash {
         expiring.get_or_insert_default().insert(field, value, expiry) && !was_plain
     }
 
-    /// Changes a small hash in its form with expiries. If no expiry is left, it becomes a listpack again.
+    /// Changes a small hash in its form with expiries. If no expiry is left, it gets its plain form again.
     #[inline(never)]
     fn edit_small_expiring(&mut self, edit: impl FnOnce(&mut SmallExpiring) -> bool) -> bool {
         if let Form::Small(pairs) = &self.form {
@@ -445,10 +459,30 @@ impl Hash {
         }
         let Form::SmallExpiring(small) = &mut self.form else { unreachable!("the hash is small") };
         let outcome = edit(small);
-        if small.earliest().is_none() {
-            self.form = Form::Small(small.to_pairs());
+        match small.earliest() {
+            None if small.has_outgrown() => self.make_large(),
+            None => self.form = Form::Small(small.to_pairs()),
+            Some(_) => {}
         }
         outcome
+    }
+
+    fn is_tiny(&self) -> bool {
+        let bytes_of = |element: Element<'_>| element.as_bytes(&mut Default::default()).len();
+        self.len() <= TINY_FIELDS_MAX
+            && self.iter().map(|(field, value)| bytes_of(field) + bytes_of(value)).sum::<usize>() <= TINY_BYTES_MAX
+    }
+
+    /// Turns a large hash that has expiries into records, if it is tiny.
+    fn compact_if_tiny(&mut self) {
+        if matches!(self.form, Form::Large(_, Some(_))) && self.is_tiny() {
+            let mut small = SmallExpiring::of_pairs(&Listpack::new());
+            self.scan_with_expiries(0, usize::MAX, &mut |field, value, expiry| {
+                small.insert(field.as_bytes(&mut Default::default()), value.as_bytes(&mut Default::default()), expiry);
+            });
+            small.mark_outgrown();
+            self.form = Form::SmallExpiring(small);
+        }
     }
 
     fn make_large(&mut self) {

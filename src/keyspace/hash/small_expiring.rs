@@ -1,11 +1,13 @@
 //! A small hash in which some fields have an expiry: records in one allocation, without spare room.
 //!
 //! ```text
-//! hash     count of records (4 bytes, little-endian), records
-//! record   expiry (6 bytes, little-endian), length of the field, length of the value, field, value
-//! length   7 bits a byte, the lowest first. The high bit says that another byte follows
+//! hash     header (4 bytes, little-endian), records
+//! header   2 x count of records + 1 if the hash has outgrown the limits of a listpack
+//! record   2 x length of the field + 1 if it has an expiry, length of the value, [expiry], field, value
+//! expiry   6 bytes, little-endian
 //! ```
 //!
+//! The first two numbers of a record have 7 bits a byte, the lowest first. The high bit says that another byte follows.
 //! The records are sorted by expiry, and those without one come last. So the expired fields are always at the front.
 
 use std::ops::Range;
@@ -15,9 +17,7 @@ use crate::base::clock::UnixMillis;
 use crate::keyspace::defragmentation::Mover;
 use crate::keyspace::listpack::{Digits, Listpack, Needle};
 
-const COUNT_BYTES: usize = size_of::<u32>();
-/// Stands for no expiry. It is later than any that a field can have.
-const NEVER: i64 = (1 << (8 * EXPIRY_BYTES)) - 1;
+const HEADER_BYTES: usize = size_of::<u32>();
 const MORE_BIT: u8 = 0x80;
 
 /// A field, its value and its expiry.
@@ -29,7 +29,7 @@ pub struct SmallExpiring(Box<[u8]>);
 impl SmallExpiring {
     /// The fields and values of a small hash, all without an expiry.
     pub fn of_pairs(pairs: &Listpack) -> SmallExpiring {
-        let mut bytes = ((pairs.len() / 2) as u32).to_le_bytes().to_vec();
+        let mut bytes = header(pairs.len() / 2, false).to_vec();
         let mut elements = pairs.iter();
         while let Some((field, value)) = elements.next().zip(elements.next()) {
             write_record((field.as_bytes(&mut Digits::new()), value.as_bytes(&mut Digits::new()), None), &mut bytes);
@@ -45,7 +45,16 @@ impl SmallExpiring {
     }
 
     pub fn len(&self) -> usize {
-        u32::from_le_bytes(*self.0.first_chunk().expect("a count begins the bytes")) as usize
+        u32::from_le_bytes(*self.0.first_chunk().expect("a header begins the bytes")) as usize / 2
+    }
+
+    /// Whether the hash has exceeded the limits of a listpack, so that clients know it as a hash table.
+    pub fn has_outgrown(&self) -> bool {
+        self.0[0] & 1 != 0
+    }
+
+    pub fn mark_outgrown(&mut self) {
+        self.0[0] |= 1;
     }
 
     /// Bytes allocated.
@@ -67,7 +76,7 @@ impl SmallExpiring {
     }
 
     pub fn iter(&self) -> Iter<'_> {
-        Iter(&self.0[COUNT_BYTES..])
+        Iter(&self.0[HEADER_BYTES..])
     }
 
     /// Sets a field, and returns whether it is new. The expiry is [`clamped`]. A field that keeps its expiry keeps its place.
@@ -80,11 +89,9 @@ impl SmallExpiring {
         };
         let is_new = found.is_none();
         let old = found.map_or(place..place, |(old, _)| old);
-        let record_bytes =
-            EXPIRY_BYTES + length_bytes(field.len()) + length_bytes(value.len()) + field.len() + value.len();
-        let mut bytes = Vec::with_capacity(self.0.len() - old.len() + record_bytes);
-        bytes.extend(((self.len() + usize::from(is_new)) as u32).to_le_bytes());
-        self.copy_except(COUNT_BYTES..place, &old, &mut bytes);
+        let mut bytes = Vec::with_capacity(self.0.len() - old.len() + record_bytes((field, value, expiry)));
+        bytes.extend(header(self.len() + usize::from(is_new), self.has_outgrown()));
+        self.copy_except(HEADER_BYTES..place, &old, &mut bytes);
         write_record((field, value, expiry), &mut bytes);
         self.copy_except(place..self.0.len(), &old, &mut bytes);
         self.0 = bytes.into();
@@ -94,8 +101,8 @@ impl SmallExpiring {
     /// Removes a field, and returns whether it was there.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let Some((old, _)) = self.locate(|(other, ..)| other == field) else { return false };
-        let count = (self.len() as u32 - 1).to_le_bytes();
-        self.0 = [&count[..], &self.0[COUNT_BYTES..old.start], &self.0[old.end..]].concat().into();
+        let header = header(self.len() - 1, self.has_outgrown());
+        self.0 = [&header[..], &self.0[HEADER_BYTES..old.start], &self.0[old.end..]].concat().into();
         true
     }
 
@@ -123,23 +130,35 @@ impl SmallExpiring {
     }
 }
 
-/// An expiry as it is stored and sorted.
+fn header(count: usize, has_outgrown: bool) -> [u8; HEADER_BYTES] {
+    ((2 * count) as u32 | u32::from(has_outgrown)).to_le_bytes()
+}
+
+/// What the records are sorted by.
 fn rank(expiry: Option<UnixMillis>) -> i64 {
-    expiry.map_or(NEVER, UnixMillis::get)
+    expiry.map_or(i64::MAX, UnixMillis::get)
 }
 
-fn length_bytes(length: usize) -> usize {
-    length.max(1).ilog2() as usize / 7 + 1
+/// The two numbers with which a record begins.
+fn numbers((field, value, expiry): Record<'_>) -> [usize; 2] {
+    [2 * field.len() + usize::from(expiry.is_some()), value.len()]
 }
 
-fn write_record((field, value, expiry): Record<'_>, out: &mut Vec<u8>) {
-    out.extend_from_slice(&rank(expiry).to_le_bytes()[..EXPIRY_BYTES]);
-    for mut length in [field.len(), value.len()] {
-        while length >= usize::from(MORE_BIT) {
-            out.push(length as u8 | MORE_BIT);
-            length >>= 7;
+fn record_bytes(record @ (field, value, expiry): Record<'_>) -> usize {
+    let numbers_bytes: usize = numbers(record).iter().map(|number| (number | 1).ilog2() as usize / 7 + 1).sum();
+    numbers_bytes + expiry.map_or(0, |_| EXPIRY_BYTES) + field.len() + value.len()
+}
+
+fn write_record(record @ (field, value, expiry): Record<'_>, out: &mut Vec<u8>) {
+    for mut number in numbers(record) {
+        while number >= usize::from(MORE_BIT) {
+            out.push(number as u8 | MORE_BIT);
+            number >>= 7;
         }
-        out.push(length as u8);
+        out.push(number as u8);
+    }
+    if let Some(expiry) = expiry {
+        out.extend_from_slice(&expiry.get().to_le_bytes()[..EXPIRY_BYTES]);
     }
     out.extend_from_slice(field);
     out.extend_from_slice(value);
@@ -150,16 +169,22 @@ fn write_record((field, value, expiry): Record<'_>, out: &mut Vec<u8>) {
 pub struct Iter<'a>(&'a [u8]);
 
 impl Iter<'_> {
-    fn length(&mut self) -> Option<usize> {
-        let (mut length, mut shift) = (0, 0);
+    fn number(&mut self) -> Option<usize> {
+        let (mut number, mut shift) = (0, 0);
         loop {
             let byte = *self.0.split_off_first()?;
-            length |= usize::from(byte & !MORE_BIT) << shift;
+            number |= usize::from(byte & !MORE_BIT) << shift;
             if byte < MORE_BIT {
-                return Some(length);
+                return Some(number);
             }
             shift += 7;
         }
+    }
+
+    fn expiry(&mut self) -> Option<UnixMillis> {
+        let mut bytes = [0; size_of::<i64>()];
+        bytes[..EXPIRY_BYTES].copy_from_slice(self.0.split_off(..EXPIRY_BYTES)?);
+        Some(UnixMillis(i64::from_le_bytes(bytes)))
     }
 }
 
@@ -168,12 +193,10 @@ impl<'a> Iterator for Iter<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Record<'a>> {
-        let mut expiry = [0; size_of::<i64>()];
-        expiry[..EXPIRY_BYTES].copy_from_slice(self.0.split_off(..EXPIRY_BYTES)?);
-        let expiry = Some(i64::from_le_bytes(expiry)).filter(|expiry| *expiry != NEVER).map(UnixMillis);
-        let field_bytes = self.length()?;
-        let value_bytes = self.length()?;
-        Some((self.0.split_off(..field_bytes)?, self.0.split_off(..value_bytes)?, expiry))
+        let first = self.number()?;
+        let value_bytes = self.number()?;
+        let expiry = if first % 2 == 1 { self.expiry() } else { None };
+        Some((self.0.split_off(..first / 2)?, self.0.split_off(..value_bytes)?, expiry))
     }
 }
 
@@ -183,16 +206,16 @@ mod tests {
 
     #[test]
     fn lengths_of_one_to_three_bytes_are_read_back() {
-        let (mut small, mut total_bytes) = (SmallExpiring::of_pairs(&Listpack::new()), COUNT_BYTES);
-        for length in [0, 1, 127, 128, 16_383, 16_384] {
+        let (mut small, mut total_bytes) = (SmallExpiring::of_pairs(&Listpack::new()), HEADER_BYTES);
+        for length in [0, 63, 64, 127, 128, 16_383, 16_384] {
             let (text, expiry) = (vec![0xff; length], Some(UnixMillis(20_000 - length as i64)));
             assert!(small.insert(&text, &text, expiry));
-            total_bytes += EXPIRY_BYTES + 2 * (length_bytes(length) + length);
+            total_bytes += record_bytes((&text, &text, expiry));
             assert_eq!(
                 (small.iter().next(), small.memory_bytes()),
                 (Some((&text[..], &text[..], expiry)), total_bytes)
             );
         }
-        assert_eq!((small.len(), small.iter().count()), (6, 6));
+        assert_eq!((small.len(), small.iter().count()), (7, 7));
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use slotcore::base::random::Random;
 
 use crate::cluster::{Node, PORT, Value, wait_until};
-use crate::linux::Link;
+use crate::linux::{self, Link};
 use crate::run::simulate;
 
 const OPTIONS: &str = "--dir /data --bind 0.0.0.0 --protected-mode no --enable-debug-command yes --active-cores all \
@@ -202,5 +202,31 @@ fn a_replica_with_a_slow_core_takes_over_with_all_that_it_has_received() {
         sleep(Duration::from_millis(1500 * (seed / 4)));
         assert_eq!(clients[(seed as usize + 1) % 4].ask("REPLICAOF NO ONE"), "+OK");
         assert_eq!(replica.ask("MGET a b"), "['2', '1']");
+    });
+}
+
+#[test]
+fn saturation_spreads_the_clients_of_a_standalone_node_but_not_its_slots() {
+    simulate(2, |seed| {
+        let (mode, slot_cores) = [("no", "1"), ("yes", "2")][seed as usize % 2];
+        let node = Node::new(0, &format!("{OPTIONS} --cores 2 --active-cores auto --cluster-enabled {mode}"));
+        node.start();
+        node.wait_until_up();
+        if mode == "yes" {
+            node.must("CLUSTER ADDSLOTSRANGE 0 16383");
+            wait_until("the cluster is up", || !node.ask("GET a").is_error());
+        }
+        // Every command reads the clock, so this makes commands take the node's time.
+        linux::set_reading_time(Duration::from_micros(200));
+        let (pipeline, mut clients) = (["INCR a"; 100], [(); 4].map(|()| node.client()));
+        clients.iter_mut().for_each(|client| client.send(&pipeline).unwrap());
+        let spread = (0..1000).find_map(|round| {
+            let client = &mut clients[round % 4];
+            (0..pipeline.len()).for_each(|_| assert!(!client.receive().unwrap().is_error()));
+            client.send(&pipeline).unwrap();
+            let log = node.process().output();
+            Some(log.split_once("2 core(s) are active, ")?.1.split_once(' ')?.0.to_owned())
+        });
+        assert_eq!(spread.as_deref(), Some(slot_cores));
     });
 }

@@ -100,8 +100,11 @@ def all_rows(peers: list[str], base: Load) -> Iterator[Row]:
         yield Row("two-cores", its_load, THROUGHPUT, Setup(cores=2, cluster=True), one_core_cluster, goal)
         yield Row("two-cores", its_load, THROUGHPUT, two_nodes, one_core_cluster)
 
-    for its_load, goal in light + heavy + [(load(kind, 8), 0.95) for kind in ("MGET", "MSET", "queue script")]:
-        yield Row("standalone", its_load, THROUGHPUT, Setup(cores=2), one_core, goal)
+    # By default, a standalone node spreads only its clients.
+    for its_load, goal in light + heavy:
+        yield Row("standalone", its_load, THROUGHPUT, Setup(cores=2, all_active=True), one_core, goal)
+    for kind in ("MGET", "MSET", "queue script"):
+        yield Row("standalone", load(kind, 8), THROUGHPUT, Setup(cores=2), one_core, 0.95)
     yield Row("standalone", load("MGET", 8), CPU, Setup(cores=2, all_active=True), redis, 1.0)
 
     for cores, cluster in ((16, True), (64, True), (16, False)):

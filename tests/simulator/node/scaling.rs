@@ -56,6 +56,20 @@ fn slots_and_clients_spread_evenly_and_gather_again() {
 }
 
 #[test]
+fn only_an_explicit_setting_keeps_the_slots_of_a_standalone_node_spread() {
+    for (mode, slot_cores) in [("no", 1), ("yes", 4)] {
+        let mut node = TestNode::new(4, &format!("cluster-enabled {mode}\nactive-cores auto"));
+        let admin = node.client(0);
+        set_active(&mut node, admin, 4);
+        assert_eq!(info(&mut node, admin, "slot_cores"), [4]);
+        node.expect(admin, "CONFIG SET active-cores auto", &["+OK"]);
+        node.advance(Duration::from_secs(1));
+        assert_eq!(info(&mut node, admin, "active_cores"), [4]);
+        assert_eq!(info(&mut node, admin, "slot_cores"), [slot_cores]);
+    }
+}
+
+#[test]
 fn a_client_takes_its_state_along() {
     let mut node = TestNode::new(2, "");
     let (admin, key) = (node.client(0), node.key(1, "key"));

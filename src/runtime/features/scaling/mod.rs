@@ -214,11 +214,17 @@ fn decide(host: &mut impl Host) {
             (fixed != layout).then_some(Step { layout: fixed, reason: "the settings say so" })
         }
         None => {
-            let (cores_max, may_move_slots) =
-                (core.facts.usable_cores_count, Layout::may_move_slots(&core.config) && !is_gathered);
+            let cores_max = core.facts.usable_cores_count;
             let is_of_interest = layout.active_cores < cores_max && own.scaler.needs_idle_cpus();
-            let idle_cpus = own.idle_cpus.measure(is_of_interest);
-            own.scaler.decide(&Context { now_ms, layout, cores_max, may_move_slots, cores: &cores, idle_cpus })
+            own.scaler.decide(&Context {
+                now_ms,
+                layout,
+                cores_max,
+                may_move_slots: Layout::may_move_slots(&core.config) && !is_gathered,
+                keeps_slots_together: Layout::keeps_slots_together(&core.config),
+                cores: &cores,
+                idle_cpus: own.idle_cpus.measure(is_of_interest),
+            })
         }
     };
     let may_improve = fixed.is_none() && !own.scaler.is_in_trial() && now_ms >= own.improved_ms + IMPROVE_EVERY_MS;

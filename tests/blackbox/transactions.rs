@@ -209,11 +209,24 @@ fn a_flush_touches_only_watched_keys_that_are_there() {
     });
 }
 
+/// Sets a key that expires soon, and watches it before it does. Returns the time that the key has left.
+fn watch_expiring_key(client: &mut Client, key: &str) -> std::time::Duration {
+    for lifetime_ms in [20, 200, 2000, 8000] {
+        client.must(&format!("SET {key} 1 PX {lifetime_ms}"));
+        client.must(&format!("WATCH {key}"));
+        if let Ok(left_ms) = u64::try_from(client.must(&format!("PTTL {key}")).integer()) {
+            return std::time::Duration::from_millis(left_ms);
+        }
+        client.must("UNWATCH");
+    }
+    panic!("{key} always expires before it is watched")
+}
+
 #[test]
 fn a_watched_key_that_expires_is_touched() {
     on_both_with(&["--enable-debug-command", "yes"], |server| {
         let client = &mut server.connect();
-        check(client, &[("SET k 1 PX 20", "+OK"), ("WATCH k", "+OK")]);
+        watch_expiring_key(client, "k");
         let two = &mut server.connect();
         assert!(holds_within(std::time::Duration::from_secs(10), || two.must("PTTL k").integer() == -2));
         check(client, &[("MULTI", "+OK"), ("PING", "+QUEUED"), ("EXEC", "nil*")]);
@@ -224,8 +237,8 @@ fn a_watched_key_that_expires_is_touched() {
         check(client, &[("WATCH gone", "+OK"), ("MULTI", "+OK"), ("PING", "+QUEUED"), ("EXEC", "[+PONG]")]);
         // Nor is it changed for a second client by going then.
         let mut other = server.connect();
-        check(client, &[("SET both 1 PX 20", "+OK"), ("WATCH both", "+OK")]);
-        client.must("DEBUG SLEEP 0.05");
+        // A request for the key would remove it, so the test lets its time pass.
+        std::thread::sleep(watch_expiring_key(client, "both") + std::time::Duration::from_millis(30));
         check(&mut other, &[("WATCH both", "+OK"), ("MULTI", "+OK"), ("PING", "+QUEUED"), ("EXEC", "[+PONG]")]);
     });
 }

@@ -222,13 +222,16 @@ fn what_clients_of_a_replica_write_expires_by_itself() {
         settle(&primary, &replica);
         let mut client = replica.connect();
         for number in 0..50 {
-            client.must(&format!("SET own:{number} v PX 100"));
+            client.must(&format!("SET own:{number} v EX 1000"));
         }
-        client.must("SET stays v PX 100");
-        client.must("PERSIST stays");
+        // No key expires within a transaction.
+        client.pipeline(&["MULTI", "SET stays v PX 100", "PERSIST stays", "EXEC"]);
         client.must("SET later v EX 1000");
         let kind = replica.kind;
         assert!(client.info_number("slave_expires_tracked_keys") >= 51, "{kind:?}");
+        for number in 0..50 {
+            client.must(&format!("PEXPIRE own:{number} 100"));
+        }
         let are_gone = || client.must("DBSIZE").integer() == 3 && client.info_number("slave_expires_tracked_keys") == 1;
         assert!(holds_within(SYNC_LIMIT, are_gone), "{kind:?}: {}", client.must("DBSIZE").integer());
         check(&mut client, &[("GET theirs", "'v'"), ("GET stays", "'v'"), ("GET later", "'v'"), ("TTL stays", ":-1")]);

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
-use super::import::{Event, Feed, Import, Reader};
+use super::import::{Event, Import, Reader};
 use super::layout::{Layout, read_info};
 use super::loader::count_keys;
+use super::probe::{Probe, SLOTS_HAVE_MOVED, Sources, lag_bytes};
 use super::source::{Link, Position};
 use super::{CHUNK_BYTES, keys};
 use crate::admin::Failure;
@@ -17,8 +18,11 @@ use crate::admin::output::Output;
 
 /// Between two measurements of the lag.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest that a measurement may hold the writes up.
-const PROBE_LIMIT: Duration = Duration::from_secs(2);
+/// A measurement holds the writes up, and takes long where the nodes are busy. So while writes arrive, they get this
+/// many times as long before the next one.
+const WRITING_FACTOR: u32 = 10;
+/// How long the end waits for the source's nodes to answer, and to agree after a failover.
+const AGREEMENT_LIMIT: Duration = Duration::from_secs(2);
 /// The least time between two lines that say that the lag is zero.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
@@ -70,36 +74,37 @@ fn is_ignored(signal: Signal) -> bool {
 /// print.
 ///
 /// # Errors
-/// A write cannot be applied, a link cannot continue, the target may have lost writes, the signal is SIGHUP or
+/// A write cannot be applied, a link cannot continue, slots of the source move, the target may have lost writes, the signal is SIGHUP or
 /// SIGQUIT, or the counts differ or cannot be compared.
 pub fn follow(import: &mut Import, interrupt: &Interrupt, output: &mut Output) -> Result<String, Failure> {
     check_slots(import)?;
     output
         .line("The copy is complete. To finish, stop the writes to the source, then send SIGINT (Ctrl-C) or SIGTERM.");
     output.begin("Following");
-    let (mut probe, mut probed_at) = (Probe::default(), Instant::now());
+    let (mut probe, mut probed_at, mut probe_time) = (Probe::default(), Instant::now(), Duration::ZERO);
     // The number of writes at the last line that said that the lag is zero, and its time.
     let mut announced: Option<(u64, Instant)> = None;
     let signal = loop {
         if let Some(signal) = interrupt.take() {
             break signal;
         }
-        import.step(output)?;
-        if probed_at.elapsed() < PROBE_INTERVAL {
+        let writing_time = if import.step(output)? { probe_time * WRITING_FACTOR } else { Duration::ZERO };
+        if probed_at.elapsed() < PROBE_INTERVAL.max(writing_time) {
             continue;
         }
-        let writes = import.applier.writes;
-        import.loader.check_history(writes)?;
-        match probe.read(import).map(|infos| lag_bytes(import, &infos)) {
+        import.loader.settle()?;
+        let (writes, begun) = (import.applier.writes, Instant::now());
+        import.loader.check_history()?;
+        match probe.read(import)?.map(|infos| lag_bytes(import, &infos)) {
             Ok(0) if announced.is_some_and(|(then, at)| then == writes || at.elapsed() < ANNOUNCE_INTERVAL) => {}
             Ok(0) => {
                 output.line(&format!("The lag is zero, after {writes} writes."));
                 announced = Some((writes, Instant::now()));
             }
             Ok(bytes) => output.progress(&format!("{writes} writes applied, the lag is {bytes} bytes")),
-            Err(trouble) => output.progress(&format!("{writes} writes applied, the lag is unknown: {trouble}")),
+            Err(why) => output.progress(&format!("{writes} writes applied, the lag is unknown: {why}")),
         }
-        probed_at = Instant::now();
+        (probed_at, probe_time) = (Instant::now(), begun.elapsed());
     };
     if ABORTING.contains(&signal) {
         import.loader.settle()?;
@@ -116,8 +121,7 @@ fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result
     for _ in 0..VERIFY_ATTEMPTS {
         catch_up(import, probe, output)?;
         let (writes, found) = (import.applier.writes, count_keys(&mut import.loader.pipeline)?);
-        import.loader.check_history(writes)?;
-        import.loader.check_evictions(&found)?;
+        import.loader.check_history()?;
         let infos = catch_up(import, probe, output)?;
         // Offsets would not tell this, since PUBLISH, PING and writes to other databases also move them.
         if import.applier.writes == writes {
@@ -151,58 +155,26 @@ fn verify(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result
 
 /// Reads the sources' INFO, applies all writes that they had run by then, and returns that INFO.
 fn catch_up(import: &mut Import, probe: &mut Probe, output: &mut Output) -> Result<Vec<Info>, Failure> {
-    let infos =
-        probe.read(import).map_err(|trouble| Failure::line(format!("the target may lack the last writes: {trouble}")));
-    while infos.as_ref().is_ok_and(|infos| lag_bytes(import, infos) > 0) {
+    let begun = Instant::now();
+    let sources: Sources = loop {
+        match probe.read(import)? {
+            Err(_) if begun.elapsed() < AGREEMENT_LIMIT => _ = import.step(output)?,
+            sources => break sources,
+        }
+    };
+    while sources.as_ref().is_ok_and(|infos| lag_bytes(import, infos) > 0) {
         import.step(output)?;
     }
-    import.loader.settle().and(infos)
+    import.loader.settle()?;
+    sources.map_err(|why| Failure::line(format!("the target may lack the last writes: {why}")))
 }
 
-/// Checks that the source's slots have stayed in their shards. Two streams have no common order, so a key that has
-/// moved from one to the other could be lost.
+/// Checks that the source's slots have stayed in their shards, and that none is about to leave.
 fn check_slots(import: &Import) -> Result<(), Failure> {
     let Some(feed) = import.feeds.first().filter(|_| import.source.is_cluster) else { return Ok(()) };
     match Layout::read_at_rest(&feed.node, &import.credentials)?.has_same_slots(&import.source) {
         true => Ok(()),
-        false => {
-            Err(Failure::line("slots have moved between shards of the source; empty the target and repeat the import"))
-        }
-    }
-}
-
-fn offset(info: &Info) -> u64 {
-    info.number("master_repl_offset").unwrap_or(u64::MAX)
-}
-
-/// How many bytes of the sources' streams are not applied, given each source's INFO. It is not 0 while a link is
-/// broken, since the offset may then be that of another stream.
-fn lag_bytes(import: &Import, infos: &[Info]) -> u64 {
-    let lag = |(feed, info): (&Feed, &Info)| offset(info).saturating_sub(feed.offset).max(u64::from(!feed.is_linked));
-    import.feeds.iter().zip(infos).map(lag).fold(0, u64::saturating_add)
-}
-
-/// Connections for INFO to the nodes that send the writes.
-#[derive(Default)]
-struct Probe {
-    clients: Vec<Client>,
-}
-
-impl Probe {
-    /// Returns the INFO of each feed's node. After an error, the next call connects again.
-    fn read(&mut self, import: &Import) -> Result<Vec<Info>, Trouble> {
-        let mut old = std::mem::take(&mut self.clients).into_iter();
-        let mut infos = Vec::new();
-        for feed in &import.feeds {
-            let mut client = match old.next().filter(|client| client.name() == feed.node.to_string()) {
-                Some(client) => client,
-                None => Client::connect_within(&feed.node, &import.credentials, PROBE_LIMIT, PROBE_LIMIT)?,
-            };
-            client.renew()?;
-            infos.push(read_info(&mut client)?);
-            self.clients.push(client);
-        }
-        Ok(infos)
+        false => Err(Failure::line(SLOTS_HAVE_MOVED)),
     }
 }
 

@@ -1,27 +1,48 @@
-//! Checks that the target still has the writes that it has acknowledged.
+//! Finds out whether the target still has the writes that it has acknowledged.
 //!
-//! A primary that restarts, or a replica that takes over, may have older values under the same number of keys. So each
-//! check notes the process and the replication offset of every primary, and the next one looks for them again.
+//! A count of keys cannot tell: other keys hide missing ones, and a primary that restarts or a replica that takes over
+//! may have older values. So each update notes the process, the replication offset and the evictions of every primary,
+//! and the next one compares them.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use super::layout::Shard;
 use super::pipeline::Pipeline;
 use crate::admin::Failure;
 use crate::admin::client::HostPort;
 use crate::admin::monitor::Info;
+use crate::admin::reply::Reply;
+use crate::base::slot::SlotSet;
 
 /// How often the primaries are read while the layout names one that has become a replica.
 const READ_ATTEMPTS: usize = 50;
 const READ_INTERVAL: Duration = Duration::from_millis(100);
 const INFO: [&[u8]; 1] = [b"INFO"];
 
-type Primaries = Vec<(HostPort, Info)>;
+/// A primary of the target at one moment.
+struct Primary {
+    node: HostPort,
+    slots: SlotSet,
+    info: Info,
+}
+
+impl Primary {
+    fn is_process_of(&self, info: &Info) -> bool {
+        self.info.text("run_id") == info.text("run_id")
+    }
+}
 
 pub struct History {
-    /// The primaries that had slots at the last check, with their INFO.
-    primaries: Primaries,
+    /// As of the last update.
+    primaries: Vec<Primary>,
     /// The number of changes that the target had got by then.
     changes: u64,
+    updated: Instant,
+    /// The first primary whose writes may be lost.
+    doubted: Option<HostPort>,
+    /// How many keys each primary has evicted since the beginning.
+    evicted: BTreeMap<HostPort, u64>,
 }
 
 impl History {
@@ -30,56 +51,90 @@ impl History {
     /// # Errors
     /// A primary is gone or refuses.
     pub fn begin(pipeline: &mut Pipeline) -> Result<History, Failure> {
-        let mut history = History { primaries: Vec::new(), changes: 0 };
-        history.check(pipeline, 0).map(|()| history)
+        Ok(History {
+            primaries: read_primaries(pipeline)?,
+            changes: pipeline.changes(),
+            updated: Instant::now(),
+            doubted: None,
+            evicted: BTreeMap::new(),
+        })
     }
 
-    /// Checks that no write was lost since the last call. `changes` is a number that grows with each write.
+    /// The time since the last update.
+    pub fn age(&self) -> Duration {
+        self.updated.elapsed()
+    }
+
+    /// A primary that has restarted, or was replaced by a node that may lack writes.
+    pub fn doubted(&self) -> Option<&HostPort> {
+        self.doubted.as_ref()
+    }
+
+    /// A primary that has evicted keys, and how many.
+    pub fn evicted(&self) -> Option<(&HostPort, u64)> {
+        self.evicted.iter().map(|(node, count)| (node, *count)).find(|(_, count)| *count > 0)
+    }
+
+    /// Compares the target with its state at the last update, after all earlier requests.
     ///
     /// # Errors
-    /// A primary has restarted, has been replaced by a node that may lack writes, or is gone.
-    pub fn check(&mut self, pipeline: &mut Pipeline, changes: u64) -> Result<(), Failure> {
-        let (mut now, without_slots) = read_primaries(pipeline)?;
-        for (node, then) in &self.primaries {
-            let is_same_process = |info: &Info| info.text("run_id") == then.text("run_id");
-            if now.iter().any(|(_, info)| is_same_process(info) && info.is_replica() == then.is_replica()) {
-                continue;
-            }
-            let id = then.text("master_replid");
-            // After further writes, only the former primary itself knows the offset of the last one.
-            let needed = if changes == self.changes {
-                end_of_stream(then, id)
-            } else {
-                let former = pipeline.ask(node, &INFO).ok().map(|reply| Info::parse(reply.bytes()));
-                former.filter(is_same_process).and_then(|info| end_of_stream(&info, id))
-            };
-            let successors = now.iter().filter(|(other, _)| other != node);
-            let reached = successors.filter_map(|(_, info)| end_of_stream(info, id)).max();
-            if needed.is_none() || reached < needed {
-                return Err(Failure::line(format!(
-                    "the target's primary {node} has restarted or was replaced, and may have lost writes; empty the \
-                     target and repeat the command"
-                )));
+    /// A primary is gone or refuses.
+    pub fn update(&mut self, pipeline: &mut Pipeline) -> Result<(), Failure> {
+        let now = read_primaries(pipeline)?;
+        for then in &self.primaries {
+            let same = now.iter().find(|now| then.is_process_of(&now.info));
+            if let Some(same) = same.filter(|same| same.info.is_replica() == then.info.is_replica()) {
+                let [before, after] = [then, same].map(|primary| primary.info.number("evicted_keys").unwrap_or(0));
+                *self.evicted.entry(same.node.clone()).or_default() += after.saturating_sub(before);
+            } else if self.doubted.is_none() && !self.has_handed_over(then, &now, pipeline) {
+                self.doubted = Some(then.node.clone());
             }
         }
-        now.retain(|(node, _)| !without_slots.contains(node));
-        *self = History { primaries: now, changes };
+        (self.primaries, self.changes, self.updated) = (now, pipeline.changes(), Instant::now());
         Ok(())
+    }
+
+    /// Whether the primaries of `now` have all writes of `then`, whose process is no longer a primary.
+    fn has_handed_over(&self, then: &Primary, now: &[Primary], pipeline: &mut Pipeline) -> bool {
+        if then.slots.is_empty() {
+            // It has had writes only if it has got slots since.
+            return now.iter().all(|now| now.node != then.node || now.slots.is_empty());
+        }
+        let former = pipeline.ask(&then.node, &INFO).ok().map(|reply| Info::parse(reply.bytes()));
+        let former = former.filter(|info| then.is_process_of(info));
+        let mut heirs = now.iter().filter(|now| now.slots.overlaps(&then.slots));
+        // It has given its slots to other shards, and has become a replica for that reason.
+        let is_other_shard = |heir: &Primary| {
+            heir.node != then.node && self.primaries.iter().any(|known| known.is_process_of(&heir.info))
+        };
+        if former.is_some() && heirs.all(is_other_shard) {
+            return true;
+        }
+        let id = then.info.text("master_replid");
+        // After further writes, only the former primary itself knows the offset of the last one.
+        let witness = if pipeline.changes() == self.changes { Some(&then.info) } else { former.as_ref() };
+        let needed = witness.and_then(|info| end_of_stream(info, id));
+        let successors = now.iter().filter(|other| other.node != then.node);
+        needed.is_some() && successors.filter_map(|other| end_of_stream(&other.info, id)).max() >= needed
     }
 }
 
-/// Returns all primaries with their INFO, and the addresses of those that have no slots.
-fn read_primaries(pipeline: &mut Pipeline) -> Result<(Primaries, Vec<HostPort>), Failure> {
+/// Returns all primaries, also those without slots.
+fn read_primaries(pipeline: &mut Pipeline) -> Result<Vec<Primary>, Failure> {
     let mut attempts = 1..READ_ATTEMPTS;
     loop {
-        let layout = pipeline.current_layout()?;
+        pipeline.current_layout()?;
         let replies = pipeline.ask_primaries(&INFO)?;
-        let primaries: Primaries =
-            replies.into_iter().map(|(node, reply)| (node, Info::parse(reply.bytes()))).collect();
-        let is_outdated = layout.is_cluster && primaries.iter().any(|(_, info)| info.is_replica());
+        // The request may have waited for a failover, which changes the layout.
+        let layout = pipeline.layout();
+        let primary = |((node, reply), shard): ((HostPort, Reply), &Shard)| match reply {
+            Reply::Error(_) => Err(Failure::line(format!("{node} refuses INFO: {}", reply.text()))),
+            _ => Ok(Primary { node, slots: shard.slots.clone(), info: Info::parse(reply.bytes()) }),
+        };
+        let primaries: Vec<Primary> = replies.into_iter().zip(&layout.shards).map(primary).collect::<Result<_, _>>()?;
+        let is_outdated = layout.is_cluster && primaries.iter().any(|primary| primary.info.is_replica());
         if !is_outdated || attempts.next().is_none() {
-            let without_slots = layout.shards.into_iter().filter(|shard| shard.slots.is_empty());
-            return Ok((primaries, without_slots.map(|shard| shard.primary).collect()));
+            return Ok(primaries);
         }
         std::thread::sleep(READ_INTERVAL);
     }

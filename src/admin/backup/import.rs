@@ -123,6 +123,8 @@ pub fn import(
         .map_err(|failure| format!("keys in the target do not expire until an import is repeated: {}", failure.text()));
     match (result, resumed) {
         (Ok(verdict), Ok(())) => {
+            // The target may have restarted since the count, during the scan.
+            loader.check_history()?;
             output.line(&verdict);
             Ok(())
         }
@@ -208,6 +210,7 @@ impl Import {
                 return Err(Failure::line("stopped before the copy was complete"));
             }
             self.step(output)?;
+            self.loader.watch()?;
             output.progress(&self.loader.progress());
         }
         self.loader.report(output)
@@ -217,7 +220,7 @@ impl Import {
     /// the source would otherwise be merged into the target's own key of that name.
     fn open_gates(&mut self) -> Result<(), Failure> {
         let found = count_keys(&mut self.loader.pipeline)?;
-        self.loader.check_evictions(&found)?;
+        self.loader.check_history()?;
         let foreign_keys = found.total.saturating_sub(self.loader.tally.sent);
         // Into an empty target, writes have flowed already.
         if self.loader.keys_before() > 0 && foreign_keys > 0 {
@@ -231,11 +234,12 @@ impl Import {
         Ok(())
     }
 
-    /// Handles the next event. If there is none, sends what is queued and waits a moment.
+    /// Handles the next event. If there is none, sends what is queued and waits a moment. Returns whether an event
+    /// came.
     ///
     /// # Errors
     /// A link has failed for good, or those of the loader and the applier.
-    pub fn step(&mut self, output: &mut Output) -> Result<(), Failure> {
+    pub fn step(&mut self, output: &mut Output) -> Result<bool, Failure> {
         let event = match self.events.try_recv() {
             Ok(event) => Ok(event),
             Err(_) => {
@@ -245,7 +249,7 @@ impl Import {
         };
         let (index, event) = match event {
             Ok(event) => event,
-            Err(RecvTimeoutError::Timeout) => return Ok(()),
+            Err(RecvTimeoutError::Timeout) => return Ok(false),
             Err(RecvTimeoutError::Disconnected) => return Err(Failure::line("all links to the source have ended")),
         };
         let (feed, loader) = (&mut self.feeds[index], &mut self.loader);
@@ -280,7 +284,7 @@ impl Import {
             }
             Event::Failed(failure) => return Err(failure),
         }
-        loader.poll()
+        loader.poll().map(|()| true)
     }
 }
 

@@ -142,7 +142,8 @@ pub fn read_info(client: &mut Client) -> Result<Info, Trouble> {
     Ok(Info::parse(client.ask(&["INFO"])?.bytes()))
 }
 
-fn slots_of(node: &KnownNode) -> SlotSet {
+/// The slots that `node` serves.
+pub fn slots_of(node: &KnownNode) -> SlotSet {
     let mut slots = SlotSet::new();
     for number in node.slots.iter().flat_map(|(first, last)| first.get()..=last.get()) {
         slots.insert(Slot::new(number));

@@ -77,7 +77,7 @@ impl Libraries {
     fn send(&mut self, code: &[u8], replaces: bool, pipeline: &mut Pipeline) -> Result<(), Failure> {
         let words: &[&[u8]] =
             if replaces { &[b"FUNCTION", b"LOAD", b"REPLACE", code] } else { &[b"FUNCTION", b"LOAD", code] };
-        for (node, reply) in pipeline.ask_primaries(words)? {
+        for (node, reply) in pipeline.change_primaries(words)? {
             let Reply::Error(_) = reply else { continue };
             let error = reply.text();
             if !(error.starts_with("ERR Library") && error.ends_with("already exists")) {
@@ -99,7 +99,7 @@ impl Libraries {
         if !self.copied.remove(name) {
             return Ok(());
         }
-        for (node, reply) in pipeline.ask_primaries(&[b"FUNCTION", b"DELETE", name])? {
+        for (node, reply) in pipeline.change_primaries(&[b"FUNCTION", b"DELETE", name])? {
             if matches!(&reply, Reply::Error(error) if error != b"ERR Library not found") {
                 let (name, error) = (printable(name), reply.text());
                 return Err(Failure::line(format!("{node} refuses to delete the library '{name}': {error}")));

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 
 use super::history::History;
 use super::libraries::Libraries;
+use super::pieces;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
-use super::values::{Decoder, append_command, for_each_element};
-use super::{CHUNK_BYTES, expiries, fields, keys};
+use super::values::Decoder;
+use super::{expiries, fields, keys, reserve};
 use crate::admin::Failure;
 use crate::admin::arguments::copy::LoadOptions;
-use crate::admin::client::HostPort;
 use crate::admin::monitor::Info;
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
 use crate::base::clock::Clock;
 use crate::base::number::parse_i64;
-use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet, key_slot};
+use crate::base::slot::{SLOTS_COUNT, SlotSet, key_slot};
 use crate::persistence::rdb::{Format, KeyRecord, form_name, payload};
 
 /// The default of `proto-max-bulk-len`, and the longest string that `read_reply` takes.
@@ -37,6 +37,10 @@ const CLOCK_MARGIN_S: i64 = 2;
 /// A count that is too low is taken again, since a slot may just have been between two nodes.
 const COUNT_ATTEMPTS: usize = 5;
 const COUNT_INTERVAL: Duration = Duration::from_millis(200);
+/// Between two looks at the target's primaries during a copy. A primary that comes and goes within it is not seen.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// What a payload has besides its value: the type, the version and the checksum.
+const FRAME_BYTES: usize = 11;
 const OOM_ADVICE: &str = "; raise maxmemory there or add shards, and repeat the command";
 
 /// What became of the keys of the snapshots.
@@ -62,8 +66,6 @@ pub struct KeyCount {
     pub has_expiring_fields: bool,
     /// The databases that have keys.
     pub databases: BTreeSet<u64>,
-    /// How many keys each primary has evicted since its start.
-    evicted: BTreeMap<HostPort, u64>,
 }
 
 /// The sent keys of one slot. Two files may have the same keys, so only the larger number is certain to be there.
@@ -78,7 +80,7 @@ pub struct Loader {
     pub options: LoadOptions,
     pub tally: Tally,
     pub libraries: Libraries,
-    history: History,
+    pub history: History,
     /// For each slot.
     slot_keys: Vec<SlotKeys>,
     /// Whether expiries are suspended, as `import --follow` needs it.
@@ -93,7 +95,11 @@ pub struct Loader {
     expiring: BTreeMap<i64, u64>,
     /// A larger payload is sent in pieces.
     payload_bytes_max: usize,
+    /// The target's `proto-max-bulk-len`, if it tells. No command builds a longer string.
+    string_bytes_max: Option<usize>,
     payload: Vec<u8>,
+    /// Whether keys were queued since the last `settle`. Their refusals must be handled in their database.
+    has_unsettled_keys: bool,
     pub decoder: Decoder,
 }
 
@@ -103,14 +109,11 @@ impl Loader {
     /// # Errors
     /// A primary is gone or refuses.
     pub fn new(mut pipeline: Pipeline, options: LoadOptions, suspends_expiries: bool) -> Result<Loader, Failure> {
-        let mut payload_bytes_max = PAYLOAD_BYTES_MAX;
-        for name in ["proto-max-bulk-len", "client-query-buffer-limit"] {
-            // A node that refuses CONFIG is taken to have the defaults.
-            for (_, reply) in pipeline.ask_primaries(&[b"CONFIG", b"GET", name.as_bytes()])? {
-                let limit = reply.field(name).and_then(|value| value.text().parse::<usize>().ok());
-                payload_bytes_max = limit.map_or(payload_bytes_max, |limit| limit.min(payload_bytes_max));
-            }
-        }
+        let string_bytes_max = read_limit(&mut pipeline, "proto-max-bulk-len")?;
+        let request_bytes_max = read_limit(&mut pipeline, "client-query-buffer-limit")?;
+        // A node that refuses CONFIG is taken to have the defaults.
+        let payload_bytes_max =
+            string_bytes_max.into_iter().chain(request_bytes_max).fold(PAYLOAD_BYTES_MAX, usize::min);
         let times = pipeline.ask_primaries(&[b"INFO", b"server"])?;
         let time_us = times.first().and_then(|(_, reply)| Info::parse(reply.bytes()).number("server_time_usec"));
         let own_ms = Clock::read().unix().get();
@@ -129,7 +132,9 @@ impl Loader {
             now_ms,
             expiring: BTreeMap::new(),
             payload_bytes_max: payload_bytes_max.max(LIMIT_BYTES_MIN) - REQUEST_MARGIN_BYTES,
+            string_bytes_max,
             payload: Vec::new(),
+            has_unsettled_keys: false,
             decoder: Decoder::new(),
         })
     }
@@ -153,16 +158,18 @@ impl Loader {
         databases.filter_map(|db| options.target_db(db)).try_for_each(|db| self.select(db))
     }
 
-    /// Sends later requests to this database of the target.
+    /// Sends later requests to this database of the target. They may overtake earlier writes to other databases.
     ///
     /// # Errors
     /// Those of `settle`, or the target has no such database.
     pub fn select(&mut self, db: u64) -> Result<(), Failure> {
-        if db != self.pipeline.db() {
-            self.settle()?;
-            self.pipeline.select(db)?;
+        if db == self.pipeline.db() {
+            return Ok(());
         }
-        Ok(())
+        if self.has_unsettled_keys {
+            self.settle()?;
+        }
+        self.pipeline.select(db)
     }
 
     /// Queues an item of the snapshot of a shard with these `slots`. Call `poll` after each chunk of a snapshot.
@@ -207,6 +214,7 @@ impl Loader {
     /// The target has a key with other contents, refuses a request, or is gone.
     pub fn settle(&mut self) -> Result<(), Failure> {
         self.pipeline.drain()?;
+        self.has_unsettled_keys = false;
         self.poll()
     }
 
@@ -266,18 +274,12 @@ impl Loader {
             let distinct: u64 = self.slot_keys.iter().map(|slot| slot.most_in_a_file).sum();
             let least = kept.saturating_add(created).max(distinct).saturating_sub(may_be_gone);
             if found.total >= least {
-                self.check_evictions(&found)?;
-                // The count does not show a key that has got its old value back.
-                if self.tally.replaced > 0 {
-                    self.check_history(0)?;
-                }
-                return Ok(found.total);
+                return self.check_history().map(|()| found.total);
             }
             if attempts.next().is_none() {
                 return Err(Failure::line(format!(
                     "the target has {}, but should have at least {least}: it has evicted keys, lost them in a \
-                     failover, \
-                     or a client has deleted them; repeat the command",
+                     failover, or a client has deleted them; repeat the command",
                     keys(found.total)
                 )));
             }
@@ -285,29 +287,43 @@ impl Loader {
         }
     }
 
-    /// Checks that the target has evicted no key since the start. Other keys could hide that in the count.
+    /// Updates the history if that is due. Call it often during a copy.
     ///
     /// # Errors
-    /// It has.
-    pub fn check_evictions(&self, found: &KeyCount) -> Result<(), Failure> {
-        for (node, now) in &found.evicted {
-            let evicted = self.before.evicted.get(node).map_or(0, |before| now.saturating_sub(*before));
-            if evicted > 0 {
-                let evicted = keys(evicted);
-                return Err(Failure::line(format!("{node} has evicted {evicted} during the copy{OOM_ADVICE}")));
-            }
-        }
-        Ok(())
+    /// Those of `settle`.
+    pub fn watch(&mut self) -> Result<(), Failure> {
+        if self.history.age() >= WATCH_INTERVAL { self.update_history() } else { Ok(()) }
     }
 
-    /// Settles, and checks that the target has lost nothing in a restart or a failover. `writes` is the number of the
-    /// source's writes that were applied so far.
+    /// Settles, and updates the history.
+    ///
+    /// # Errors
+    /// Those of `settle`.
+    pub fn update_history(&mut self) -> Result<(), Failure> {
+        self.settle()?;
+        self.history.update(&mut self.pipeline)
+    }
+
+    /// Settles, and checks that the target has lost nothing since the start: in a restart, a failover or an eviction.
     ///
     /// # Errors
     /// Those of `settle`, or writes may be lost.
-    pub fn check_history(&mut self, writes: u64) -> Result<(), Failure> {
-        self.settle()?;
-        self.history.check(&mut self.pipeline, self.tally.sent + writes)
+    pub fn check_history(&mut self) -> Result<(), Failure> {
+        self.update_history()?;
+        if let Some(node) = self.history.doubted() {
+            // Without `--follow`, a repetition adds what is missing.
+            let advice = if self.suspends_expiries { "empty the target and repeat" } else { "repeat" };
+            return Err(Failure::line(format!(
+                "the target's primary {node} has restarted or was replaced, and may have lost writes; {advice} the \
+                 command"
+            )));
+        }
+        match self.history.evicted() {
+            Some((node, count)) => {
+                Err(Failure::line(format!("{node} has evicted {} during the copy{OOM_ADVICE}", keys(count))))
+            }
+            None => Ok(()),
+        }
     }
 
     fn load_key(&mut self, record: &KeyRecord<'_>, format: Format, slots: &SlotSet) -> Result<(), Failure> {
@@ -321,7 +337,11 @@ impl Loader {
             return Ok(());
         }
         self.payload.clear();
-        payload::seal(record.kind, record.value, format, &mut self.payload);
+        let fits = |payload_bytes: usize| payload_bytes + record.key.len() <= self.payload_bytes_max;
+        // A value that goes in pieces is not copied, unless the expiries of its fields must be read.
+        if fits(record.value.len() + FRAME_BYTES) || payload::is_hash_with_expiries(&[record.kind]) {
+            self.seal(record, format)?;
+        }
         let mut expiry_ms = record.expiry.map(|expiry| expiry.get());
         if self.suspends_expiries {
             expiry_ms = expiry_ms.map(expiries::suspended);
@@ -343,13 +363,42 @@ impl Loader {
         let counts = &mut self.slot_keys[slot.index()];
         counts.in_this_file += 1;
         counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
-        if self.payload.len() + record.key.len() > self.payload_bytes_max {
-            let payload = std::mem::take(&mut self.payload);
-            return self.load_in_pieces(&record.key, &payload, expiry_ms);
+        if self.payload.is_empty() || self.payload.len() + record.key.len() > self.payload_bytes_max {
+            return self.load_large(record, format, expiry_ms);
         }
+        self.has_unsettled_keys = true;
         let mut digits = itoa::Buffer::new();
         let words = [b"RESTORE", &*record.key, digits.format(expiry_ms).as_bytes(), &self.payload, b"ABSTTL"];
         self.pipeline.push(slot, Purpose::Repeatable, &words)
+    }
+
+    /// Fills the empty `payload` with the value of `record`, in the form that RESTORE takes.
+    fn seal(&mut self, record: &KeyRecord<'_>, format: Format) -> Result<(), Failure> {
+        reserve(&mut self.payload, record.value.len() + FRAME_BYTES)?;
+        payload::seal(record.kind, record.value, format, &mut self.payload);
+        Ok(())
+    }
+
+    /// Loads a value that is too large for one request.
+    fn load_large(&mut self, record: &KeyRecord<'_>, format: Format, expiry_ms: i64) -> Result<(), Failure> {
+        // Refusals from here on are those of this key.
+        self.settle()?;
+        let key = &*record.key;
+        let exists = self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)];
+        if !exists || self.options.replace {
+            self.tally.replaced += u64::from(exists);
+            self.payload = Vec::new();
+            return pieces::send(record, expiry_ms, self.string_bytes_max, &mut self.pipeline);
+        }
+        if record.value.len() + FRAME_BYTES > PAYLOAD_BYTES_MAX {
+            return Err(conflict("key", key));
+        }
+        if self.payload.is_empty() {
+            self.seal(record, format)?;
+        }
+        let payload = std::mem::take(&mut self.payload);
+        self.has_unsettled_keys = true;
+        self.compare(&[(key, expiry_ms.to_string().as_bytes(), &payload)])
     }
 
     fn handle_refusals(&mut self, refusals: &[Refusal]) -> Result<(), Failure> {
@@ -418,76 +467,12 @@ impl Loader {
         }
         Ok(())
     }
+}
 
-    /// Builds a value that is too large for one request under a temporary name, and renames it. So an interruption
-    /// leaves no partial value under the key.
-    fn load_in_pieces(&mut self, key: &[u8], payload: &[u8], expiry_ms: i64) -> Result<(), Failure> {
-        let expiry = expiry_ms.to_string();
-        let exists = self.pipeline.query("EXISTS", [key].into_iter())? == [Reply::Integer(1)];
-        if exists && !self.options.replace {
-            return match payload.len() <= PAYLOAD_BYTES_MAX {
-                true => self.compare(&[(key, expiry.as_bytes(), payload)]),
-                false => Err(conflict("key", key)),
-            };
-        }
-        self.tally.replaced += u64::from(exists);
-        let value = self.decoder.decode(payload);
-        let Some((command, value)) = value.as_ref().and_then(|value| Some((append_command(value)?, value))) else {
-            return Err(Failure::line(format!(
-                "the key '{}' ({}, {} bytes) is too large for one request and cannot be sent in pieces; raise \
-                 proto-max-bulk-len and client-query-buffer-limit in the target",
-                printable(key),
-                type_name(payload),
-                payload.len()
-            )));
-        };
-        let (slot, write) = (key_slot(key), Purpose::Write { key_hash: None });
-        let temporary = temporary_key(slot);
-        self.pipeline.push(slot, write, &[b"UNLINK", &temporary])?;
-        let (mut piece, mut piece_bytes) = (Vec::<Vec<u8>>::new(), 0);
-        let send = |pipeline: &mut Pipeline, piece: &mut Vec<Vec<u8>>| {
-            let piece = std::mem::take(piece);
-            let words = [command.as_bytes(), &temporary].into_iter().chain(piece.iter().map(Vec::as_slice));
-            if piece.is_empty() { Ok(()) } else { pipeline.push(slot, write, &words.collect::<Vec<_>>()) }
-        };
-        // Refusals from here on are those of the pieces.
-        self.settle()?;
-        for_each_element(value, |words| {
-            // Each word also has a header on the wire.
-            let bytes: usize = words.iter().map(|word| word.len() + 16).sum();
-            if piece_bytes + bytes > CHUNK_BYTES {
-                send(&mut self.pipeline, &mut piece)?;
-                piece_bytes = 0;
-                self.check_pieces(key, payload, &temporary)?;
-            }
-            piece.extend(words.iter().map(|word| word.to_vec()));
-            piece_bytes += bytes;
-            Ok(())
-        })?;
-        send(&mut self.pipeline, &mut piece)?;
-        self.check_pieces(key, payload, &temporary)?;
-        // RENAME keeps the expiry. A value that expired meanwhile is deleted by PEXPIREAT, and has nothing to rename.
-        if expiry_ms != 0 {
-            self.pipeline.push(slot, write, &[b"PEXPIREAT", &temporary, expiry.as_bytes()])?;
-            self.check_pieces(key, payload, &temporary)?;
-        }
-        self.pipeline.push(slot, write, &[b"RENAME", &temporary, key])?;
-        self.pipeline.drain()?;
-        let has_expired = |refusal: &Refusal| expiry_ms != 0 && refusal.error == "ERR no such key";
-        self.pipeline
-            .take_refusals()
-            .iter()
-            .find(|refusal| !has_expired(refusal))
-            .map_or(Ok(()), |refusal| Err(describe(refusal)))
-    }
-
-    /// Waits for the pieces that were sent. If the target has refused one, removes the partial value.
-    fn check_pieces(&mut self, key: &[u8], payload: &[u8], temporary: &[u8]) -> Result<(), Failure> {
-        self.pipeline.drain()?;
-        let Some(Refusal { node, error, .. }) = self.pipeline.take_refusals().into_iter().next() else { return Ok(()) };
-        self.pipeline.query("UNLINK", [temporary].into_iter())?;
-        Err(Failure::line(format!("{node} refuses the key '{}' ({}): {error}", printable(key), type_name(payload))))
-    }
+/// The least value of a numeric directive among the primaries that tell it.
+fn read_limit(pipeline: &mut Pipeline, name: &str) -> Result<Option<usize>, Failure> {
+    let replies = pipeline.ask_primaries(&[b"CONFIG", b"GET", name.as_bytes()])?;
+    Ok(replies.iter().filter_map(|(_, reply)| reply.field(name)?.text().parse().ok()).min())
 }
 
 /// Counts the keys of all primaries, after all earlier requests.
@@ -505,7 +490,6 @@ pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
         let hashes = info.hashes_with_expiries();
         count.with_expiry = count.with_expiry.saturating_add(info.keys_with_expiry()).saturating_add(hashes);
         count.has_expiring_fields |= hashes > 0;
-        count.evicted.insert(node, info.number("evicted_keys").unwrap_or(0));
         for (db, keys) in info.databases() {
             count.total = count.total.saturating_add(keys);
             count.databases.insert(db);
@@ -514,29 +498,24 @@ pub fn count_keys(pipeline: &mut Pipeline) -> Result<KeyCount, Failure> {
     Ok(count)
 }
 
-/// A key in `slot` that is the same in every run, so that a repeated run removes what an interrupted one has left.
-fn temporary_key(slot: Slot) -> Vec<u8> {
-    let mut names = (0_u32..).map(|number| format!("slotcore-partial-value:{number}").into_bytes());
-    names.find(|name| key_slot(name) == slot).expect("the numbers reach every slot")
-}
-
 /// The error for a key or a library that the target has with other contents.
 pub fn conflict(noun: &str, name: &[u8]) -> Failure {
     let name = printable(name);
     Failure::line(format!("the target has the {noun} '{name}' with other contents; --cluster-replace overwrites it"))
 }
 
-fn type_name(payload: &[u8]) -> String {
-    let kind = payload.first().copied().unwrap_or_default();
+/// The name and the number of an RDB type, for errors.
+pub fn type_name(kind: u8) -> String {
     format!("{}, RDB type {kind}", form_name(kind))
 }
 
-fn describe(refusal: &Refusal) -> Failure {
+/// The error for a request that the target has refused.
+pub fn describe(refusal: &Refusal) -> Failure {
     let Refusal { node, error, .. } = refusal;
     let advice = if error.starts_with("OOM") { OOM_ADVICE } else { "" };
     let request = match (refusal.purpose, refusal.words.as_slice()) {
         (Purpose::Repeatable, [name, key, _, payload, ..]) if name == b"RESTORE" => {
-            format!("the key '{}' ({})", printable(key), type_name(payload))
+            format!("the key '{}' ({})", printable(key), type_name(payload.first().copied().unwrap_or_default()))
         }
         (_, words) => format!("'{}'", show_command(words)),
     };

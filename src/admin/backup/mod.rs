@@ -10,26 +10,32 @@
 //! | `source` | the replication link: a snapshot, and the writes that follow it |
 //! | `splitter` | RDB bytes into keys and libraries |
 //! | `streams` | replicated XADD and XTRIM as a client must send them |
-//! | `pipeline` | requests to the owners of slots, with redirects and retries |
-//! | `loader` | keys into the target: conflicts, large values, the count |
+//! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
+//! | `loader` | keys into the target: conflicts, the count |
+//! | `pieces` | values that are too large for one request |
 //! | `libraries` | libraries of functions into the target |
-//! | `history` | whether the target has lost writes in a restart or a failover |
+//! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
 //! | `values` | the two cases in which a value is decoded |
 //! | `fields` | hashes whose fields expire |
 //! | `manifest` | the files of a backup folder |
 //! | `save`, `restore`, `import` | the three subcommands |
-//! | `follow`, `writes`, `expiries` | `import --follow`: its lag and end, the source's writes, suspended expiries |
+//! | `follow`, `writes`, `expiries` | `import --follow`: its course and end, the source's writes, suspended expiries |
+//! | `probe`, `key_positions` | for `--follow`: the state of the source, and the keys of its commands |
 
+mod batch;
 mod expiries;
 mod fields;
 mod follow;
 mod history;
 mod import;
+mod key_positions;
 mod layout;
 mod libraries;
 mod loader;
 mod manifest;
+mod pieces;
 mod pipeline;
+mod probe;
 mod restore;
 mod save;
 mod source;
@@ -64,6 +70,15 @@ pub fn run(job: &Job, settings: &Settings, output: &mut Output) -> Result<(), Fa
 
 fn file_failure(path: &Path, error: &io::Error) -> Failure {
     Failure::line(format!("{}: {}", path.display(), reason(error)))
+}
+
+/// Makes room for `bytes` more in a buffer that holds a whole value. Values can be larger than the memory that the
+/// process may use, and a failed allocation would otherwise abort it without an explanation.
+fn reserve(buffer: &mut Vec<u8>, bytes: usize) -> Result<(), Failure> {
+    buffer.try_reserve(bytes).map_err(|_| {
+        let size = megabytes(buffer.len().saturating_add(bytes) as u64);
+        Failure::line(format!("a value needs a buffer of {size}, and this process is out of memory; give it more"))
+    })
 }
 
 /// `1 key`, `2 keys`.

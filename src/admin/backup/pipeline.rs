@@ -1,48 +1,31 @@
 //! Sends requests to the owners of their slots, in batches.
 //!
-//! Each node has one batch in flight while the next one fills, which bounds the memory. A request that is redirected
-//! or must wait is deferred. All other work then stops, and the deferred requests are sent one by one, in their order.
+//! Each node has a connection for each database, so that writes to several databases do not wait for each other. A
+//! connection has one batch in flight while the next one fills, which bounds the memory. A request that is redirected
+//! or must wait is deferred. All other work then stops, and the deferred requests are sent one by one, in their order,
+//! until the target serves them again.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+pub use super::batch::Purpose;
+use super::batch::{Batch, BatchSize, Label, Request};
 use super::layout::{Layout, redirect_target};
 use crate::admin::Failure;
 use crate::admin::client::{Client, Credentials, HostPort, Trouble};
 use crate::admin::names::Names;
 use crate::admin::reply::{Reply, read_reply};
 use crate::base::slot::{SLOTS_COUNT, Slot, key_slot};
-use crate::resp::write_request;
 
-/// A batch is sent when it reaches one of these sizes.
-const BATCH_BYTES: usize = 128 << 10;
-const BATCH_REQUESTS: usize = 1024;
+/// Before a further database would need more connections than this, all are closed.
+const CONNECTIONS_MAX: usize = 256;
+/// When so many deferred requests in a row have succeeded at once, the others are sent in batches again.
+const SUCCESSES_MIN: usize = 16;
 const REDIRECTS_MAX: usize = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The errors after which a request has not run, and may succeed later or elsewhere.
 const TEMPORARY_ERRORS: [&str; 8] =
     ["MOVED ", "ASK ", "TRYAGAIN ", "CLUSTERDOWN ", "LOADING ", "MASTERDOWN ", "BUSY ", "NOREPLICAS "];
-
-/// What a request is, which decides how it may be repeated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// It may run twice, and in any order with others.
-    Repeatable,
-    /// It must run once, and in order with other writes of its key. `None` stands for several keys.
-    Write { key_hash: Option<u64> },
-    /// As `Repeatable`, and its reply is stored under this index.
-    Query(usize),
-}
-
-impl Purpose {
-    /// Whether two requests of one slot must keep their order.
-    fn is_ordered_with(self, other: Purpose) -> bool {
-        match (self, other) {
-            (Purpose::Write { key_hash: Some(one) }, Purpose::Write { key_hash: Some(other) }) => one == other,
-            (Purpose::Write { .. }, Purpose::Write { .. }) => true,
-            _ => false,
-        }
-    }
-}
 
 /// A request that got an error reply for good.
 pub struct Refusal {
@@ -52,35 +35,10 @@ pub struct Refusal {
     pub error: String,
 }
 
-#[derive(Clone, Copy)]
-struct Request<'a> {
-    bytes: &'a [u8],
-    slot: Slot,
-    purpose: Purpose,
-}
-
-#[derive(Default)]
-struct Batch {
-    bytes: Vec<u8>,
-    /// For each request: where its bytes end, its slot and its purpose.
-    entries: Vec<(usize, Slot, Purpose)>,
-}
-
-impl Batch {
-    fn push(&mut self, request: Request<'_>) {
-        self.bytes.extend_from_slice(request.bytes);
-        self.entries.push((self.bytes.len(), request.slot, request.purpose));
-    }
-
-    fn requests(&self) -> impl Iterator<Item = Request<'_>> {
-        self.entries.iter().scan(0, |start, &(end, slot, purpose)| {
-            Some(Request { bytes: &self.bytes[std::mem::replace(start, end)..end], slot, purpose })
-        })
-    }
-}
-
+/// The connection to one database of a node.
 struct Node {
     address: HostPort,
+    db: u64,
     client: Option<Client>,
     queued: Batch,
     in_flight: Batch,
@@ -93,9 +51,13 @@ pub struct Pipeline {
     names: Names,
     layout: Layout,
     nodes: Vec<Node>,
-    /// For each slot, the index of its owner in `nodes`.
+    /// For each slot, the index in `nodes` of a connection to its owner, for any database.
     owners: Vec<usize>,
     db: u64,
+    /// The databases that the target is known to have.
+    databases: BTreeSet<u64>,
+    batch_size: BatchSize,
+    changes: u64,
     deferred: Batch,
     refusals: Vec<Refusal>,
     answers: Vec<Reply>,
@@ -115,6 +77,9 @@ impl Pipeline {
             nodes: Vec::new(),
             owners: vec![0; SLOTS_COUNT],
             db: 0,
+            databases: BTreeSet::from([0]),
+            batch_size: BatchSize::LEAST,
+            changes: 0,
             deferred: Batch::default(),
             refusals: Vec::new(),
             answers: Vec::new(),
@@ -127,23 +92,35 @@ impl Pipeline {
         self.layout.is_cluster
     }
 
+    /// The layout that was read last. `ask_primaries` returns its replies in the order of these shards.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
     /// The database that requests go to.
     pub fn db(&self) -> u64 {
         self.db
     }
 
+    /// How many requests that may change the target were made so far.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
     /// Queues a request for the owner of `slot`. An error reply appears later in `take_refusals`.
     ///
     /// # Errors
-    /// The target has not served a request in time, or the fate of a write is unknown.
+    /// The target has not served a request in time, the fate of a write is unknown, or memory is short.
     pub fn push(&mut self, slot: Slot, purpose: Purpose, words: &[&[u8]]) -> Result<(), Failure> {
-        let owner = self.owners[slot.index()];
+        let (label, is_query) = (Label { db: self.db, slot, purpose }, matches!(purpose, Purpose::Query(_)));
+        self.changes += u64::from(!is_query);
+        let owner = self.owner(label);
         let batch = &mut self.nodes[owner].queued;
-        write_request(&mut batch.bytes, self.names.apply(words.iter().copied()));
-        batch.entries.push((batch.bytes.len(), slot, purpose));
-        if batch.bytes.len() >= BATCH_BYTES || batch.entries.len() >= BATCH_REQUESTS {
+        batch.write(label, words, &self.names)?;
+        // The replies to queries can be large, and the target holds them until the whole batch is sent.
+        if batch.is_full(if is_query { BatchSize::LEAST } else { self.batch_size }) {
             self.advance(owner)?;
-            if !self.deferred.entries.is_empty() {
+            if !self.deferred.is_empty() {
                 self.drain()?;
             }
         }
@@ -155,24 +132,23 @@ impl Pipeline {
     /// # Errors
     /// Those of `push`.
     pub fn drain(&mut self) -> Result<(), Failure> {
-        // The first round sends what is queued, and the second reads its replies.
-        for _ in 0..2 {
-            (0..self.nodes.len()).try_for_each(|node| self.advance(node))?;
+        loop {
+            // The first round sends what is queued, and the second reads its replies.
+            for _ in 0..2 {
+                (0..self.nodes.len()).try_for_each(|node| self.advance(node))?;
+            }
+            if self.deferred.is_empty() {
+                return Ok(());
+            }
+            self.deliver_deferred()?;
         }
-        // A node that has stopped answering may have been replaced, and another attempt would wait as long again.
-        if self.deferred.entries.iter().any(|(_, slot, _)| self.nodes[self.owners[slot.index()]].client.is_none()) {
-            self.refresh();
-        }
-        std::mem::take(&mut self.deferred).requests().try_for_each(|request| self.deliver(request))
     }
 
     /// Forgets all requests and closes all connections, so that the pipeline can be used again after an error.
     pub fn reset(&mut self) {
-        self.nodes.clear();
         self.refusals.clear();
         self.deferred = Batch::default();
-        self.owners.fill(0);
-        self.assign_owners();
+        self.close_all();
     }
 
     /// Returns the requests that were refused since the last call.
@@ -197,30 +173,35 @@ impl Pipeline {
         }
     }
 
-    /// Sends later requests to the database `db`. Each connection confirms that before it gets any.
+    /// Sends later requests to the database `db`. They may overtake earlier requests to other databases.
     ///
     /// # Errors
     /// Those of `push`, or the target has no such database.
     pub fn select(&mut self, db: u64) -> Result<(), Failure> {
-        if db == self.db {
-            return Ok(());
+        if !self.databases.contains(&db) {
+            let replies = self.ask_primaries(&[b"SELECT", db.to_string().as_bytes()]);
+            // The connections that were asked have left their database.
+            self.close_all();
+            if let Some((node, error)) = replies?.iter().find(|(_, reply)| matches!(reply, Reply::Error(_))) {
+                return Err(Failure::line(format!(
+                    "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only \
+                     database N, into database 0; or raise the target's databases or cluster-databases",
+                    error.text()
+                )));
+            }
+            self.databases.insert(db);
         }
-        let replies = self.ask_primaries(&[b"SELECT", db.to_string().as_bytes()])?;
-        if let Some((node, error)) = replies.iter().find(|(_, reply)| matches!(reply, Reply::Error(_))) {
-            return Err(Failure::line(format!(
-                "the source uses database {db}, which {node} does not have ({}); --cluster-db N copies only \
-                 database N, into database 0; or raise the target's databases or cluster-databases",
-                error.text()
-            )));
+        let is_crowded = self.nodes.len() + self.layout.shards.len() > CONNECTIONS_MAX;
+        if is_crowded && self.nodes.iter().all(|node| node.db != db) {
+            self.drain()?;
+            self.close_all();
         }
         self.db = db;
-        for node in self.nodes.iter_mut().filter(|node| replies.iter().all(|(asked, _)| *asked != node.address)) {
-            node.client = None;
-        }
         Ok(())
     }
 
-    /// Sends a repeatable request to every primary, after all earlier requests. Returns the replies, also errors.
+    /// Sends a repeatable request to every primary, after all earlier requests. Returns the replies, also errors. The
+    /// slowest reply decides the size of later batches.
     ///
     /// # Errors
     /// Those of `push`.
@@ -229,12 +210,29 @@ impl Pipeline {
         let begun = Instant::now();
         loop {
             let primaries: Vec<HostPort> = self.layout.shards.iter().map(|shard| shard.primary.clone()).collect();
-            let ask = |address: HostPort| self.ask_once(&address, words).map(|reply| (address, reply));
+            let mut slowest = Duration::ZERO;
+            let ask = |address: HostPort| {
+                let (reply, round_trip) = self.ask_once(&address, words)?;
+                slowest = slowest.max(round_trip);
+                Ok((address, reply))
+            };
             match primaries.into_iter().map(ask).collect() {
-                Ok(replies) => return Ok(replies),
+                Ok(replies) => {
+                    self.batch_size = BatchSize::new(slowest, self.nodes.len());
+                    return Ok(replies);
+                }
                 Err(trouble) => self.pause(trouble, begun)?,
             }
         }
+    }
+
+    /// As `ask_primaries`, for a request that changes them.
+    ///
+    /// # Errors
+    /// Those of `push`.
+    pub fn change_primaries(&mut self, words: &[&[u8]]) -> Result<Vec<(HostPort, Reply)>, Failure> {
+        self.changes += 1;
+        self.ask_primaries(words)
     }
 
     /// Sends a repeatable request to the owner of slot 0, and returns its reply, which may be an error.
@@ -254,7 +252,7 @@ impl Pipeline {
     /// Those of `push`, no reply, or an error reply.
     pub fn ask(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<Reply, Failure> {
         self.drain()?;
-        let node = self.node_at(address);
+        let node = self.node_at(address, self.db);
         let client = self.connect(node)?;
         let reply = client.raw(words)?;
         Ok(client.accepted(&String::from_utf8_lossy(words.first().copied().unwrap_or_default()), reply)?)
@@ -270,27 +268,37 @@ impl Pipeline {
         Ok(self.layout.clone())
     }
 
-    fn ask_once(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<Reply, Trouble> {
-        let node = self.node_at(address);
+    /// Closes all connections, and forgets their batches.
+    fn close_all(&mut self) {
+        self.nodes.clear();
+        self.owners.fill(0);
+        self.assign_owners();
+    }
+
+    /// Returns the reply, and how long it took.
+    fn ask_once(&mut self, address: &HostPort, words: &[&[u8]]) -> Result<(Reply, Duration), Trouble> {
+        let node = self.node_at(address, self.db);
         let client = self.connect(node)?;
+        let sent = Instant::now();
         let reply = client.raw(words)?;
-        if is_temporary(&reply) { client.accepted("a request", reply) } else { Ok(reply) }
+        let reply = if is_temporary(&reply) { client.accepted("a request", reply)? } else { reply };
+        Ok((reply, sent.elapsed()))
     }
 
     /// Reads the replies to a node's batch in flight, and sends its queued batch. If one of its requests was deferred,
     /// the queued ones are deferred behind it.
     fn advance(&mut self, node: usize) -> Result<(), Failure> {
-        let deferred_before = self.deferred.entries.len();
+        let deferred_before = self.deferred.len();
         self.collect(node)?;
         let batch = std::mem::take(&mut self.nodes[node].queued);
-        if batch.entries.is_empty() {
+        if batch.is_empty() {
             return Ok(());
         }
-        if self.deferred.entries.len() == deferred_before
+        if self.deferred.len() == deferred_before
             && let Ok(client) = self.connect(node)
         {
             // If this fails, so does the read of a reply, which then says what to do.
-            let _ = client.send(&batch.bytes);
+            let _ = client.send(batch.bytes());
             self.nodes[node].in_flight = batch;
         } else {
             batch.requests().for_each(|request| self.deferred.push(request));
@@ -323,20 +331,17 @@ impl Pipeline {
 
     /// Fails if `request` has run although an earlier write of its key was deferred.
     fn check_order(&self, request: Request<'_>) -> Result<(), Failure> {
-        let is_earlier = |(_, slot, purpose): &(usize, Slot, Purpose)| {
-            *slot == request.slot && purpose.is_ordered_with(request.purpose)
-        };
-        match self.deferred.entries.iter().any(is_earlier) {
+        match self.deferred.must_precede(request.label, self.layout.is_cluster) {
             true => Err(Failure::line(format!(
                 "the target has refused a write in slot {} and accepted a later one, so a key may be wrong",
-                request.slot
+                request.label.slot
             ))),
             false => Ok(()),
         }
     }
 
     fn finish(&mut self, node: usize, request: Request<'_>, reply: Reply) {
-        match (request.purpose, &reply) {
+        match (request.label.purpose, &reply) {
             (Purpose::Query(index), _) => self.answers[index] = reply,
             (purpose, Reply::Error(_)) => {
                 let words = read_reply(&mut &*request.bytes).ok().and_then(Reply::into_words).unwrap_or_default();
@@ -351,17 +356,42 @@ impl Pipeline {
         }
     }
 
-    /// Sends one request until it gets a final reply. Follows redirects, and waits for failovers.
-    fn deliver(&mut self, request: Request<'_>) -> Result<(), Failure> {
-        let (begun, mut importer, mut redirects) = (Instant::now(), None, 0);
+    /// Sends deferred requests one by one until the target serves them again, and queues the others.
+    fn deliver_deferred(&mut self) -> Result<(), Failure> {
+        let deferred = std::mem::take(&mut self.deferred);
+        // A node that has stopped answering may have been replaced, and another attempt would wait as long again. After
+        // a failover, each slot would need a redirect.
+        let is_cut_off = |request: Request<'_>| {
+            let owner = self.owner(request.label);
+            self.nodes[owner].client.is_none()
+        };
+        if deferred.len() > SUCCESSES_MIN || deferred.requests().any(is_cut_off) {
+            self.refresh();
+        }
+        let mut successes = 0;
+        for request in deferred.requests() {
+            if successes < SUCCESSES_MIN {
+                successes = if self.deliver(request)? { successes + 1 } else { 0 };
+            } else {
+                let owner = self.owner(request.label);
+                self.nodes[owner].queued.push(request);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends one request until it gets a final reply. Follows redirects, and waits for failovers. Returns whether the
+    /// first attempt has succeeded.
+    fn deliver(&mut self, request: Request<'_>) -> Result<bool, Failure> {
+        let (begun, mut importer, mut redirects, mut is_first) = (Instant::now(), None, 0, true);
         loop {
             let is_asking = importer.is_some();
-            let node = importer.take().unwrap_or(self.owners[request.slot.index()]);
+            let node = importer.take().unwrap_or_else(|| self.owner(request.label));
             let outcome = match self.connect(node) {
                 Err(trouble) => Err(trouble),
                 Ok(client) => match exchange(client, request.bytes, is_asking) {
                     Ok(reply) if !is_temporary(&reply) => Ok(reply),
-                    Ok(reply) => client.accepted(&format!("a request for slot {}", request.slot), reply),
+                    Ok(reply) => client.accepted(&format!("a request for slot {}", request.label.slot), reply),
                     Err(trouble) => {
                         self.nodes[node].client = None;
                         check_repeatable(request, &trouble.to_string())?;
@@ -372,19 +402,20 @@ impl Pipeline {
             let trouble = match outcome {
                 Ok(reply) => {
                     self.finish(node, request, reply);
-                    return Ok(());
+                    return Ok(is_first);
                 }
                 Err(trouble) => trouble,
             };
+            is_first = false;
             // Nodes that disagree redirect in a circle, so a longer chain waits like any other error.
             redirects += 1;
             match trouble
                 .reply()
                 .filter(|_| redirects <= REDIRECTS_MAX)
-                .and_then(|error| self.redirect(node, request.slot, error))
+                .and_then(|error| self.redirect(node, request.label.slot, error))
             {
                 Some((true, target)) => importer = Some(target),
-                Some((false, target)) => self.owners[request.slot.index()] = target,
+                Some((false, target)) => self.owners[request.label.slot.index()] = target,
                 _ => {
                     redirects = 0;
                     self.pause(trouble, begun)?;
@@ -401,7 +432,7 @@ impl Pipeline {
             Some(known) => known.clone(),
             None => redirect_target(&self.nodes[node].address, slot, &self.credentials)?,
         };
-        Some((kind == "ASK", self.node_at(&target)))
+        Some((kind == "ASK", self.node_at(&target, self.nodes[node].db)))
     }
 
     /// Waits before the next attempt at a request that was first sent at `begun`, and reads the layout again.
@@ -427,20 +458,26 @@ impl Pipeline {
 
     fn assign_owners(&mut self) {
         for shard in self.layout.shards.clone() {
-            let node = self.node_at(&shard.primary);
+            let node = self.node_at(&shard.primary, self.db);
             shard.slots.iter().for_each(|slot| self.owners[slot.index()] = node);
         }
     }
 
-    fn node_at(&mut self, address: &HostPort) -> usize {
-        self.nodes.iter().position(|node| node.address == *address).unwrap_or_else(|| {
+    /// The index in `nodes` of the connection for a request.
+    fn owner(&mut self, label: Label) -> usize {
+        let node = self.owners[label.slot.index()];
+        if self.nodes[node].db == label.db { node } else { self.node_at(&self.nodes[node].address.clone(), label.db) }
+    }
+
+    fn node_at(&mut self, address: &HostPort, db: u64) -> usize {
+        self.nodes.iter().position(|node| node.db == db && node.address == *address).unwrap_or_else(|| {
             let (queued, in_flight) = Default::default();
-            self.nodes.push(Node { address: address.clone(), client: None, queued, in_flight });
+            self.nodes.push(Node { address: address.clone(), db, client: None, queued, in_flight });
             self.nodes.len() - 1
         })
     }
 
-    /// Returns an open connection to a node, with the current database selected. No reply may be outstanding.
+    /// Returns an open connection to a node, with its database selected. No reply may be outstanding.
     fn connect(&mut self, node: usize) -> Result<&mut Client, Trouble> {
         let node = &mut self.nodes[node];
         let (mut client, is_new) = match node.client.take() {
@@ -449,8 +486,8 @@ impl Pipeline {
         };
         if is_new {
             client.wait_for_replies(self.wait);
-            if self.db != 0 {
-                client.ask(&["SELECT", &self.db.to_string()])?;
+            if node.db != 0 {
+                client.ask(&["SELECT", &node.db.to_string()])?;
             }
         }
         Ok(node.client.insert(client))
@@ -467,7 +504,7 @@ fn exchange(client: &mut Client, request: &[u8], is_asking: bool) -> Result<Repl
 
 /// Fails for a write whose reply is lost, since nobody knows whether it has run.
 fn check_repeatable(request: Request<'_>, cause: &str) -> Result<(), Failure> {
-    match request.purpose {
+    match request.label.purpose {
         Purpose::Write { .. } => Err(Failure::line(format!("{cause}; it is unknown whether the last writes have run"))),
         Purpose::Repeatable | Purpose::Query(_) => Ok(()),
     }

@@ -59,22 +59,35 @@ pub fn restore(
     loader.check_databases(databases.into_iter())?;
 
     output.begin(&format!("Restoring into {entry}"));
-    done_bytes = 0;
-    for input in &inputs {
+    load(&inputs, total_bytes, &mut loader, output)?;
+    if let Some(node) = loader.history.doubted() {
+        // A second pass compares every key that the target has, and adds the others.
+        output.warning(&format!("{node} has restarted or was replaced, and may have lost keys; going over all again"));
+        loader = Loader::new(loader.pipeline, options, false)?;
+        load(&inputs, total_bytes, &mut loader, output)?;
+    }
+    let found = loader.verify_count()?;
+    output.line(&format!("[OK] The count is verified: the target has {}.", keys(found)));
+    Ok(())
+}
+
+/// Sends all items of the files to the target, and reports what became of them.
+fn load(inputs: &[Input], total_bytes: u64, loader: &mut Loader, output: &mut Output) -> Result<(), Failure> {
+    let mut done_bytes = 0;
+    for input in inputs {
         let mut splitter = input.splitter();
         input.read(|chunk| {
             splitter.take(chunk, |item| loader.load(&item, &input.slots))?;
             done_bytes += chunk.len() as u64;
             output.bar(done_bytes as f64 / total_bytes as f64, &loader.progress());
-            loader.poll()
+            loader.poll()?;
+            loader.watch()
         })?;
         splitter.finish()?;
         loader.end_file()?;
     }
     loader.report(output)?;
-    let found = loader.verify_count()?;
-    output.line(&format!("[OK] The count is verified: the target has {}.", keys(found)));
-    Ok(())
+    loader.update_history()
 }
 
 /// Returns the RDB files that `path` stands for.

@@ -1,10 +1,13 @@
 //! Cuts RDB bytes into keys and libraries, as the bytes arrive. Values are not decoded. No I/O.
 
-use super::{CHUNK_BYTES, keys};
+use super::{CHUNK_BYTES, keys, reserve};
 use crate::admin::Failure;
 use crate::base::number::parse_u64;
 use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
 use crate::persistence::rdb::{ChecksumVerdict, Format, IMPORT_REASON, KeyRecord, ReaderOptions, Record, RecordReader};
+
+/// The most room that is made for a string before its bytes have arrived, since its length may be damaged.
+const ANNOUNCED_BYTES_MAX: u64 = 512 << 20;
 
 /// What a snapshot holds for the target.
 pub enum Item<'a> {
@@ -48,9 +51,15 @@ impl Splitter {
     /// Takes the next bytes, and calls `each` for the items that they complete.
     ///
     /// # Errors
-    /// The snapshot is damaged or has something that is not supported, or those of `each`.
+    /// The snapshot is damaged or has something that is not supported, a value does not fit into memory, or those of `each`.
     pub fn take(&mut self, bytes: &[u8], mut each: impl FnMut(Item<'_>) -> Result<(), Failure>) -> Result<(), Failure> {
         let failure = |reason: &str| Failure::line(format!("{}: {reason}", self.name));
+        if bytes.len() > self.window.capacity() - self.window.len() {
+            // Growing in steps would need up to three times the size of a long string.
+            let announced = self.wanted_bytes.saturating_sub(self.window.len() as u64).min(ANNOUNCED_BYTES_MAX);
+            let room = announced as usize + bytes.len().max(CHUNK_BYTES);
+            reserve(&mut self.window, room).map_err(|error| failure(&error.text()))?;
+        }
         self.window.extend_from_slice(bytes);
         if (self.window.len() as u64) < self.wanted_bytes {
             return Ok(());

@@ -2,8 +2,7 @@
 //!
 //! A command that cannot have the same effect in the target is an error. Skipping it would let the copy drift.
 
-use std::collections::HashMap;
-
+use super::key_positions::KeyPositions;
 use super::loader::{Loader, count_keys, show_command};
 use super::pipeline::{Pipeline, Purpose};
 use super::{expiries, fields, streams};
@@ -19,24 +18,11 @@ pub struct Origin {
     pub db: u64,
 }
 
-/// Where a command has its keys, as COMMAND INFO says.
-#[derive(Clone, Copy)]
-enum KeyPositions {
-    /// `last` counts from the end if it is negative.
-    Fixed { first: usize, last: i64, step: usize },
-    /// They depend on the subcommand.
-    BySubcommand,
-    /// Only COMMAND GETKEYS can tell.
-    Movable,
-    /// The target has no such command.
-    Unknown,
-}
-
 #[derive(Default)]
 pub struct Applier {
     /// How many commands have changed the target.
     pub writes: u64,
-    positions: HashMap<Vec<u8>, KeyPositions>,
+    positions: KeyPositions,
     hasher: ahash::RandomState,
 }
 
@@ -68,6 +54,11 @@ impl Applier {
             _ => {
                 let Some(db) = loader.options.target_db(origin.db) else { return Ok(()) };
                 loader.select(db)?;
+                // Each database has its own connections. Servers before Redis 7 send scripts, which may select others.
+                let joins_databases = crosses_databases(&name, &words) || name.starts_with(b"EVAL");
+                if joins_databases {
+                    loader.settle()?;
+                }
                 match name.as_slice() {
                     b"XADD" | b"XTRIM" => {
                         for request in streams::requests_for(words) {
@@ -80,8 +71,7 @@ impl Applier {
                     b"MSET" | b"MSETNX" => self.split(b"SET", 2, &words, origin, &mut loader.pipeline)?,
                     // Redis 8 sends HINCRBYFLOAT in this form. Where fields cannot expire, it is an HSET.
                     b"HSETEX"
-                        if keeps_field_expiries(&words)
-                            && matches!(self.positions(&name, &mut loader.pipeline)?, KeyPositions::Unknown) =>
+                        if keeps_field_expiries(&words) && !self.positions.is_known(&name, &mut loader.pipeline)? =>
                     {
                         words.drain(2..5);
                         words[0] = b"HSET".to_vec();
@@ -93,6 +83,9 @@ impl Applier {
                         expiries::suspend_in(&name, &mut words, loader.now_ms());
                         self.forward(&words, origin, &mut loader.pipeline)?;
                     }
+                }
+                if joins_databases {
+                    loader.settle()?;
                 }
             }
         }
@@ -128,7 +121,10 @@ impl Applier {
 
     fn forward(&mut self, words: &[Vec<u8>], origin: &Origin, pipeline: &mut Pipeline) -> Result<(), Failure> {
         let request: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        let keys = self.keys_of(&request, pipeline)?;
+        let keys = self
+            .positions
+            .keys_of(&request, pipeline)?
+            .ok_or_else(|| cannot(words, "the target has no such command"))?;
         let Some(first) = keys.first() else {
             return match pipeline.is_cluster() || origin.slots != SlotSet::full() {
                 true => Err(cannot(words, "it has no key")),
@@ -144,49 +140,6 @@ impl Applier {
         }
         let key_hash = (keys.len() == 1).then(|| self.hasher.hash_one(*first));
         pipeline.push(slot, Purpose::Write { key_hash }, &request)
-    }
-
-    /// Returns the keys of a request. The target says where they are, so this file needs no table of commands.
-    fn keys_of<'w>(&mut self, request: &[&'w [u8]], pipeline: &mut Pipeline) -> Result<Vec<&'w [u8]>, Failure> {
-        let mut positions = self.positions(request.first().copied().unwrap_or_default(), pipeline)?;
-        if let (KeyPositions::BySubcommand, [name, subcommand, ..]) = (positions, request) {
-            positions = self.positions(&[*name, *subcommand].join(&b'|'), pipeline)?;
-        }
-        if let KeyPositions::Unknown = positions {
-            return Err(cannot(request, "the target has no such command"));
-        }
-        if let KeyPositions::Fixed { first, last, step } = positions {
-            let end = if last < 0 { request.len() as i64 + last } else { last }.saturating_add(1);
-            let end = if first == 0 { 0 } else { usize::try_from(end).unwrap_or(0) };
-            return Ok(request.iter().copied().take(end).skip(first).step_by(step.max(1)).collect());
-        }
-        let named = pipeline.ask_any(&[&[&b"COMMAND"[..], b"GETKEYS"], request].concat())?;
-        Ok(named.items().iter().filter_map(|key| request.iter().copied().find(|word| *word == key.bytes())).collect())
-    }
-
-    fn positions(&mut self, name: &[u8], pipeline: &mut Pipeline) -> Result<KeyPositions, Failure> {
-        if let Some(known) = self.positions.get(name) {
-            return Ok(*known);
-        }
-        let reply = pipeline.ask_any(&[b"COMMAND", b"INFO", name])?;
-        if let Reply::Error(_) = reply {
-            return Err(Failure::line(format!("the target refuses COMMAND INFO: {}", reply.text())));
-        }
-        let size = |number: &i64| usize::try_from(*number).unwrap_or(0);
-        let positions = match reply.items().first().map_or(&[][..], Reply::items) {
-            [_, _, flags, ..] if flags.items().iter().any(|flag| flag.bytes() == b"movablekeys") => {
-                KeyPositions::Movable
-            }
-            [_, _, _, _, _, _, _, _, _, subcommands, ..] if !subcommands.items().is_empty() => {
-                KeyPositions::BySubcommand
-            }
-            [_, _, _, Reply::Integer(first), Reply::Integer(last), Reply::Integer(step), ..] => {
-                KeyPositions::Fixed { first: size(first), last: *last, step: size(step) }
-            }
-            _ => KeyPositions::Unknown,
-        };
-        self.positions.insert(name.to_vec(), positions);
-        Ok(positions)
     }
 }
 
@@ -219,7 +172,7 @@ fn broadcast_script(words: &[Vec<u8>], pipeline: &mut Pipeline) -> Result<(), Fa
     if words.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"FLUSH")) {
         return Ok(());
     }
-    for (node, reply) in pipeline.ask_primaries(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())? {
+    for (node, reply) in pipeline.change_primaries(&words.iter().map(Vec::as_slice).collect::<Vec<_>>())? {
         if let Reply::Error(_) = reply {
             return Err(cannot(words, &format!("{node} answers {}", reply.text())));
         }

@@ -18,7 +18,7 @@ use std::borrow::Cow;
 
 use super::error::RdbError;
 use super::lzf;
-use super::types::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF};
+use super::types::{ENCODED_INT8, ENCODED_INT16, ENCODED_INT32, ENCODED_LZF, STRING};
 
 /// Why a scan cannot go on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -212,6 +212,17 @@ impl<'a> Cursor<'a> {
     pub fn finish(&self) -> Result<(), RdbError> {
         if self.rest().is_empty() { Ok(()) } else { Err(self.error("bytes are left behind the value")) }
     }
+}
+
+/// The length in bytes of the stored `value`, without decompressing it. `None` unless `kind` is that of strings and
+/// the value is stored as bytes.
+pub fn string_length(kind: u8, value: &[u8]) -> Option<usize> {
+    let length = match prefix(value, 0).ok().filter(|_| kind == STRING)? {
+        (Prefix::Length(length), _) => length,
+        (Prefix::Encoded(ENCODED_LZF), end) => length(value, length(value, end).ok()?.1).ok()?.0,
+        (Prefix::Encoded(_), _) => return None,
+    };
+    usize::try_from(length).ok()
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ pub mod unsupported;
 mod tests;
 
 pub use checksum::Checksum;
+pub use cursor::string_length;
 pub use decode::{LoadLimits, Sliced, decode_value};
 pub use dialect::Dialect;
 pub use encode::Encoder;

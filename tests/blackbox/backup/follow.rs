@@ -250,6 +250,50 @@ fn a_flush_of_one_shard_keeps_the_others_and_a_failover_is_followed() {
 }
 
 #[test]
+fn slots_that_leave_for_a_new_shard_stop_the_import() {
+    let (source, new) = (three_shards(Kind::Slotcore, 0, &[]), cluster_node(Kind::Slotcore, &[]));
+    cluster(&["add-node", &new.address(), &source[0].address()]).must(0, &[]);
+    let (id, mut client) = (node_id(&new), source[0].connect());
+    for (order, undo) in [
+        (format!("CLUSTER SETSLOT 7 MIGRATING {id}"), "CLUSTER SETSLOT 7 STABLE"),
+        (format!("CLUSTER MIGRATESLOTS SLOTSRANGE 7 7 NODE {id}"), "PING"),
+    ] {
+        let target = standalone(Kind::Slotcore, &[]);
+        let follower = Follower::in_step(&target, &source[0]);
+        client.must(&order);
+        follower.ended().must(1, &["slots have moved"]);
+        client.must(undo);
+    }
+}
+
+#[test]
+fn an_eviction_in_the_target_stops_the_import() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Redis, &[]));
+    source.connect().must("SET k v");
+    let follower = Follower::in_step(&target, &source);
+    target.connect().must("CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
+    follower.ended().must(1, &["has evicted 1 key"]);
+}
+
+#[test]
+fn changes_of_database_and_counted_keys_cost_no_round_trip_for_each_write() {
+    let (source, target) = (standalone(Kind::Redis, &[]), standalone(Kind::Slotcore, &[]));
+    let follower = Follower::in_step(&target, &source);
+    let round =
+        |n| format!("SELECT 0,ZADD z {n} m{n},ZUNIONSTORE sum 2 sum z,SELECT 1,INCR n,SET moved{n} 1,MOVE moved{n} 0");
+    let lines = (0..200).map(round).collect::<Vec<_>>().join(",");
+    write(from_ref(&source), &lines.split(',').collect::<Vec<_>>());
+    follower.finish();
+    let mut client = target.connect();
+    let selects = client.info("cmdstat_select").expect("a SELECT");
+    let calls: u64 = selects.split(['=', ',']).nth(1).and_then(|calls| calls.parse().ok()).expect("a number");
+    assert!(calls < 10, "{selects}");
+    assert_eq!(client.info("cmdstat_command|getkeys"), None);
+    assert_equal(from_ref(&source), from_ref(&target));
+    check(&mut client, &[("SELECT 1", "+OK"), ("GET n", "'200'"), ("DBSIZE", ":1")]);
+}
+
+#[test]
 fn a_target_that_restarts_with_older_values_stops_the_import() {
     for kind in [Kind::Redis, Kind::Slotcore] {
         let (source, mut target) = (standalone(Kind::Redis, &[]), standalone(kind, &[]));

@@ -43,13 +43,14 @@ fn standalone(kind: Kind, args: &[&str]) -> Server {
     Server::start(kind, &[&BASE, args].concat())
 }
 
+fn cluster_node(kind: Kind, args: &[&str]) -> Server {
+    let bus = ["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()];
+    standalone(kind, &[&bus, args].concat())
+}
+
 /// A cluster of three primaries, which come first, and so many replicas for each.
 fn three_shards(kind: Kind, replicas: usize, args: &[&str]) -> Vec<Server> {
-    let node = |_| {
-        let bus = ["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()];
-        standalone(kind, &[&bus, args].concat())
-    };
-    let servers: Vec<Server> = (0..3 * (replicas + 1)).map(node).collect();
+    let servers: Vec<Server> = (0..3 * (replicas + 1)).map(|_| cluster_node(kind, args)).collect();
     let (addresses, replicas) = (servers.iter().map(Server::address).collect::<Vec<_>>(), replicas.to_string());
     let words = ["create", "--yes", "--replicas", &replicas].into_iter().chain(addresses.iter().map(String::as_str));
     cluster(&words.collect::<Vec<_>>()).must(0, &[]);

@@ -1,9 +1,13 @@
 //! What the loader meets in a target: existing keys, limits, databases, slots that move, nodes that go away.
 
+use std::os::unix::fs::FileExt;
+use std::process::Command;
 use std::slice::from_ref;
 
+use nix::sys::signal::Signal;
+
 use super::*;
-use crate::admin::Ended;
+use crate::admin::{Ended, program};
 use crate::support::check;
 
 fn import(target: &Server, source: &Server, options: &[&str]) -> Ended {
@@ -119,4 +123,72 @@ fn redirects_and_broken_connections_lose_no_key() {
     });
     (0..3).rev().for_each(|node| drop(set_slot(node, format!("5061 NODE {}", ids[1]))));
     assert_equal(from_ref(&source), &target);
+}
+
+/// Runs `copy` into three shards, and calls `event` when the first one has got its keys and the last one has not.
+fn copy_with_event(target: &mut [Server], copy: &[&str], event: impl FnOnce(&mut [Server])) -> Ended {
+    let mut paused = target[2].connect();
+    paused.must("CLIENT PAUSE 60000 WRITE");
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| cluster(copy));
+        wait_for("a key arrives", || target[0].connect().must("DBSIZE").integer() > 0);
+        wait_for("a batch waits", || paused.info_number("blocked_clients") > 0);
+        event(target);
+        paused.must("CLIENT UNPAUSE");
+        running.join().expect("the copy ends")
+    })
+}
+
+#[test]
+fn keys_that_a_crash_loses_are_noticed_although_other_keys_fill_the_count() {
+    let (source, mut target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
+    // These keys are in the first and in the last shard.
+    write(from_ref(&source), &["SET b 1", "SET a 2", "SAVE"]);
+    let (entry, from, file) = (target[1].address(), source.address(), source.dir.join("dump.rdb"));
+    let crash = |target: &mut [Server]| {
+        target[0].signal(Signal::SIGKILL);
+        target[0].wait_for_exit();
+        target[0].restart();
+        wait_for("it serves again", || !target[0].connect().line("GET b").is_error());
+    };
+    write(&target, &["SET {a}own 1 EX 5000", "SET {a}other 1 EX 5000"]);
+    copy_with_event(&mut target, &["import", &entry, "--cluster-from", &from], crash)
+        .must(1, &["may have lost writes"]);
+    write(&target[2..], &["DEL a"]);
+    let restored = copy_with_event(&mut target, &["restore", &entry, &file.display().to_string()], crash);
+    restored.must(0, &["going over all again", "has 4 keys"]);
+    check(&mut target[0].connect(), &[("GET b", "'1'")]);
+}
+
+#[test]
+fn a_shard_of_the_target_may_give_all_its_slots_away() {
+    let (source, mut target) = (standalone(Kind::Redis, &[]), three_shards(Kind::Slotcore, 0, &[]));
+    write(from_ref(&source), &["SET b 1", "SET a 2"]);
+    let import = ["import", &target[1].address(), "--cluster-from", &source.address()];
+    let ended = copy_with_event(&mut target, &import, |target| {
+        let mut client = target[0].connect();
+        client.must(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 5460 NODE {}", node_id(&target[1])));
+        wait_for("it becomes a replica", || client.info("role").as_deref() == Some("slave"));
+    });
+    ended.must(0, &["has 2 keys"]);
+}
+
+#[test]
+fn a_large_value_under_a_memory_limit_is_refused_with_a_reason() {
+    const SIZE: u32 = 80 << 20;
+    let (target, folder) = (standalone(Kind::Slotcore, &["--proto-max-bulk-len", "10mb"]), Folder::new());
+    let (string, list) = (&b"\0\x01k"[..], &b"\x01\x01k\x01"[..]);
+    for (head, limit_mib, error) in
+        [(string, 160, "proto-max-bulk-len"), (string, 64, "out of memory"), (list, 160, "out of memory")]
+    {
+        let head = [b"REDIS0010", head, b"\x80", &SIZE.to_be_bytes()].concat();
+        let file = fs::File::create(folder.path("large.rdb")).expect("a file");
+        file.write_all_at(&head, 0).expect("the head");
+        file.write_all_at(b"\xff\0\0\0\0\0\0\0\0", head.len() as u64 + u64::from(SIZE)).expect("the end");
+        let mut restore = Command::new("prlimit");
+        restore.args([&format!("--data={}", limit_mib << 20), "--core=0", &program(), "cluster", "restore"]);
+        let ended = restore.args([target.address(), folder.path("large.rdb")]).output().expect("prlimit runs");
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert!(ended.status.code() == Some(1) && said.contains(error), "{limit_mib} MiB: {}: {said}", ended.status);
+    }
 }

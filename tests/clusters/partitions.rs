@@ -1,7 +1,7 @@
 //! Networks that part the nodes: who goes on serving, who stops, and what they agree on afterwards.
 
 use crate::cluster::script::{sleep_ms, with_cores};
-use crate::cluster::{Cluster, Node, wait_until};
+use crate::cluster::{Cluster, Node, finish_tool, start_tool, tool, wait_until};
 use crate::linux::Link;
 use crate::run::simulate;
 
@@ -77,5 +77,24 @@ fn replicas_on_their_own_change_nothing() {
         assert!(!cluster.nodes()[3..].iter().any(Node::is_primary));
         heal(cluster);
         assert!(primary.view().unwrap().iter().zip(&before).all(|(now, before)| now.has_role_of(before)));
+    });
+}
+
+#[test]
+fn no_copy_from_a_primary_that_was_replaced_counts_as_complete() {
+    on_six_nodes(|cluster, primary, replica| {
+        let target = Node::new(9, "--dir /data --bind 0.0.0.0 --protected-mode no --cores 1");
+        target.start();
+        target.wait_until_up();
+        let import = start_tool(&format!("import {} --cluster-from {} --follow", target.address(), primary.address()));
+        wait_until("the import is in step", || import.output().contains("The lag is zero"));
+        set_links(cluster, |from, to| (from == 0) != (to == 0));
+        wait_until("the replica serves", || replica.ask("SET b after") == "+OK");
+        import.terminate();
+        let output = finish_tool(import).unwrap_err();
+        assert!(output.contains("the import has no link to it"), "{output}");
+        let output = tool(&format!("backup {} /data/backup", primary.address())).unwrap_err();
+        assert!(output.contains("have two owners"), "{output}");
+        heal(cluster);
     });
 }

@@ -70,12 +70,22 @@ impl Layout {
             return Ok(layout);
         }
         let (mut served, mut disputed) = (SlotSet::new(), SlotSet::new());
+        let (mut primaries, mut claimants) = (Vec::new(), Vec::new());
         for shard in &mut layout.shards {
             let mut member = Member::connect(&shard.primary, credentials)?;
+            primaries.push(member.id());
+            claimants.extend(member.view.settled().filter(|node| !node.slots.is_empty()).cloned());
             refuse_moving_slots(&mut member)?;
             (shard.slots, shard.epoch) = (slots_of(member.myself()), member.myself().config_epoch);
             for slot in shard.slots.iter().filter(|slot| !served.insert(*slot)) {
                 disputed.insert(slot);
+            }
+        }
+        // A primary that is cut off from the others does not know that its replica has taken over, and lacks later writes.
+        for claimant in claimants.iter().filter(|node| !primaries.contains(&node.id)) {
+            let claimed = slots_of(claimant);
+            for shard in layout.shards.iter().filter(|shard| shard.epoch < claimant.config_epoch) {
+                shard.slots.common(&claimed).iter().for_each(|slot| _ = disputed.insert(slot));
             }
         }
         for (slots, fault) in [(SlotSet::full().without(&served), "no owner"), (disputed, "two owners")] {

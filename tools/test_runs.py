@@ -17,8 +17,11 @@ SERVER = re.compile(r"^--- (?:output of|node) .* ---$")
 # Lines of a failed assertion, and of each server's output, that are shown again at the end of a run.
 ASSERTION_LINES, SERVER_LINES, SERVERS = 8, 5, 4
 LINE_LENGTH = 400
-# A node has panicked, or a check has found lost or wrong data.
-PROOFS = ("=== BUG:", "WRONG DATA:", "moving/expected.rs:")
+# How the harness begins the message of a failure that a busy machine can cause: tests/blackbox/support/retry.rs.
+MARKS = ("TIMEOUT: ", "PORT TAKEN: ")
+# The message of a thread that only passes on the panic of another one.
+PASSED_ON = re.compile(r".*: Any \{ \.\. \}|a scoped thread panicked")
+NODE_PANIC = "=== BUG:"
 
 
 @dataclass
@@ -31,8 +34,9 @@ class Failure:
     said: list
 
     def settings(self):
-        cores, _, backend = self.cores.partition(":")
-        return {"SLOTCORE_TEST_CORES": cores, **({"SLOTCORE_TEST_IO_BACKEND": backend} if backend else {}), **self.seeds}
+        cores, _, variant = self.cores.partition(":")
+        others = {"": {}, "saturated": {"SLOTCORE_TEST_SATURATED": "1"}}.get(variant, {"SLOTCORE_TEST_IO_BACKEND": variant})
+        return {"SLOTCORE_TEST_CORES": cores, **others, **self.seeds}
 
     def __str__(self):
         settings = " ".join(f"{key}={value}" for key, value in self.settings().items())
@@ -60,9 +64,11 @@ class Failure:
             shown += [self.said[start], *self.said[max(start + 1, end - SERVER_LINES) : end]]
         return shown
 
-    def proves_fault(self):
-        """Whether the node is at fault even if the test passes the next time."""
-        return self.source.startswith("tests/clusters/") or any(proof in line for line in self.said for proof in PROOFS)
+    def may_be_repeated(self):
+        """Whether the harness has marked every panic of the test as a timeout or a taken port, and no node has panicked."""
+        messages = [message for line, message in zip(self.said, [*self.said[1:], ""]) if " panicked at " in line]
+        causes = [message for message in messages if not PASSED_ON.fullmatch(message)]
+        return bool(causes) and all(cause.startswith(MARKS) for cause in causes) and not any(NODE_PANIC in line for line in self.said)
 
     def passes(self):
         passed, output = run_tests([self.program, "--exact", self.name], self.settings(), LIMIT_S)

@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::server::cores;
-use crate::support::{Client, Server, Value, holds_within, kinds, number_from_env};
+use crate::support::{Client, Saturation, Server, Value, holds_within, kinds, number_from_env};
 
 /// Clients that write at the same time, each to slots of its own.
 const WRITERS: usize = 4;
@@ -113,6 +113,7 @@ fn rounds(policy: &str, round_ms: std::ops::Range<u64>) {
         let mut known = vec![Known::default(); WRITERS];
         for round in 0..count {
             known = thread::scope(|scope| {
+                let _saturation = Saturation::start_if_wanted(&server);
                 let writers: Vec<_> = tags
                     .iter()
                     .zip(&known)

@@ -12,7 +12,7 @@ use super::stage::{Stage, StageKind};
 use crate::support::client::encode;
 use crate::support::random::Random;
 use crate::support::reply::Value;
-use crate::support::{Client, Server, StopAtEnd, WRONG_DATA, holds_within};
+use crate::support::{Client, Saturation, Server, StopAtEnd, WRONG_DATA, holds_within};
 
 const CLIENTS: u64 = 20;
 /// Of each client in a round.
@@ -135,6 +135,7 @@ pub fn run(stage: &Stage, seed: u64, counts: &mut Counts) -> (Vec<Transaction>, 
     let is_flushed = seed.is_multiple_of(2) && stage.kind != StageKind::Primaries;
     let flushes = is_flushed.then(|| (0, Random::new(seed).index(TRANSACTIONS)));
     std::thread::scope(|scope| {
+        let _saturation: Vec<_> = stage.nodes.iter().map(Saturation::start_if_wanted).collect();
         let running = StopAtEnd(&is_over);
         let mover = scope.spawn(|| moves::go_on(stage, &mut failovers, &mut Random::new(seed), &is_over));
         let writers: Vec<_> = (0..CLIENTS)

@@ -10,7 +10,7 @@ use crate::cluster::migrate_slots::{is_over, last_job};
 use crate::cluster::moving::slot_of;
 use crate::cluster::nodes::LIMIT;
 use crate::support::random::Random;
-use crate::support::{holds_within, server};
+use crate::support::{holds_within, saturation, server};
 
 /// Lets cores spread and gather, slots change their core or their node, and nodes their role. Makes snapshots. Returns how often something has moved.
 pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, has_ended: &AtomicBool) -> usize {
@@ -28,7 +28,8 @@ pub fn go_on(stage: &Stage, failovers: &mut Failovers<'_>, random: &mut Random, 
             }
             (1..8, StageKind::Primaries) => failovers.during_move(at, || move_to_next(stage, at, slot)),
             (1..4, StageKind::Shard) => failovers.order(at),
-            (13.., _) => {
+            // A saturated node chooses its active cores itself.
+            (13.., _) if !saturation::is_wanted() => {
                 !client.line(&format!("CONFIG SET active-cores {}", 1 + random.below(server::cores()))).is_error()
             }
             _ => !client.line(&format!("DEBUG SLOT-CORE {slot} {}", random.below(server::cores()))).is_error(),

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::requests;
 use crate::support::client::encode;
 use crate::support::random::Random;
-use crate::support::{Client, Server};
+use crate::support::{Client, Saturation, Server};
 
 /// Connections that write.
 const WRITERS: u64 = 3;
@@ -41,6 +41,7 @@ pub struct Load {
     writers: Vec<JoinHandle<u64>>,
     /// Who writes when the writers have ended.
     last: (Client, Random),
+    saturation: Option<Saturation>,
 }
 
 impl Load {
@@ -57,7 +58,7 @@ impl Load {
                 })
             })
             .collect();
-        Load { ends, writers, last: (server.connect(), random) }
+        Load { ends, writers, last: (server.connect(), random), saturation: Saturation::start_if_wanted(server) }
     }
 
     /// Lets it go on for so long.
@@ -70,6 +71,7 @@ impl Load {
     pub fn finish(mut self) -> u64 {
         self.ends.store(true, Ordering::Relaxed);
         let count = self.writers.drain(..).map(|writer| writer.join().expect("a writer")).sum();
+        self.saturation = None;
         let (client, random) = &mut self.last;
         let requests: Vec<_> = (0..LAST_REQUESTS).map(|_| requests::next_that_leaves_the_rest(random)).collect();
         pass(client, &requests);

@@ -12,6 +12,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use rustls::{ClientConnection, StreamOwned};
 
 use super::reply::{self, Reply, Value};
+use super::retry::timed_out;
 
 /// Long enough for a loaded machine, short enough that a hang is a failure and not a stuck run.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(20);
@@ -200,7 +201,16 @@ impl Client {
     }
 
     pub fn read(&mut self) -> Reply {
-        self.try_read().expect("a reply")
+        self.try_read().unwrap_or_else(|error| self.fail_without_reply(&error))
+    }
+
+    /// Fails the test after `error` has ended a read. After the time limit it waits once more, since only a reply that
+    /// still arrives shows that the server was slow. One that never does may be a lost write or message.
+    pub(super) fn fail_without_reply(&mut self, error: &io::Error) -> ! {
+        if error.kind() == io::ErrorKind::WouldBlock && self.try_read().is_ok() {
+            timed_out(format_args!("a reply has come after its time limit: {error}"));
+        }
+        panic!("no reply: {error}")
     }
 
     /// Everything until the server closes, unread replies included.

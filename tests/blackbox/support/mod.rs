@@ -9,6 +9,8 @@ pub mod events;
 pub mod ports;
 pub mod random;
 pub mod reply;
+mod retry;
+pub mod saturation;
 pub mod server;
 pub mod small_disk;
 pub mod table;
@@ -16,6 +18,7 @@ pub mod table;
 pub use client::Client;
 pub use events::check_published;
 pub use reply::{Reply, Value};
+pub use saturation::Saturation;
 pub use server::{Kind, Server};
 pub use table::{check, on_both, on_both_with};
 
@@ -23,8 +26,8 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Begins the message of a check that has found lost or wrong data. That is a fault even if it does not happen again, so
-/// tools/retry does not repeat the test.
+/// Begins the message of a check that has found lost or wrong data. It makes that stand out in the
+/// output. tools/retry repeats no such failure, with or without it.
 pub const WRONG_DATA: &str = "WRONG DATA:";
 
 /// Sets the flag that stops a test's threads when it is dropped. Without it they would go on after a failed
@@ -49,6 +52,8 @@ pub fn kinds() -> impl Iterator<Item = Kind> {
 }
 
 /// Looks whether `condition` holds, for at most `limit`; says whether it came true. The pauses grow from 5 to 50 ms.
+///
+/// A condition that stays false may be a lost write, so tools/retry does not repeat a test that fails for it.
 pub fn holds_within(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let began = Instant::now();
     loop {

@@ -4,7 +4,8 @@
 //! themselves. `SLOTCORE_PEER` replaces the redis-server they compare with, `SLOTCORE_REDIS8` the one of version 8, and
 //! `SLOTCORE_VALKEY` the valkey-server. `SLOTCORE_TEST_CORES` is the number of
 //! cores (default 2), and `SLOTCORE_TEST_IO_BACKEND` is the `io-backend` of every node that does not name one.
-//! `SLOTCORE_TEST_ACTIVE_CORES` is the same for `active-cores`. Its default is `all`, so that requests hop.
+//! `SLOTCORE_TEST_ACTIVE_CORES` is the same for `active-cores`. Its default is `all`, so that requests hop, except in
+//! a run with [saturated nodes](super::saturation).
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -17,7 +18,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::ports::Lease;
-use super::{Client, holds_within, number_from_env, small_disk};
+use super::retry::{port_is_taken, timed_out};
+use super::{Client, holds_within, number_from_env, saturation, small_disk};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
@@ -171,16 +173,14 @@ impl Server {
         let dir = fresh_dir();
         let mut server =
             Self { kind, port: 0, runner: runner(&dir), dir, config_file, args: all, child: None, lease: None };
-        for attempt in 1..=START_TRIES {
+        // Another process may have taken the port since it was looked at.
+        for _ in 0..START_TRIES {
             server.port = server.lease.insert(Lease::next()).port;
-            match server.launch() {
-                Ok(()) => return server,
-                // Another process may have taken the port since it was looked at.
-                Err(why) if attempt < START_TRIES && server.log().contains("in use") => drop(why),
-                Err(why) => panic!("{why}"),
+            if server.launch() {
+                return server;
             }
         }
-        unreachable!("the last attempt returns or panics")
+        port_is_taken(server.log())
     }
 
     /// The command that starts this server, for tests that look at how a start fails.
@@ -206,30 +206,33 @@ impl Server {
         own.filter(|name| name.as_encoded_bytes().starts_with(b"SLOTCORE_"))
             .for_each(|name| _ = command.env_remove(name));
         command.envs(std::env::var_os("SLOTCORE_TEST_IO_BACKEND").map(|backend| ("SLOTCORE_IO_BACKEND", backend)));
-        let active_cores = std::env::var_os("SLOTCORE_TEST_ACTIVE_CORES").unwrap_or_else(|| "all".into());
-        command.env("SLOTCORE_ACTIVE_CORES", active_cores);
+        let forced = (!saturation::is_wanted()).then(|| "all".into());
+        let active_cores = std::env::var_os("SLOTCORE_TEST_ACTIVE_CORES").or(forced);
+        command.envs(active_cores.map(|setting| ("SLOTCORE_ACTIVE_CORES", setting)));
         command
     }
 
-    fn launch(&mut self) -> Result<(), String> {
+    /// Starts the process and waits until it answers. Returns false if it has ended because its port is taken.
+    fn launch(&mut self) -> bool {
         let log = File::create(self.dir.join("output.log")).expect("a log file");
         let log_too = log.try_clone().expect("a second handle of the log");
         let file = self.config_file.as_deref();
         let mut command = Self::command_behind(self.runner.clone(), self.kind, file, self.port, &self.dir, &self.args);
         let child = command.stdout(log).stderr(log_too).spawn();
-        self.child = Some(child.map_err(|error| format!("{command:?} does not start: {error}"))?);
+        self.child = Some(child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}")));
         let deadline = Instant::now() + START_LIMIT;
         loop {
             let child = self.child.as_mut().expect("a child");
             if let Some(status) = child.try_wait().expect("the child can be waited for") {
                 self.child = None;
-                return Err(format!("{command:?} ended with {status}:\n{}", self.log()));
+                assert!(self.log().contains("in use"), "{command:?} ended with {status}:\n{}", self.log());
+                return false;
             }
             if self.answers() {
-                return Ok(());
+                return true;
             }
             if Instant::now() > deadline {
-                return Err(format!("{command:?} does not answer within {START_LIMIT:?}:\n{}", self.log()));
+                timed_out(format_args!("{command:?} does not answer within {START_LIMIT:?}:\n{}", self.log()));
             }
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -285,8 +288,8 @@ impl Server {
     pub fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(i32::try_from(self.pid()).expect("a pid")), signal).expect("the server can be signalled");
         // A thread that is running stops when it next enters the kernel.
-        if signal == Signal::SIGSTOP {
-            assert!(holds_within(STOP_LIMIT, || self.stands_still()), "the server does not stop");
+        if signal == Signal::SIGSTOP && !holds_within(STOP_LIMIT, || self.stands_still()) {
+            timed_out("the server does not stop");
         }
     }
 
@@ -312,7 +315,9 @@ impl Server {
             }
             status.is_some()
         });
-        assert!(ended, "the server did not end within {STOP_LIMIT:?}");
+        if !ended {
+            timed_out(format_args!("the server did not end within {STOP_LIMIT:?}"));
+        }
         self.child = None;
         status.expect("an exit status")
     }
@@ -335,16 +340,9 @@ impl Server {
         }
         assert!(!self.log().contains(PANIC_MARK), "the node on port {} has panicked", self.port);
         // Meanwhile a connection of another test may have been given the port: it does not keep it long.
-        let mut refused = String::new();
-        let started = holds_within(START_LIMIT, || match self.launch() {
-            Ok(()) => true,
-            Err(why) => {
-                refused = why.to_string();
-                assert!(refused.contains("in use"), "{refused}");
-                false
-            }
-        });
-        assert!(started, "{refused}");
+        if !holds_within(START_LIMIT, || self.launch()) {
+            port_is_taken(self.log());
+        }
     }
 
     /// CPU time used by all threads, user and system, in clock ticks of 10 ms.

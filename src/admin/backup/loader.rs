@@ -11,6 +11,7 @@ use super::libraries::Libraries;
 use super::pieces;
 use super::pipeline::{Pipeline, Purpose, Refusal};
 use super::splitter::Item;
+use super::target::{Limits, PAYLOAD_BYTES_MAX, TargetClock};
 use super::values::Decoder;
 use super::{expiries, fields, keys, reserve};
 use crate::admin::Failure;
@@ -19,17 +20,10 @@ use crate::admin::monitor::Info;
 use crate::admin::monitor::text::printable;
 use crate::admin::output::{Output, duration};
 use crate::admin::reply::Reply;
-use crate::base::clock::Clock;
 use crate::base::number::parse_i64;
 use crate::base::slot::{SLOTS_COUNT, SlotSet, key_slot};
 use crate::persistence::rdb::{Format, KeyRecord, form_name, payload};
 
-/// The default of `proto-max-bulk-len`, and the longest string that `read_reply` takes.
-const PAYLOAD_BYTES_MAX: usize = 512 << 20;
-/// The least value that servers allow for `proto-max-bulk-len` and `client-query-buffer-limit`.
-const LIMIT_BYTES_MIN: usize = 1 << 20;
-/// Room in the query buffer for the other words of a request, and for the beginning of the next.
-const REQUEST_MARGIN_BYTES: usize = 64 << 10;
 /// A run is taken to end before expiries that are further ahead. This bounds the table of expiries.
 const EXPIRY_HORIZON_S: i64 = 86_400;
 /// How far the clocks of the target's nodes may be apart.
@@ -87,16 +81,10 @@ pub struct Loader {
     suspends_expiries: bool,
     before: KeyCount,
     begun: Instant,
-    /// The target's clock minus ours.
-    clock_offset_ms: i64,
-    /// The target's time at the last `poll`.
-    now_ms: i64,
+    clock: TargetClock,
     /// For each second, how many of the sent keys expire in it.
     expiring: BTreeMap<i64, u64>,
-    /// A larger payload is sent in pieces.
-    payload_bytes_max: usize,
-    /// The target's `proto-max-bulk-len`, if it tells. No command builds a longer string.
-    string_bytes_max: Option<usize>,
+    limits: Limits,
     payload: Vec<u8>,
     /// Whether keys were queued since the last `settle`. Their refusals must be handled in their database.
     has_unsettled_keys: bool,
@@ -109,16 +97,9 @@ impl Loader {
     /// # Errors
     /// A primary is gone or refuses.
     pub fn new(mut pipeline: Pipeline, options: LoadOptions, suspends_expiries: bool) -> Result<Loader, Failure> {
-        let string_bytes_max = read_limit(&mut pipeline, "proto-max-bulk-len")?;
-        let request_bytes_max = read_limit(&mut pipeline, "client-query-buffer-limit")?;
-        // A node that refuses CONFIG is taken to have the defaults.
-        let payload_bytes_max =
-            string_bytes_max.into_iter().chain(request_bytes_max).fold(PAYLOAD_BYTES_MAX, usize::min);
-        let times = pipeline.ask_primaries(&[b"INFO", b"server"])?;
-        let time_us = times.first().and_then(|(_, reply)| Info::parse(reply.bytes()).number("server_time_usec"));
-        let own_ms = Clock::read().unix().get();
-        let now_ms = time_us.map_or(own_ms, |time_us| (time_us / 1000).cast_signed());
         Ok(Loader {
+            limits: Limits::read(&mut pipeline)?,
+            clock: TargetClock::read(&mut pipeline)?,
             before: count_keys(&mut pipeline)?,
             history: History::begin(&mut pipeline)?,
             pipeline,
@@ -128,11 +109,7 @@ impl Loader {
             tally: Tally::default(),
             suspends_expiries,
             begun: Instant::now(),
-            clock_offset_ms: now_ms - own_ms,
-            now_ms,
             expiring: BTreeMap::new(),
-            payload_bytes_max: payload_bytes_max.max(LIMIT_BYTES_MIN) - REQUEST_MARGIN_BYTES,
-            string_bytes_max,
             payload: Vec::new(),
             has_unsettled_keys: false,
             decoder: Decoder::new(),
@@ -146,7 +123,7 @@ impl Loader {
 
     /// The target's time in milliseconds since the unix epoch, as of the last `poll`.
     pub fn now_ms(&self) -> i64 {
-        self.now_ms
+        self.clock.now_ms()
     }
 
     /// Checks that the target has room for these databases of the source, before anything is written.
@@ -197,7 +174,7 @@ impl Loader {
     /// # Errors
     /// Those of `settle`.
     pub fn poll(&mut self) -> Result<(), Failure> {
-        self.now_ms = Clock::read().unix().get().saturating_add(self.clock_offset_ms);
+        self.clock.update();
         loop {
             let refusals = self.pipeline.take_refusals();
             if refusals.is_empty() {
@@ -268,7 +245,7 @@ impl Loader {
             let found = count_keys(&mut self.pipeline)?;
             self.poll()?;
             let may_be_gone: u64 =
-                self.expiring.range(..=self.now_ms / 1000 + CLOCK_MARGIN_S).map(|(_, keys)| keys).sum();
+                self.expiring.range(..=self.clock.now_ms() / 1000 + CLOCK_MARGIN_S).map(|(_, keys)| keys).sum();
             let created = self.tally.sent - self.tally.equal - self.tally.replaced;
             let kept = self.before.total.saturating_sub(self.before.with_expiry);
             let distinct: u64 = self.slot_keys.iter().map(|slot| slot.most_in_a_file).sum();
@@ -337,7 +314,7 @@ impl Loader {
             return Ok(());
         }
         self.payload.clear();
-        let fits = |payload_bytes: usize| payload_bytes + record.key.len() <= self.payload_bytes_max;
+        let fits = |payload_bytes: usize| payload_bytes + record.key.len() <= self.limits.payload_bytes_max;
         // A value that goes in pieces is not copied, unless the expiries of its fields must be read.
         if fits(record.value.len() + FRAME_BYTES) || payload::is_hash_with_expiries(&[record.kind]) {
             self.seal(record, format)?;
@@ -349,11 +326,11 @@ impl Loader {
                 Failure::line(format!("the key '{}' cannot be copied: {why}", printable(&record.key)))
             })?;
         } else if let Some(end_ms) = expiry_ms.into_iter().chain(fields::end_ms(&self.payload, &self.decoder)).min() {
-            if end_ms <= self.now_ms {
+            if end_ms <= self.clock.now_ms() {
                 self.tally.expired += 1;
                 return Ok(());
             }
-            if end_ms / 1000 - self.now_ms / 1000 < EXPIRY_HORIZON_S {
+            if end_ms / 1000 - self.clock.now_ms() / 1000 < EXPIRY_HORIZON_S {
                 *self.expiring.entry(end_ms / 1000).or_default() += 1;
             }
         }
@@ -363,7 +340,7 @@ impl Loader {
         let counts = &mut self.slot_keys[slot.index()];
         counts.in_this_file += 1;
         counts.most_in_a_file = counts.most_in_a_file.max(counts.in_this_file);
-        if self.payload.is_empty() || self.payload.len() + record.key.len() > self.payload_bytes_max {
+        if self.payload.is_empty() || self.payload.len() + record.key.len() > self.limits.payload_bytes_max {
             return self.load_large(record, format, expiry_ms);
         }
         self.has_unsettled_keys = true;
@@ -388,7 +365,7 @@ impl Loader {
         if !exists || self.options.replace {
             self.tally.replaced += u64::from(exists);
             self.payload = Vec::new();
-            return pieces::send(record, expiry_ms, self.string_bytes_max, &mut self.pipeline);
+            return pieces::send(record, expiry_ms, self.limits.string_bytes_max, &mut self.pipeline);
         }
         if record.value.len() + FRAME_BYTES > PAYLOAD_BYTES_MAX {
             return Err(conflict("key", key));
@@ -450,7 +427,11 @@ impl Loader {
             };
             let has_expiring_fields = payload::is_hash_with_expiries(payload);
             let is_equal = match has_expiring_fields {
-                true => fields::are_equal([payload, dump.bytes()], self.now_ms + CLOCK_MARGIN_S * 1000, &self.decoder),
+                true => fields::are_equal(
+                    [payload, dump.bytes()],
+                    self.clock.now_ms() + CLOCK_MARGIN_S * 1000,
+                    &self.decoder,
+                ),
                 false => self.decoder.are_equal(payload, dump.bytes()),
             };
             if expiries::resumed(found_ms) != expiries::resumed(wanted_ms) || !is_equal {
@@ -467,12 +448,6 @@ impl Loader {
         }
         Ok(())
     }
-}
-
-/// The least value of a numeric directive among the primaries that tell it.
-fn read_limit(pipeline: &mut Pipeline, name: &str) -> Result<Option<usize>, Failure> {
-    let replies = pipeline.ask_primaries(&[b"CONFIG", b"GET", name.as_bytes()])?;
-    Ok(replies.iter().filter_map(|(_, reply)| reply.field(name)?.text().parse().ok()).min())
 }
 
 /// Counts the keys of all primaries, after all earlier requests.

@@ -12,6 +12,7 @@
 //! | `streams` | replicated XADD and XTRIM as a client must send them |
 //! | `pipeline`, `batch` | requests to the owners of slots, with redirects and retries |
 //! | `loader` | keys into the target: conflicts, the count |
+//! | `target` | the target's limits and time |
 //! | `pieces` | values that are too large for one request |
 //! | `libraries` | libraries of functions into the target |
 //! | `history` | whether the target has lost writes in a restart or a failover, or has evicted keys |
@@ -41,6 +42,7 @@ mod save;
 mod source;
 mod splitter;
 mod streams;
+mod target;
 mod values;
 mod writes;
 

@@ -243,6 +243,10 @@ fn tests_with_other_numbers_of_cores_exist() {
     for line in table.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let name = line.split(' ').next().expect("a name").trim_end_matches("::");
         let path = Path::new("tests/blackbox").join(name.replace("::", "/"));
-        assert!(path.is_dir() || path.with_extension("rs").is_file(), "tests/cores.txt: {line}");
+        // The last part may also be the beginning of a test's name.
+        let module = path.parent().and_then(|module| fs::read_to_string(module.with_extension("rs")).ok());
+        let test = format!("#[test]\nfn {}", name.rsplit("::").next().expect("a part"));
+        let is_test = module.is_some_and(|source| source.contains(&test));
+        assert!(path.is_dir() || path.with_extension("rs").is_file() || is_test, "tests/cores.txt: {line}");
     }
 }

@@ -16,6 +16,7 @@ mod backup;
 mod big_replies;
 mod bitmaps;
 mod blocking;
+mod chart;
 mod clients;
 mod cluster;
 mod cluster_databases;

@@ -86,15 +86,17 @@ data:
     nodes() { addresses "$NAME" "$(cat "$folder/nodes-count")"; }
     other_nodes() { nodes | grep -vxF "$own_address"; }
     sentinels() { addresses "$NAME-sentinel" 3; }
-    # call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
-    call() {
-        call_host=$1 call_port=$2
+    # cli HOST PORT WORD...: runs redis-cli for at most two seconds.
+    cli() {
+        cli_host=$1 cli_port=$2
         shift 2
         if [ -n "${SLOTCORE_TLS_PORT:-}" ]; then
             set -- --tls --cacert /tls/ca.crt --cert /tls/tls.crt --key /tls/tls.key "$@"
         fi
-        timeout 2 redis-cli -h "$call_host" -p "$call_port" "$@" 2>/dev/null | tr -d '\r'
+        timeout 2 redis-cli -h "$cli_host" -p "$cli_port" "$@"
     }
+    # call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
+    call() { cli "$@" 2>/dev/null | tr -d '\r'; }
     # field NAME: prints one field of the INFO reply on standard input.
     field() { sed -n "s/^$1://p"; }
     # Prints one line for each Sentinel that answers: the address of its primary.
@@ -121,6 +123,8 @@ data:
     patience_s=$((60 + FAILURE_TIMEOUT_MS / 1000))
     deadline=$(($(date +%s) + patience_s))
     is_late() { [ "$(date +%s)" -ge "$deadline" ]; }
+    # How long a node waits for another one that is silent: the Sentinels would have promoted and named it by then.
+    silence_deadline=$(($(date +%s) + 15 + FAILURE_TIMEOUT_MS / 1000))
     has_files() { [ -n "$(find /data -maxdepth 2 \( -name '*.rdb' -o -name '*.aof' \) 2>/dev/null)" ]; }
     others_are_empty() {
         for node in $(other_nodes); do
@@ -128,13 +132,39 @@ data:
             if [ "$(echo "$info" | field loading)" != 0 ] || echo "$info" | grep -q '^db[0-9]'; then return 1; fi
         done
     }
+    # Prints one word for each other node. One reply decides, so that a node cannot be promoted between two questions.
+    states_of_others() {
+        for node in $(other_nodes); do
+            case $(cli "$node" 6379 info replication 2>&1) in
+                *role:master*) echo primary ;;
+                *slave_priority:[1-9]*) echo candidate ;;
+                *slave_priority:0*) echo unfit ;;
+                *"Connection refused"*) echo stopped ;;
+                *) echo silent ;;
+            esac
+        done
+    }
+    is_failing_over() {
+        for sentinel in $(sentinels); do
+            call "$sentinel" 26379 sentinel master "$PRIMARY_NAME" &
+        done | grep -q failover_in_progress
+    }
     # Prints why this node must not start as the primary, although the Sentinels name it. Prints nothing if it may.
     objection() {
-        if [ -n "$(candidates)" ] && ! is_late; then
-            # The Sentinels may be promoting it at this moment, and it may have writes that this node's files lack.
+        states=$(states_of_others)
+        has() { echo "$states" | grep -qx "$1"; }
+        if has primary; then
+            # The Sentinels name a replica only some time after they have promoted it.
+            echo "another node is a primary"
+        elif has candidate && ! is_late; then
+            # It may have writes that this node's files lack.
             echo "a replica can take over"
+        elif has silent && [ "$(date +%s)" -lt "$silence_deadline" ]; then
+            echo "another node does not answer, and may be a primary"
         elif ! has_files && ! others_are_empty; then
             echo "this node has no data, and another node has some or does not answer"
+        elif is_failing_over; then
+            echo "a Sentinel is promoting a replica"
         fi
     }
     # A replica starts with priority 0, so that no Sentinel promotes it while it is empty or out of date. This function lifts
@@ -264,16 +294,17 @@ data:
         timeout client 5s
         monitor-uri /readyz
         monitor fail unless { nbsrv(primary) eq 1 }
-    # A node is offered if two Sentinels name it, it has loaded its data, and it is a primary. Its role alone is not enough:
-    # a primary that was cut off does not know that it has been replaced. The check gets the number of votes from the
-    # backend with the server's name, and has the node echo it, because only replies can be tested.
+    # A node is offered if it is a primary, has loaded its data, and has not been replaced: a primary that was cut off does
+    # not know that. It has not been replaced if two Sentinels name it. Sentinels fall silent while DNS is down, so it is
+    # also enough that none names another node and all other nodes are replicas. The check gets these numbers from the
+    # backends below, and has the node echo them, because only replies can be tested.
     backend primary
         option tcp-check
         tcp-check connect default linger
         tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
         tcp-check expect min-recv 3 string +OK on-error "the password is refused"
-        tcp-check send-lf ECHO\ votes=%[srv_name,nbsrv]\r\n
-        tcp-check expect min-recv 11 rstring votes=[23] on-error "the Sentinels do not name it"
+        tcp-check send-lf ECHO\ for=%[srv_name,nbsrv],against=%[srv_name,regsub(^,not-),nbsrv],replicas=%[nbsrv(replicas)].\r\n
+        tcp-check expect min-recv 34 rstring for=[23]|against=0,replicas=2[.] on-error "it may have been replaced"
         tcp-check send ROLE\r\n
         tcp-check expect min-recv 14 rstring ^.3\r\n.6\r\nmaster on-error "it is a replica"
         tcp-check send PING\r\n
@@ -281,36 +312,77 @@ data:
         server node-0 "slotcore-0.${POD_NAMESPACE}.svc:6379" fall 3 on-marked-down shutdown-sessions
         server node-1 "slotcore-1.${POD_NAMESPACE}.svc:6379" fall 3 on-marked-down shutdown-sessions
         server node-2 "slotcore-2.${POD_NAMESPACE}.svc:6379" fall 3 on-marked-down shutdown-sessions
-    # The Sentinels that name node 0 as the primary.
+    # The nodes that are replicas.
+    backend replicas
+        option tcp-check
+        tcp-check connect default linger
+        tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
+        tcp-check expect min-recv 3 string +OK on-error "the password is refused"
+        tcp-check send ROLE\r\n
+        tcp-check expect min-recv 13 rstring ^.5\r\n.5\r\nslave on-error "it is a primary"
+        server node-0 "slotcore-0.${POD_NAMESPACE}.svc:6379" fall 1
+        server node-1 "slotcore-1.${POD_NAMESPACE}.svc:6379" fall 1
+        server node-2 "slotcore-2.${POD_NAMESPACE}.svc:6379" fall 1
+    # The Sentinels that name node 0 as the primary, and those that name another node.
     backend node-0
         option tcp-check
         tcp-check connect default linger
         tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
         tcp-check expect min-recv 3 string +OK on-error "the password is refused"
         tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
-        tcp-check expect min-recv 16 string \nslotcore-0. on-error "it names another node"
+        tcp-check expect min-recv 16 rstring \nslotcore-(0)[.] on-error "it names another node"
         server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
-    # The Sentinels that name node 1 as the primary.
+    backend not-node-0
+        option tcp-check
+        tcp-check connect default linger
+        tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
+        tcp-check expect min-recv 3 string +OK on-error "the password is refused"
+        tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
+        tcp-check expect min-recv 16 rstring \nslotcore-(1|2)[.] on-error "it names this node"
+        server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
+    # The Sentinels that name node 1 as the primary, and those that name another node.
     backend node-1
         option tcp-check
         tcp-check connect default linger
         tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
         tcp-check expect min-recv 3 string +OK on-error "the password is refused"
         tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
-        tcp-check expect min-recv 16 string \nslotcore-1. on-error "it names another node"
+        tcp-check expect min-recv 16 rstring \nslotcore-(1)[.] on-error "it names another node"
         server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
-    # The Sentinels that name node 2 as the primary.
+    backend not-node-1
+        option tcp-check
+        tcp-check connect default linger
+        tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
+        tcp-check expect min-recv 3 string +OK on-error "the password is refused"
+        tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
+        tcp-check expect min-recv 16 rstring \nslotcore-(0|2)[.] on-error "it names this node"
+        server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
+    # The Sentinels that name node 2 as the primary, and those that name another node.
     backend node-2
         option tcp-check
         tcp-check connect default linger
         tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
         tcp-check expect min-recv 3 string +OK on-error "the password is refused"
         tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
-        tcp-check expect min-recv 16 string \nslotcore-2. on-error "it names another node"
+        tcp-check expect min-recv 16 rstring \nslotcore-(2)[.] on-error "it names another node"
+        server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
+        server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
+    backend not-node-2
+        option tcp-check
+        tcp-check connect default linger
+        tcp-check send-lf '*2'\r\n'$4'\r\nAUTH\r\n'$'%[env(PASSWORD),length]\r\n%[env(PASSWORD)]\r\n
+        tcp-check expect min-recv 3 string +OK on-error "the password is refused"
+        tcp-check send SENTINEL\ get-master-addr-by-name\ mymaster\r\n
+        tcp-check expect min-recv 16 rstring \nslotcore-(0|1)[.] on-error "it names this node"
         server sentinel-0 "slotcore-sentinel-0.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-1 "slotcore-sentinel-1.${POD_NAMESPACE}.svc:26379" fall 2
         server sentinel-2 "slotcore-sentinel-2.${POD_NAMESPACE}.svc:26379" fall 2
@@ -358,15 +430,17 @@ data:
     nodes() { addresses "$NAME" "$(cat "$folder/nodes-count")"; }
     other_nodes() { nodes | grep -vxF "$own_address"; }
     sentinels() { addresses "$NAME-sentinel" 3; }
-    # call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
-    call() {
-        call_host=$1 call_port=$2
+    # cli HOST PORT WORD...: runs redis-cli for at most two seconds.
+    cli() {
+        cli_host=$1 cli_port=$2
         shift 2
         if [ -n "${SLOTCORE_TLS_PORT:-}" ]; then
             set -- --tls --cacert /tls/ca.crt --cert /tls/tls.crt --key /tls/tls.key "$@"
         fi
-        timeout 2 redis-cli -h "$call_host" -p "$call_port" "$@" 2>/dev/null | tr -d '\r'
+        timeout 2 redis-cli -h "$cli_host" -p "$cli_port" "$@"
     }
+    # call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
+    call() { cli "$@" 2>/dev/null | tr -d '\r'; }
     # field NAME: prints one field of the INFO reply on standard input.
     field() { sed -n "s/^$1://p"; }
     # Prints one line for each Sentinel that answers: the address of its primary.
@@ -626,7 +700,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: 6b3d6dae96a913681d2a2cebbd437a5c319bdd2b90411c9cc9e3f88b50ad5c03
+        checksum/config: e70a92e609bf58b7826ceacc76ab771eade747986b5a4e92bfc99c649fd6633c
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -732,7 +806,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: ca4d752f76c98448fd996bba7db2752e305ad8b0f54160e6352528b4df671cd3
+        checksum/config: a36c55dfe7a473ed772e08d12423b3b3827f4340c729803001e9f4bf0e430f90
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -856,7 +930,7 @@ spec:
         app.kubernetes.io/instance: slotcore
         app.kubernetes.io/name: slotcore
       annotations:
-        checksum/config: 7bffd2a1285634e5aa7a53237f6464de6e98727cdef4d7f97a3ac7bf8838d7e0
+        checksum/config: c15069fd79561b244956f53706d781f9fe4385c70056d801d47f060339d4965b
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false

@@ -20,15 +20,18 @@ nodes() { addresses "$NAME" "$(cat "$folder/nodes-count")"; }
 other_nodes() { nodes | grep -vxF "$own_address"; }
 sentinels() { addresses "$NAME-sentinel" 3; }
 
-# call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
-call() {
-    call_host=$1 call_port=$2
+# cli HOST PORT WORD...: runs redis-cli for at most two seconds.
+cli() {
+    cli_host=$1 cli_port=$2
     shift 2
     if [ -n "${SLOTCORE_TLS_PORT:-}" ]; then
         set -- --tls --cacert /tls/ca.crt --cert /tls/tls.crt --key /tls/tls.key "$@"
     fi
-    timeout 2 redis-cli -h "$call_host" -p "$call_port" "$@" 2>/dev/null | tr -d '\r'
+    timeout 2 redis-cli -h "$cli_host" -p "$cli_port" "$@"
 }
+
+# call HOST PORT WORD...: prints the reply to a command, or nothing if none comes within two seconds.
+call() { cli "$@" 2>/dev/null | tr -d '\r'; }
 
 # field NAME: prints one field of the INFO reply on standard input.
 field() { sed -n "s/^$1://p"; }

@@ -8,6 +8,9 @@ patience_s=$((60 + FAILURE_TIMEOUT_MS / 1000))
 deadline=$(($(date +%s) + patience_s))
 is_late() { [ "$(date +%s)" -ge "$deadline" ]; }
 
+# How long a node waits for another one that is silent: the Sentinels would have promoted and named it by then.
+silence_deadline=$(($(date +%s) + 15 + FAILURE_TIMEOUT_MS / 1000))
+
 has_files() { [ -n "$(find /data -maxdepth 2 \( -name '*.rdb' -o -name '*.aof' \) 2>/dev/null)" ]; }
 
 others_are_empty() {
@@ -17,13 +20,41 @@ others_are_empty() {
     done
 }
 
+# Prints one word for each other node. One reply decides, so that a node cannot be promoted between two questions.
+states_of_others() {
+    for node in $(other_nodes); do
+        case $(cli "$node" 6379 info replication 2>&1) in
+            *role:master*) echo primary ;;
+            *slave_priority:[1-9]*) echo candidate ;;
+            *slave_priority:0*) echo unfit ;;
+            *"Connection refused"*) echo stopped ;;
+            *) echo silent ;;
+        esac
+    done
+}
+
+is_failing_over() {
+    for sentinel in $(sentinels); do
+        call "$sentinel" 26379 sentinel master "$PRIMARY_NAME" &
+    done | grep -q failover_in_progress
+}
+
 # Prints why this node must not start as the primary, although the Sentinels name it. Prints nothing if it may.
 objection() {
-    if [ -n "$(candidates)" ] && ! is_late; then
-        # The Sentinels may be promoting it at this moment, and it may have writes that this node's files lack.
+    states=$(states_of_others)
+    has() { echo "$states" | grep -qx "$1"; }
+    if has primary; then
+        # The Sentinels name a replica only some time after they have promoted it.
+        echo "another node is a primary"
+    elif has candidate && ! is_late; then
+        # It may have writes that this node's files lack.
         echo "a replica can take over"
+    elif has silent && [ "$(date +%s)" -lt "$silence_deadline" ]; then
+        echo "another node does not answer, and may be a primary"
     elif ! has_files && ! others_are_empty; then
         echo "this node has no data, and another node has some or does not answer"
+    elif is_failing_over; then
+        echo "a Sentinel is promoting a replica"
     fi
 }
 

@@ -52,6 +52,18 @@ tcp-check expect min-recv 3 string +OK on-error "the password is refused"
 {{- end }}
 {{- end }}
 
+{{/* A backend of the Sentinels that name one of some nodes. Takes the root, their ordinals, and the text for other replies. */}}
+{{- define "slotcore.proxyVotes" -}}
+{{- $root := index . 0 -}}
+{{- $name := include "slotcore.name" $root -}}
+{{ include "slotcore.proxyLogin" $root }}
+tcp-check send SENTINEL\ get-master-addr-by-name\ {{ $root.Values.sentinel.primaryName }}\r\n
+tcp-check expect min-recv 16 rstring \n{{ $name }}-({{ index . 1 | join "|" }})[.] on-error {{ index . 2 | quote }}
+{{- range until 3 }}
+server sentinel-{{ . }} "{{ $name }}-sentinel-{{ . }}.${POD_NAMESPACE}.svc:26379" fall 2
+{{- end }}
+{{- end }}
+
 {{- define "slotcore.proxyConfig" -}}
 {{- $name := include "slotcore.name" . -}}
 {{- $nodes := until (include "slotcore.nodesCount" . | int) -}}
@@ -85,13 +97,14 @@ frontend probe
     monitor-uri /readyz
     monitor fail unless { nbsrv(primary) eq 1 }
 
-# A node is offered if two Sentinels name it, it has loaded its data, and it is a primary. Its role alone is not enough:
-# a primary that was cut off does not know that it has been replaced. The check gets the number of votes from the
-# backend with the server's name, and has the node echo it, because only replies can be tested.
+# A node is offered if it is a primary, has loaded its data, and has not been replaced: a primary that was cut off does
+# not know that. It has not been replaced if two Sentinels name it. Sentinels fall silent while DNS is down, so it is
+# also enough that none names another node and all other nodes are replicas. The check gets these numbers from the
+# backends below, and has the node echo them, because only replies can be tested.
 backend primary
     {{- include "slotcore.proxyLogin" . | nindent 4 }}
-    tcp-check send-lf ECHO\ votes=%[srv_name,nbsrv]\r\n
-    tcp-check expect min-recv 11 rstring votes=[23] on-error "the Sentinels do not name it"
+    tcp-check send-lf ECHO\ for=%[srv_name,nbsrv],against=%[srv_name,regsub(^,not-),nbsrv],replicas=%[nbsrv(replicas)].\r\n
+    tcp-check expect min-recv 34 rstring for=[23]|against=0,replicas={{ sub (len $nodes) 1 }}[.] on-error "it may have been replaced"
     tcp-check send ROLE\r\n
     tcp-check expect min-recv 14 rstring ^.3\r\n.6\r\nmaster on-error "it is a replica"
     tcp-check send PING\r\n
@@ -99,15 +112,22 @@ backend primary
     {{- range $nodes }}
     server node-{{ . }} "{{ $name }}-{{ . }}.${POD_NAMESPACE}.svc:6379" fall 3 on-marked-down shutdown-sessions
     {{- end }}
+
+# The nodes that are replicas.
+backend replicas
+    {{- include "slotcore.proxyLogin" . | nindent 4 }}
+    tcp-check send ROLE\r\n
+    tcp-check expect min-recv 13 rstring ^.5\r\n.5\r\nslave on-error "it is a primary"
+    {{- range $nodes }}
+    server node-{{ . }} "{{ $name }}-{{ . }}.${POD_NAMESPACE}.svc:6379" fall 1
+    {{- end }}
 {{- range $node := $nodes }}
 
-# The Sentinels that name node {{ $node }} as the primary.
+# The Sentinels that name node {{ $node }} as the primary, and those that name another node.
 backend node-{{ $node }}
-    {{- include "slotcore.proxyLogin" $ | nindent 4 }}
-    tcp-check send SENTINEL\ get-master-addr-by-name\ {{ $.Values.sentinel.primaryName }}\r\n
-    tcp-check expect min-recv 16 string \n{{ $name }}-{{ $node }}. on-error "it names another node"
-    {{- range until 3 }}
-    server sentinel-{{ . }} "{{ $name }}-sentinel-{{ . }}.${POD_NAMESPACE}.svc:26379" fall 2
-    {{- end }}
+    {{- include "slotcore.proxyVotes" (list $ (list $node) "it names another node") | nindent 4 }}
+
+backend not-node-{{ $node }}
+    {{- include "slotcore.proxyVotes" (list $ (without $nodes $node) "it names this node") | nindent 4 }}
 {{- end }}
 {{- end }}

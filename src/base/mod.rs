@@ -16,6 +16,7 @@ mod grisu;
 pub mod hash;
 pub mod hex;
 pub mod hyperloglog;
+pub mod leadership;
 pub mod long_double;
 pub mod number;
 pub mod random;

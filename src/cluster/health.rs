@@ -40,7 +40,7 @@ pub(super) struct Outlook {
     cut_off_ms: Option<u64>,
     /// Since when this node may have missed what the others agreed on, until a majority has answered a ping that was sent later.
     doubted_ms: Option<u64>,
-    /// This primary has started without its data, and serves nothing while a replica may take over.
+    /// This primary has started from files that may lack writes, and serves nothing while a replica may take over.
     pub(super) has_lost_data: bool,
 }
 

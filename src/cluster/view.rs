@@ -135,7 +135,7 @@ pub struct ClusterView {
     pub is_closed: bool,
     /// `cluster_state:ok`: slots are covered as cluster-require-full-coverage asks.
     pub ok: bool,
-    /// This primary has started without its data, and waits for a replica that has them.
+    /// This primary has started from files that may lack writes, and waits for a replica that has them.
     pub has_lost_data: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
     nodes: Box<[ViewNode; SLOTS_COUNT]>,

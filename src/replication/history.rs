@@ -23,6 +23,8 @@ pub struct HistoryFacts {
     pub place: Option<u64>,
     /// The database that the stream has selected there.
     pub db: Option<u16>,
+    /// The data come from append-only files that have every write which the node has acknowledged.
+    pub is_complete: bool,
 }
 
 impl History {

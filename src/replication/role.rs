@@ -49,7 +49,8 @@ impl Replication {
         let (Some(id), Some(place)) = (facts.id, facts.place) else {
             return self.log.drop_kept();
         };
-        if self.upstream.is_some() {
+        if let Some(upstream) = &mut self.upstream {
+            upstream.applied = place;
             self.log.restart_at(place);
             self.history = History::with_id(id);
             self.stream_db = facts.db.unwrap_or(0);

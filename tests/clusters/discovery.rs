@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::cluster::script::with_cores;
-use crate::cluster::{Cluster, Node, PORT, eventually, wait_until};
+use crate::cluster::script::{DURABLE, with_cores};
+use crate::cluster::{Cluster, Node, PORT, eventually, slot_of, wait_until};
 use crate::run::simulate;
 
 /// Waits until the nodes know just each other, and three primaries with slots have one replica each.
@@ -34,5 +34,29 @@ fn nodes_form_a_cluster_take_a_newcomer_in_and_forget_who_is_gone() {
         // Another node has the address before anyone has missed the lost one.
         cluster.primary_of(16383).replace();
         wait_until_in_order(&cluster);
+    });
+}
+
+/// As containers that are started in another order.
+#[test]
+fn an_outdated_replica_at_its_primarys_address_waits_for_the_primary() {
+    simulate(2, |_| {
+        let hosts: Vec<String> = (1..=6).map(|number| format!("10.0.1.{number}:{PORT}")).collect();
+        let cluster = Cluster::unjoined(6, &format!("{DURABLE} --cluster-discovery hosts:{}", hosts.join(",")));
+        wait_until_in_order(&cluster);
+        let primary = cluster.primary_of(slot_of("n"));
+        let replica = cluster.replica_of(&primary);
+        primary.client().check(&[("INCR n", ":1"), ("WAIT 1 0", ":1")]);
+        replica.shut_down();
+        primary.must("INCR n");
+        primary.shut_down();
+        let (first, second) = (primary.host.ip(), replica.host.ip());
+        primary.host.set_ip(second);
+        replica.host.set_ip(first);
+        replica.restart();
+        replica.wait_for_log("This replica has not synchronised since its start");
+        primary.restart();
+        wait_until_in_order(&cluster);
+        assert_eq!(primary.ask("GET n"), "'2'");
     });
 }

@@ -21,6 +21,7 @@ mod program;
 mod random;
 mod replication;
 mod resharding;
+mod restarts;
 mod run;
 mod seeds;
 mod slow_replicas;

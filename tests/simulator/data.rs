@@ -1,7 +1,7 @@
 //! The data of a modelled node, as the histories that they were written in; and replication, a step of it with each tick.
 
+use slotcore::base::leadership::{HistoryMark, HistoryPlace};
 use slotcore::cluster::machine::{DataFacts, UpstreamFacts};
-use slotcore::cluster::standing::{HistoryMark, HistoryPlace};
 use slotcore::cluster::state::Health;
 
 use crate::world::World;

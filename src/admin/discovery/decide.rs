@@ -218,8 +218,7 @@ pub fn is_settled(situation: &Situation<'_>) -> bool {
     situation.same_looks >= looks && assigned([situation.me].into_iter()).count() == SLOTS_COUNT
 }
 
-/// Failed; or without an address, which a node is when another one answers where it was: nobody looks for it any more, and so
-/// nobody will find that it has failed.
+/// Failed, or without an address because another node answers where it was. Redis never marks such a node as failed.
 pub fn is_lost(node: &KnownNode) -> bool {
     node.has_failed || node.has_no_address
 }
@@ -238,13 +237,6 @@ pub fn serves_nothing(me: &View, id: HexId) -> bool {
 /// Whether slots are unserved until this node returns: it has some, and no replica that could take over.
 pub fn is_irreplaceable(me: &View, id: HexId) -> bool {
     !serves_nothing(me, id) && !me.settled().any(|node| node.primary == Some(id) && !is_lost(node))
-}
-
-/// The primary of this replica, if it is one that has lost its address with its slots: it will not fail, and so nobody takes over by
-/// himself.
-pub fn stranded_primary(me: &View) -> Option<HexId> {
-    let primary = me.get(me.myself().primary?)?;
-    (primary.has_no_address && !primary.has_failed && !primary.slots.is_empty()).then_some(primary.id)
 }
 
 #[cfg(test)]
@@ -424,18 +416,6 @@ mod tests {
         };
         assert!(settles(true, LOOKS_TO_FORM) && settles(false, LOOKS_TO_GIVE_UP));
         assert!(!settles(true, 1) && !settles(false, LOOKS_TO_FORM));
-    }
-
-    #[test]
-    fn a_replica_whose_primary_lost_its_address_is_stranded() {
-        let stranded = |flags: &str| {
-            let mut lines = cluster(4, &[line(4, "myself,slave", Some(1), "")]);
-            lines[0] = line(1, flags, None, "0-5460");
-            stranded_primary(&view(&lines))
-        };
-        assert_eq!(stranded("master,noaddr"), Some(hex(1)));
-        assert!(["master", "master,fail", "master,fail,noaddr"].iter().all(|flags| stranded(flags).is_none()));
-        assert_eq!(stranded_primary(&view(&cluster(1, &[]))), None);
     }
 
     #[test]

@@ -17,9 +17,7 @@
 //!
 //! **Leaving.** A node whose container was removed has failed, and its address is gone. When that has lasted (`FORGET_AFTER`), and its slots are
 //! another's, the member with the lowest address of those that know it lets all others forget it, and itself last, so that it repeats what
-//! failed. A new container may well have the address of the lost one, and be there before anyone has missed that: members then stop
-//! asking after it, as Redis's do, and never agree that it has failed. So a replica whose primary has lost its address that way takes over when
-//! discovery tells it to (CLUSTER FAILOVER FORCE). A node that
+//! failed. Discovery promotes no replica: elections do, also if a new container has the address of the lost one. A node that
 //! comes back later, with its data, is met again. A primary that is gone without a replica keeps its slots: nothing is given away
 //! whose keys may come back.
 
@@ -38,10 +36,7 @@ use std::time::{Duration, Instant};
 
 pub use arranger::obstacle;
 use arranger::{Arranger, finish_leaving};
-use decide::{
-    Claim, Situation, Step, Told, decide, departed, is_irreplaceable, is_settled, is_well, serves_nothing,
-    stranded_primary,
-};
+use decide::{Claim, Situation, Step, Told, decide, departed, is_irreplaceable, is_settled, is_well, serves_nothing};
 pub use logins::Logins;
 use resolve::Addresses;
 pub use survey::{Access, LEAVING_DIRECTIVE, Peers, Profile};
@@ -64,8 +59,6 @@ const REPLY_LIMIT: Duration = Duration::from_secs(2);
 /// For so long a node must have failed, with its address gone, before it is forgotten; at least, and in node timeouts.
 const FORGET_AFTER: Duration = Duration::from_secs(15);
 const FORGET_AFTER_TIMEOUTS: u64 = 4;
-/// A vote takes as long at most.
-const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(5);
 /// So much later does the member with the next higher address see to it.
 const FORGET_STAGGER: Duration = Duration::from_secs(2);
 
@@ -90,9 +83,6 @@ pub struct Discoverer {
     own_secret: Vec<u8>,
     logins: Logins,
     forget_after: Duration,
-    node_timeout: Duration,
-    /// When this replica last asked for votes against a primary that is gone.
-    tried_at: Option<Instant>,
     /// The connection to this node.
     member: Option<Member>,
     /// Who answered at which address last.
@@ -128,8 +118,6 @@ impl Discoverer {
             arranger: Arranger::new(replicas, FORGET_AFTER.max(timeouts)),
             logins: Logins::new(config),
             forget_after: FORGET_AFTER.max(timeouts),
-            node_timeout: Duration::from_millis(config.cluster_node_timeout),
-            tried_at: None,
             member: None,
             ids: BTreeMap::new(),
             was_member: false,
@@ -196,7 +184,6 @@ impl Discoverer {
         }
         self.tell_own_address(&mut member)?;
         self.note_departed(&member);
-        self.take_over(&mut member)?;
         self.forget(&mut member)?;
         if is_settled {
             let access = Access { found: &self.ids, credentials: &self.logins.others };
@@ -341,20 +328,6 @@ impl Discoverer {
                 );
             }
         }
-    }
-
-    /// A replica takes over from a primary whose place another node has taken: members stop asking after it then, as in Redis, and
-    /// never agree that it has failed. The others still vote.
-    fn take_over(&mut self, member: &mut Member) -> Result<(), Trouble> {
-        let Some(primary) = stranded_primary(&member.view) else { return Ok(()) };
-        let is_due = self.gone.get(&primary).is_some_and(|gone| gone.since.elapsed() >= self.node_timeout);
-        let was_tried = self.tried_at.is_some_and(|tried| tried.elapsed() < TAKE_OVER_INTERVAL);
-        if !is_due || was_tried {
-            return Ok(());
-        }
-        self.tried_at = Some(Instant::now());
-        self.say(&format!("the primary {primary} is gone, and another node is where it was: taking over"));
-        member.client.ask(&["CLUSTER", "FAILOVER", "FORCE"]).map(drop)
     }
 
     /// Lets all members forget who has been gone for long. The lower a member's address, the sooner it does: the first that

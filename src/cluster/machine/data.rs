@@ -1,13 +1,14 @@
-//! What this node's data are worth to its shard: the one place that judges it, for elections and for what others are told.
+//! What this node has of its shard's data: the facts that `base::leadership` judges, and that other nodes are told.
 //!
 //! A replica keeps its data and its place in their history when it is given another primary. They count as that primary's once the two
 //! have synchronised, fully or partially; until then the replica tells the offset 0, which every kind of server understands. Its like
 //! are told the true place as well: when a new primary dies before anybody has synchronised with it, that decides.
 
 use super::Machine;
+use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor};
 use crate::base::slot::SlotSet;
 use crate::cluster::node::NodeIndex;
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Lifecycle, Standing};
+use crate::cluster::standing::{Kin, Lifecycle, Standing};
 
 /// What this node's data are like, as replication has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,8 +42,17 @@ pub(super) struct OwnData {
     /// This node has started without a key of its shard, or has failed to apply a command, and has not synchronised since.
     /// Its history says nothing about its data then.
     is_unfit: bool,
+    /// The reason for `is_unfit` is a command that has failed.
+    is_halted: bool,
     /// This node has synchronised with a primary since its start.
     has_synchronised: bool,
+}
+
+impl OwnData {
+    /// The data are those of the shard now.
+    fn note_shard_data(&mut self) {
+        (self.is_new_here, self.is_unfit, self.is_halted) = (false, false, false);
+    }
 }
 
 impl Machine {
@@ -62,7 +72,7 @@ impl Machine {
         if let DataFacts { place: Some(place), upstream: Some(upstream) } = facts {
             if upstream.has_synced {
                 self.data.has_synchronised = true;
-                (self.data.is_new_here, self.data.is_unfit) = (false, false);
+                self.data.note_shard_data();
             }
             if upstream.is_linked {
                 self.data.primary_history = Some(place.history);
@@ -70,7 +80,7 @@ impl Machine {
         }
         // A primary's offset grows only after a replica has asked for its data. They are the shard's data then.
         if has_grown && facts.upstream.is_none() && self.state.myself().is_primary() {
-            (self.data.is_new_here, self.data.is_unfit) = (false, false);
+            self.data.note_shard_data();
         }
         // Others show a replica to clients, and reckon with it, from now on.
         self.has_news |= before == 0 && self.state.myself().is_replica() && self.standing().offset != 0;
@@ -86,7 +96,7 @@ impl Machine {
 
     /// This replica could not apply a command of its primary. It is not elected before it has synchronised again.
     pub fn note_diverged_data(&mut self) {
-        (self.data.is_unfit, self.data.facts.place) = (true, None);
+        (self.data.is_unfit, self.data.is_halted, self.data.facts.place) = (true, true, None);
     }
 
     /// Says whether this replica is without data for now, as while its primary's are loaded in place of its own: it does not take over
@@ -162,10 +172,10 @@ impl Machine {
         };
         Standing {
             offset: place.map_or(0, |place| place.offset),
-            place: self.own_place(),
+            // The replicas of a restarted primary must go on telling how far they are in its earlier history.
+            place: self.own_place().filter(|_| !self.has_lost_data()),
             is_last_word: self.holds_acknowledgements(),
-            stands_back: self.state.myself().is_replica()
-                && (self.lacks_data() || !self.has_recent_data() || self.is_leaving()),
+            stands_back: self.state.myself().is_replica() && (self.may_be_elected().is_err() || self.is_leaving()),
         }
     }
 
@@ -175,7 +185,7 @@ impl Machine {
         Kin { place, is_last_word, stands_back, lifecycle: self.lifecycle() }
     }
 
-    fn lifecycle(&self) -> Lifecycle {
+    pub(super) fn lifecycle(&self) -> Lifecycle {
         Lifecycle {
             is_leaving: self.is_leaving(),
             has_lost_data: self.has_lost_data(),
@@ -189,23 +199,37 @@ impl Machine {
         self.data.is_unfit
     }
 
-    /// Whether this node could serve at all.
-    pub(super) fn lacks_data(&self) -> bool {
-        self.data.is_lacking
+    /// Whether this replica's data allow it to replace a primary that has failed.
+    ///
+    /// # Errors
+    /// The reason why they do not.
+    pub(super) fn may_be_elected(&self) -> Result<(), Objection> {
+        let copy = DataCopy {
+            condition: self.condition(),
+            place: self.own_place(),
+            primary_offset: self.place_in_step().map_or(0, |place| place.offset),
+        };
+        copy.may_replace(Predecessor::Down { accepts_old_data: self.state.settings.validity_factor == 0 })
     }
 
-    /// Data that are much older than the failure are not offered to anybody, and those of another shard never.
-    pub(super) fn has_recent_data(&self) -> bool {
-        if self.has_nothing_of_shard() {
-            return false;
+    /// The state of this replica's data.
+    pub(super) fn condition(&self) -> Condition {
+        match self.data.facts.upstream.and_then(|upstream| upstream.age_ms) {
+            _ if self.data.is_lacking => Condition::Loading,
+            _ if self.data.is_halted => Condition::Halted,
+            _ if self.has_nothing_of_shard() => Condition::Missing,
+            None => Condition::Unsynchronised,
+            Some(age_ms) if self.is_too_old(age_ms) => Condition::Outdated,
+            Some(_) => Condition::Current,
         }
+    }
+
+    /// Whether a link that was lost `age_ms` ago exceeds `cluster-replica-validity-factor`.
+    fn is_too_old(&self, age_ms: u64) -> bool {
         let settings = &self.state.settings;
-        if settings.validity_factor == 0 {
-            return true;
-        }
-        let Some(age_ms) = self.data.facts.upstream.and_then(|upstream| upstream.age_ms) else { return false };
         // So long the primary was down before it was found to be.
         let age_ms = if age_ms > settings.node_timeout_ms { age_ms - settings.node_timeout_ms } else { age_ms };
-        age_ms <= settings.replica_ping_ms + settings.node_timeout_ms.saturating_mul(settings.validity_factor)
+        let limit_ms = settings.replica_ping_ms + settings.node_timeout_ms.saturating_mul(settings.validity_factor);
+        settings.validity_factor > 0 && age_ms > limit_ms
     }
 }

@@ -3,11 +3,12 @@
 use super::{DataFacts, FailoverKind, LinkId, Machine, Now, UpstreamFacts};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Standing};
+use crate::cluster::standing::Standing;
 use crate::cluster::state::ClusterState;
 use crate::config::Config;
 
@@ -76,9 +77,9 @@ fn an_offset_counts_once_replica_and_primary_have_synchronised() {
         machine.note_data(facts(at(BEFORE, 1000), false));
         let standing = machine.standing();
         assert_eq!((standing.offset, standing.place), (0, at(BEFORE, 1000).filter(|_| was_in_shard)));
-        assert_eq!(machine.has_recent_data(), was_in_shard);
+        assert_eq!(machine.may_be_elected().is_ok(), was_in_shard);
         machine.note_data(facts(at(PRESENT, 5), true));
-        assert_eq!((machine.standing().offset, machine.has_recent_data()), (5, true));
+        assert_eq!((machine.standing().offset, machine.may_be_elected().is_ok()), (5, true));
         // The link is lost, and the primary has begun another history since.
         machine.note_data(facts(at(PRESENT, 6), false));
         assert_eq!(machine.standing().offset, 6);

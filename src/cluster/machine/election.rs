@@ -21,6 +21,7 @@ use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeIndex};
 use super::{Machine, Now};
 use crate::base::hex::HexId;
+use crate::base::leadership::{Condition, Objection};
 use crate::base::sorting::CompactSort;
 
 /// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
@@ -71,7 +72,7 @@ pub(super) struct Election {
 /// Why there is no failover yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
-    DataAge,
+    Data(Objection),
     Sibling,
     Delay,
     Expired,
@@ -95,8 +96,11 @@ impl Machine {
             self.election.said = None;
             return;
         }
-        if self.lacks_data() || !is_ordered && !self.has_recent_data() {
-            return self.say(now, Obstacle::DataAge);
+        // An order overrules every objection, but half loaded data cannot be served.
+        if let Err(objection) = self.may_be_elected()
+            && (!is_ordered || self.condition() == Condition::Loading)
+        {
+            return self.say(now, Obstacle::Data(objection));
         }
         let lasts_ms = self.election_ms();
         // A sibling that could not win by then may never stand.
@@ -183,14 +187,14 @@ impl Machine {
 
     /// How many rivals have more data, and how many have as much and the smaller id.
     fn rank(&self) -> (usize, usize) {
-        let (own, own_id) = (self.standing(), self.state.myself().id);
+        let (own, own_id) = (self.standing().copy(self.lifecycle()), self.state.myself().id);
         let (mut ahead, mut ties) = (0, 0);
         for rival in self.rivals() {
             let node = self.state.node(rival);
             if node.contact.standing.stands_back {
                 continue;
             }
-            match node.contact.standing.compare(&own) {
+            match node.contact.standing.copy(node.contact.lifecycle).compare(&own) {
                 Ordering::Greater => ahead += 1,
                 Ordering::Equal => ties += usize::from(node.id < own_id && !node.is_unreachable()),
                 Ordering::Less => {}
@@ -417,10 +421,11 @@ impl Machine {
         }
         self.election.said = Some((obstacle, now.ms));
         let line = match obstacle {
-            Obstacle::DataAge => {
+            Obstacle::Data(Objection::Unfit(Condition::Outdated)) => {
                 "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
                  configuration option."
             }
+            Obstacle::Data(objection) => &format!("This replica {objection}. Start the master again."),
             Obstacle::Sibling => "Another replica has data of the master that this one never had.",
             Obstacle::Delay => "Waiting the delay before I can start a new failover.",
             Obstacle::Expired => "Failover attempt expired.",

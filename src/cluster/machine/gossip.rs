@@ -63,7 +63,7 @@ impl Machine {
         }
         let is_suspected = |index: &NodeIndex| {
             let flags = self.state.node(*index).flags;
-            flags.has(NodeFlags::PFAIL) && !flags.has_any(NodeFlags::HANDSHAKE.and(NodeFlags::NO_ADDRESS))
+            flags.has(NodeFlags::PFAIL) && !flags.has(NodeFlags::HANDSHAKE)
         };
         let suspected: Vec<NodeIndex> = self.state.indexes().skip(1).filter(is_suspected).collect();
         // A slotcore node is told that it has the flag FAIL here, because it is not ready until that is cleared.

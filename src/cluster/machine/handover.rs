@@ -1,10 +1,8 @@
-//! A primary asks a replica to take over: because it shuts down, or because it has started without its data.
+//! A primary that shuts down asks a replica to take over.
 //!
 //! ```text
-//! shutdown   primary  MFSTART, with each tick -> replica, which begins a manual failover (`manual_failover`)
-//!            primary  has become a replica -> UPDATE to all nodes -> pings them until each has answered
-//! lost data  primary  serves neither clients nor replicas; MFSTART -> the replica with the most data
-//!            replica  begins a forced failover, because the primary has no write that could be lost
+//! primary  MFSTART, with each tick -> replica, which begins a manual failover (`manual_failover`)
+//! primary  has become a replica -> UPDATE to all nodes -> pings them until each has answered
 //! ```
 //!
 //! Only slotcore nodes understand MFSTART from their primary. The shutdown driver asks other servers in the replication
@@ -12,10 +10,9 @@
 
 use super::{FailoverKind, Machine, Now};
 use crate::base::hex::HexId;
-use crate::cluster::health::RETURN_DELAY_MS;
+use crate::base::leadership::Condition;
 use crate::cluster::message::{Body, Message};
 use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
-use crate::cluster::standing::HistoryPlace;
 
 #[derive(Debug, Default)]
 pub(super) struct Handover {
@@ -24,17 +21,6 @@ pub(super) struct Handover {
     asked: Option<HexId>,
     /// When this node last became the replica of its successor.
     replaced_ms: Option<u64>,
-    recovery: Option<Recovery>,
-}
-
-/// The wait of a primary that has started without its data.
-#[derive(Clone, Copy, Debug)]
-struct Recovery {
-    /// The replication offset of the snapshot without keys that it has loaded, if any.
-    loaded: Option<HistoryPlace>,
-    begun_ms: u64,
-    /// The replica that is asked, and since when. It stays the same, so that no two replicas are elected.
-    asked: Option<(HexId, u64)>,
 }
 
 /// The kinds of replicas that may take over, by how they are asked.
@@ -108,8 +94,8 @@ impl Machine {
         if self.manual.is_some() || self.is_leaving() {
             return;
         }
-        if lifecycle.has_lost_data && self.own_place().is_some() {
-            tracing::warn!("The master has started without its data, and asks this replica to take over.");
+        if lifecycle.has_lost_data && self.condition() >= Condition::Unsynchronised {
+            tracing::warn!("The master has started without its latest data, and asks this replica to take over.");
             self.begin_manual_failover(now, FailoverKind::Force);
         } else if lifecycle.is_leaving {
             tracing::info!("The master is shutting down, and asks this replica to take over.");
@@ -118,7 +104,6 @@ impl Machine {
     }
 
     pub(super) fn tick_handover(&mut self, now: Now) {
-        self.continue_recovery(now);
         if !self.is_leaving() {
             return;
         }
@@ -141,64 +126,6 @@ impl Machine {
         let node = self.state.node(index);
         is_up(node) && self.handover.replaced_ms.is_some_and(|replaced_ms| node.contact.answered_ms <= replaced_ms)
     }
-
-    // ---- a start without data ----------------------------------------------------------------------------------------
-
-    /// This node has started without append-only files. `loaded` is the replication offset of its snapshot, if it has
-    /// one. If it is a primary and has no key of its slots, it waits for a replica that has more to take over.
-    pub fn recover_if_empty(&mut self, now: Now, loaded: Option<HistoryPlace>) {
-        if self.votes() && self.has_started_empty() && self.state.replicas_of(NodeIndex::MYSELF).next().is_some() {
-            self.handover.recovery = Some(Recovery { loaded, begun_ms: now.ms, asked: None });
-            (self.state.outlook.has_lost_data, self.is_unpublished) = (true, true);
-        }
-    }
-
-    /// Whether this primary waits for a replica to take over. No replica may copy it meanwhile.
-    pub fn has_lost_data(&self) -> bool {
-        self.handover.recovery.is_some()
-    }
-
-    fn continue_recovery(&mut self, now: Now) {
-        // The state may have been restored to an earlier one, because nodes.conf could not be written.
-        self.state.outlook.has_lost_data = self.has_lost_data();
-        let Some(Recovery { loaded, begun_ms, asked }) = self.handover.recovery else { return };
-        let replicas: Vec<&ClusterNode> =
-            self.state.replicas_of(NodeIndex::MYSELF).map(|i| self.state.node(i)).collect();
-        let have_all_answered = replicas.iter().all(|node| node.contact.answered_ms >= begun_ms);
-        if !have_all_answered && now.ms < begun_ms + RETURN_DELAY_MS {
-            return;
-        }
-        let best = replicas
-            .into_iter()
-            .filter(|node| may_take_over(node) && has_newer_data(node, loaded))
-            .max_by(|one, other| one.contact.standing.compare(&other.contact.standing));
-        let Some(best) = best.map(|node| node.id).filter(|_| self.votes()) else { return self.end_recovery() };
-        if !self.reaches_majority() {
-            // The cluster is down in any case. The replica keeps its data until it can be elected.
-            return;
-        }
-        let (replica, asked_ms) = asked.unwrap_or_else(|| {
-            tracing::warn!("This master has started without its data. Asking replica {best} to take over.");
-            (best, now.ms)
-        });
-        self.handover.recovery = Some(Recovery { loaded, begun_ms, asked: Some((replica, asked_ms)) });
-        // The election that the last request has begun must be over before this node takes writes.
-        if now.ms >= asked_ms + 2 * self.state.settings.manual_failover_ms {
-            tracing::warn!("No replica has taken over. This master serves its slots without their data.");
-            self.end_recovery();
-        } else if let Some(index) =
-            self.state.find(&replica).filter(|_| now.ms < asked_ms + self.state.settings.manual_failover_ms)
-        {
-            self.send_to(index, Body::ManualFailoverStart);
-        }
-    }
-
-    fn end_recovery(&mut self) {
-        if self.handover.recovery.take().is_some() {
-            (self.is_unjudged, self.is_unpublished) = (true, true);
-        }
-        self.state.outlook.has_lost_data = false;
-    }
 }
 
 /// Whether another node is connected, and answers.
@@ -206,17 +133,7 @@ pub(super) fn is_up(node: &ClusterNode) -> bool {
     node.is_connected && !node.is_unreachable() && !node.is_in_handshake()
 }
 
-/// Whether a replica has data that are newer than its primary's empty ones, which are at `loaded`. Offsets of different
-/// histories say nothing. Then only a replica that has followed the primary counts, and not one that has merely
-/// loaded a file: the keys in that file may have been deleted since.
-fn has_newer_data(replica: &ClusterNode, loaded: Option<HistoryPlace>) -> bool {
-    match (replica.contact.standing.place, loaded) {
-        (None, _) => false,
-        (Some(place), Some(loaded)) if place.history == loaded.history => place.offset > loaded.offset,
-        (Some(_), _) => replica.contact.lifecycle.has_synchronised,
-    }
-}
-
-fn may_take_over(replica: &ClusterNode) -> bool {
+/// Whether a replica is up, and willing to take over.
+pub(super) fn may_take_over(replica: &ClusterNode) -> bool {
     is_up(replica) && !replica.flags.has(NodeFlags::NO_FAILOVER) && !replica.contact.lifecycle.is_leaving
 }

@@ -33,6 +33,7 @@ mod orders;
 mod packets;
 mod peers;
 mod presence;
+mod recovery;
 mod replica_migration;
 mod settle;
 mod slots;
@@ -69,6 +70,7 @@ use handover::Handover;
 use manual_failover::ManualFailover;
 use open_slots::Reported;
 use presence::Presence;
+use recovery::Recovery;
 use taken::TakenSlots;
 
 /// The time of an event.
@@ -207,6 +209,7 @@ pub struct Machine {
     election: Election,
     manual: Option<ManualFailover>,
     handover: Handover,
+    recovery: Option<Recovery>,
     presence: Presence,
     data: OwnData,
     random: Random,
@@ -284,6 +287,7 @@ impl Machine {
             election: Election::default(),
             manual: None,
             handover: Handover::default(),
+            recovery: None,
             presence: Presence::default(),
             data: OwnData::default(),
             random,

@@ -41,6 +41,7 @@ impl Machine {
         }
         self.state.indexes().skip(1).for_each(|node| self.watch(now, node));
         self.ask_to_hand_over();
+        self.tick_recovery(now);
         self.tick_handover(now);
         self.tick_presence(now);
         self.consider_migration(now);
@@ -291,7 +292,7 @@ impl Machine {
     fn watch(&mut self, now: Now, index: NodeIndex) {
         let timeout_ms = self.timeout_ms();
         let node = self.state.node(index);
-        if node.flags.has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE)) {
+        if node.is_in_handshake() {
             return;
         }
         let contact = &node.contact;
@@ -319,8 +320,11 @@ impl Machine {
             self.ping(now, index);
         }
         // Whatever it sends shows that it lives: under much traffic a pong may be late.
-        let is_silent = waited_ms.is_some_and(|waited_ms| waited_ms.min(silent_ms) > timeout_ms);
-        if is_silent && !self.state.node(index).is_unreachable() {
+        let node = self.state.node(index);
+        // A node whose address another one has taken cannot be pinged. It fails like any other, unless it reports back.
+        let is_awaited =
+            node.flags.has(NodeFlags::NO_ADDRESS) || waited_ms.is_some_and(|waited_ms| waited_ms > timeout_ms);
+        if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
             self.suspect(now, index);
         }
     }

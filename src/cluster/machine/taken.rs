@@ -19,12 +19,12 @@ use std::collections::BTreeMap;
 
 use super::super::message::{Extensions, OrderedSlots};
 use super::super::node::{ClusterNode, Epoch, NodeIndex};
-use super::super::standing::HistoryMark;
 use super::super::state::SlotOrder;
 use super::claims::RECLAIM_BEYOND;
 use super::{LinkId, Machine, Now};
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
+use crate::base::leadership::HistoryMark;
 use crate::base::slot::{Slot, SlotSet};
 use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;

@@ -4,13 +4,14 @@
 use super::{Action, DataFacts, Ends, LinkId, Machine, Now, UpstreamFacts};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
+use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::message::{Body, Extensions, Gossip, GossipNode, Header, Message};
 use crate::cluster::node::{ClusterNode, Epoch, NodeFlags};
 use crate::cluster::settings::ClusterSettings;
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
+use crate::cluster::standing::Kin;
 use crate::cluster::state::{ClusterState, SlotOrder};
 use crate::config::Config;
 

@@ -20,11 +20,12 @@ use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
 };
 use crate::base::hex::{HEX_ID_LEN, HexId};
+use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet};
 use crate::base::words::is_bare;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
 use crate::cluster::node::{Epoch, NodeFlags};
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin, Lifecycle};
+use crate::cluster::standing::{Kin, Lifecycle};
 
 /// Why bytes are no packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,9 +13,10 @@ use super::{
     Body, Extensions, GOSSIP_BYTES, Gossip, GossipNode, HEADER_BYTES, Header, IP_BYTES, Kind, Message, OrderedSlots,
 };
 use crate::base::hex::HEX_ID_LEN;
+use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::slot::SLOT_BITMAP_BYTES;
 use crate::cluster::core_ports::{CorePorts, MOVED_TOLD_MAX};
-use crate::cluster::standing::{HistoryMark, HistoryPlace, Kin};
+use crate::cluster::standing::Kin;
 
 impl Message {
     /// The packet. Texts that are too long for their place are cut.

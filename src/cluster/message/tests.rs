@@ -5,9 +5,9 @@ use proptest::prelude::*;
 use super::layout::{EXTENSION_BYTES_MAX, EXTENSION_HEADER_BYTES, PACKET_BYTES_MAX};
 use super::*;
 use crate::base::hex::HEX_ID_LEN;
+use crate::base::leadership::{HistoryMark, HistoryPlace};
 use crate::base::slot::{SLOT_BITMAP_BYTES, SLOTS_COUNT, Slot};
 use crate::cluster::core_ports::MOVED_TOLD_MAX;
-use crate::cluster::standing::{HistoryMark, HistoryPlace};
 
 fn id(byte: u8) -> HexId {
     HexId::parse(&[byte; HEX_ID_LEN]).unwrap()

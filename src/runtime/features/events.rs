@@ -5,7 +5,7 @@
 
 use super::aof::{manager, relay, writer};
 use super::snapshots::DueSnapshot;
-use super::{Host, loading, migration, relocation, replication, shutdown};
+use super::{Host, bus, loading, migration, relocation, replication, shutdown};
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::cluster::slot_changes::SlotChanges;
@@ -159,7 +159,10 @@ pub fn emit(host: &mut impl Host, event: Event<'_>) {
         Event::LoadingAsPrimary => replication::feed::keep_from_start(host),
         Event::DataDiverges => replication::replicas::begin_history_anew(host),
         Event::ImportsLoaded { facts, are_primarys } => migration::import::on_loaded(host, facts, are_primarys),
-        Event::HistoryLoaded(facts) => replication::on_history_loaded(host, facts),
+        Event::HistoryLoaded(facts) => {
+            bus::on_history_loaded(host, facts);
+            replication::on_history_loaded(host, facts);
+        }
         Event::Started => migration::import::on_started(host),
         Event::FullSyncLoaded(outcome) => replication::primary::on_loaded(host, outcome),
 

@@ -70,6 +70,8 @@ impl Change {
 #[derive(Default)]
 pub struct File {
     pub content: Vec<u8>,
+    /// The time of the last write, in Unix nanoseconds.
+    pub modified_ns: i64,
     durable: Vec<u8>,
     /// With their serial numbers.
     unsynced: VecDeque<(u64, Change)>,

@@ -100,12 +100,14 @@ impl Kernel {
         if file.flags & libc::O_ACCMODE == libc::O_RDONLY {
             return Err(Errno::EBADF);
         }
+        let now_ns = self.scheduler.now_ns().cast_signed() + self.hosts[host].clock_offset_ns;
         let files = &mut self.hosts[host].files;
         let start = match file.flags & libc::O_APPEND {
             0 => offset.unwrap_or(file.offset),
             _ => files.file(file.inode)?.content.len(),
         };
         let count = files.write(file.inode, start, bytes, &mut self.random)?;
+        files.file(file.inode)?.modified_ns = now_ns;
         if offset.is_none() {
             self.open_file(descriptor)?.offset = start + count;
         }

@@ -20,6 +20,8 @@ pub struct HostState {
     pub name: String,
     pub ip: Ipv4Addr,
     pub has_power: bool,
+    /// The time of the run at which the host has last lost its power.
+    pub booted_ns: u64,
     /// The wall clock minus the time of the run.
     pub clock_offset_ns: i64,
     pub files: FileSystem,
@@ -40,6 +42,7 @@ impl Host {
                 name: name.to_owned(),
                 ip,
                 has_power: true,
+                booted_ns: 0,
                 clock_offset_ns: START_UNIX_NS,
                 files: FileSystem::with_folder(b"data"),
                 links: BTreeMap::new(),
@@ -95,6 +98,7 @@ impl Host {
             }
             let host = &mut kernel.hosts[self.0];
             host.has_power = false;
+            host.booted_ns = kernel.scheduler.now_ns();
             host.files.lose_power(&mut kernel.random);
         });
     }

@@ -90,7 +90,7 @@ impl Roles {
             self.reclaims.push((at, node));
         } else if says(&["manual failover can start"]) {
             self.caught_up.insert(node);
-        } else if says(&["Manual failover timed out", "Forced failover", "without its data", "Ready to accept"]) {
+        } else if says(&["Manual failover timed out", "Forced failover", "Ready to accept"]) {
             self.caught_up.remove(&node);
             _ = if says(&["Forced failover"]) { self.forced.insert(node) } else { self.forced.remove(&node) };
         } else if says(&["Failover election won", "Taking over the master"]) {

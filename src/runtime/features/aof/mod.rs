@@ -9,6 +9,7 @@
 //! and repairs them. `offset_file` keeps a replica's replication offset over a restart.
 
 pub mod check_aof;
+pub mod completeness;
 pub mod folder;
 pub mod lock;
 pub mod manager;

@@ -50,7 +50,9 @@ pub fn read(folder: &Folder) -> HistoryFacts {
         return HistoryFacts::default();
     }
     match parse(&text).filter(|at| text_of(folder, *at).is_ok_and(|expected| expected == text)) {
-        Some(StreamOffset { id, offset, db }) => HistoryFacts { id: Some(id), place: Some(offset), db: Some(db) },
+        Some(StreamOffset { id, offset, db }) => {
+            HistoryFacts { id: Some(id), place: Some(offset), db: Some(db), ..HistoryFacts::default() }
+        }
         None => {
             tracing::info!("The append-only files have changed since their replication offset was saved.");
             HistoryFacts::default()

@@ -37,6 +37,7 @@ use crate::engine::core::StateUpdate;
 use crate::engine::flush;
 use crate::engine::node::Lifeline;
 use crate::engine::pubsub;
+use crate::replication::history::HistoryFacts;
 use crate::runtime::io::backend::{Backend, Operation, Timer};
 use crate::runtime::net::peer_socket::IoOrder;
 use crate::runtime::process::log;
@@ -151,6 +152,8 @@ struct OnBus {
     bus: Rc<RefCell<Bus>>,
     /// Other nodes are let in, and the clock ticks.
     is_open: bool,
+    /// What the files say that the node has loaded at its start, if it had any.
+    loaded: Option<HistoryFacts>,
     /// What clients have published in this turn: channel, message, whether it is sharded.
     published: Vec<(Bytes, Bytes, bool)>,
     /// Links that are broken and have not been reported; the second with the next tick.
@@ -177,7 +180,8 @@ pub fn join(host: &mut impl Host, bus: Bus) {
         bus.flush_all();
     })));
     let (published, lost, lost_at_once, messages) = Default::default();
-    state_mut(host).on_bus = Some(Box::new(OnBus { bus, is_open: false, published, lost, lost_at_once, messages }));
+    state_mut(host).on_bus =
+        Some(Box::new(OnBus { bus, is_open: false, loaded: None, published, lost, lost_at_once, messages }));
 }
 
 /// Lets the state machine take note of an event, and does what it decides.
@@ -297,6 +301,11 @@ fn poll(host: &mut impl Host) -> bool {
     true
 }
 
+/// The node has loaded files at its start.
+pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
+    state_mut(host).on_bus.iter_mut().for_each(|on_bus| on_bus.loaded = Some(facts));
+}
+
 fn open_if_loaded(host: &mut impl Host) -> bool {
     if host.core().disk.loading || Condition::Loading.holds(host) {
         return false;
@@ -304,11 +313,9 @@ fn open_if_loaded(host: &mut impl Host) -> bool {
     let Some(on_bus) = &mut state_mut(host).on_bus else { return false };
     on_bus.is_open = true;
     on_bus.sockets().accept_from_now_on();
-    // Append-only files have every write, so they are right even if they leave no key.
-    if !host.core().config.appendonly {
-        let loaded = progress::loaded_offset(host.core_mut());
-        step(host, |machine, now| machine.recover_if_empty(now, loaded));
-    }
+    let loaded = on_bus.loaded;
+    let files = progress::files_at_start(loaded, &host.core().config);
+    step(host, |machine, now| machine.begin_recovery(now, files));
     tick(host);
     true
 }

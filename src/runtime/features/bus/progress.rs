@@ -1,8 +1,10 @@
 //! What the cluster's machine must know about this node's data before each step (core 0).
 
+use crate::base::leadership::{Files, HistoryMark, HistoryPlace};
 use crate::cluster::machine::{DataFacts, UpstreamFacts};
-use crate::cluster::standing::{HistoryMark, HistoryPlace};
+use crate::config::Config;
 use crate::engine::core::Core;
+use crate::replication::history::HistoryFacts;
 
 /// Tells the cluster's machine this node's replication offset. Returns true if a manual failover has waited for it.
 pub fn report(core: &mut Core) -> bool {
@@ -31,8 +33,13 @@ pub fn report(core: &mut Core) -> bool {
     cluster.note_data(data, core.disk.replaces_files)
 }
 
-/// The replication offset of the snapshot that this node has loaded at its start as a primary, if the snapshot has one.
-pub fn loaded_offset(core: &mut Core) -> Option<HistoryPlace> {
-    let (id, first_missing) = core.node().replication.history.second();
-    Some(HistoryPlace { history: HistoryMark::of(&id), offset: u64::try_from(first_missing).ok()?.checked_sub(1)? })
+/// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.
+pub fn files_at_start(loaded: Option<HistoryFacts>, config: &Config) -> Files {
+    let place = |(id, offset)| HistoryPlace { history: HistoryMark::of(&id), offset };
+    match loaded {
+        None => Files::Absent { are_expected: config.appendonly || !config.save.is_empty() },
+        Some(facts) if facts.is_complete => Files::Complete,
+        Some(_) if config.appendonly => Files::Incomplete,
+        Some(facts) => Files::Snapshot(facts.id.zip(facts.place).map(place)),
+    }
 }

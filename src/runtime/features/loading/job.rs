@@ -15,6 +15,7 @@ use crate::cluster::view::SlotOwners;
 use crate::config::Config;
 use crate::engine::replay::Routes;
 use crate::persistence::loading::Progress;
+use crate::runtime::features::aof::completeness::Inspection;
 use crate::runtime::features::aof::{Folder, Loaded};
 use crate::runtime::io::wake::Wakers;
 use crate::runtime::process;
@@ -31,6 +32,8 @@ pub struct Prepared {
     pub rules: KeyRules,
     source: Source,
     reader: FileReader,
+    /// Of append-only files.
+    inspection: Option<Inspection>,
 }
 
 impl Prepared {
@@ -49,12 +52,14 @@ impl Prepared {
             Routes { owners, in_cluster: config.cluster_enabled, databases: u64::from(config.databases_count()) };
         let settings = ReaderSettings { checksum: config.rdbchecksum, takes_truncated: config.aof_load_truncated };
         let source = plan.source;
+        let files = plan.files.iter().filter_map(|file| Some((file.location.path()?, file.sequence)));
+        let inspection = (source == Source::AppendOnly).then(|| Inspection::new(files, config));
         // A replica leaves it to its primary to say what has expired.
         let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
         let found = Loaded { may_continue: true, ..Loaded::default() };
         let reader = FileReader { plan, routes, settings, dealer, folder, items_count: 0, found, active_times: None };
-        Prepared { inboxes, shared, rules, source, reader }
+        Prepared { inboxes, shared, rules, source, reader, inspection }
     }
 
     /// What each core begins with, in their order.
@@ -67,7 +72,8 @@ impl Prepared {
     /// # Errors
     /// When the thread cannot be had.
     pub fn begin(self, at_start: bool) -> std::io::Result<()> {
-        threads::spawn_with_stack("loading", STACK_BYTES, move || read(self.reader, at_start)).map(|_| ())
+        threads::spawn_with_stack("loading", STACK_BYTES, move || read(self.reader, self.inspection, at_start))
+            .map(|_| ())
     }
 
     /// Core 0's view of the thread.
@@ -77,9 +83,14 @@ impl Prepared {
 }
 
 /// The thread.
-fn read(mut reader: FileReader, at_start: bool) {
+fn read(mut reader: FileReader, inspection: Option<Inspection>, at_start: bool) {
     match reader.load() {
-        Ok(()) => {}
+        Ok(()) => {
+            let shared = &reader.dealer.shared;
+            let keys_count = shared.keys_loaded.load(Ordering::Relaxed);
+            let is_complete = inspection.is_some_and(|files| files.is_complete(&reader.found, keys_count));
+            shared.note_history(|history| history.is_complete = is_complete);
+        }
         Err(Failure::Ended) => return,
         Err(Failure::Fatal(line)) if at_start => {
             tracing::error!("{line}");

@@ -249,7 +249,11 @@ fn c_path(path: Vec<u8>) -> Vec<u8> {
 fn facts(files: &FileSystem, inode: usize) -> libc::statx {
     let mut facts: libc::statx = unsafe { std::mem::zeroed() };
     let (mode, length) = match &files.inodes[inode] {
-        Inode::File(file) => (libc::S_IFREG | 0o644, file.content.len()),
+        Inode::File(file) => {
+            facts.stx_mtime.tv_sec = file.modified_ns / 1_000_000_000;
+            facts.stx_mtime.tv_nsec = (file.modified_ns % 1_000_000_000) as u32;
+            (libc::S_IFREG | 0o644, file.content.len())
+        }
         Inode::Folder { .. } => (libc::S_IFDIR | 0o755, 0),
     };
     (facts.stx_mask, facts.stx_mode, facts.stx_size) = (libc::STATX_BASIC_STATS, mode as u16, length as u64);

@@ -23,6 +23,7 @@ replace! {
             match clock {
                 libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => now_ns.cast_signed() + kernel.host().clock_offset_ns,
                 libc::CLOCK_THREAD_CPUTIME_ID | libc::CLOCK_PROCESS_CPUTIME_ID => kernel.scheduler.running().cpu_ns.cast_signed(),
+                libc::CLOCK_BOOTTIME => (now_ns - kernel.host().booted_ns).cast_signed(),
                 _ => (UPTIME_NS + now_ns).cast_signed(),
             }
         });

@@ -300,7 +300,8 @@ impl Loss<'_> {
         }
         let is_synced = self.confirmations().any(|one| one.node == node && one.is_on_disk && one.ended < crash.began);
         match plan.persistence() {
-            Persistence::None => !self.is_protected_from_empty_primary(crash, node),
+            _ if self.is_protected_by_replica(crash, node, ending) => false,
+            Persistence::None => true,
             Persistence::Snapshots => ending != Ending::Stop,
             Persistence::FsyncAlways => false,
             _ if is_synced => false,
@@ -333,9 +334,9 @@ impl Loss<'_> {
             || moves.any(|incident| incident.overlaps(after, before))
     }
 
-    /// A primary that restarts without any key lets its replica take over (docs/replication.md), unless that one does
-    /// not answer or is not elected. That needs a second fault.
-    fn is_protected_from_empty_primary(&self, crash: &Incident, node: usize) -> bool {
+    /// A primary whose files may lack writes lets a replica that has them take over (docs/replication.md), unless that one
+    /// does not answer or is not elected. That needs a second fault.
+    fn is_protected_by_replica(&self, crash: &Incident, node: usize, ending: Ending) -> bool {
         let Story { roles, incidents, plan, .. } = self.story;
         let since = crash.began.saturating_sub(AFTER_EFFECTS);
         let meanwhile = || incidents.iter().filter(|incident| incident.overlaps(since, self.miss.ended));
@@ -343,6 +344,7 @@ impl Loss<'_> {
             |incident: &&Incident| matches!(incident.kind, IncidentKind::Fault | IncidentKind::Restart(..));
         // The crash itself is recorded as both.
         meanwhile().filter(is_disturbance).count() == 2
+            && !plan.persistence().survives(ending)
             && !plan.has("no-failover")
             && roles.replicas_of(node, crash.began).into_iter().any(|replica| self.is_on_replica(replica, crash.ended))
     }

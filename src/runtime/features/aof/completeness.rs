@@ -1,0 +1,55 @@
+//! Whether the append-only files from which a node starts have every write that it has acknowledged. In a cluster, a
+//! primary whose files may lack some looks for a replica that has them (`base::leadership`).
+//!
+//! The files name no replication offset, but a write is in the kernel before its reply leaves. So they are complete
+//! unless the machine has restarted, or something other than the node has shortened them.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use nix::time::{ClockId, clock_gettime};
+
+use super::Loaded;
+use crate::config::{AppendFsync, Config};
+
+/// When a process is killed within a `write`, Linux stops at a multiple of this size.
+const PAGE_BYTES: u64 = 4096;
+
+/// What is known of the files before the loading changes them.
+pub struct Inspection {
+    /// The sequence number and the bytes of each incremental file.
+    increments: Vec<(u64, u64)>,
+    /// No file has been written since the machine started.
+    is_from_earlier_boot: bool,
+    /// Each write was on the disk before its reply left.
+    is_synced: bool,
+}
+
+impl Inspection {
+    /// Reads the sizes and times of the files. Each has its sequence number if it is an incremental one.
+    pub fn new<'a>(files: impl Iterator<Item = (&'a Path, Option<u64>)>, config: &Config) -> Inspection {
+        let files: Vec<_> = files.filter_map(|(path, sequence)| Some((fs::metadata(path).ok()?, sequence))).collect();
+        let modified = files.iter().filter_map(|(file, _)| file.modified().ok()).max();
+        Inspection {
+            increments: files.iter().filter_map(|(file, sequence)| Some(((*sequence)?, file.len()))).collect(),
+            is_from_earlier_boot: modified.zip(boot_time()).is_some_and(|(modified, boot)| modified < boot),
+            is_synced: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
+        }
+    }
+
+    /// Judges the files after they have been loaded. `base_keys_count` counts the keys of the base.
+    pub fn is_complete(&self, loaded: &Loaded, base_keys_count: u64) -> bool {
+        let is_shortened = |(sequence, bytes): &(u64, u64)| {
+            loaded.valid_bytes.iter().any(|(cut, _)| cut == sequence) && !bytes.is_multiple_of(PAGE_BYTES)
+        };
+        let has_end =
+            if self.is_from_earlier_boot { self.is_synced } else { !self.increments.iter().any(is_shortened) };
+        // An earlier start may have created blank files in place of lost ones.
+        has_end && (base_keys_count > 0 || self.increments.iter().any(|(_, bytes)| *bytes > 0))
+    }
+}
+
+fn boot_time() -> Option<SystemTime> {
+    SystemTime::now().checked_sub(Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).ok()?))
+}

@@ -16,6 +16,7 @@ use super::client::{HostPort, Trouble};
 use super::databases;
 use super::members::{Cluster, Member, nodes_table, short};
 use super::output::{Output, count, table};
+use super::successor;
 use super::topology::show_ranges;
 use crate::base::hex::HexId;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -54,6 +55,7 @@ pub fn check(entry: &HostPort, search_owners: bool, settings: &Settings, output:
     for finding in &findings {
         output.line(&format!("[{}] {}", if finding.is_ok { "OK" } else { "ERR" }, finding.message));
     }
+    successor::advice(&mut cluster).iter().for_each(|line| output.warning(line));
     warn_of_different_databases(&mut cluster, output);
     outcome(entry, &findings)
 }
@@ -187,7 +189,7 @@ fn uncovered(served: &SlotSet, has_heir: bool) -> Option<String> {
         number => {
             let remedy = match has_heir {
                 true => {
-                    "a replica takes over from a primary that has failed: look again in a moment; if it does not, send it CLUSTER FAILOVER TAKEOVER"
+                    "a replica takes over from a primary that has failed: look again in a moment; if it does not, start the primary again"
                 }
                 false => "start their node; if it is lost for good, 'slotcore cluster fix' gives them to others",
             };

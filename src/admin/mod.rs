@@ -69,6 +69,7 @@ mod reply;
 mod reshard;
 mod shares;
 mod stream;
+mod successor;
 mod target;
 mod threads;
 mod top;

@@ -14,6 +14,7 @@ use super::members::{Cluster, Member};
 use super::output::{Output, count};
 use super::reply::Reply;
 use super::shares::Move;
+use super::successor;
 use super::topology::KnownNode;
 use super::transfer::Ground;
 use crate::base::hex::HexId;
@@ -102,11 +103,11 @@ fn lack_of_agreement(all: &[Member], member: &Member) -> Option<String> {
 
 /// The cluster as it is now. Its slots are given to others only where the user has said so.
 fn load(entry: &HostPort, extent: Extent, settings: &Settings, output: &mut Output) -> Result<Cluster, Failure> {
-    let cluster = Cluster::load(entry, settings, output)?;
+    let mut cluster = Cluster::load(entry, settings, output)?;
     let serves = |node: &KnownNode| !node.is_replica && !node.slots.is_empty();
     let unreachable = cluster.missing.iter().filter(|missing| serves(&missing.node)).count();
     must_be_gone(&cluster, settings)?;
-    must_have_no_heir(&cluster)?;
+    must_have_no_heir(&mut cluster)?;
     if unreachable > 0 && !extent.without_unreachable {
         return Err(Failure::line(format!(
             "{} not answer: what they serve would be taken from them, and their keys be lost to it; start them, or add --cluster-fix-with-unreachable-masters",
@@ -266,19 +267,10 @@ impl Work<'_> {
     }
 }
 
-/// Fails when a primary does not answer whose keys a replica still has.
-fn must_have_no_heir(cluster: &Cluster) -> Result<(), Failure> {
-    let lost =
-        |id: HexId| cluster.missing.iter().find(|missing| missing.node.id == id && !missing.node.slots.is_empty());
-    let heir = cluster.members.iter().find_map(|member| Some((member, lost(member.myself().primary?)?)));
-    match heir {
-        None => Ok(()),
-        Some((replica, primary)) => Err(Failure::line(format!(
-            "{} does not answer, but its replica {} has its keys: wait until that takes over, or send it CLUSTER FAILOVER TAKEOVER",
-            primary.name(),
-            replica.name()
-        ))),
-    }
+/// Fails when a primary does not answer that still has a replica.
+fn must_have_no_heir(cluster: &mut Cluster) -> Result<(), Failure> {
+    let lines = successor::advice(cluster);
+    if lines.is_empty() { Ok(()) } else { Err(Failure::Failed(lines)) }
 }
 
 /// Fails when a primary lives that was left out: what it still serves stays its own.

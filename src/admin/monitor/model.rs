@@ -4,6 +4,9 @@
 //! dashboard repeats these types for the page.
 
 use miniserde::Serialize;
+use miniserde::ser::Fragment;
+
+use crate::base::leadership::{Condition, DataCopy};
 
 /// A cluster, or a standalone node with its replicas, at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -192,6 +195,22 @@ pub struct Replication {
     pub lag_bytes: Option<u64>,
     /// The age of the oldest of these bytes, in whole seconds. If the link is down, for how long it has been.
     pub lag_s: Option<u64>,
+    /// What decides whether it may be promoted.
+    pub data: Option<DataCopy>,
+}
+
+impl Replication {
+    /// Whether the replica has stopped at a command that it could not apply.
+    pub fn is_halted(&self) -> bool {
+        self.data.is_some_and(|data| data.condition == Condition::Halted)
+    }
+}
+
+/// The JSON has only the condition.
+impl Serialize for DataCopy {
+    fn begin(&self) -> Fragment<'_> {
+        Fragment::Str(format!("{:?}", self.condition).to_lowercase().into())
+    }
 }
 
 /// Slots on their way from one primary to another.

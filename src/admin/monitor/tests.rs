@@ -150,6 +150,31 @@ fn only_the_replica_with_the_most_data_is_advised_to_take_over() {
 }
 
 #[test]
+fn no_promotion_is_advised_for_a_replica_that_has_halted_or_is_outdated() {
+    let view = [&["1 master,fail - 1 0-5460"], &SIX[1..]].concat();
+    for (fields, reason) in [
+        (cut_off(1, 100) + " replica_halted_command:arset", "has halted"),
+        (cut_off(30, 100), "lost its link long before"),
+        (cut_off(-1, 100), "has not synchronised"),
+    ] {
+        let mut tracker = six_nodes();
+        tell(&mut tracker, 1, 60, "", &SIX);
+        silence(&mut tracker, 1);
+        tell(&mut tracker, 4, 61, &fields, &view);
+        assert_eq!(commands(&tracker), ["slotcore health 10.0.0.1:6379"]);
+        assert!(tracker.snapshot().findings[0].advice.contains(reason), "{reason}");
+    }
+}
+
+#[test]
+fn a_halted_replica_is_no_working_replica() {
+    let mut tracker = six_nodes();
+    tell(&mut tracker, 4, 1, &(cut_off(1, 100) + " replica_halted_command:arset"), &SIX);
+    let halted = "10.0.0.4:6379 has halted at a command that it cannot apply";
+    assert_eq!(titles(&tracker), ["10.0.0.1:6379 has no working replica", halted]);
+}
+
+#[test]
 fn a_lost_majority_is_critical_though_its_nodes_are_only_suspected() {
     let mut tracker = six_nodes();
     [1, 2].into_iter().for_each(|node| silence(&mut tracker, node));
@@ -171,6 +196,8 @@ fn advice_for_standalone_nodes_never_leads_to_two_primaries() {
     tell(&mut tracker, 3, 1, &cut_off(3, 100), &[]);
     assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.2 -p 6379 replicaof no one"]);
     tell(&mut tracker, 2, 2, "role:master", &[]);
+    assert_eq!(commands(&tracker), ["slotcore health 10.0.0.1:6379"], "nobody must follow an empty primary");
+    tell(&mut tracker, 2, 2, "role:master db0:keys=1", &[]);
     assert_eq!(commands(&tracker), ["redis-cli -h 10.0.0.3 -p 6379 replicaof 10.0.0.2 6379"]);
 }
 

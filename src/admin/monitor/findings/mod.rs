@@ -35,7 +35,7 @@ pub fn find(snapshot: &Snapshot, tls: &str) -> Vec<Finding> {
     for shard in &snapshot.shards {
         findings.check_replicas(shard);
         for node in shard.nodes() {
-            findings.check_replication(node);
+            findings.check_replication(node, &shard.primary);
             if let Some(stats) = &node.stats {
                 findings.check_limits(node, stats);
                 findings.check_files(node, stats);
@@ -124,7 +124,8 @@ impl Findings<'_> {
         let primary = &shard.primary;
         // Without cluster mode, nobody else says whether a replica that does not answer us is alive.
         let is_gone = |node: &Node| {
-            let has_no_data = node.replication.is_some_and(|of| of.offset.is_none() && !of.is_syncing);
+            let has_no_data =
+                node.replication.is_some_and(|of| (of.offset.is_none() || of.is_halted()) && !of.is_syncing);
             node.status == Status::Failed || has_no_data
         };
         if self.serves(shard) && primary.status == Status::Up && shard.replicas.iter().all(is_gone) {
@@ -177,12 +178,21 @@ impl Findings<'_> {
         }
     }
 
-    fn check_replication(&mut self, node: &Node) {
+    fn check_replication(&mut self, node: &Node, primary: &Node) {
         let Some(replication) = node.replication else { return };
         let (address, command) = (node.address(), self.cli(node, "info replication"));
         if replication.is_syncing {
             let advice = "It cannot take over until it has all data.";
             self.add(Severity::Note, format!("{address} is in a full synchronisation"), advice, command);
+        } else if replication.is_halted() {
+            let title = format!("{address} has halted at a command that it cannot apply");
+            let advice = "It gets no writes, and a promotion would lose them. INFO names the command. Remove the cause, and \
+                          synchronise it again.";
+            let follow = match self.snapshot.is_cluster {
+                true => format!("cluster replicate {}", primary.id),
+                false => format!("replicaof {} {}", primary.host, primary.port),
+            };
+            self.add(Severity::Warning, title, advice, self.cli(node, &follow));
         } else if !replication.is_link_up {
             let advice = "It gets no writes. Its log says why: often the primary is down, or masterauth is wrong.";
             self.add(Severity::Warning, format!("{address} has no link to its primary"), advice, command);

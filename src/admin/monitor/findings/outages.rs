@@ -1,8 +1,9 @@
 //! The findings about nodes that are down. A wrong promotion loses data or leaves two primaries, so one is advised only
-//! for the replica with the most data, and only if its primary is gone for the replicas too.
+//! for a replica that may lead (`admin::successor`), and only if its primary is gone for the replicas too.
 
 use super::Findings;
 use crate::admin::monitor::model::{Node, Severity, Shard, Status};
+use crate::admin::successor;
 
 impl<'a> Findings<'a> {
     /// Adds a finding for each node that is down, and one if the cluster cannot fail over.
@@ -51,32 +52,49 @@ impl<'a> Findings<'a> {
         } else {
             let advice = "Start it again, and it rejoins. If it is gone for good, remove it from the cluster.";
             let is_gone = node.status == Status::Failed && is_lost(node);
-            (Severity::Warning, is_gone.then(|| (advice, self.tool(&format!("del-node {{}} {}", node.id)))))
+            (Severity::Warning, is_gone.then(|| (advice.to_owned(), self.tool(&format!("del-node {{}} {}", node.id)))))
         };
-        let (advice, command) = remedy.unwrap_or_else(|| (&cause, self.health(&name)));
-        self.add(severity, format!("{name} {state}"), advice, command);
+        let (advice, command) = remedy.unwrap_or_else(|| (cause, self.health(&name)));
+        self.add(severity, format!("{name} {state}"), &advice, command);
     }
 
     /// Returns the advice and the command for a shard whose primary is down. `None` if the primary may be alive.
-    fn replace_primary(&self, shard: &Shard, has_majority: bool) -> Option<(&'static str, String)> {
+    fn replace_primary(&self, shard: &Shard, has_majority: bool) -> Option<(String, String)> {
         let is_linked = |replica: &Node| replica.replication.is_some_and(|of| of.is_link_up);
         if shard.primary.problem.is_none() || shard.replicas.iter().any(is_linked) {
             return None;
         }
         let working = || shard.replicas.iter().filter(|replica| replica.status == Status::Up);
+        let check_primary = |advice: String| (advice, self.health(&name_of(&shard.primary)));
+        let has_keys = |node: &Node| node.stats.as_ref().is_some_and(|stats| stats.keys > 0);
         let promoted = self.serving_primaries().find(|node| node.status == Status::Up);
         if let Some(promoted) = promoted.filter(|_| !self.snapshot.is_cluster) {
+            if !has_keys(promoted) && working().any(has_keys) {
+                let advice = "Another node is a primary now, but it is empty: replicas that follow it lose their keys.";
+                return Some(check_primary(format!("{advice} Start this one again.")));
+            }
             let advice = "Another node is a primary now. If it has taken over, let all others follow it.";
             let follow = format!("replicaof {} {}", promoted.host, promoted.port);
-            return Some((advice, self.cli(working().next().unwrap_or(&shard.primary), &follow)));
+            return Some((advice.to_owned(), self.cli(working().next().unwrap_or(&shard.primary), &follow)));
         }
-        let with_keys = working().filter(|replica| replica.stats.as_ref().is_some_and(|stats| stats.keys > 0));
-        let synchronised = with_keys.filter_map(|replica| Some((replica.replication?.offset?, replica)));
-        let Some((_, successor)) = synchronised.max_by_key(|(offset, _)| *offset) else {
-            let advice = "Its keys are not served, and no replica is known to have them. Start it again, and check it.";
-            // Without cluster mode, nobody confirms that a primary without replicas is down.
-            let is_confirmed = self.snapshot.is_cluster || !shard.replicas.is_empty();
-            return is_confirmed.then(|| (advice, self.health(&name_of(&shard.primary))));
+        let copies = shard.replicas.iter().filter(|replica| matches!(replica.status, Status::Up | Status::Loading));
+        let successor = match successor::best(copies.filter_map(|replica| Some((replica, replica.replication?.data?))))
+        {
+            Some((successor, Ok(()))) => successor,
+            Some((replica, Err(objection))) => {
+                return Some(check_primary(format!(
+                    "Its keys are not served. Start it again. Its best replica, {}, {objection}, so a promotion would lose \
+                     writes.",
+                    replica.address()
+                )));
+            }
+            None => {
+                let advice =
+                    "Its keys are not served, and no replica is known to have them. Start it again, and check it.";
+                // Without cluster mode, nobody confirms that a primary without replicas is down.
+                let is_confirmed = self.snapshot.is_cluster || !shard.replicas.is_empty();
+                return is_confirmed.then(|| check_primary(advice.to_owned()));
+            }
         };
         let (advice, words) = match (self.snapshot.is_cluster, has_majority) {
             (true, true) => (
@@ -92,7 +110,7 @@ impl<'a> Findings<'a> {
                 "replicaof no one",
             ),
         };
-        Some((advice, self.cli(successor, words)))
+        Some((format!("{advice} Writes that it has not received are lost."), self.cli(successor, words)))
     }
 }
 

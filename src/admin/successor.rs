@@ -1,0 +1,91 @@
+//! Which replica an operator may promote when its primary is down. Applies `base::leadership` to the replicas' INFO, for
+//! the advice of `check`, `fix`, the dashboard and `top`.
+
+use super::members::Cluster;
+use super::monitor::Info;
+use crate::base::hex::HexId;
+use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor};
+
+/// The `slave_repl_offset` of a replica that has given up its history for a full synchronisation.
+const NO_OFFSET: u64 = 1;
+
+/// Returns the data of a replica of slotcore, Redis or Valkey. One reply cannot show that they are outdated.
+pub fn copy_of(info: &Info) -> DataCopy {
+    // The time is -1 until there has been a link.
+    let was_linked = info.text("master_link_status") == "up" || info.number("master_link_down_since_seconds").is_some();
+    let offset = info.number("slave_repl_offset").filter(|offset| *offset != NO_OFFSET);
+    let condition = if info.is_set("loading") {
+        Condition::Loading
+    } else if !info.text("replica_halted_command").is_empty() {
+        Condition::Halted
+    } else if info.databases().is_empty() && !(was_linked && offset.is_some()) {
+        Condition::Missing
+    } else if was_linked {
+        Condition::Current
+    } else {
+        Condition::Unsynchronised
+    };
+    let history = HexId::parse(info.text("master_replid").as_bytes()).map(|id| HistoryMark::of(&id));
+    DataCopy {
+        condition,
+        place: history.zip(offset).map(|(history, offset)| HistoryPlace { history, offset }),
+        primary_offset: offset.filter(|_| was_linked).unwrap_or(0),
+    }
+}
+
+/// Returns the best of a shard's replicas, with the objection to its promotion if there is one.
+pub fn best<T>(replicas: impl Iterator<Item = (T, DataCopy)>) -> Option<(T, Result<(), Objection>)> {
+    let (replica, copy) =
+        replicas.max_by(|(_, one), (_, other)| one.condition.cmp(&other.condition).then_with(|| one.compare(other)))?;
+    Some((replica, copy.may_replace(Predecessor::Down { accepts_old_data: false })))
+}
+
+/// Returns one line for each primary that has slots and does not answer, and whose replicas do: what to do about it.
+pub fn advice(cluster: &mut Cluster) -> Vec<String> {
+    let Cluster { members, missing, .. } = cluster;
+    let lost = missing.iter().filter(|missing| !missing.node.slots.is_empty());
+    lost.filter_map(|primary| {
+        let replicas = members.iter_mut().filter(|member| member.myself().primary == Some(primary.node.id));
+        let (replica, verdict) = best(replicas.map(|replica| {
+            let info = replica.client.ask(&["INFO"]).ok().map(|reply| Info::parse(reply.bytes()));
+            ((replica.name().to_owned(), info.is_some()), copy_of(&info.unwrap_or_default()))
+        }))?;
+        let (primary, (replica, has_answered)) = (primary.name(), replica);
+        Some(match verdict {
+            Ok(()) => format!(
+                "{primary} does not answer, but its replica {replica} has its keys: wait until that takes over, or send it \
+                 CLUSTER FAILOVER TAKEOVER, which loses the writes that it has not received"
+            ),
+            Err(objection) => format!(
+                "{primary} does not answer, and its replica {replica} {}: start the primary again; only if its data are \
+                 gone for good, send the replica CLUSTER FAILOVER TAKEOVER, which loses the writes that it lacks",
+                if has_answered { objection.to_string() } else { "does not answer INFO".to_owned() }
+            ),
+        })
+    })
+    .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn copy(fields: &str) -> DataCopy {
+        copy_of(&Info::parse(fields.replace(' ', "\r\n").as_bytes()))
+    }
+
+    #[test]
+    fn info_tells_the_condition() {
+        for (fields, expected) in [
+            ("master_link_down_since_seconds:3 slave_repl_offset:90 db0:keys=1", Condition::Current),
+            ("master_link_down_since_seconds:3 slave_repl_offset:90", Condition::Current),
+            ("master_link_down_since_seconds:3 slave_repl_offset:1", Condition::Missing),
+            ("master_link_down_since_seconds:-1 slave_repl_offset:90", Condition::Missing),
+            ("master_link_down_since_seconds:-1 slave_repl_offset:90 db0:keys=1", Condition::Unsynchronised),
+            ("master_link_down_since_seconds:3 replica_halted_command:arset db0:keys=1", Condition::Halted),
+            ("master_link_down_since_seconds:3 loading:1 db0:keys=1", Condition::Loading),
+        ] {
+            assert_eq!(copy(fields).condition, expected, "{fields}");
+        }
+    }
+}

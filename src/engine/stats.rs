@@ -102,6 +102,8 @@ pub struct CoreStats {
     pub expire_budget_reached: u64,
     /// Clients closed because all clients together took too much.
     pub evicted_clients: u64,
+    /// Scripts that have left the cache to make room. Each core evicts the same ones from its copy.
+    pub evicted_scripts: u64,
     /// Time that the node was above maxmemory, and since when it is (monotonic; 0: it is not). Kept by core 0.
     pub eviction_exceeded_us: u64,
     pub eviction_exceeded_since_us: u64,
@@ -328,6 +330,7 @@ impl CoreStats {
         self.expire_cycle_ns += other.expire_cycle_ns;
         self.expire_budget_reached += other.expire_budget_reached;
         self.evicted_clients += other.evicted_clients;
+        self.evicted_scripts = self.evicted_scripts.max(other.evicted_scripts);
         self.fsyncs.add(&other.fsyncs);
         self.eviction_exceeded_us += other.eviction_exceeded_us;
         self.eviction_exceeded_since_us = self.eviction_exceeded_since_us.max(other.eviction_exceeded_since_us);

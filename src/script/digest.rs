@@ -3,7 +3,7 @@
 use sha1::{Digest as _, Sha1};
 
 /// A SHA-1 as 40 hexadecimal digits in lower case.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest([u8; Digest::CHARACTERS]);
 
 impl Digest {

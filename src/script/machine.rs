@@ -28,6 +28,8 @@ const COLLECT_FROM_BYTES: usize = 1 << 20;
 pub enum Job {
     /// Compile a script and keep it under its digest.
     Compile { digest: Digest, code: Vec<u8> },
+    /// Free a script that was compiled.
+    Forget { digest: Digest },
     /// Run a script that was compiled.
     Run { digest: Digest, inputs: Inputs, format: ReplyFormat },
     /// Run the code of a library, which registers functions; they are kept under `generation`.
@@ -42,7 +44,7 @@ pub enum Job {
 
 /// How a job ended.
 pub enum Outcome {
-    /// Compiled, unloaded or collected.
+    /// Compiled, forgotten, unloaded or collected.
     Done,
     /// The text of why code could not be compiled, or a library not be loaded.
     Failed(Vec<u8>),
@@ -128,6 +130,7 @@ impl LuaState {
     pub fn run(&mut self, job: Job) -> Outcome {
         let outcome = match job {
             Job::Compile { digest, code } => self.compile(digest, &code),
+            Job::Forget { digest } => self.forget(digest),
             Job::Run { digest, inputs, format } => self.run_script(digest, &inputs, format),
             Job::Load { generation, code } => self.load(generation, &code),
             Job::Unload { generation } => self.libraries.raw_set(generation, Value::Nil).map(|()| Outcome::Done),
@@ -146,6 +149,13 @@ impl LuaState {
             }
             Err(error) => Ok(Outcome::Failed(api::message(&error))),
         }
+    }
+
+    fn forget(&mut self, digest: Digest) -> mlua::Result<Outcome> {
+        if let Some(script) = self.scripts.remove(&digest) {
+            self.lua.remove_registry_value(script)?;
+        }
+        Ok(Outcome::Done)
     }
 
     fn chunk(&self, code: &[u8], name: &CStr, env: &Table) -> mlua::Result<Function> {

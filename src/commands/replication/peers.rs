@@ -112,7 +112,7 @@ fn send_filtered(cx: &mut Context<'_>, filter: SnapshotFilter, is_old: bool) {
     let (mut bytes, mut encoder) = (Vec::new(), Encoder::new(cx.core.config.rdbcompression));
     file::header(&facts, &mut bytes);
     if filter == SnapshotFilter::Functions {
-        let libraries = cx.core.scripting.libraries().values();
+        let libraries = cx.core.scripting.libraries().iter();
         libraries.for_each(|library| file::function(&library.code, &mut encoder, &mut bytes));
     }
     let mut checksum = Checksum::new();

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 
 use crate::engine::context::Context;
-use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
-use crate::engine::scripting::cache::{NO_SCRIPT, add, compiled};
+use crate::engine::scripting::cache::{NO_SCRIPT, add, prepare_run};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::resp::Args;
@@ -23,21 +22,11 @@ fn eval_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 fn evaluate(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
     let keys_count = keys_count(args, 2, CommandError::NotAnInteger)?;
-    let digest = match cx.core.scripting.digest_of(&args[1]) {
+    let digest = match cx.core.scripting.cache.digest_of(&args[1]) {
         Some(digest) => digest,
-        None => add_new(cx, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
+        None => add(cx.core, args.shared(1).unwrap_or_else(|| Bytes::copy_from_slice(&args[1])))?,
     };
     run_known(cx, args, digest, keys_count, reads_only)
-}
-
-/// Keeps a script that this core does not know yet, and tells the other cores.
-fn add_new(cx: &mut Context<'_>, code: Bytes) -> Result<Digest, CommandError> {
-    let digest = Digest::of(&code);
-    add(cx.core, digest, code.clone())?;
-    if cx.core.facts.cores_count > 1 {
-        cx.core.effects.push(Effect::Script { digest, code });
-    }
-    Ok(digest)
 }
 
 /// EVALSHA sha1 numkeys [key ...] [arg ...].
@@ -63,7 +52,7 @@ fn run_known(
     keys_count: usize,
     reads_only: bool,
 ) -> CommandResult {
-    let flags = compiled(cx.core, digest)?;
+    let flags = prepare_run(cx.core, digest)?;
     let job = Job::Run { digest, inputs: Inputs::new(args, 3, keys_count), format: reply_format(cx) };
     run(cx, args, Order { job, name: digest.as_bytes(), is_function: false, flags, reads_only })
 }

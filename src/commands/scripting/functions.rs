@@ -5,9 +5,9 @@ use crate::base::glob::matches;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::scripting::libraries::{add, compile, publish};
+use crate::engine::scripting::Running;
+use crate::engine::scripting::libraries::{self, LibraryChange, RestorePolicy, compile};
 use crate::engine::scripting::run::{Order, keys_count, reply_format, run};
-use crate::engine::scripting::{Libraries, Running};
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::persistence::rdb::{Encoder, payload};
 use crate::resp::Args;
@@ -24,7 +24,7 @@ fn fcall_ro(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 }
 
 fn call(cx: &mut Context<'_>, args: &Args<'_>, reads_only: bool) -> CommandResult {
-    let Some((library, facts)) = cx.core.scripting.find(&args[1]) else {
+    let Some((library, facts)) = cx.core.scripting.libraries().find(&args[1]) else {
         return Err(CommandError::text_static("ERR Function not found"));
     };
     let (generation, flags, code, name) = (library.generation, facts.flags, library.code.clone(), facts.name.clone());
@@ -51,20 +51,19 @@ fn load(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         replaces = true;
     }
-    let mut libraries = cx.core.scripting.libraries().clone();
-    let name = add(cx.core, &mut libraries, &args[args.len() - 1], replaces).map_err(failed)?;
-    publish(cx.core, libraries);
+    let name = libraries::load(cx.core, &args[args.len() - 1], replaces).map_err(failed)?;
+    cx.core.keyspace.stats.dirty += 1;
     cx.reply.bulk(&name);
     Ok(())
 }
 
 /// FUNCTION DELETE library.
 fn delete(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let mut libraries = cx.core.scripting.libraries().clone();
-    if libraries.remove(&args[2]).is_none() {
+    if !cx.core.scripting.libraries().contains(&args[2]) {
         return Err(CommandError::text_static("ERR Library not found"));
     }
-    publish(cx.core, libraries);
+    libraries::publish(cx.core, LibraryChange::Delete(args[2].to_vec()));
+    cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())
 }
@@ -77,7 +76,8 @@ fn flush(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         (_, 3) => return Err(CommandError::text_static("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")),
         _ => return Err(subcommand_error(&args[1])),
     }
-    publish(cx.core, Libraries::new());
+    libraries::forget_all(cx.core);
+    cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())
 }
@@ -104,13 +104,13 @@ fn list(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     let libraries = cx.core.scripting.libraries();
     let is_meant = |name: &[u8]| pattern.is_none_or(|pattern| matches(pattern, name, true));
-    let meant: Vec<_> = libraries.iter().filter(|(name, _)| is_meant(name)).collect();
+    let meant: Vec<_> = libraries.iter().filter(|library| is_meant(&library.name)).collect();
     let reply = &mut cx.reply;
     reply.array(meant.len());
-    for (name, library) in meant {
+    for library in meant {
         reply.map(if with_code { 4 } else { 3 });
         reply.bulk(b"library_name");
-        reply.bulk(name);
+        reply.bulk(&library.name);
         reply.bulk(b"engine");
         reply.bulk(b"LUA");
         reply.bulk(b"functions");
@@ -140,8 +140,8 @@ fn list(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 /// FUNCTION STATS.
 fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let running = parts.into_iter().find_map(Part::take::<Option<Running>>);
-    let scripting = &cx.core.scripting;
-    let (libraries, functions) = (scripting.libraries().len() as i64, scripting.functions_count() as i64);
+    let all = cx.core.scripting.libraries();
+    let (libraries, functions) = (all.iter().len() as i64, all.functions_count() as i64);
     let reply = &mut cx.reply;
     reply.map(2);
     reply.bulk(b"running_script");
@@ -160,7 +160,7 @@ fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult 
 /// FUNCTION DUMP.
 fn dump(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     let mut encoder = Encoder::new(cx.core.config.rdbcompression);
-    let codes = cx.core.scripting.libraries().values().map(|library| &*library.code);
+    let codes = cx.core.scripting.libraries().iter().map(|library| &*library.code);
     let mut bytes = Vec::new();
     payload::write_functions(codes, &mut encoder, &mut bytes);
     cx.reply.bulk(&bytes);
@@ -169,52 +169,25 @@ fn dump(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 
 /// FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE].
 fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    let (mut flushes, mut replaces) = (false, false);
-    match (args.get(3), args.len()) {
-        (None, _) => {}
-        (Some(policy), 4) if is_word(policy, "APPEND") => {}
-        (Some(policy), 4) if is_word(policy, "REPLACE") => replaces = true,
-        (Some(policy), 4) if is_word(policy, "FLUSH") => flushes = true,
+    let policy = match (args.get(3), args.len()) {
+        (None, _) => RestorePolicy::Append,
+        (Some(policy), 4) if is_word(policy, "APPEND") => RestorePolicy::Append,
+        (Some(policy), 4) if is_word(policy, "REPLACE") => RestorePolicy::Replace,
+        (Some(policy), 4) if is_word(policy, "FLUSH") => RestorePolicy::Flush,
         (_, 4) => {
             return Err(CommandError::text_static(
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
             ));
         }
         _ => return Err(subcommand_error(&args[1])),
-    }
+    };
     let sealed = payload::open(&args[2], cx.core.skips_checksums)
         .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
-    // Among themselves first, as Redis does it: a library twice is an error whatever the policy.
-    let mut restored = Libraries::new();
-    for code in &codes {
-        add(cx.core, &mut restored, code, false).map_err(failed)?;
-    }
-    let libraries = match flushes {
-        true => restored,
-        false => join(cx.core.scripting.libraries().clone(), restored, replaces).map_err(failed)?,
-    };
-    publish(cx.core, libraries);
+    libraries::restore(cx.core, &codes, policy).map_err(failed)?;
+    cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())
-}
-
-/// Old libraries and new ones together.
-fn join(mut libraries: Libraries, new: Libraries, replaces: bool) -> Result<Libraries, Vec<u8>> {
-    for name in new.keys() {
-        if libraries.remove(name).is_some() && !replaces {
-            return Err([b"Library ", name.as_slice(), b" already exists"].concat());
-        }
-    }
-    let mut old = libraries.values().flat_map(|library| &library.functions);
-    let is_new = |name: &[u8]| {
-        new.values().flat_map(|library| &library.functions).any(|facts| facts.name.eq_ignore_ascii_case(name))
-    };
-    if let Some(taken) = old.find(|facts| is_new(&facts.name)) {
-        return Err([b"Function ", taken.name.as_slice(), b" already exists"].concat());
-    }
-    libraries.extend(new);
-    Ok(libraries)
 }
 
 fn help(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {

@@ -6,19 +6,15 @@ use super::slow;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
-use crate::engine::scripting::cache::add;
+use crate::engine::scripting::cache;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::Args;
 use crate::script::Digest;
 
 /// SCRIPT LOAD script: every core learns it.
 fn load_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let digest = Digest::of(&args[2]);
-    if !cx.core.scripting.knows(digest) {
-        let code = args.shared(2).unwrap_or_else(|| Bytes::copy_from_slice(&args[2]));
-        add(cx.core, digest, code)?;
-    }
-    Ok(Part::new(digest))
+    let code = args.shared(2).unwrap_or_else(|| Bytes::copy_from_slice(&args[2]));
+    cache::load(cx.core, code).map(Part::new)
 }
 
 fn load_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {
@@ -29,10 +25,10 @@ fn load_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandRe
 
 /// SCRIPT EXISTS sha1 [sha1 ...]: what one core knows is as good as known.
 fn exists_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let scripting = &cx.core.scripting;
+    let cache = &cx.core.scripting.cache;
     // Unlike EVALSHA, this knows only lower case.
     let known =
-        |text: &[u8]| Digest::named(text).is_some_and(|digest| digest.as_bytes() == text && scripting.knows(digest));
+        |text: &[u8]| Digest::named(text).is_some_and(|digest| digest.as_bytes() == text && cache.contains(digest));
     Ok(Part::new(args.iter().skip(2).map(known).collect::<Vec<bool>>()))
 }
 
@@ -47,7 +43,7 @@ fn exists_merge(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> Comm
 
 /// SCRIPT SHOW sha1: the code of a script that any core knows.
 fn show_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    Ok(Part::new(Digest::named(&args[2]).and_then(|digest| cx.core.scripting.code_of(digest))))
+    Ok(Part::new(Digest::named(&args[2]).and_then(|digest| cx.core.scripting.cache.code_of(digest))))
 }
 
 fn show_merge(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult {

@@ -75,8 +75,8 @@ impl Order {
     fn with_spread_slots(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Order {
         let has_code = matches!(spec.name, "eval" | "eval_ro");
         match () {
-            // The core that runs new code gives it to the others. A later EVALSHA must find it there.
-            () if has_code && args.get(1).and_then(|code| core.scripting.digest_of(code)).is_none() => Order::Fence,
+            // The core that runs new or nearly evicted code gives it to the others. A later EVALSHA must find it there.
+            () if has_code && !args.get(1).is_some_and(|code| core.scripting.cache.holds_safely(code)) => Order::Fence,
             () if span::needs_all_keys(core, spec, args) => {
                 // The gate ends watches when it refuses EXEC, which must not happen before they have begun.
                 if spec.flags.has_any(MAY_WAIT) || super::is_watch(spec) { Order::Fence } else { Order::AllKeys }

@@ -1,17 +1,147 @@
 //! The libraries of functions.
 //!
-//! Core 0 decides which libraries there are: it compiles a new one, and publishes all of them to every core.
+//! Core 0 decides which libraries there are. It compiles new ones, applies the [`LibraryChange`] to its own copy, and
+//! publishes it to the other cores. A change costs what its own libraries do, however many others there are.
+
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use hashbrown::HashSet;
+use hashbrown::HashMap;
 
+use super::Scripting;
 use super::run::prepare;
-use super::{Libraries, Library};
 use crate::engine::core::{Core, Effect, StateUpdate};
-use crate::script::{Job, Outcome, Shebang};
+use crate::script::{FunctionFacts, Job, Outcome, Shebang};
+
+/// A library of functions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Library {
+    pub name: Vec<u8>,
+    /// With its first line.
+    pub code: Bytes,
+    /// Another one for each library that was ever loaded.
+    pub generation: u64,
+    pub functions: Vec<FunctionFacts>,
+}
+
+/// A set of libraries, in which no two have the same name or a function of the same name.
+#[derive(Default)]
+pub struct Libraries {
+    by_name: BTreeMap<Vec<u8>, Library>,
+    /// For the name of a function in lower case: the name of its library, and its index there.
+    by_function: HashMap<Vec<u8>, (Vec<u8>, usize)>,
+    functions_count: usize,
+    code_bytes: usize,
+}
+
+/// What core 0 has done to the libraries of the node.
+#[derive(Clone, Debug)]
+pub enum LibraryChange {
+    /// These take the place of libraries with the same names.
+    Add(Vec<Library>),
+    /// These take the place of all libraries.
+    ReplaceAll(Vec<Library>),
+    Delete(Vec<u8>),
+}
+
+/// What FUNCTION RESTORE does with the libraries that the node has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestorePolicy {
+    Append,
+    Replace,
+    Flush,
+}
+
+impl Libraries {
+    /// In the order of their names.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Library> {
+        self.by_name.values()
+    }
+
+    pub fn contains(&self, name: &[u8]) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    /// How many functions all libraries have.
+    pub fn functions_count(&self) -> usize {
+        self.functions_count
+    }
+
+    /// The length of the code of all libraries.
+    pub fn code_bytes(&self) -> usize {
+        self.code_bytes
+    }
+
+    /// Finds a function by its name in any case. Returns its library, too.
+    #[inline]
+    pub fn find(&self, function: &[u8]) -> Option<(&Library, &FunctionFacts)> {
+        let found = self.by_function.get(function).or_else(|| self.by_function.get(&function.to_ascii_lowercase()));
+        let (name, index) = found?;
+        let library = &self.by_name[name];
+        Some((library, &library.functions[*index]))
+    }
+
+    /// Fails with Redis's text if a function of `new` exists in a library that is not about to be replaced.
+    fn check_functions(&self, new: &Library, is_replaced: impl Fn(&[u8]) -> bool) -> Result<(), Vec<u8>> {
+        let mut taken = new.functions.iter().filter_map(|facts| self.find(&facts.name));
+        match taken.find(|(library, _)| !is_replaced(&library.name)) {
+            Some((_, facts)) => Err([b"Function ", facts.name.as_slice(), b" already exists"].concat()),
+            None => Ok(()),
+        }
+    }
+
+    /// Neither the name of the library nor that of one of its functions may be taken.
+    fn insert(&mut self, library: Library) {
+        for (index, facts) in library.functions.iter().enumerate() {
+            self.by_function.insert(facts.name.to_ascii_lowercase(), (library.name.clone(), index));
+        }
+        self.functions_count += library.functions.len();
+        self.code_bytes += library.code.len();
+        self.by_name.insert(library.name.clone(), library);
+    }
+
+    fn remove(&mut self, name: &[u8]) -> Option<Library> {
+        let library = self.by_name.remove(name)?;
+        library.functions.iter().for_each(|facts| _ = self.by_function.remove(&facts.name.to_ascii_lowercase()));
+        self.functions_count -= library.functions.len();
+        self.code_bytes -= library.code.len();
+        Some(library)
+    }
+
+    fn into_vec(self) -> Vec<Library> {
+        self.by_name.into_values().collect()
+    }
+}
+
+impl Scripting {
+    /// Takes over a change that core 0 has published.
+    pub fn set_libraries(&mut self, change: LibraryChange) {
+        match self.own_changes_count.checked_sub(1) {
+            Some(left) => self.own_changes_count = left,
+            None => self.change_libraries(change),
+        }
+    }
+
+    /// Applies a change to this core's copy of the libraries. Each change must be applied once.
+    pub fn change_libraries(&mut self, change: LibraryChange) {
+        let (gone, new) = match change {
+            LibraryChange::Add(new) => (new.iter().filter_map(|one| self.libraries.remove(&one.name)).collect(), new),
+            LibraryChange::ReplaceAll(new) => (std::mem::take(&mut self.libraries).into_vec(), new),
+            LibraryChange::Delete(name) => (Vec::from_iter(self.libraries.remove(&name)), Vec::new()),
+        };
+        for library in gone {
+            library.functions.iter().for_each(|facts| _ = self.function_reach.remove(&facts.name));
+            self.unload(library.generation);
+        }
+        new.into_iter().for_each(|library| self.libraries.insert(library));
+    }
+}
 
 /// Has the engine load a library, under a generation of its own.
-pub fn compile(core: &mut Core, generation: u64, code: &[u8]) -> Result<Vec<crate::script::FunctionFacts>, Vec<u8>> {
+///
+/// # Errors
+/// Redis's text.
+pub fn compile(core: &mut Core, generation: u64, code: &[u8]) -> Result<Vec<FunctionFacts>, Vec<u8>> {
     let (_, begin) = Shebang::of_library(code)?;
     let code = code.get(begin..).unwrap_or_default().to_vec();
     match prepare(core, Job::Load { generation, code }) {
@@ -24,65 +154,91 @@ pub fn compile(core: &mut Core, generation: u64, code: &[u8]) -> Result<Vec<crat
     }
 }
 
-/// Adds a library to others; its name.
+/// Adds a library to the node, and returns its name.
 ///
 /// # Errors
-/// Redis's text; the libraries are as they were.
-pub fn add(core: &mut Core, libraries: &mut Libraries, code: &[u8], replaces: bool) -> Result<Vec<u8>, Vec<u8>> {
+/// Redis's text. The libraries are as they were.
+pub fn load(core: &mut Core, code: &[u8], replaces: bool) -> Result<Vec<u8>, Vec<u8>> {
     let (name, _) = Shebang::of_library(code)?;
-    if libraries.contains_key(&name) && !replaces {
-        return Err([b"Library '", &*name, b"' already exists"].concat());
+    if core.scripting.libraries.contains(&name) && !replaces {
+        return Err(name_is_taken(&name));
     }
-    core.scripting.next_generation += 1;
-    let generation = core.scripting.next_generation;
-    let functions = compile(core, generation, code)?;
-    let others = libraries.iter().filter(|(other, _)| **other != name).flat_map(|(_, library)| &library.functions);
-    let names: HashSet<Vec<u8>> = functions.iter().map(|facts| facts.name.to_ascii_lowercase()).collect();
-    let taken = others.map(|facts| &facts.name).find(|taken| names.contains(&taken.to_ascii_lowercase()));
-    if let Some(taken) = taken {
-        let text = [b"Function ", taken.as_slice(), b" already exists"].concat();
-        core.scripting.unload(generation);
+    restore(core, &[code], RestorePolicy::Replace).map(|()| name)
+}
+
+/// Adds the libraries of a dump or a file to the node.
+///
+/// # Errors
+/// Redis's text for the first that is wrong. The libraries are as they were.
+pub fn restore(core: &mut Core, codes: &[impl AsRef<[u8]>], policy: RestorePolicy) -> Result<(), Vec<u8>> {
+    let new = compile_all(core, codes)?;
+    if let Err(text) = check_beside(&core.scripting.libraries, &new, policy) {
+        discard(core, &new);
         return Err(text);
     }
-    libraries.insert(name.clone(), Library { code: Bytes::copy_from_slice(code), generation, functions });
-    Ok(name)
-}
-
-/// From here on there are these libraries.
-pub fn publish(core: &mut Core, libraries: Libraries) {
-    // For core 0 at once: commands that follow in a transaction find them.
-    core.scripting.set_libraries(libraries.clone());
-    core.keyspace.stats.dirty += 1;
-    core.effects.push(Effect::Publish(StateUpdate::Libraries(libraries)));
-}
-
-/// Adds the libraries of a file, in place of those with the same names.
-///
-/// # Errors
-/// Redis's text for the first that is wrong. None is added then.
-pub fn load_from_file(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(), Vec<u8>> {
-    let mut libraries = core.scripting.libraries.clone();
-    for code in codes {
-        add(core, &mut libraries, code.as_ref(), true)?;
-    }
-    core.scripting.set_libraries(libraries.clone());
-    core.effects.push(Effect::Publish(StateUpdate::Libraries(libraries)));
+    let change = if policy == RestorePolicy::Flush { LibraryChange::ReplaceAll } else { LibraryChange::Add };
+    publish(core, change(new.into_vec()));
     Ok(())
 }
 
 /// Compiles the libraries of a file, and keeps none of them.
 ///
 /// # Errors
-/// What [`load_from_file`] would say.
+/// What [`restore`] would say.
 pub fn check(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<(), Vec<u8>> {
-    let mut libraries = Libraries::new();
-    let outcome = codes.iter().try_for_each(|code| add(core, &mut libraries, code.as_ref(), true).map(drop));
-    core.scripting.unload_gone();
-    outcome
+    compile_all(core, codes).map(|libraries| discard(core, &libraries))
 }
 
-/// Data are about to be replaced, and the libraries with them.
+/// Deletes all libraries of the node.
 pub fn forget_all(core: &mut Core) {
-    core.scripting.set_libraries(Libraries::new());
-    core.effects.push(Effect::Publish(StateUpdate::Libraries(Libraries::new())));
+    publish(core, LibraryChange::ReplaceAll(Vec::new()));
+}
+
+/// Changes the libraries of the node (core 0 only). Core 0 applies the change at once, so that the next commands of a
+/// transaction see it.
+pub fn publish(core: &mut Core, change: LibraryChange) {
+    core.scripting.change_libraries(change.clone());
+    core.scripting.own_changes_count += 1;
+    core.effects.push(Effect::Publish(StateUpdate::Libraries(change)));
+}
+
+/// Compiles libraries that must not conflict with each other. After an error, the machine keeps none of them.
+fn compile_all(core: &mut Core, codes: &[impl AsRef<[u8]>]) -> Result<Libraries, Vec<u8>> {
+    let mut libraries = Libraries::default();
+    let outcome = codes.iter().try_for_each(|code| compile_into(core, &mut libraries, code.as_ref()));
+    outcome.inspect_err(|_| discard(core, &libraries)).map(|()| libraries)
+}
+
+fn compile_into(core: &mut Core, libraries: &mut Libraries, code: &[u8]) -> Result<(), Vec<u8>> {
+    let (name, _) = Shebang::of_library(code)?;
+    if libraries.contains(&name) {
+        return Err(name_is_taken(&name));
+    }
+    core.scripting.next_generation += 1;
+    let generation = core.scripting.next_generation;
+    let functions = compile(core, generation, code)?;
+    let library = Library { name, code: Bytes::copy_from_slice(code), generation, functions };
+    libraries.check_functions(&library, |_| false).inspect_err(|_| core.scripting.unload(generation))?;
+    libraries.insert(library);
+    Ok(())
+}
+
+/// Fails with Redis's text if the policy does not allow the `new` libraries beside the `old` ones.
+fn check_beside(old: &Libraries, new: &Libraries, policy: RestorePolicy) -> Result<(), Vec<u8>> {
+    match policy {
+        RestorePolicy::Flush => Ok(()),
+        RestorePolicy::Append if let Some(taken) = new.iter().find(|library| old.contains(&library.name)) => {
+            Err([b"Library ", taken.name.as_slice(), b" already exists"].concat())
+        }
+        _ => new.iter().try_for_each(|library| old.check_functions(library, |name| new.contains(name))),
+    }
+}
+
+/// Has the machine forget libraries that the node has not taken over.
+fn discard(core: &mut Core, libraries: &Libraries) {
+    libraries.iter().for_each(|library| core.scripting.unload(library.generation));
+}
+
+fn name_is_taken(name: &[u8]) -> Vec<u8> {
+    [b"Library '", name, b"' already exists"].concat()
 }

@@ -43,6 +43,9 @@ impl Scripting {
     pub(super) fn put_back(&mut self, machine: Interpreter) {
         if machine.number == self.newest_machine {
             self.machine = Some(machine);
+            if self.is_machine_stale {
+                self.forget_gone();
+            }
         }
     }
 
@@ -78,9 +81,22 @@ impl Scripting {
 
     /// Has the machine forget a library.
     pub(super) fn unload(&mut self, generation: u64) {
-        if let Some(machine) = &mut self.machine {
-            machine.loaded.remove(&generation);
-            machine.engine.resume(Supply::Start(Box::new(Job::Unload { generation })));
+        self.forget(Job::Unload { generation }, |machine| machine.loaded.remove(&generation));
+    }
+
+    /// Has the machine forget a script.
+    pub(super) fn forget_compiled(&mut self, digest: Digest) {
+        self.forget(Job::Forget { digest }, |machine| machine.compiled.remove(&digest));
+    }
+
+    /// Runs a job that frees code, if `remove` finds that code in the books. A machine that is away catches up later.
+    fn forget(&mut self, job: Job, remove: impl FnOnce(&mut Interpreter) -> bool) {
+        let Some(machine) = &mut self.machine else {
+            self.is_machine_stale = true;
+            return;
+        };
+        if remove(machine) {
+            machine.engine.resume(Supply::Start(Box::new(job)));
         }
     }
 
@@ -92,12 +108,16 @@ impl Scripting {
         }
     }
 
-    /// Has the machine forget the libraries that there are no more.
-    pub(super) fn unload_gone(&mut self) {
+    /// Has the machine forget the scripts and libraries that have gone while it was away.
+    #[cold]
+    fn forget_gone(&mut self) {
+        self.is_machine_stale = false;
         let Some(machine) = &self.machine else { return };
-        let there: HashSet<u64> = self.libraries.values().map(|library| library.generation).collect();
-        let gone: Vec<u64> = machine.loaded.difference(&there).copied().collect();
-        gone.into_iter().for_each(|generation| self.unload(generation));
+        let there: HashSet<u64> = self.libraries.iter().map(|library| library.generation).collect();
+        let generations: Vec<u64> = machine.loaded.difference(&there).copied().collect();
+        let digests: Vec<Digest> = machine.compiled.iter().copied().filter(|one| !self.cache.contains(*one)).collect();
+        generations.into_iter().for_each(|generation| self.unload(generation));
+        digests.into_iter().for_each(|digest| self.forget_compiled(digest));
     }
 }
 
@@ -122,6 +142,18 @@ mod tests {
         scripting.note_loaded(2);
         scripting.put_back(old);
         assert!(scripting.has_loaded(2) && !scripting.has_loaded(1));
+    }
+
+    #[test]
+    fn a_machine_that_comes_back_forgets_what_has_gone_meanwhile() {
+        let (mut scripting, digest) = (Scripting::default(), Digest::of(b""));
+        let machine = take(&mut scripting);
+        scripting.put_back(machine);
+        scripting.note_compiled(digest);
+        let away = take(&mut scripting);
+        scripting.forget_compiled(digest);
+        scripting.put_back(away);
+        assert!(!scripting.has_compiled(digest));
     }
 
     #[test]

@@ -8,9 +8,8 @@
 //! A script that takes longer than `busy-reply-threshold` is *parked* (`parked`): its core goes on with it a slice at a
 //! time, and tells its clients in between that it is busy, or is told to kill it.
 //!
-//! Every core has a machine of its own, made when it first runs a script. Scripts that one core has learnt with EVAL are told to the others
-//! (`Effect::Script`), so that EVALSHA finds them everywhere. Libraries belong to core 0, which hands all of them to every core when one
-//! changes (`StateUpdate::Libraries`); a core compiles a library when it first calls a function of it.
+//! Every core has a machine of its own, made when it first runs a script, and copies of the node's scripts (`cache`) and
+//! libraries (`libraries`). A core compiles a script or library when it first runs it.
 
 pub mod cache;
 mod call;
@@ -20,11 +19,10 @@ pub mod parked;
 pub mod reach;
 pub mod run;
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use hashbrown::HashMap;
 
+use cache::ScriptCache;
+pub use libraries::LibraryChange as Libraries;
 use machine::Interpreter;
 use parked::{Busy, Parked};
 
@@ -33,7 +31,7 @@ use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
 use crate::resp::{Args, ArgsBuf};
-use crate::script::{Digest, FunctionFacts, FunctionFlags, Shebang};
+use crate::script::{Digest, FunctionFlags, Shebang};
 use reach::Reach;
 
 /// One core's scripts.
@@ -43,17 +41,14 @@ pub struct Scripting {
     machine: Option<Interpreter>,
     /// The number of the newest machine: an older one does not come back.
     newest_machine: u64,
-    scripts: HashMap<Digest, Script>,
-    /// The length of their code, in all.
-    code_bytes: usize,
-    /// The digests of these scripts by their code, so that EVAL need not compute them.
-    digests: HashMap<Bytes, Digest>,
+    /// Scripts or libraries have gone while the machine was away, and it may still have them.
+    is_machine_stale: bool,
+    pub cache: ScriptCache,
     /// The client of the last script's commands, whose memory the next script uses again.
     spare_client: Option<Box<Client>>,
-    /// All of the node, by name.
-    libraries: Libraries,
-    /// For the name of a function in lower case: the name of its library, and its index there.
-    by_function: HashMap<Vec<u8>, (Vec<u8>, usize)>,
+    libraries: libraries::Libraries,
+    /// Changes of the libraries that this core has made, and that have yet to come back as state updates.
+    own_changes_count: usize,
     /// What runs have shown about functions, by their registered names.
     function_reach: HashMap<Vec<u8>, Reach>,
     /// For the next library (core 0).
@@ -66,20 +61,6 @@ pub struct Scripting {
     pub may_park: bool,
     /// What the running script has published since it began or was resumed.
     pub published: Tally,
-}
-
-/// A script that EVAL or SCRIPT LOAD has brought.
-struct Script {
-    code: Bytes,
-    /// Of scripts that say something of themselves.
-    flags: Option<FunctionFlags>,
-    reach: Reach,
-}
-
-impl Script {
-    fn new(code: Bytes, shebang: &Shebang) -> Script {
-        Script { reach: reach_of_code(&code, shebang), code, flags: shebang.flags }
-    }
 }
 
 fn reach_of_code(code: &[u8], shebang: &Shebang) -> Reach {
@@ -98,19 +79,6 @@ fn reach_of_flags(flags: FunctionFlags) -> Reach {
 pub enum ScriptName {
     Script(Digest),
     Function(Vec<u8>),
-}
-
-/// Libraries by their names.
-pub type Libraries = BTreeMap<Vec<u8>, Library>;
-
-/// A library of functions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Library {
-    /// With its first line.
-    pub code: Bytes,
-    /// Another one for each library that was ever loaded.
-    pub generation: u64,
-    pub functions: Vec<FunctionFacts>,
 }
 
 /// Which script runs, and since when.
@@ -151,59 +119,16 @@ impl ScriptFigures {
 }
 
 impl Scripting {
-    /// Takes over what core 0 has published.
-    pub fn set_libraries(&mut self, libraries: Libraries) {
-        let lacks = |all: &Libraries, name: &[u8], library: &Library| {
-            all.get(name).is_none_or(|other| other.generation != library.generation)
-        };
-        for (_, gone) in self.libraries.iter().filter(|(name, library)| lacks(&libraries, name, library)) {
-            gone.functions.iter().for_each(|facts| _ = self.by_function.remove(&facts.name.to_ascii_lowercase()));
-            gone.functions.iter().for_each(|facts| _ = self.function_reach.remove(&facts.name));
-        }
-        for (name, new) in libraries.iter().filter(|(name, library)| lacks(&self.libraries, name, library)) {
-            let functions = new.functions.iter().enumerate();
-            self.by_function
-                .extend(functions.map(|(index, facts)| (facts.name.to_ascii_lowercase(), (name.clone(), index))));
-        }
-        self.libraries = libraries;
-        self.unload_gone();
-    }
-
-    pub fn libraries(&self) -> &Libraries {
+    /// All libraries of the node.
+    pub fn libraries(&self) -> &libraries::Libraries {
         &self.libraries
     }
 
-    /// The digest of the script with this code, if there is one.
-    pub fn digest_of(&self, code: &[u8]) -> Option<Digest> {
-        self.digests.get(code).copied()
-    }
-
-    /// Whether there is a script with this digest.
-    pub fn knows(&self, digest: Digest) -> bool {
-        self.scripts.contains_key(&digest)
-    }
-
-    /// The code of the script with this digest, if there is one.
-    pub fn code_of(&self, digest: Digest) -> Option<Bytes> {
-        self.scripts.get(&digest).map(|script| script.code.clone())
-    }
-
-    /// How many functions all libraries have.
-    pub fn functions_count(&self) -> usize {
-        self.libraries.values().map(|library| library.functions.len()).sum()
-    }
-
-    /// Bytes of the code of all libraries.
-    pub fn libraries_bytes(&self) -> u64 {
-        self.libraries.values().map(|library| library.code.len() as u64).sum()
-    }
-
     pub fn figures(&self) -> ScriptFigures {
-        const ENTRY_BYTES: usize = size_of::<(Digest, Script)>() + size_of::<(Bytes, Digest)>();
         ScriptFigures {
             machine_bytes: self.machine.as_ref().map_or(0, |machine| machine.engine.memory_bytes() as u64),
-            scripts_bytes: (self.code_bytes + self.scripts.len() * ENTRY_BYTES) as u64,
-            scripts_count: self.scripts.len() as u64,
+            scripts_bytes: self.cache.memory_bytes() as u64,
+            scripts_count: self.cache.len() as u64,
         }
     }
 
@@ -231,18 +156,18 @@ impl Scripting {
         let named = args.get(1).unwrap_or_default();
         match spec.name {
             "eval" => Shebang::of_script(named).ok().and_then(|shebang| shebang.flags),
-            "evalsha" => self.scripts.get(&Digest::named(named)?)?.flags,
-            _ => self.find(named).map(|(_, facts)| facts.flags),
+            "evalsha" => self.cache.get(Digest::named(named)?)?.flags,
+            _ => self.libraries.find(named).map(|(_, facts)| facts.flags),
         }
     }
 
     /// Which keys the script or function of a request may use. `None` if this core does not know it.
     pub fn reach_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Reach> {
         let named = args.get(1)?;
-        let of_digest = |digest: Digest| self.scripts.get(&digest).map(|script| script.reach);
+        let of_digest = |digest: Digest| self.cache.get(digest).map(|script| script.reach);
         match spec.name {
             "evalsha" | "evalsha_ro" => of_digest(Digest::named(named)?),
-            "eval" | "eval_ro" => match self.digest_of(named) {
+            "eval" | "eval_ro" => match self.cache.digest_of(named) {
                 Some(digest) => of_digest(digest),
                 None => Some(reach_of_code(named, &Shebang::of_script(named).ok()?)),
             },
@@ -251,14 +176,14 @@ impl Scripting {
     }
 
     fn reach_of_function(&self, name: &[u8]) -> Option<Reach> {
-        let (_, facts) = self.find(name)?;
+        let (_, facts) = self.libraries.find(name)?;
         Some(self.function_reach.get(&facts.name).copied().unwrap_or(reach_of_flags(facts.flags)))
     }
 
     /// Notes what a run has shown. Returns false if that is nothing new.
     pub fn note_reach(&mut self, name: &ScriptName, seen: Reach) -> bool {
         let known = match name {
-            ScriptName::Script(digest) => self.scripts.get_mut(digest).map(|script| &mut script.reach),
+            ScriptName::Script(digest) => self.cache.reach_mut(*digest),
             ScriptName::Function(name) => {
                 self.reach_of_function(name).map(|reach| self.function_reach.entry(name.clone()).or_insert(reach))
             }
@@ -266,34 +191,9 @@ impl Scripting {
         known.filter(|known| **known < seen).map(|known| *known = seen).is_some()
     }
 
-    /// Another core has learnt this script.
-    pub fn learn(&mut self, digest: Digest, code: Bytes) {
-        let Ok(shebang) = Shebang::of_script(&code) else { return };
-        self.keep(digest, Script::new(code, &shebang));
-    }
-
-    /// Keeps a script, unless it is there already.
-    fn keep(&mut self, digest: Digest, script: Script) {
-        let kept = self.scripts.entry(digest).or_insert_with(|| {
-            self.code_bytes += script.code.len();
-            script
-        });
-        self.digests.entry(kept.code.clone()).or_insert(digest);
-    }
-
     /// Forgets all scripts, and the machine with all that they have left in it.
     pub fn flush(&mut self) {
-        self.scripts.clear();
-        self.code_bytes = 0;
-        self.digests.clear();
+        self.cache = ScriptCache::default();
         self.discard_machine();
-    }
-
-    /// The library with a function, and what it says of that.
-    pub fn find(&self, function: &[u8]) -> Option<(&Library, &FunctionFacts)> {
-        let found = self.by_function.get(function).or_else(|| self.by_function.get(&function.to_ascii_lowercase()));
-        let (name, index) = found?;
-        let library = &self.libraries[name];
-        Some((library, &library.functions[*index]))
     }
 }

@@ -230,7 +230,6 @@ impl Core {
                     super::run::share_reach(self, &running.name, running.is_function, seen);
                 }
                 self.scripting.put_back(machine);
-                self.scripting.unload_gone();
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
                 count(self, caller, run.slot(), &running, failed);
                 let outcome = match killed == Some(GIVEN_UP) {

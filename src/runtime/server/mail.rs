@@ -10,6 +10,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::late;
+use crate::engine::scripting::cache;
 use crate::engine::spec::Flags;
 use crate::engine::{tracking, transactions};
 use crate::resp::LOOKAHEAD_MAX;
@@ -108,7 +109,7 @@ impl CoreServer {
                 self.mesh.send(from, Message::Published { ticket });
             }
             Message::Published { ticket } => self.published(ticket),
-            Message::Script { digest, code } => self.core.scripting.learn(digest, code),
+            Message::ScriptUse(used) => cache::record_use(&mut self.core, *used),
             Message::Busy(busy) => self.core.note_busy(from, busy),
             Message::ScriptReach(seen) => _ = self.core.scripting.note_reach(&seen.0, seen.1),
             Message::BeginUnit => self.begin_unit(self.core.id),

@@ -12,6 +12,7 @@ use crate::engine::core::StateUpdate;
 use crate::engine::execute::Share;
 use crate::engine::pubsub::Delivery;
 use crate::engine::scripting::ScriptName;
+use crate::engine::scripting::cache::ScriptUse;
 use crate::engine::scripting::parked::Busy;
 use crate::engine::scripting::reach::Reach;
 use crate::engine::tracking::Redirect;
@@ -82,11 +83,8 @@ pub enum Message {
     },
     /// A client of the sender has left MONITOR mode.
     MonitorLeft(ClientRef),
-    /// A new script in the sender's cache. The receiver must cache it, too.
-    Script {
-        digest: crate::script::Digest,
-        code: Bytes,
-    },
+    /// The sender has used a script of EVAL.
+    ScriptUse(Box<ScriptUse>),
     /// A run on the sender has shown this about a script.
     ScriptReach(Box<(ScriptName, Reach)>),
     /// About a request of a client of the receiver.
@@ -187,7 +185,7 @@ impl Mail for Message {
             // So the client's core applies the output limit before much more is made.
             Message::Progress(_, Progress::HasRun(reply_bytes)) => *reply_bytes,
             Message::Push { bytes, .. } | Message::MonitorLine { line: bytes, .. } => bytes.len(),
-            Message::Script { code, .. } => code.len(),
+            Message::ScriptUse(used) => used.code.len(),
             Message::Deliver { to, delivery } => size_of_val(&to[..]) + delivery.payload_bytes(),
             Message::Broadcast { channel, message, .. } => channel.len() + message.len(),
             _ => 0,

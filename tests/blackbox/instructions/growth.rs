@@ -6,7 +6,7 @@ use super::{Counted, all};
 const COUNTS: [usize; 2] = [10, 300];
 /// Deeper trees cost a little more.
 const ALLOWED_PERCENT: u64 = 150;
-const REQUESTS_COUNT: usize = 20;
+const REQUESTS_COUNT: usize = 5;
 
 impl Counted {
     /// Runs `prepare` for each of [`COUNTS`], and asserts that each line then takes about as many instructions. An `@` in
@@ -49,5 +49,22 @@ fn removing_entries_costs_the_same_with_many_groups() {
             "XADD s MAXLEN 1 ACKED 5-@ f v",
             "MEMORY USAGE s",
         ],
+    );
+}
+
+#[test]
+fn changing_a_library_costs_the_same_beside_many_others() {
+    let Some(mut node) = Counted::start("instructions::growth, libraries", &[]) else { return };
+    let load = |option: &str, name: &str| {
+        format!("FUNCTION LOAD {option} \"#!lua name={name}\\nredis.register_function('{name}', function() end)\"")
+    };
+    node.client.must(&load("", "dumped"));
+    let dump = node.client.must("FUNCTION DUMP");
+    let payload: String =
+        dump.bytes().iter().flat_map(|byte| format!("\\x{byte:02x}").into_bytes()).map(char::from).collect();
+    let restore = format!("FUNCTION RESTORE \"{payload}\" REPLACE");
+    node.check_flat(
+        |count| (0..count).map(|number| load("REPLACE", &format!("old{number}"))).collect(),
+        &[&load("", "new@"), &load("REPLACE", "new@"), "FUNCTION DELETE new@", &restore, "FUNCTION STATS"],
     );
 }

@@ -2,6 +2,7 @@
 
 mod amounts;
 mod busy;
+mod cache;
 mod effects;
 mod eval;
 mod functions;

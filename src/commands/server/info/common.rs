@@ -36,9 +36,9 @@ impl CommonFigures {
             .into_iter()
             .filter_map(|(name, which)| Some((name, credentials?.facts(which)?)));
         CommonFigures {
-            functions_count: core.scripting.functions_count(),
-            libraries_count: core.scripting.libraries().len(),
-            libraries_bytes: core.scripting.libraries_bytes(),
+            functions_count: core.scripting.libraries().functions_count(),
+            libraries_count: core.scripting.libraries().iter().len(),
+            libraries_bytes: core.scripting.libraries().code_bytes() as u64,
             spared_bytes: core.ledger.spared_bytes().max(0).unsigned_abs(),
             channels_count: core.subscriptions.names(Kind::Channel).len(),
             patterns_count: core.subscriptions.names(Kind::Pattern).len(),

@@ -124,7 +124,7 @@ impl Part {
         }
         let codes = std::mem::take(&mut current.parcel.libraries);
         if !codes.is_empty()
-            && let Err(text) = libraries::load_from_file(core, &codes)
+            && let Err(text) = libraries::restore(core, &codes, libraries::RestorePolicy::Replace)
         {
             self.failed(format!("Failed creating the library: {}", user_data::command_error(&text)));
             return 0;

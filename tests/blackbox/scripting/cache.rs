@@ -1,0 +1,72 @@
+//! Which scripts a node keeps: those of SCRIPT LOAD, and the 500 most recently used of EVAL.
+
+use std::ops::Range;
+
+use slotcore::script::Digest;
+
+use crate::support::{Client, Server, check};
+
+fn digest(code: &str) -> String {
+    String::from_utf8_lossy(Digest::of(code.as_bytes()).as_bytes()).into_owned()
+}
+
+fn exists(client: &mut Client, code: &str) -> bool {
+    client.must(&format!("SCRIPT EXISTS {}", digest(code))).items()[0].integer() == 1
+}
+
+/// Runs a new script for each number, with keys of all cores.
+fn generate(client: &mut Client, numbers: Range<usize>, padding: &str) {
+    let lines: Vec<String> = numbers.map(|number| format!("EVAL \"return {number}{padding}\" 1 k{number}")).collect();
+    client.pipeline(&lines).iter().for_each(|reply| assert!(!reply.value.is_error(), "{reply}"));
+}
+
+#[test]
+fn the_least_recently_used_script_of_eval_is_evicted() {
+    for cores in ["1", "4"] {
+        let server = Server::slotcore(&["--cores", cores, "--active-cores", "all"]);
+        let client = &mut server.connect();
+        client.must("SCRIPT LOAD \"return 'loaded'\"");
+        generate(client, 0..501, "");
+        assert_eq!([0, 1].map(|number| exists(client, &format!("return {number}"))), [false, true]);
+        // A use by digest, a use by code, and a script that SCRIPT LOAD takes over.
+        client.must(&format!("EVALSHA {} 1 a", digest("return 1")));
+        client.must("EVAL_RO \"return 2\" 1 b");
+        client.must("SCRIPT LOAD \"return 3\"");
+        assert!(client.line("EVAL \"return (\" 0").value.is_error());
+        generate(client, 501..503, "");
+        let kept = [1, 2, 3, 4, 5].map(|number| exists(client, &format!("return {number}")));
+        assert_eq!(kept, [true, true, true, false, true]);
+        let evicted = format!("EVALSHA {} 1 c", digest("return 4"));
+        check(client, &[(&evicted, "-NOSCRIPT No matching script. Please use EVAL.")]);
+        generate(client, 503..1003, "");
+        assert!(exists(client, "return 'loaded'") && exists(client, "return 3") && !exists(client, "return 2"));
+        assert_eq!(client.info_number("number_of_cached_scripts"), 502);
+    }
+}
+
+#[test]
+fn a_script_that_one_core_keeps_using_stays_on_all_cores() {
+    let server = Server::slotcore(&["--cores", "4", "--active-cores", "all"]);
+    let client = &mut server.connect();
+    client.must("EVAL \"return KEYS[1]\" 1 a");
+    let run = |key: &str| format!("EVALSHA {} 1 {key}", digest("return KEYS[1]"));
+    for first in [0, 300, 600] {
+        generate(client, first..first + 300, "");
+        client.must(&run("a"));
+    }
+    (0..40).for_each(|number| assert_eq!(client.must(&run(&number.to_string())).text(), number.to_string()));
+}
+
+#[test]
+fn generated_scripts_take_a_limited_amount_of_memory() {
+    let server = Server::slotcore(&["--cores", "1"]);
+    let client = &mut server.connect();
+    let [before, after] = [0..600, 600..3000].map(|numbers| {
+        for first in numbers.step_by(100) {
+            generate(client, first..first + 100, &", KEYS[1]".repeat(100));
+        }
+        ["used_memory_scripts_eval", "used_memory_vm_eval"].map(|field| client.info_number(field))
+    });
+    // Lua collects its garbage when its memory has doubled.
+    assert!(after[0] < before[0] * 11 / 10 && after[1] < before[1] * 3, "from {before:?} to {after:?}");
+}

@@ -177,13 +177,18 @@ fn a_shard_of_the_target_may_give_all_its_slots_away() {
 fn a_large_value_under_a_memory_limit_is_refused_with_a_reason() {
     const SIZE: u32 = 80 << 20;
     let (target, folder) = (standalone(Kind::Slotcore, &["--proto-max-bulk-len", "10mb"]), Folder::new());
-    let (string, list) = (&b"\0\x01k"[..], &b"\x01\x01k\x01"[..]);
-    for (head, limit_mib, error) in
-        [(string, 160, "proto-max-bulk-len"), (string, 64, "out of memory"), (list, 160, "out of memory")]
-    {
-        let head = [b"REDIS0010", head, b"\x80", &SIZE.to_be_bytes()].concat();
+    let length = |bytes: u32| [&b"\x80"[..], &bytes.to_be_bytes()].concat();
+    let string = [&b"REDIS0010\0\x01k"[..], &length(SIZE)].concat();
+    let compressed = [&b"REDIS0010\0\x01k\xc3"[..], &length(SIZE), &length(400_000_000)].concat();
+    let list = [&b"REDIS0010\x01\x01k\x01"[..], &length(SIZE)].concat();
+    for (head, limit_mib, error) in [
+        (&string, 160, "proto-max-bulk-len"),
+        (&string, 64, "out of memory"),
+        (&compressed, 160, "it has 400000000 bytes"),
+        (&list, 160, "out of memory"),
+    ] {
         let file = fs::File::create(folder.path("large.rdb")).expect("a file");
-        file.write_all_at(&head, 0).expect("the head");
+        file.write_all_at(head, 0).expect("the head");
         file.write_all_at(b"\xff\0\0\0\0\0\0\0\0", head.len() as u64 + u64::from(SIZE)).expect("the end");
         let mut restore = Command::new("prlimit");
         restore.args([&format!("--data={}", limit_mib << 20), "--core=0", &program(), "cluster", "restore"]);

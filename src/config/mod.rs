@@ -33,7 +33,7 @@ pub use args::Arguments;
 pub use choice::{
     AclPubsubDefault, ActiveCores, AppendFsync, Cores, DisklessLoad, EndpointType, IoBackend, LogFormat, LogLevel,
     LogTimestampFormat, MaxmemoryPolicy, OomScoreAdj, PropagationErrorBehavior, ProtectedAction, RdbDialect,
-    SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
+    RdbVersionCheck, SanitizeDumpPayload, ShutdownOptions, Supervised, SyslogFacility, TlsAuthClients, TlsClientUser,
 };
 pub use discovery::Discovery;
 pub use environment::{Environment, Variable, password_file, process_variable, process_variables};

@@ -282,7 +282,7 @@ directives! {
     rdb_dialect: RdbDialect = RdbDialect::Auto; "rdb-dialect", choice(), [], Now;
     rdbcompression: bool = true; "rdbcompression", YesNo, [], Now;
     rdbchecksum: bool = true; "rdbchecksum", YesNo, [IMMUTABLE], Now;
-    rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict; "rdb-version-check", choice(), [], Never("data of unknown versions are always refused");
+    rdb_version_check: RdbVersionCheck = RdbVersionCheck::Strict; "rdb-version-check", choice(), [], Now;
     rdb_del_sync_files: bool = false; "rdb-del-sync-files", YesNo, [], Now;
     rdb_save_incremental_fsync: bool = true; "rdb-save-incremental-fsync", YesNo, [], Now;
     /// Microseconds for each key, for tests.

@@ -136,14 +136,15 @@ fn value_of<'a>(cx: &mut Context<'_>, args: &Args<'a>) -> Result<Option<LoadedVa
         return made.map(Some);
     }
     let (limits, trusted) = (LoadLimits::of(&cx.core.config), cx.core.skips_checksums);
+    let check = cx.core.config.rdb_version_check;
     let large = args.shared(3).filter(|_| key_moves::may_be_sliced(&cx.caller, args));
     if let Some(payload) = large
-        && let Some(sliced) = payload::open_in_slices(&payload, trusted, &limits)?
+        && let Some(sliced) = payload::open_in_slices(&payload, trusted, check, &limits)?
     {
         cx.core.key_moves.begin_restore(sliced);
         return Ok(None);
     }
-    payload::open(args.get(3).unwrap_or_default(), trusted)?.value(&limits).map(Some)
+    payload::open_with(args.get(3).unwrap_or_default(), trusted, check)?.value(&limits).map(Some)
 }
 
 /// Records a RESTORE so that both Redis and Valkey can run it. A time to live is recorded as the time that it ends,

@@ -11,6 +11,7 @@ use super::parts::Parts;
 use super::types::{
     Format, HASH_LISTPACK_EX, HASH_WITH_EXPIRIES, OP_FUNCTION, OP_FUNCTION_PRE_GA, STREAM_2, WRITTEN_VERSION, form_name,
 };
+use crate::config::RdbVersionCheck;
 use crate::keyspace::{LoadedValue, StringValue, Value};
 
 /// Version and checksum.
@@ -49,7 +50,7 @@ const COMMON_VERSION_MAX: u16 = 11;
 
 /// Returns a sound payload with an older version, if some replicas refuse its own, but all know its type.
 pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {
-    let Sealed { body, format } = open(payload, true).ok()?;
+    let Sealed { body, format } = open_with(payload, true, RdbVersionCheck::Relaxed).ok()?;
     let (&kind, value) = body.split_first()?;
     (format.version() > WRITTEN_VERSION && format.payload_version(kind) <= WRITTEN_VERSION).then(|| {
         let mut older = Vec::with_capacity(payload.len());
@@ -66,7 +67,9 @@ pub fn is_hash_with_expiries(payload: &[u8]) -> bool {
 /// Describes the value in a payload of a server newer than Redis 7.2, if it is one that a node cannot hold. For older
 /// payloads, RESTORE has the reply of Redis 7.2.
 pub fn describe_unsupported(payload: &[u8]) -> Option<String> {
-    let sealed = open(payload, true).ok().filter(|sealed| sealed.format.version() > COMMON_VERSION_MAX)?;
+    let sealed = open_with(payload, true, RdbVersionCheck::Relaxed)
+        .ok()
+        .filter(|sealed| sealed.format.version() > COMMON_VERSION_MAX)?;
     let (&kind, value) = sealed.body.split_first()?;
     super::unsupported::describe(kind, value)
 }
@@ -182,22 +185,35 @@ pub fn write_functions<'c>(codes: impl Iterator<Item = &'c [u8]>, encoder: &mut 
 /// # Errors
 /// [`PayloadError::Footer`].
 pub fn open(payload: &[u8], trusted: bool) -> Result<Sealed<'_>, PayloadError> {
+    open_with(payload, trusted, RdbVersionCheck::Strict)
+}
+
+/// As [`open`]. With a relaxed `check`, it also opens payloads of later versions.
+///
+/// # Errors
+/// [`PayloadError::Footer`].
+pub fn open_with(payload: &[u8], trusted: bool, check: RdbVersionCheck) -> Result<Sealed<'_>, PayloadError> {
     let footer = payload.len().checked_sub(FOOTER_BYTES).and_then(|at| payload.split_at_checked(at));
     let (body, footer) = footer.ok_or(PayloadError::Footer)?;
     let (Some((version, sum)), Some(summed)) = (footer.split_first_chunk(), payload.get(..payload.len() - 8)) else {
         return Err(PayloadError::Footer);
     };
-    let format = Format::of_payload(u16::from_le_bytes(*version)).ok_or(PayloadError::Footer)?;
+    let format = Format::of_payload(u16::from_le_bytes(*version), check).ok_or(PayloadError::Footer)?;
     let is_whole = || sum == Checksum::of(summed).to_le_bytes();
     if trusted || is_whole() { Ok(Sealed { body, format }) } else { Err(PayloadError::Footer) }
 }
 
-/// As [`open`] and [`Sealed::value`], for a value so large that it is made in slices; `None` for any other.
+/// As [`open_with`] and [`Sealed::value`], for a value so large that it is made in slices; `None` for any other.
 ///
 /// # Errors
 /// [`PayloadError::Footer`].
-pub fn open_in_slices(payload: &Bytes, trusted: bool, limits: &LoadLimits) -> Result<Option<Sliced>, PayloadError> {
-    let Sealed { body, format } = open(payload, trusted)?;
+pub fn open_in_slices(
+    payload: &Bytes,
+    trusted: bool,
+    check: RdbVersionCheck,
+    limits: &LoadLimits,
+) -> Result<Option<Sliced>, PayloadError> {
+    let Sealed { body, format } = open_with(payload, trusted, check)?;
     let Some((&kind, bytes)) = body.split_first() else { return Ok(None) };
     Ok(Sliced::begin(kind, payload.slice_ref(bytes), limits).filter(|_| format.has_type(kind)))
 }

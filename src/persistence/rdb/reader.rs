@@ -16,6 +16,7 @@ use super::stream_state;
 use super::types::*;
 use super::unsupported::{self, module_name};
 use crate::base::clock::UnixMillis;
+use crate::config::RdbVersionCheck;
 use crate::keyspace::StoredAccess;
 
 /// The reason of the error for a snapshot that Valkey has written during a slot import.
@@ -102,6 +103,7 @@ pub struct Progress {
 /// A file that is being read.
 pub struct RecordReader {
     options: ReaderOptions,
+    version_check: RdbVersionCheck,
     format: Option<Format>,
     /// Where in the file the window begins.
     offset: u64,
@@ -131,6 +133,7 @@ impl RecordReader {
     pub fn new(options: ReaderOptions) -> RecordReader {
         RecordReader {
             options,
+            version_check: RdbVersionCheck::Strict,
             format: None,
             offset: 0,
             at: 0,
@@ -142,6 +145,12 @@ impl RecordReader {
             checksum: Checksum::new(),
             finished: false,
         }
+    }
+
+    /// With a relaxed `check`, the reader also tries files of later versions. Otherwise it refuses them.
+    #[must_use]
+    pub fn with_version_check(self, check: RdbVersionCheck) -> RecordReader {
+        RecordReader { version_check: check, ..self }
     }
 
     /// Whether the last record has been read. What follows in the file is not RDB (an AOF may go on with commands).
@@ -284,7 +293,8 @@ impl<'w> Batch<'_, 'w> {
 
     fn magic(&mut self) -> Result<Option<Record<'w>>, Halt> {
         let magic = self.window.first_chunk::<MAGIC_BYTES>().ok_or(Stop::More(MAGIC_BYTES as u64))?;
-        let format = Format::of_magic(magic).map_err(|reason| Halt::Error(self.error(0, reason)))?;
+        let format =
+            Format::of_magic(magic, self.reader.version_check).map_err(|reason| Halt::Error(self.error(0, reason)))?;
         self.reader.format = Some(format);
         self.reader.at = MAGIC_BYTES;
         Ok(Some(Record::Start(format)))

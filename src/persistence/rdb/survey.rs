@@ -5,7 +5,7 @@
 
 use super::decode::{LoadLimits, decode_value};
 use super::error::RdbError;
-use super::reader::{ChecksumVerdict, ReaderOptions, Record, RecordReader};
+use super::reader::{ChecksumVerdict, Record, RecordReader};
 
 /// What has been seen of one file.
 pub struct Survey {
@@ -23,9 +23,9 @@ pub struct Survey {
 
 impl Survey {
     /// Begins a file for a node with so many databases.
-    pub fn new(options: ReaderOptions, databases: u64, limits: LoadLimits) -> Survey {
+    pub fn new(reader: RecordReader, databases: u64, limits: LoadLimits) -> Survey {
         Survey {
-            reader: RecordReader::new(options),
+            reader,
             databases,
             limits,
             window: Vec::new(),
@@ -92,10 +92,11 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::persistence::rdb::ReaderOptions;
 
     fn verdict(file: &[u8], step: usize) -> Result<(), String> {
         let mut survey = Survey::new(
-            ReaderOptions { checksum: true, total_bytes: None },
+            RecordReader::new(ReaderOptions { checksum: true, total_bytes: None }),
             2,
             LoadLimits::of(&crate::config::Config::default()),
         );

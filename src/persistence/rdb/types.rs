@@ -1,5 +1,7 @@
 //! The numbers of the format: versions, opcodes, types of values.
 
+use crate::config::RdbVersionCheck;
+
 /// The version that is written as long as the data fit it: of Redis 7.0.
 pub const WRITTEN_VERSION: u16 = 10;
 /// The newest version of Redis that is read: of Redis 8.8.
@@ -22,11 +24,12 @@ pub enum Format {
 }
 
 impl Format {
-    /// What the first nine bytes of a file say: `REDIS` and four digits, or `VALKEY` and three.
+    /// What the first nine bytes of a file say: `REDIS` and four digits, or `VALKEY` and three. With a relaxed
+    /// `check`, later versions pass: their readers fail at the first opcode or type that they do not know.
     ///
     /// # Errors
     /// Why the file cannot be read, for example a version of Redis that is too new.
-    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES]) -> Result<Format, String> {
+    pub(super) fn of_magic(magic: &[u8; MAGIC_BYTES], check: RdbVersionCheck) -> Result<Format, String> {
         let version = |digits: &[u8]| {
             digits
                 .iter()
@@ -40,6 +43,7 @@ impl Format {
         match format {
             Some(format @ Format::Redis(version)) if (1..=REDIS_VERSION_MAX).contains(&version) => Ok(format),
             Some(format @ Format::Valkey(VALKEY_VERSION)) => Ok(format),
+            Some(format) if format.is_later() && check == RdbVersionCheck::Relaxed => Ok(format),
             Some(Format::Redis(version)) => Err(format!(
                 "RDB version {version} is not supported (1 to {REDIS_VERSION_MAX} and Valkey's {VALKEY_VERSION} are)"
             )),
@@ -51,11 +55,16 @@ impl Format {
     }
 
     /// What a payload of DUMP says, which names no server.
-    pub(super) fn of_payload(version: u16) -> Option<Format> {
-        match version {
-            VALKEY_VERSION => Some(Format::Valkey(version)),
-            0..=REDIS_VERSION_MAX => Some(Format::Redis(version)),
-            _ => None,
+    pub(super) fn of_payload(version: u16, check: RdbVersionCheck) -> Option<Format> {
+        let format = if version < VALKEY_VERSION { Format::Redis(version) } else { Format::Valkey(version) };
+        (!format.is_later() || check == RdbVersionCheck::Relaxed).then_some(format)
+    }
+
+    /// Whether the version is newer than all that are known.
+    fn is_later(self) -> bool {
+        match self {
+            Format::Redis(version) => version > REDIS_VERSION_MAX,
+            Format::Valkey(version) => version > VALKEY_VERSION,
         }
     }
 

@@ -50,7 +50,11 @@ impl Prepared {
         let (dealer, inboxes) = parcel::connect(cores_count, &shared, wakers);
         let routes =
             Routes { owners, in_cluster: config.cluster_enabled, databases: u64::from(config.databases_count()) };
-        let settings = ReaderSettings { checksum: config.rdbchecksum, takes_truncated: config.aof_load_truncated };
+        let settings = ReaderSettings {
+            checksum: config.rdbchecksum,
+            version_check: config.rdb_version_check,
+            takes_truncated: config.aof_load_truncated,
+        };
         let source = plan.source;
         let files = plan.files.iter().filter_map(|file| Some((file.location.path()?, file.sequence)));
         let inspection = (source == Source::AppendOnly).then(|| Inspection::new(files, config));

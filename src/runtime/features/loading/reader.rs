@@ -16,6 +16,7 @@ use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::key_slot;
 use crate::cluster::slot_changes::SlotChanges;
+use crate::config::RdbVersionCheck;
 use crate::engine::replay::{Destination, Routes};
 use crate::persistence::aof::format::{CommandReader, Mark, Step, Units, import_fact};
 use crate::persistence::rdb::file::{OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
@@ -30,6 +31,8 @@ use crate::runtime::features::aof::{Folder, Loaded, offset_file};
 pub struct ReaderSettings {
     /// `rdbchecksum`.
     pub checksum: bool,
+    /// `rdb-version-check`.
+    pub version_check: RdbVersionCheck,
     /// `aof-load-truncated`.
     pub takes_truncated: bool,
 }
@@ -218,7 +221,7 @@ impl FileReader {
     /// Reads the records of an RDB file, which begins where the window does.
     fn records(&mut self, window: &mut Window, file: &PlannedFile) -> Result<(), Failure> {
         let options = ReaderOptions { checksum: self.settings.checksum, total_bytes: Some(file.bytes) };
-        let mut reader = RecordReader::new(options);
+        let mut reader = RecordReader::new(options).with_version_check(self.settings.version_check);
         let damaged = |error: RdbError| damage(file, error.offset, &error.reason);
         loop {
             let mut batch = reader.batch(&window.bytes);

@@ -19,8 +19,9 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::base::clock::{Clock, monotonic_us};
 use crate::base::hex::HexId;
+use crate::config::RdbVersionCheck;
 use crate::engine::core::MemoryFigures;
-use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, Survey};
+use crate::persistence::rdb::{LoadLimits, RdbError, ReaderOptions, RecordReader, Survey};
 use crate::replication::handshake::{Handshake, Introduction, LINE_BYTES_MAX, Next};
 use crate::replication::payload::{Form, Payload, Taken};
 use crate::runtime::features::loading::Location;
@@ -61,6 +62,8 @@ pub struct LinkSettings {
     pub in_memory: bool,
     /// `rdbchecksum`.
     pub checksum: bool,
+    /// `rdb-version-check`.
+    pub version_check: RdbVersionCheck,
     pub limits: LoadLimits,
     /// How many databases this node has.
     pub databases: u64,
@@ -328,7 +331,8 @@ impl Attempt {
         let mut payload = Payload::new(form);
         let total_bytes = if let Form::Length(bytes) = form { Some(bytes) } else { None };
         let options = ReaderOptions { checksum: self.settings.checksum, total_bytes };
-        let mut survey = Survey::new(options, self.settings.databases, self.settings.limits);
+        let reader = RecordReader::new(options).with_version_check(self.settings.version_check);
+        let mut survey = Survey::new(reader, self.settings.databases, self.settings.limits);
         while !payload.is_empty() {
             let chunk = peer.chunk(payload.wanted_max())?;
             let taken = payload.take(chunk, |bytes| {

@@ -163,6 +163,7 @@ pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
         file_name: config.dbfilename.clone(),
         in_memory: config.repl_diskless_load != DisklessLoad::Disabled,
         checksum: config.rdbchecksum,
+        version_check: config.rdb_version_check,
         limits: LoadLimits::of(config),
         databases: u64::from(config.databases_count()),
     };

@@ -47,8 +47,18 @@ fn parse_magnitude(digits: &[u8]) -> Option<u64> {
     Some(value)
 }
 
-/// An unsigned integer as C's `strtoul` reads it, without leading white space: SCAN cursors and the parts of stream
-/// ids. A sign and leading zeros are allowed, a negative number wraps, all bytes must be used.
+/// A SCAN cursor or a part of a stream id: as [`parse_u64_lenient`] after any white space, but a canonical negative
+/// number is refused.
+pub fn parse_unsigned(text: &[u8]) -> Option<u64> {
+    if let Some(number) = parse_i64(text) {
+        return u64::try_from(number).ok();
+    }
+    let blanks = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    parse_u64_lenient(&text[blanks..])
+}
+
+/// An unsigned integer as C's `strtoul` reads it, without leading white space. A sign and leading zeros are allowed, a
+/// negative number wraps, all bytes must be used.
 pub fn parse_u64_lenient(text: &[u8]) -> Option<u64> {
     let (negative, digits) = match text {
         [b'-', rest @ ..] => (true, rest),

@@ -20,6 +20,9 @@ pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
 
 /// Each core writes down who listens. Asking twice changes nothing and, as in Redis, is not answered.
 fn monitor_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
+    if cx.caller.must_not_wait {
+        return Err(CommandError::text_static("ERR MONITOR isn't allowed for DENY BLOCKING client"));
+    }
     let client = cx.caller.client;
     let is_new = !cx.core.monitors.contains(&client);
     if is_new {

@@ -105,6 +105,10 @@ fn confirm(cx: &mut Context<'_>, parts: Vec<Part>, word: &str) -> CommandResult 
 
 /// PUBSUB CHANNELS [pattern] and SHARDCHANNELS.
 fn channels(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> CommandResult {
+    if args.len() > 3 {
+        let before = "ERR unknown subcommand or wrong number of arguments for '";
+        return Err(CommandError::quoting(before, &args[1], "'. Try PUBSUB HELP."));
+    }
     let fitting = |name: &&bytes::Bytes| args.get(2).is_none_or(|pattern| glob::matches(pattern, name, false));
     let array = cx.reply.begin_array();
     let mut count = 0;

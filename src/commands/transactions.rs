@@ -77,7 +77,7 @@ fn unwatch(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 pub(super) fn forget_watches(cx: &mut Context<'_>) {
     let client = cx.caller.client;
     let cores = std::mem::take(&mut cx.client().watch_cores);
-    cx.client().watched_count = 0;
+    cx.client().watched_keys.clear();
     if !cores.is_empty() {
         cx.core.effects.push(Effect::Unwatch { client, cores });
     }

@@ -21,6 +21,19 @@ pub fn integer(argument: &[u8]) -> Result<i64, CommandError> {
     parse_i64(argument).ok_or(CommandError::NotAnInteger)
 }
 
+/// A signed 64-bit integer that has an opposite: a count or a rank whose sign gives a direction.
+///
+/// # Errors
+/// `NotAnInteger`, or the text that names the range.
+pub fn negatable(argument: &[u8]) -> Result<i64, CommandError> {
+    match integer(argument)? {
+        i64::MIN => Err(CommandError::text_static(
+            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+        )),
+        number => Ok(number),
+    }
+}
+
 /// A signed 32-bit integer, as database numbers are.
 ///
 /// # Errors

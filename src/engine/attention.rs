@@ -1,6 +1,7 @@
 //! Takes up what the keyspace has noted: tells transactions, waiting clients and subscribers.
 
 use super::core::Core;
+use super::events::{publish, publish_with_fields};
 use super::journal::Journal;
 use super::loans;
 use super::tracking;
@@ -37,19 +38,26 @@ fn take_up(core: &mut Core, recorded: fn(&mut Core)) {
                 }
                 publish(core, NotifyFlags::EXPIRED, "expired", db, &key);
             }
-            Happening::FieldsExpired { fields, is_key_gone } => {
-                if core.journal.is_on() && !fields.is_empty() {
+            Happening::FieldsExpired { fields, is_key_gone, is_recorded } => {
+                if core.journal.is_on() && !is_recorded && !fields.is_empty() {
                     record_fields(&mut core.journal, db, &key, &fields);
                     recorded(core);
                 }
-                publish(core, NotifyFlags::HASH, "hexpired", db, &key);
+                publish_with_fields(core, "hexpired", db, &key, &fields);
                 if is_key_gone {
                     publish(core, NotifyFlags::GENERIC, "del", db, &key);
                 }
             }
             Happening::Missed => publish(core, NotifyFlags::KEY_MISS, "keymiss", db, &key),
             Happening::Created => publish(core, NotifyFlags::NEW, "new", db, &key),
+            Happening::Overwritten { has_other_type } => {
+                publish(core, NotifyFlags::OVERWRITTEN, "overwritten", db, &key);
+                if has_other_type {
+                    publish(core, NotifyFlags::TYPE_CHANGED, "type_changed", db, &key);
+                }
+            }
             Happening::Event { class, event } => publish(core, class, event, db, &key),
+            Happening::FieldEvent { event, fields } => publish_with_fields(core, event, db, &key, &fields),
             Happening::Stirred => loans::users_of(core, &key).1.key_changed(db, &key),
             Happening::Lapsed => tracking::key_changed(core, db, &key),
         }
@@ -65,8 +73,9 @@ pub fn record_expired(keyspace: &mut Keyspace, journal: &mut Journal, config: &C
                 journal.record_removal(*db as u16, key, config.lazyfree_lazy_expire);
                 *what = Happening::Event { class: NotifyFlags::EXPIRED, event: "expired" };
             }
-            Happening::FieldsExpired { fields, .. } if !fields.is_empty() => {
-                record_fields(journal, *db, key, &std::mem::take(fields));
+            Happening::FieldsExpired { fields, is_recorded: is_recorded @ false, .. } if !fields.is_empty() => {
+                record_fields(journal, *db, key, fields);
+                *is_recorded = true;
             }
             _ => {}
         }
@@ -79,11 +88,6 @@ fn record_fields(journal: &mut Journal, db: usize, key: &[u8], fields: &[Box<[u8
     journal.record(db as u16, words.into_iter());
 }
 
-fn publish(core: &mut Core, class: u16, event: &str, db: usize, key: &[u8]) {
-    // Databases are numbered with 16 bits.
-    core.publish_event(class, event, db as u16, key);
-}
-
 /// Asks the keyspace for the notes that the settings and the journal need.
 pub fn settings_changed(core: &mut Core) {
     let flags = core.config.notify_keyspace_events;
@@ -91,6 +95,7 @@ pub fn settings_changed(core: &mut Core) {
         expired: core.journal.is_on() || flags.has(NotifyFlags::EXPIRED),
         missed: flags.has(NotifyFlags::KEY_MISS),
         created: flags.has(NotifyFlags::NEW),
+        overwritten: flags.has_any(NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED),
         ..core.keyspace.notes_wanted()
     };
     core.keyspace.set_notes(wanted);

@@ -10,6 +10,7 @@ use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
 use super::tracking::Tracking;
 use super::transactions::Transaction;
+use super::watch::WatchedKeys;
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
@@ -222,9 +223,9 @@ pub struct Client {
     pub transaction: Option<Box<Transaction>>,
     /// CLIENT TRACKING.
     pub tracking: Option<Box<Tracking>>,
-    /// Cores on which the client watches keys, and how many it has named.
+    /// Cores on which the client watches keys.
     pub watch_cores: Vec<CoreId>,
-    pub watched_count: usize,
+    pub watched_keys: WatchedKeys,
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
     pub wait: WaitState,
@@ -312,7 +313,7 @@ impl Client {
             transaction: None,
             tracking: None,
             watch_cores: Vec::new(),
-            watched_count: 0,
+            watched_keys: WatchedKeys::default(),
             subscriptions: [0; 3],
             wait: WaitState::None,
             series: None,
@@ -357,7 +358,7 @@ impl Client {
     pub fn memory_bytes(&self) -> usize {
         let traffic = &self.traffic;
         let buffers = traffic.query_buffer_bytes + traffic.query_buffer_free_bytes + traffic.output_memory_bytes;
-        let interests = self.watched_count + self.subscriptions.iter().sum::<usize>();
+        let interests = self.watched_keys.count() + self.subscriptions.iter().sum::<usize>();
         let queue_bytes = self.transaction.as_ref().map_or(0, |transaction| transaction.memory_bytes());
         CLIENT_BYTES + buffers + queue_bytes + interests * INTEREST_BYTES
     }
@@ -505,7 +506,7 @@ impl Client {
         self.transaction = None;
         self.tracking = None;
         self.watch_cores.clear();
-        self.watched_count = 0;
+        self.watched_keys.clear();
         self.subscriptions = [0; 3];
         self.reply_mode = ReplyMode::On;
     }

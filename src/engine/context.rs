@@ -15,7 +15,7 @@ use super::spec::CommandResult;
 use super::table::table;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
-use crate::config::Config;
+use crate::config::{Config, NotifyFlags};
 use crate::keyspace::{Happening, Key, Keyspace};
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 use crate::resp::{Args, Reply};
@@ -205,16 +205,36 @@ impl DataContext<'_> {
     /// Publishes an event of a key of the selected database, if its class is switched on. `class` is a constant of
     /// `NotifyFlags`.
     #[inline]
-    pub fn notify(&mut self, class: u16, event: &'static str, key: &[u8]) {
+    pub fn notify(&mut self, class: u32, event: &'static str, key: &[u8]) {
         self.notify_in(self.db(), class, event, key);
     }
 
     /// Like [`DataContext::notify`], for a key of any database.
     #[inline]
-    pub fn notify_in(&mut self, db: usize, class: u16, event: &'static str, key: &[u8]) {
+    pub fn notify_in(&mut self, db: usize, class: u32, event: &'static str, key: &[u8]) {
         if self.config.notify_keyspace_events.has(class) {
             self.keyspace.note(db, key, Happening::Event { class, event });
         }
+    }
+
+    /// Like [`DataContext::notify`], for an event of a hash that concerns these fields.
+    #[inline]
+    pub fn notify_fields<'f>(&mut self, event: &'static str, key: &[u8], fields: impl IntoIterator<Item = &'f [u8]>) {
+        if self.config.notify_keyspace_events.has(NotifyFlags::HASH) {
+            self.note_fields(event, key, &mut fields.into_iter());
+        }
+    }
+
+    #[cold]
+    fn note_fields(&mut self, event: &'static str, key: &[u8], fields: &mut dyn Iterator<Item = &[u8]>) {
+        let fields = if self.notifies_fields() { fields.map(Box::from).collect() } else { Box::default() };
+        self.keyspace.note(self.db(), key, Happening::FieldEvent { event, fields });
+    }
+
+    /// Whether any channel names the fields that [`DataContext::notify_fields`] is given.
+    #[inline]
+    pub fn notifies_fields(&self) -> bool {
+        self.config.notify_keyspace_events.has_any(NotifyFlags::SUBKEYS)
     }
 
     /// Whether changes are recorded. Only then is it worth making the words for [`DataContext::journal_as`].

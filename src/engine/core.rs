@@ -520,19 +520,11 @@ impl Core {
 
     /// Publishes a keyspace event if its class is switched on.
     #[inline]
-    pub fn notify(&mut self, class: u16, event: &str, db: u16, key: &[u8]) {
+    pub fn notify(&mut self, class: u32, event: &str, db: u16, key: &[u8]) {
         if self.keyspace.has_notes() {
             super::attention::settle(self);
         }
-        self.publish_event(class, event, db, key);
-    }
-
-    /// Like `notify`, if all earlier events have been published.
-    #[inline]
-    pub(super) fn publish_event(&mut self, class: u16, event: &str, db: u16, key: &[u8]) {
-        if self.config.notify_keyspace_events.has(class) {
-            super::events::publish(self, event, db, key);
-        }
+        super::events::publish(self, class, event, usize::from(db), key);
     }
 
     /// Bytes that this core has allocated, as the memory limits count them.

@@ -14,7 +14,7 @@ pub fn redacted(spec: &CommandSpec, args: &Args<'_>) -> Option<ArgsBuf> {
     let secrets: Vec<usize> = match spec.name {
         "auth" => (1..args.len()).collect(),
         "hello" => after_auth(args, 2),
-        "acl|setuser" => (2..args.len()).collect(),
+        "acl|setuser" | "acl|getuser" | "acl|deluser" => (2..args.len()).collect(),
         "migrate" => of_migrate(args),
         "config|set" => sensitive_values(args),
         _ => return None,
@@ -108,6 +108,7 @@ mod tests {
             ),
             ("migrate", "migrate h 1 auth 0 9 auth", "migrate h 1 auth 0 9 auth"),
             ("acl|setuser", "acl setuser u >p", "acl setuser (redacted) (redacted)"),
+            ("acl|deluser", "acl deluser u v", "acl deluser (redacted) (redacted)"),
             ("get", "get auth", "get auth"),
         ] {
             assert_eq!(shown(name, line), expected);

@@ -56,6 +56,8 @@ impl Queued {
 #[derive(Clone, Default)]
 pub struct Transaction {
     pub queue: Vec<Queued>,
+    /// The size of all queued requests. `client-query-buffer-limit` bounds it.
+    pub requests_bytes: usize,
     /// A request was refused: EXEC will be, too.
     pub failed: bool,
     /// Whether it may run depends on which keys are here (set by `plan`).
@@ -72,13 +74,13 @@ impl Transaction {
         if let Some(db) = queued.selected_db(databases_count) {
             self.selected_db = Some(db);
         }
+        self.requests_bytes += queued.args.as_args().total_bytes();
         self.queue.push(queued);
     }
 
     /// Bytes that the queue takes.
     pub fn memory_bytes(&self) -> usize {
-        let requests = self.queue.iter().map(|queued| queued.args.as_args().total_bytes());
-        requests.sum::<usize>() + self.queue.capacity() * size_of::<Queued>()
+        self.requests_bytes + self.queue.capacity() * size_of::<Queued>()
     }
 
     /// Whether EXEC is refused while the node lacks memory: when any of its commands would be.
@@ -430,7 +432,8 @@ pub(super) fn refuse_exec(core: &mut Core, index: u32, error: &CommandError) -> 
     let transaction = client.transaction.take();
     let cores = std::mem::take(&mut client.watch_cores);
     let caller = client.caller(core.id);
-    (client.asking, client.watched_count) = (false, 0);
+    client.asking = false;
+    client.watched_keys.clear();
     if !cores.is_empty() {
         core.effects.push(Effect::Unwatch { client: caller.client, cores });
     }

@@ -3,10 +3,32 @@
 //! The connection's core remembers on which cores a client watches something (`Client::watch_cores`); what is watched, and whether it
 //! was touched, is known where the keys are, so that EXEC is decided without a race.
 
-use crate::base::hash::HashMap;
+use std::hash::BuildHasher;
+
+use crate::base::hash::{HashMap, HashSet};
 use crate::base::slot::{SlotSet, key_slot};
 use crate::base::sparse::Sparse;
 use crate::keyspace::{Key, Keyspace};
+
+/// Counts the different keys that one client watches on all cores. The connection's core keeps only their hashes.
+#[derive(Clone, Default)]
+pub struct WatchedKeys(Option<Box<HashSet<u64>>>);
+
+impl WatchedKeys {
+    /// Counts a key, unless it has been counted before.
+    pub fn add(&mut self, db: u16, key: &[u8]) {
+        let hashes = self.0.get_or_insert_default();
+        hashes.insert(hashes.hasher().hash_one((db, key)));
+    }
+
+    pub fn count(&self) -> usize {
+        self.0.as_ref().map_or(0, |hashes| hashes.len())
+    }
+
+    pub fn clear(&mut self) {
+        self.0 = None;
+    }
+}
 
 /// Everything watched on one core.
 #[derive(Default)]

@@ -2,7 +2,8 @@
 //!
 //! LRU: the second of the last access, modulo 2^24. LFU: minutes modulo 2^16 above a logarithmic counter of 8 bits,
 //! which an access raises with a probability that falls as it grows, and which time lowers. Both as in Redis, so
-//! that OBJECT IDLETIME and OBJECT FREQ answer alike. Switching the policy does not rewrite words.
+//! that OBJECT IDLETIME and OBJECT FREQ answer alike. LRM: as LRU, but only a change counts as an access. Switching the
+//! policy does not rewrite words.
 
 use crate::base::clock::{
     LFU_INIT_VAL, LRU_CLOCK_MAX, UnixMillis, lfu_decayed, lfu_incremented, lfu_minutes, lru_clock, lru_idle_ms,
@@ -12,6 +13,8 @@ use crate::base::clock::{
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessPolicy {
     Lru,
+    /// Least recently modified.
+    Lrm,
     Lfu {
         /// `lfu-log-factor`: the higher, the more accesses for a given frequency.
         log_factor: u32,
@@ -56,32 +59,33 @@ impl AccessClock {
     #[inline]
     pub fn fresh(&self) -> u32 {
         match self.policy {
-            AccessPolicy::Lru => self.seconds,
+            AccessPolicy::Lru | AccessPolicy::Lrm => self.seconds,
             AccessPolicy::Lfu { .. } => self.lfu_word(LFU_INIT_VAL),
         }
     }
 
-    /// The word after an access. `random`: uniform, decides whether the counter rises.
+    /// The word after a lookup. `random`: uniform, decides whether the counter rises.
     #[inline]
     pub fn touched(&self, word: u32, random: impl FnOnce() -> u32) -> u32 {
         match self.policy {
             AccessPolicy::Lru => self.seconds,
+            AccessPolicy::Lrm => word,
             AccessPolicy::Lfu { log_factor, .. } => {
                 self.lfu_word(lfu_incremented(self.frequency(word), log_factor, random()))
             }
         }
     }
 
-    /// The word after the value was replaced: a fresh clock under LRU; under LFU the access has counted already.
+    /// The word after the value was replaced: a fresh clock under LRU and LRM; under LFU the access has counted already.
     #[inline]
     pub fn rewritten(&self, word: u32) -> u32 {
         match self.policy {
-            AccessPolicy::Lru => self.seconds,
+            AccessPolicy::Lru | AccessPolicy::Lrm => self.seconds,
             AccessPolicy::Lfu { .. } => word,
         }
     }
 
-    /// Seconds since the last access, for a word kept under LRU.
+    /// Seconds since the last access, for a word kept under LRU or LRM.
     pub fn idle_seconds(&self, word: u32) -> u64 {
         lru_idle_ms(self.seconds, word) / 1000
     }
@@ -90,7 +94,7 @@ impl AccessClock {
     pub fn frequency(&self, word: u32) -> u8 {
         let counter = word as u8;
         match self.policy {
-            AccessPolicy::Lru => counter,
+            AccessPolicy::Lru | AccessPolicy::Lrm => counter,
             AccessPolicy::Lfu { decay_minutes, .. } => {
                 lfu_decayed(counter, self.minutes, (word >> 8) as u16, decay_minutes)
             }
@@ -101,7 +105,7 @@ impl AccessClock {
     #[inline]
     pub fn stored(&self, access: StoredAccess) -> u32 {
         match (self.policy, access) {
-            (AccessPolicy::Lru, StoredAccess::Idle { seconds }) => self.word_with_idle(seconds),
+            (AccessPolicy::Lru | AccessPolicy::Lrm, StoredAccess::Idle { seconds }) => self.word_with_idle(seconds),
             (AccessPolicy::Lfu { .. }, StoredAccess::Frequency(counter)) => self.word_with_frequency(counter),
             _ => self.fresh(),
         }

@@ -26,15 +26,18 @@ pub enum Happening {
     Changed,
     /// The key went because its time had come.
     Expired,
-    /// Expired fields of a hash were removed, and with the last one the key. `fields` is emptied when their removal has
-    /// been recorded.
-    FieldsExpired { fields: Box<[Box<[u8]>]>, is_key_gone: bool },
+    /// Expired fields of a hash were removed, and with the last one the key. `is_recorded`: the journal has the removal.
+    FieldsExpired { fields: Box<[Box<[u8]>]>, is_key_gone: bool, is_recorded: bool },
     /// The key was looked up for reading and is not there.
     Missed,
     /// The key is new.
     Created,
+    /// The whole value was replaced.
+    Overwritten { has_other_type: bool },
     /// A command has done this to the key. `class` is a constant of `NotifyFlags`.
-    Event { class: u16, event: &'static str },
+    Event { class: u32, event: &'static str },
+    /// A command has done this to fields of a hash. `fields` is empty if no channel names them.
+    FieldEvent { event: &'static str, fields: Box<[Box<[u8]>]> },
     /// The value is the same, but clients that wait for the key may get another answer now.
     Stirred,
     /// An expired key was flushed or swapped. That is no change, but its readers have not heard of the expiry yet.
@@ -49,6 +52,7 @@ pub struct NotesWanted {
     pub expired: bool,
     pub missed: bool,
     pub created: bool,
+    pub overwritten: bool,
 }
 
 /// The notes of one core.

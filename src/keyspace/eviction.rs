@@ -26,6 +26,7 @@ pub struct EvictionRule {
 /// Which key goes first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EvictionOrder {
+    /// The `AccessPolicy` says what counts as a use.
     LeastRecentlyUsed,
     LeastFrequentlyUsed,
     ShortestToLive,
@@ -37,11 +38,11 @@ impl EvictionRule {
     pub fn of(policy: MaxmemoryPolicy) -> Option<EvictionRule> {
         use EvictionOrder::{LeastFrequentlyUsed, LeastRecentlyUsed, Random, ShortestToLive};
         let (volatile_only, order) = match policy {
-            MaxmemoryPolicy::VolatileLru => (true, LeastRecentlyUsed),
+            MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::VolatileLrm => (true, LeastRecentlyUsed),
             MaxmemoryPolicy::VolatileLfu => (true, LeastFrequentlyUsed),
             MaxmemoryPolicy::VolatileRandom => (true, Random),
             MaxmemoryPolicy::VolatileTtl => (true, ShortestToLive),
-            MaxmemoryPolicy::AllkeysLru => (false, LeastRecentlyUsed),
+            MaxmemoryPolicy::AllkeysLru | MaxmemoryPolicy::AllkeysLrm => (false, LeastRecentlyUsed),
             MaxmemoryPolicy::AllkeysLfu => (false, LeastFrequentlyUsed),
             MaxmemoryPolicy::AllkeysRandom => (false, Random),
             MaxmemoryPolicy::NoEviction => return None,
@@ -278,6 +279,21 @@ mod tests {
             keyspace.read(0, Key::new(number.to_string().as_bytes()));
         }
         let gone: Vec<u32> = (0..400).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLru)).collect();
+        assert!(gone.iter().filter(|number| **number < 200).count() <= 4, "{gone:?}");
+    }
+
+    #[test]
+    fn lrm_spares_what_was_changed_lately_and_not_what_was_read() {
+        let mut keyspace = keyspace(AccessPolicy::Lrm);
+        (0..1000).for_each(|number| set(&mut keyspace, 0, number, None));
+        keyspace.set_clock(START.plus(60_000), false);
+        (0..200).for_each(|number| set(&mut keyspace, 0, number, None));
+        keyspace.set_clock(START.plus(120_000), false);
+        for number in 200..1000u32 {
+            keyspace.read(0, Key::new(number.to_string().as_bytes()));
+        }
+        let gone: Vec<u32> = (0..400).filter_map(|_| evict(&mut keyspace, MaxmemoryPolicy::AllkeysLrm)).collect();
+        assert_eq!(gone.len(), 400);
         assert!(gone.iter().filter(|number| **number < 200).count() <= 4, "{gone:?}");
     }
 

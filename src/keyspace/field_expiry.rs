@@ -127,7 +127,8 @@ impl Keyspace {
         }
         self.stats.expired_fields += fields.len() as u64;
         self.changed(db, key, 0);
-        self.attention.note(db, key.bytes, Happening::FieldsExpired { fields: fields.into(), is_key_gone });
+        let expired = Happening::FieldsExpired { fields: fields.into(), is_key_gone, is_recorded: false };
+        self.attention.note(db, key.bytes, expired);
         !is_key_gone
     }
 

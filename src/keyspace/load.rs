@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::entry::{EntryBox, NewValue, fits_embedded};
 use super::table::KeyHash;
-use super::{Key, Keyspace, Object, StoredAccess};
+use super::{Key, Keyspace, Object, StoredAccess, ValueKind};
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 
@@ -24,6 +24,13 @@ pub enum LoadedValue<'a> {
 }
 
 impl LoadedValue<'_> {
+    pub fn kind(&self) -> ValueKind {
+        match self {
+            LoadedValue::Integer(_) | LoadedValue::Bytes(_) => ValueKind::String,
+            LoadedValue::Object(object) => object.kind(),
+        }
+    }
+
     /// Hands the value to `store` in the form in which the entry of a key of `key_len` bytes has it.
     #[inline]
     pub(super) fn place<R>(self, key_len: usize, store: impl FnOnce(NewValue<'_>) -> R) -> R {

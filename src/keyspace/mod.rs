@@ -154,7 +154,7 @@ pub struct KeyInfo<'a> {
     pub expiry: Option<UnixMillis>,
     /// What OBJECT ENCODING returns.
     pub encoding_name: &'static str,
-    /// Seconds since the last access. Only valid with [`AccessPolicy::Lru`].
+    /// Seconds since the last access. Not valid with [`AccessPolicy::Lfu`].
     pub idle_seconds: u64,
     /// The access counter after its decay. Only valid with [`AccessPolicy::Lfu`].
     pub frequency: u8,
@@ -313,7 +313,7 @@ impl Keyspace {
         self.read(db, key).map(Value::collection).transpose()
     }
 
-    /// Reads the value and the properties of a key (EXISTS, TYPE, TTL, OBJECT). Removes the key if it has expired and
+    /// Reads the value and the properties of a key (EXISTS, TYPE, TTL). Removes the key if it has expired and
     /// counts a hit or a miss, but does not update the access time.
     pub fn inspect(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
         let holder = self.holder_mut(key.slot);
@@ -326,7 +326,7 @@ impl Keyspace {
         holder.info(db, key, place)
     }
 
-    /// Like [`Keyspace::inspect`], without counting (DEBUG OBJECT).
+    /// Like [`Keyspace::inspect`], without counting (OBJECT, DEBUG OBJECT).
     pub fn peek_info(&mut self, db: usize, key: Key<'_>) -> Option<KeyInfo<'_>> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
@@ -427,17 +427,37 @@ impl Keyspace {
         Some(OwnedEntry(entry))
     }
 
-    /// Stores what was taken or copied under a key. Replaces what is there.
-    pub fn put(&mut self, db: usize, key: Key<'_>, owned: OwnedEntry) {
+    /// Stores what was taken or copied under a key. Replaces what is there, and then returns the note for that, if such
+    /// notes are wanted. The caller adds it behind the events of its command.
+    pub fn put(&mut self, db: usize, key: Key<'_>, owned: OwnedEntry) -> Option<Happening> {
         let holder = self.holder_mut(key.slot);
         let hash = holder.hasher.hash(key.bytes);
+        let mut overwritten = None;
         if let Some(place) = holder.locate(db, key, hash) {
+            overwritten = holder.overwrite_with(db, key, place, owned.value().kind());
             holder.discard(db, key.slot, place, holder.lazy_free.replaced);
         }
-        let entry = owned.0.rekeyed(key.bytes);
+        let mut entry = owned.0.rekeyed(key.bytes);
+        if holder.access.policy() == AccessPolicy::Lrm {
+            entry.set_access(holder.access.fresh());
+        }
         holder.put_in(db, key.slot, hash, entry);
         holder.created(db, key);
         holder.changed(db, key, 1);
+        overwritten
+    }
+
+    /// The note for the replacement of the value at `place` with one of this kind, if such notes are wanted.
+    fn overwrite_with(&self, db: usize, key: Key<'_>, place: EntryPlace, kind: ValueKind) -> Option<Happening> {
+        let table = self.databases[db].table(key.slot.index()).filter(|_| self.attention.wanted().overwritten)?;
+        Some(Happening::Overwritten { has_other_type: table.entry(place).value().kind() != kind })
+    }
+
+    /// Counts a hit or a miss, as [`Keyspace::read`] does, for a command that has looked the key up in another way.
+    #[inline]
+    pub fn count_read(&mut self, db: usize, key: Key<'_>, is_found: bool) {
+        let holder = self.holder_mut(key.slot);
+        if is_found { holder.stats.hits += 1 } else { holder.missed(db, key) }
     }
 
     /// Notes every change of this key from now on, until [`Keyspace::unmark`] has been called as often as this.
@@ -598,7 +618,7 @@ impl Keyspace {
         Some(KeyInfo {
             value,
             expiry: entry.expiry().map(UnixMillis),
-            encoding_name: value.encoding_name(entry.is_raw()),
+            encoding_name: value.encoding_name(key.bytes.len(), entry.is_raw()),
             idle_seconds: self.access.idle_seconds(entry.access()),
             frequency: self.access.frequency(entry.access()),
         })

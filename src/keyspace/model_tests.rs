@@ -58,7 +58,6 @@ impl Model {
 fn string_encoding(bytes: &[u8]) -> &'static str {
     match bytes {
         bytes if parse_i64(bytes).is_some() => "int",
-        bytes if bytes.len() > 44 => "raw",
         _ => "embstr",
     }
 }
@@ -156,7 +155,7 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
         }
         SetPlain(bytes) => {
             keyspace.write(db, key).set_plain(&bytes);
-            model.set(db, name, &bytes, if bytes.len() > 44 { "raw" } else { "embstr" });
+            model.set(db, name, &bytes, "embstr");
         }
         SetInteger(integer) => {
             keyspace.write(db, key).set_integer(integer);
@@ -200,7 +199,12 @@ pub(super) fn apply(keyspace: &mut Keyspace, model: &mut Model, db: usize, name:
                 encoding: info.encoding_name,
                 expiry: info.expiry.map(UnixMillis::get),
             });
-            assert_eq!(info.as_ref(), model.get(db, name));
+            // The key counts towards the limit of "embstr", so RENAME can change the name of the encoding.
+            let expected = model.get(db, name).cloned().map(|value| match value.encoding {
+                "embstr" if name.len() + value.bytes.len() > 41 => ModelValue { encoding: "raw", ..value },
+                _ => value,
+            });
+            assert_eq!(info, expected);
             assert_eq!(keyspace.memory_usage(db, key, 5).is_some(), info.is_some());
         }
         Remove => {

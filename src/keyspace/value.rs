@@ -6,8 +6,8 @@ use super::entry::size_class;
 use super::object::{Collection, Object, WrongKind};
 use crate::base::number::parse_i64;
 
-/// Longest string that OBJECT ENCODING calls "embstr" (Redis: OBJ_ENCODING_EMBSTR_SIZE_LIMIT).
-const EMBSTR_MAX_BYTES: usize = 44;
+/// OBJECT ENCODING calls a string "embstr" if it has at most so many bytes together with its key, as in Redis 8.8.
+const EMBSTR_MAX_BYTES: usize = 41;
 
 /// The type of a value, as TYPE and SCAN's TYPE option name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -87,10 +87,10 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// What OBJECT ENCODING answers; `raw` is the entry's mark of a string modified in place.
-    pub(super) fn encoding_name(&self, raw: bool) -> &'static str {
+    /// What OBJECT ENCODING answers for a key of `key_bytes`; `raw` is the entry's mark of a string modified in place.
+    pub(super) fn encoding_name(&self, key_bytes: usize, raw: bool) -> &'static str {
         match self {
-            Value::String(string) => string.encoding_name(raw),
+            Value::String(string) => string.encoding_name(key_bytes, raw),
             Value::Object(object) => object.encoding_name(),
         }
     }
@@ -158,11 +158,11 @@ impl<'a> StringValue<'a> {
         }
     }
 
-    /// What OBJECT ENCODING answers; `raw` is the entry's mark of a string modified in place.
-    fn encoding_name(&self, raw: bool) -> &'static str {
+    /// What OBJECT ENCODING answers for a key of `key_bytes`; `raw` is the entry's mark of a string modified in place.
+    fn encoding_name(&self, key_bytes: usize, raw: bool) -> &'static str {
         match self {
             StringValue::Integer(_) => "int",
-            _ if raw || self.len() > EMBSTR_MAX_BYTES => "raw",
+            _ if raw || key_bytes + self.len() > EMBSTR_MAX_BYTES => "raw",
             _ => "embstr",
         }
     }
@@ -185,11 +185,11 @@ mod tests {
     }
 
     #[test]
-    fn encoding_turns_raw_past_44_bytes_or_when_modified() {
-        let bytes = [b'x'; 45];
-        assert_eq!(StringValue::Bytes(&bytes[..44]).encoding_name(false), "embstr");
-        assert_eq!(StringValue::Bytes(&bytes[..44]).encoding_name(true), "raw");
-        assert_eq!(StringValue::Bytes(&bytes).encoding_name(false), "raw");
-        assert_eq!(StringValue::Integer(1).encoding_name(false), "int");
+    fn encoding_turns_raw_past_41_bytes_with_the_key_or_when_modified() {
+        let bytes = [b'x'; 39];
+        assert_eq!(StringValue::Bytes(&bytes[..38]).encoding_name(3, false), "embstr");
+        assert_eq!(StringValue::Bytes(&bytes[..38]).encoding_name(3, true), "raw");
+        assert_eq!(StringValue::Bytes(&bytes).encoding_name(3, false), "raw");
+        assert_eq!(StringValue::Integer(1).encoding_name(3, false), "int");
     }
 }

@@ -6,8 +6,8 @@ use super::entry::{EntryBox, NewValue, fits_embedded};
 use super::field_expiry::LAZY_FIELDS_MAX;
 use super::hash::Hash;
 use super::table::EntryPlace;
-use super::value::{Digits, Value};
-use super::{Collection, Disposal, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
+use super::value::{Digits, Value, ValueKind};
+use super::{AccessPolicy, Collection, Disposal, Happening, Key, Keyspace, LoadedValue, StoredAccess, WrongKind};
 use crate::base::clock::UnixMillis;
 use crate::base::number::parse_i64;
 
@@ -50,6 +50,29 @@ impl<'a> Entry<'a> {
     /// When the key expires; `None` when it never does or is not there.
     pub fn expiry(&self) -> Option<UnixMillis> {
         self.entry()?.expiry().map(UnixMillis)
+    }
+
+    /// Counts a hit or a miss, as [`Keyspace::read`] does, for a command that also reads the key.
+    #[inline]
+    pub fn count_read(&mut self) {
+        self.keyspace.count_read(self.db, self.key, self.place.is_some());
+    }
+
+    /// Notes that a value of this kind is about to replace the whole value, if the key has one.
+    #[inline]
+    pub fn note_overwrite(&mut self, kind: ValueKind) {
+        if self.keyspace.attention.wanted().overwritten
+            && let Some(overwritten) = self.overwrite_with(kind)
+        {
+            self.keyspace.attention.note(self.db, self.key.bytes, overwritten);
+        }
+    }
+
+    /// The note for the replacement of the value with one of this kind. `None` if there is no value, or nobody wants
+    /// such notes.
+    #[cold]
+    pub fn overwrite_with(&self, kind: ValueKind) -> Option<Happening> {
+        self.keyspace.overwrite_with(self.db, self.key, self.place?, kind)
     }
 
     /// Stores a string, as an integer when it is a canonical one (SET and its like).
@@ -229,6 +252,7 @@ impl<'a> Entry<'a> {
         if object.is_spent() {
             self.remove();
         } else {
+            self.note_overwrite(object.kind());
             self.store(NewValue::Object(object), false);
         }
     }
@@ -245,6 +269,7 @@ impl<'a> Entry<'a> {
         }
         if changes > 0 {
             self.counted = true;
+            self.date_change();
             self.keyspace.changed(self.db, self.key, changes);
         }
         spent
@@ -254,6 +279,7 @@ impl<'a> Entry<'a> {
     pub fn commit_aside(&mut self, changes: u64) {
         if changes > 0 && self.place.is_some() {
             self.counted = true;
+            self.date_change();
             self.keyspace.changed_aside(self.db, self.key, changes);
         }
     }
@@ -269,6 +295,7 @@ impl<'a> Entry<'a> {
         }
         let expiry = expiry.map(UnixMillis::get);
         self.keyspace.databases[self.db].edit(self.key.slot.index(), |table| table.set_expiry(place, expiry));
+        self.date_change();
         self.changed();
         true
     }
@@ -365,6 +392,14 @@ impl<'a> Entry<'a> {
         }
     }
 
+    /// Dates a change in place, under the policy in which the lookup of the key has not done that.
+    #[inline]
+    fn date_change(&mut self) {
+        if matches!(self.keyspace.access.policy(), AccessPolicy::Lrm) {
+            self.set_access(StoredAccess::Unknown);
+        }
+    }
+
     fn changed(&mut self) {
         let dirty = u64::from(!self.counted);
         self.counted = true;
@@ -402,7 +437,7 @@ impl Clone for OwnedEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{AccessPolicy, KeyspaceOptions};
+    use crate::keyspace::KeyspaceOptions;
 
     fn keyspace() -> Keyspace {
         Keyspace::new(KeyspaceOptions { databases: 1, hash_seeds: [1, 2, 3, 4], access: AccessPolicy::Lru })

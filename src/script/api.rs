@@ -279,7 +279,7 @@ impl Context {
             return bad("First argument must be a number (log level).");
         };
         if !(0.0..4.0).contains(&level) {
-            return bad("Invalid debug level.");
+            return bad("Invalid log level.");
         }
         let parts = || parts.iter().filter_map(|part| text_of(lua, part));
         if parts().map(|part| part.as_bytes().len()).sum::<usize>() > STRING_BYTES_MAX {
@@ -407,7 +407,7 @@ fn position(lua: &Lua) -> mlua::Result<(Option<LuaString>, Option<i32>)> {
 
 /// The line of an error that has ended a script, and whether the error statistics have it already.
 pub(super) fn error_line(lua: &Lua, problem: &Value) -> mlua::Result<(Vec<u8>, bool)> {
-    const UNKNOWN: &[u8] = b"ERR execution failure";
+    const UNKNOWN: &[u8] = b"ERR unknown error";
     match problem {
         Value::Table(table) => {
             let text = text_of(lua, &table.raw_get("err")?);

@@ -74,7 +74,7 @@ fn append<'a>(words: impl ExactSizeIterator<Item = Word<'a>>, args: &mut ArgsBuf
 fn push_number(number: f64, args: &mut ArgsBuf) {
     const LIMIT: f64 = 9_223_372_036_854_775_808.0;
     let integer = number as i64;
-    if (-LIMIT..LIMIT).contains(&number) && (integer as f64).to_bits() == number.to_bits() {
+    if (-LIMIT..LIMIT).contains(&number) && integer as f64 == number {
         args.push(itoa::Buffer::new().format(integer).as_bytes());
     } else {
         let mut text = Vec::with_capacity(24);

@@ -99,7 +99,10 @@ fn command_table_is_that_of_redis() {
     let (ours, theirs) = (Server::slotcore(&[]), Server::redis(&[]));
     let (mut ours, mut theirs) = (ours.connect(), theirs.connect());
     let mut exceptions = Exceptions::read();
-    let mut findings = exceptions.findings("7.0", &all_facts(&mut ours), &[&all_facts(&mut theirs)]);
+    // Many tips are newer than this server.
+    let mut our_facts = all_facts(&mut ours);
+    our_facts.values_mut().for_each(|facts| facts.retain(|fact, _| *fact != "tips"));
+    let mut findings = exceptions.findings("7.0", &our_facts, &[&all_facts(&mut theirs)]);
     if theirs.info("redis_version").expect("a version").starts_with("7.0.") {
         findings.extend(exceptions.unused("7.0"));
     }
@@ -203,6 +206,7 @@ fn all_facts(client: &mut Client) -> Table {
                 ("flags", words(&items[2])),
                 ("first, last, step", keys.join(" ")),
                 ("categories", words(&items[6])),
+                ("tips", words(&items[7])),
                 ("key specifications", items[8].items().iter().map(key_specification).collect::<Vec<_>>().join("; ")),
             ]
             .into();

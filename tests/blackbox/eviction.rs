@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cluster_one_node::own_all_slots;
 use crate::support::server::cores;
+use crate::support::table::on_newer_with;
 use crate::support::{Client, Kind, Server, check, holds_within, on_both, on_both_with};
 
 const CLUSTER: &[&str] = &["--cluster-enabled", "yes"];
@@ -163,7 +164,7 @@ fn noeviction_refuses_what_needs_memory_and_nothing_else() {
 fn a_transaction_is_refused_as_a_whole_and_not_in_the_middle() {
     const ABORTED: &str =
         "-EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
-    on_both(|server| {
+    on_newer_with("a transaction above maxmemory", &[], |server| {
         let client = &mut server.connect();
         let other = &mut server.connect();
         // While it is queued.
@@ -172,12 +173,14 @@ fn a_transaction_is_refused_as_a_whole_and_not_in_the_middle() {
         check(
             client,
             &[
-                ("GET k", OOM),
-                ("EXEC", ABORTED),
+                ("GET k", "+QUEUED"),
+                ("INCR k", OOM),
+                ("EXEC", "-EXECABORT Transaction discarded because of..."),
                 ("EXEC", "-ERR EXEC without MULTI"),
                 ("MULTI", "+OK"),
-                ("PING", OOM),
-                ("DISCARD", "+OK"),
+                ("GET k", "+QUEUED"),
+                ("DEL none", "+QUEUED"),
+                ("EXEC", "['1', :0]"),
                 ("MULTI", "+OK"),
                 ("EXEC", "[]"),
             ],

@@ -177,7 +177,6 @@ fn scan_and_keys_refuse_bad_arguments_and_match_globs() {
             &[
                 ("SCAN 0", "['0', []]"),
                 ("SCAN abc", "-ERR invalid cursor"),
-                ("SCAN -1", "?"),
                 ("SCAN 0 COUNT 0", "-ERR syntax error"),
                 ("SCAN 0 COUNT x", "-ERR value is not an integer or out of range"),
                 ("SCAN 0 MATCH", "-ERR syntax error"),

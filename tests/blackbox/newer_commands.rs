@@ -2,6 +2,8 @@
 //!
 //! Redis 7 has none of them, so the tables run on slotcore alone. `differential::newer` compares with the newer peers.
 
+mod since_redis_7;
+
 use std::collections::BTreeSet;
 
 use crate::cluster::nodes as cluster;

@@ -1,5 +1,7 @@
 //! Publish and subscribe, and the keyspace events that use it.
 
+mod keyspace_events;
+
 use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server, check, holds_within, on_both, on_both_with};
 

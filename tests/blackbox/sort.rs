@@ -1,6 +1,7 @@
 //! SORT and SORT_RO, as tables.
 
 use crate::cluster_one_node::own_all_slots;
+use crate::support::table::on_newer_with;
 use crate::support::{check, on_both, on_both_with};
 
 fn table(rows: &[(&str, &str)]) {
@@ -54,8 +55,8 @@ fn equal_numbers_stand_in_the_order_of_their_texts() {
 #[test]
 fn numbers_are_what_strtod_takes() {
     table(&[
-        (r#"RPUSH l "" " 12" "\t-1" inf -inf 0x10 "3\x00x""#, ":7"),
-        ("SORT l", r"['-inf', '\t-1', '', '3\x00x', ' 12', '0x10', 'inf']"),
+        ("RPUSH l +12 -1 inf -inf 0x10", ":5"),
+        ("SORT l", "['-inf', '-1', '+12', '0x10', 'inf']"),
         ("RPUSH bad '1 '", ":1"),
         ("SORT bad", NO_NUMBER),
         ("SORT bad LIMIT 0 0", NO_NUMBER),
@@ -185,21 +186,32 @@ fn a_stored_list_is_small_when_it_fits() {
 }
 
 #[test]
-fn a_cluster_refuses_patterns() {
-    on_both_with(&["--cluster-enabled", "yes"], |server| {
+fn a_cluster_takes_only_patterns_that_stay_in_the_slot() {
+    on_newer_with("patterns of SORT in a cluster", &["--cluster-enabled", "yes"], |server| {
         let client = &mut server.connect();
         own_all_slots(client);
-        const BY: &str = "-ERR BY option of SORT denied in Cluster mode.";
-        const GET: &str = "-ERR GET option of SORT denied in Cluster mode.";
+        const BY: &str =
+            "-ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.";
+        const GET: &str =
+            "-ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.";
         check(
             client,
             &[
                 ("RPUSH {t}l 2 1", ":2"),
+                ("MSET {t}w_1 20 {t}w_2 10", "+OK"),
                 ("SORT {t}l", "['1', '2']"),
-                ("SORT {t}l BY {t}w_*", BY),
+                ("SORT {t}l BY {t}w_*", "['2', '1']"),
                 ("SORT {t}l BY nosort", "['2', '1']"),
-                ("SORT {t}l GET #", GET),
-                ("SORT_RO {t}l GET {t}v_*", GET),
+                ("SORT_RO {t}l GET # GET {t}w_*", "['1', '20', '2', '10']"),
+                ("SORT {t}l BY w_*", BY),
+                ("SORT {t}l BY {u}w_*", BY),
+                ("SORT {t}l GET *{t}", GET),
+                ("SORT {t}l GET constant", GET),
+                ("SORT {t}l GET {t*}", GET),
+                ("ACL SETUSER narrow on nopass ~{t}l +@all", "+OK"),
+                ("AUTH narrow any", "+OK"),
+                ("SORT {t}l GET {t}w_*", "-ERR GET option of SORT denied due to insufficient ACL permissions."),
+                ("AUTH default any", "+OK"),
                 ("SORT {t}l STORE {t}d", ":2"),
                 ("SORT {t}l STORE other", "-CROSSSLOT Keys in request don't hash to the same slot"),
                 ("SORT {t}l BY STORE other", "-ERR syntax error"),

@@ -88,6 +88,7 @@ pub fn describe(
     }
     let queued = client.transaction.as_ref().map_or(-1, |transaction| transaction.queue.len() as i64);
     field("multi", queued.to_string().as_bytes());
+    field("watch", client.watched_keys.count().to_string().as_bytes());
     for (name, value) in figures.fields() {
         field(name, value.to_string().as_bytes());
     }
@@ -98,11 +99,10 @@ pub fn describe(
     field("resp", if client.resp == RespVersion::V3 { b"3" } else { b"2" });
     field("lib-name", &client.library_name);
     field("lib-ver", &client.library_version);
-    // The fields of later versions come last, so that a line begins as in Redis 7.2.
+    // These come last, so that a line begins with the fields that Redis 8 and Valkey 9 both have.
     field("capa", client.capabilities_text().as_bytes());
     let traffic = &client.traffic;
     for (name, value) in [
-        ("watch", client.watched_count as u64),
         ("omem-shared", 0),
         ("omem-unshared", figures.output_list as u64),
         ("io-thread", core.index() as u64),
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(
             fixed,
             "id=7 addr=127.0.0.1:1000 laddr=127.0.0.1:6379 fd=9 name= age=3 idle=3 flags=N db=0 sub=0 psub=0 ssub=0 multi=-1 \
-             qbuf=26 qbuf-free=16358 argv-mem=10 multi-mem=0"
+             watch=0 qbuf=26 qbuf-free=16358 argv-mem=10 multi-mem=0"
         );
         let names: Vec<&str> = sizes.split(' ').skip(1).filter_map(|field| field.split('=').next()).collect();
         let expected =

@@ -1,7 +1,7 @@
 //! What HSCAN, SSCAN and ZSCAN have in common: their arguments, and the reply of cursor and elements.
 
 use crate::base::glob;
-use crate::base::number::parse_u64_lenient;
+use crate::base::number::parse_unsigned;
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::error::CommandError;
 use crate::keyspace::listpack::{Digits, Element};
@@ -10,15 +10,12 @@ use crate::resp::{Args, Reply};
 /// Elements looked at when the client does not say how many.
 const COUNT_DEFAULT: usize = 10;
 
-/// As C's `strtoul` reads it: nothing at all is 0.
+/// Reads the cursor of SCAN, HSCAN, SSCAN or ZSCAN.
 ///
 /// # Errors
 /// `InvalidCursor`.
 pub fn parse_cursor(argument: &[u8]) -> Result<u64, CommandError> {
-    match text(argument) {
-        b"" => Ok(0),
-        digits => parse_u64_lenient(digits).ok_or(CommandError::InvalidCursor),
-    }
+    parse_unsigned(text(argument)).ok_or(CommandError::InvalidCursor)
 }
 
 /// The option with which a scan returns only the names of elements.
@@ -28,6 +25,23 @@ pub enum NamesOnly {
     NoValues,
     /// Of ZSCAN.
     NoScores,
+}
+
+impl NamesOnly {
+    /// Whether `option` is the command's `own` one.
+    ///
+    /// # Errors
+    /// It is that of another command.
+    pub fn check(option: &[u8], own: Option<NamesOnly>) -> Result<bool, CommandError> {
+        const ALL: [(&str, NamesOnly, &str); 2] = [
+            ("NOVALUES", NamesOnly::NoValues, "ERR NOVALUES option can only be used in HSCAN"),
+            ("NOSCORES", NamesOnly::NoScores, "ERR NOSCORES option can only be used in ZSCAN"),
+        ];
+        match ALL.into_iter().find(|(name, ..)| is_word(option, name)) {
+            Some((_, given, refusal)) if own != Some(given) => Err(CommandError::text_static(refusal)),
+            found => Ok(found.is_some()),
+        }
+    }
 }
 
 /// COUNT, MATCH, and NOVALUES or NOSCORES.
@@ -55,17 +69,10 @@ impl<'a> ScanOptions<'a> {
     }
 
     fn read(args: &Args<'a>, own: Option<NamesOnly>) -> Result<ScanOptions<'a>, CommandError> {
-        const NAMES_ONLY: [(&str, NamesOnly, &str); 2] = [
-            ("NOVALUES", NamesOnly::NoValues, "ERR NOVALUES option can only be used in HSCAN"),
-            ("NOSCORES", NamesOnly::NoScores, "ERR NOSCORES option can only be used in ZSCAN"),
-        ];
         let mut options = ScanOptions { count: COUNT_DEFAULT, names_only: false, pattern: None };
         let mut index = 3;
         while let Some(option) = args.get(index) {
-            if let Some((_, given, refusal)) = NAMES_ONLY.into_iter().find(|(name, ..)| is_word(option, name)) {
-                if own != Some(given) {
-                    return Err(CommandError::text_static(refusal));
-                }
+            if NamesOnly::check(option, own)? {
                 options.names_only = true;
                 index += 1;
                 continue;

@@ -1,7 +1,7 @@
 //! PFADD, PFCOUNT, PFMERGE and what looks inside: PFDEBUG, PFSELFTEST. The bytes of a HyperLogLog, which is a string, are
 //! the business of `base::hyperloglog`.
 
-use super::strings::{count_lookup, string};
+use super::strings::string;
 use crate::base::hyperloglog as hll;
 use crate::base::hyperloglog::{Damaged, Encoding, REGISTERS};
 use crate::config::NotifyFlags;
@@ -79,9 +79,8 @@ fn pfcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let key = cx.key(&args[1]);
         // `write` would remove an expired key, which a replica must keep.
         let found = cx.keyspace.peek(cx.db(), key).is_some();
-        let count = if found { count_one(cx.keyspace.write(cx.db(), key)) } else { Ok(0) };
-        count_lookup(&mut cx.keyspace.stats, found);
-        count?
+        cx.keyspace.count_read(cx.db(), key, found);
+        if found { count_one(cx.keyspace.write(cx.db(), key))? } else { 0 }
     } else {
         hll::count_merged(&merge(cx, args)?.0)
     };

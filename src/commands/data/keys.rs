@@ -92,9 +92,12 @@ fn rename_unless(cx: &mut DataContext<'_>, args: &Args<'_>, taken: bool) -> Resu
         return Ok(false);
     }
     let entry = keyspace.take(db, from).ok_or(CommandError::NoSuchKey)?;
-    keyspace.put(db, to, entry);
+    let overwritten = keyspace.put(db, to, entry);
     cx.notify(NotifyFlags::GENERIC, "rename_from", from.bytes);
     cx.notify(NotifyFlags::GENERIC, "rename_to", to.bytes);
+    if let Some(overwritten) = overwritten {
+        cx.keyspace.note(db, to.bytes, overwritten);
+    }
     Ok(true)
 }
 
@@ -123,8 +126,11 @@ fn copy(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let copied = if free { keyspace.copy(db, from) } else { None };
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(entry) = copied {
-        cx.keyspace.put(target_db, to, entry);
+        let overwritten = cx.keyspace.put(target_db, to, entry);
         cx.notify_in(target_db, NotifyFlags::GENERIC, "copy_to", to.bytes);
+        if let Some(overwritten) = overwritten {
+            cx.keyspace.note(target_db, to.bytes, overwritten);
+        }
     }
     Ok(())
 }

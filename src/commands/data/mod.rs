@@ -3,7 +3,7 @@
 //! Their handlers get a `DataContext`, so they cannot reach clients, the cluster or replication.
 
 pub mod bitmaps;
-mod collection_scan;
+pub mod collection_scan;
 mod elements;
 pub mod expire;
 pub mod geo;

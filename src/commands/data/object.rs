@@ -1,16 +1,10 @@
 //! OBJECT: how values are kept. Looks count as reads, but date no access.
 
-use crate::config::MaxmemoryPolicy;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{AccessPolicy, KeyInfo, StringValue, Value};
+use crate::keyspace::{AccessPolicy, KeyInfo};
 use crate::resp::Args;
-
-/// Redis keeps one object for each integer from 0 up to here, and shows how it is shared.
-const SHARED_INTEGERS_END: i64 = 10_000;
-/// What Redis shows for a shared object.
-const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
 /// OBJECT ENCODING key.
 fn encoding(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
@@ -42,7 +36,7 @@ fn freq(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// OBJECT IDLETIME key, in seconds.
 fn idletime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let tracked = matches!(cx.keyspace.access_policy(), AccessPolicy::Lru);
+    let tracked = !matches!(cx.keyspace.access_policy(), AccessPolicy::Lfu { .. });
     match look(cx, args).map(|info| info.idle_seconds) {
         None => cx.reply.null(),
         Some(_) if !tracked => {
@@ -56,24 +50,13 @@ fn idletime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// OBJECT REFCOUNT key. Values have one owner here; small integers answer as Redis's shared ones do.
+/// OBJECT REFCOUNT key. Every value has one owner.
 fn refcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let shares = shares_integers(cx);
-    match look(cx, args).map(|info| info.value) {
+    match look(cx, args) {
         None => cx.reply.null(),
-        Some(Value::String(StringValue::Integer(0..SHARED_INTEGERS_END))) if shares => {
-            cx.reply.integer(SHARED_REFCOUNT)
-        }
         Some(_) => cx.reply.integer(1),
     }
     Ok(())
-}
-
-/// Redis shares no integers when eviction needs an access clock for each key.
-fn shares_integers(cx: &DataContext<'_>) -> bool {
-    use MaxmemoryPolicy::{AllkeysLfu, AllkeysLru, VolatileLfu, VolatileLru};
-    let clocks = matches!(cx.config.maxmemory_policy, VolatileLru | AllkeysLru | VolatileLfu | AllkeysLfu);
-    cx.config.maxmemory.bytes == 0 || !clocks
 }
 
 /// OBJECT HELP.
@@ -94,9 +77,13 @@ fn help(cx: &mut DataContext<'_>, _: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
+/// Counts a hit or a miss, but publishes no `keymiss`.
 fn look<'a>(cx: &'a mut DataContext<'_>, args: &Args<'_>) -> Option<KeyInfo<'a>> {
     let key = cx.key(&args[2]);
-    cx.keyspace.inspect(cx.db(), key)
+    let is_found = cx.keyspace.glance(cx.db(), key).is_some();
+    cx.keyspace.stats.hits += u64::from(is_found);
+    cx.keyspace.stats.misses += u64::from(!is_found);
+    cx.keyspace.peek_info(cx.db(), key)
 }
 
 pub const COMMANDS: &[CommandSpec] = &[

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use crate::base::random::Random;
-use crate::engine::arguments::integer;
+use crate::engine::arguments::negatable;
 use crate::engine::error::CommandError;
 use crate::resp::Reply;
 
@@ -20,10 +20,7 @@ impl SampleCount {
     /// # Errors
     /// `NotAnInteger`, or the text that names the range.
     pub fn parse(argument: &[u8]) -> Result<SampleCount, CommandError> {
-        match integer(argument)? {
-            i64::MIN => Err(CommandError::text_static(
-                "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-            )),
+        match negatable(argument)? {
             count if count < 0 => Ok(SampleCount::Repeated(count.unsigned_abs())),
             count => Ok(SampleCount::Distinct(count.unsigned_abs())),
         }

@@ -117,11 +117,15 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
     } else {
         let mut entry = cx.core.keyspace.write(db, key);
+        let overwritten = entry.overwrite_with(value.kind());
         entry.remove();
         entry.set_loaded(value);
         entry.set_expiry(expiry);
         entry.set_access(options.access);
         cx.data().notify(NotifyFlags::GENERIC, "restore", key.bytes);
+        if let Some(overwritten) = overwritten {
+            cx.core.keyspace.note(db, key.bytes, overwritten);
+        }
         if cx.data().journals() {
             journal_restored(cx, args, expiry.filter(|_| !options.absolute));
         }

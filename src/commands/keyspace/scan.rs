@@ -2,8 +2,8 @@
 //! On a core's own port that core alone is asked. A pattern that names a hash tag limits the walk to the slot of that tag.
 
 use crate::base::glob;
-use crate::base::number::parse_u64_lenient;
 use crate::base::slot::{SLOTS_COUNT, Slot, slot_of_pattern};
+use crate::commands::data::collection_scan::{NamesOnly, parse_cursor};
 use crate::engine::arguments::{integer, is_word, text};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -69,13 +69,14 @@ struct Scan<'a> {
 impl<'a> Scan<'a> {
     fn parse(args: &Args<'a>) -> Result<Scan<'a>, CommandError> {
         let mut scan = Scan {
-            cursor: parse_cursor(&args[1]).ok_or(CommandError::InvalidCursor)?,
+            cursor: ScanCursor::new(parse_cursor(&args[1])?),
             count: COUNT_DEFAULT,
             pattern: None,
             type_name: None,
         };
         let mut index = 2;
         while let Some(option) = args.get(index) {
+            NamesOnly::check(option, None)?;
             let argument = args.get(index + 1).ok_or(CommandError::Syntax)?;
             if is_word(option, "COUNT") {
                 let count = integer(argument)?;
@@ -96,14 +97,6 @@ impl<'a> Scan<'a> {
     fn wants(&self, key: &[u8], type_name: &str) -> bool {
         self.type_name.is_none_or(|wanted| wanted.eq_ignore_ascii_case(type_name.as_bytes()))
             && self.pattern.is_none_or(|pattern| glob::matches(pattern, key, false))
-    }
-}
-
-/// As C's `strtoul` reads it: nothing at all is 0.
-fn parse_cursor(argument: &[u8]) -> Option<ScanCursor> {
-    match text(argument) {
-        b"" => Some(ScanCursor::START),
-        digits => parse_u64_lenient(digits).map(ScanCursor::new),
     }
 }
 

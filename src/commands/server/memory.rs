@@ -177,7 +177,11 @@ fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
     ];
     let resident_bytes = figures.memory.resident_bytes;
     let after = vec![
+        ("overhead.db.hashtable.lut", Stat::Bytes(figures.databases.iter().map(|db| db.tables_bytes()).sum())),
+        // No table is rehashed as a whole.
+        ("overhead.db.hashtable.rehashing", Stat::Bytes(0)),
         ("overhead.total", Stat::Bytes(figures.overhead_bytes())),
+        ("db.dict.rehashing.count", Stat::Bytes(0)),
         ("keys.count", Stat::Bytes(figures.keys())),
         ("keys.bytes-per-key", Stat::Bytes(figures.net_bytes().checked_div(figures.keys()).unwrap_or(0))),
         ("dataset.bytes", Stat::Bytes(figures.dataset_bytes())),
@@ -186,6 +190,7 @@ fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
         ("allocator.allocated", Stat::Bytes(figures.used_bytes())),
         ("allocator.active", Stat::Bytes(resident_bytes)),
         ("allocator.resident", Stat::Bytes(resident_bytes)),
+        ("allocator.muzzy", Stat::Bytes(0)),
         ("allocator-fragmentation.ratio", Stat::Ratio(figures.fragmentation_ratio())),
         ("allocator-fragmentation.bytes", Stat::Difference(figures.fragmentation_bytes())),
         ("allocator-rss.ratio", Stat::Ratio(1.0)),

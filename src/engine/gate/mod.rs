@@ -114,6 +114,11 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
                         let queued =
                             Queued { command: *command, flags, slot: *slot, needs_all_keys, args: ArgsBuf::from(args) };
                         transaction.add(queued, core.config.databases_count());
+                        let is_too_long = transaction.requests_bytes as u64 > core.config.client_query_buffer_limit;
+                        // The source of a migration has run its transaction already.
+                        if is_too_long && client.migration.is_none() {
+                            return end_long_transaction(core, index);
+                        }
                     }
                     Verdict::Queued
                 }
@@ -129,7 +134,7 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             }
         }
         Verdict::Run { command, .. } if is_watch(command.spec()) => {
-            client.watched_count += args.len() - 1;
+            args.iter().skip(1).for_each(|key| client.watched_keys.add(client.db, key));
             for owner in args.iter().skip(1).map(|key| core.owners.owner(key_slot(key))) {
                 if !client.watch_cores.contains(&owner) {
                     client.watch_cores.push(owner);
@@ -141,6 +146,14 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Verdict::Run { place: Place::Every, .. } => or_barrier(core, index, verdict),
         _ => verdict,
     }
+}
+
+/// Closes a connection whose queued requests exceed `client-query-buffer-limit`.
+#[cold]
+fn end_long_transaction(core: &mut Core, index: u32) -> Verdict {
+    core.stats.client_query_buffer_limit_disconnections += 1;
+    core.effects.push(Effect::Close { index, reason: CloseReason::QueryBufferLimit });
+    Verdict::Dropped
 }
 
 /// Lets an accepted request wait for the barrier if it must run at one moment for all cores.
@@ -208,9 +221,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         Ok(found) => found,
         Err(error) => return Verdict::Refused { error, command: Some(command) },
     };
-    // A queued command takes memory, whatever it does.
-    let queues_up = client.transaction.is_some() && !matches!(spec.name, "exec" | "discard" | "quit" | "reset");
-    if queues_up && memory_limit::lacks_memory(core) {
+    // Outside of a transaction, the core that runs the command checks its memory.
+    let queues_growth = client.transaction.is_some() && core.scripting.flags_of(spec, args).has(Flags::DENYOOM);
+    if queues_growth && memory_limit::lacks_memory(core) {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
@@ -224,7 +237,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
             false => Verdict::Refused { error, command: Some(command) },
         };
     }
-    if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec, args)) {
+    if let Some(error) = rules::refusal(core, asked, || listening_refusal(client, spec)) {
         return Verdict::Refused { error, command: Some(command) };
     }
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
@@ -357,16 +370,20 @@ fn refusal_of_user(core: &mut Core, index: u32, command: CommandId, args: &Args<
     Some(error)
 }
 
-/// Refuses most commands of a subscribed client in RESP2, because it could not tell replies from messages.
+/// Refuses most commands of a subscribed client in RESP2, because it could not tell replies from messages. Refuses data
+/// commands of a monitor, which Redis counts as a replica.
 #[inline]
-fn listening_refusal(client: &Client, spec: &CommandSpec, args: &Args<'_>) -> Option<CommandError> {
+fn listening_refusal(client: &Client, spec: &CommandSpec) -> Option<CommandError> {
+    if client.monitor && spec.flags.has_any(Flags::READONLY.and(Flags::WRITE).and(Flags::MAY_REPLICATE)) {
+        return Some(CommandError::text_static("ERR Replica can't interact with the keyspace"));
+    }
     let listens = client.is_listening() && client.resp == RespVersion::V2;
     if !listens || spec.is_subscription() || matches!(spec.name, "ping" | "quit" | "reset") {
         return None;
     }
     Some(CommandError::quoting(
         "ERR Can't execute '",
-        &args.get(0).unwrap_or_default().to_ascii_lowercase(),
+        spec.name.as_bytes(),
         "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
     ))
 }

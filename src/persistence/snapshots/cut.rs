@@ -75,6 +75,7 @@ impl KeptAccess {
     fn of(policy: MaxmemoryPolicy) -> KeptAccess {
         match policy {
             MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::AllkeysLru => KeptAccess::Idle,
+            MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm => KeptAccess::Idle,
             MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu => KeptAccess::Frequency,
             _ => KeptAccess::Nothing,
         }

@@ -51,7 +51,7 @@ impl CoreServer {
         let client = &mut core.clients[target.client.index as usize];
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
         let mut watch_cores = std::mem::take(&mut client.watch_cores);
-        client.watched_count = 0;
+        client.watched_keys.clear();
         client.has_written |= transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);

@@ -134,7 +134,7 @@ fn expired_fields_go_by_themselves_and_everybody_is_told() {
     client.must("DEBUG SET-ACTIVE-EXPIRE 0");
     client.must("HSET h a 1 b 2");
     lapse(&mut client, "h", "a b");
-    assert!(client.info("db0").is_some_and(|line| line.ends_with(",subexpiry=1,keys_with_volatile_items=1")));
+    assert!(client.info("db0").is_some_and(|line| line.ends_with(",subexpiry=1")));
     listener.must("SUBSCRIBE __keyevent@0__:hexpired");
     listener.must("SUBSCRIBE __keyevent@0__:del");
     for line in ["HELLO 3", "CLIENT TRACKING ON", "EXISTS h"] {

@@ -1,4 +1,4 @@
-//! The cases of the journal, by family. `PXAT 1` makes a key whose time has passed: it goes when somebody meets it.
+//! The cases of the journal, by family. A key that is `LAPSED` goes when somebody meets it.
 
 use super::{Case, case, draws, unlike};
 
@@ -92,45 +92,48 @@ pub const KEYS: &[Case] = &[
 ];
 
 pub const GOING: &[Case] = &[
-    case("a key that a read meets", "SET k v PXAT 1; GET k; GET k"),
-    case("a key that a write meets", "SET k v PXAT 1; SET k v2; SET k v PXAT 1; APPEND k x; SET k v PXAT 1; INCR k"),
-    case(
-        "a key that a write finds nothing of",
-        "SET k v PXAT 1; LREM k 0 x; SET k v PXAT 1; SET k v XX; SET k v PXAT 1; DEL k",
+    unlike(
+        "SET with a time that has passed",
+        "SET k v PXAT 1; SET k v; SET k w EXAT 1 GET",
+        "SET k v; DEL k",
+        "7.0 stores the value until somebody meets it",
     ),
-    case("several keys", "SET a 1 PXAT 1; SET b 1 PXAT 1; MGET a b; SET a 1 PXAT 1; SET b 1 PXAT 1; DEL a b"),
-    case("lazily", "CONFIG SET lazyfree-lazy-expire yes; SET k v PXAT 1; GET k"),
-    case("a command that is refused", "SET k v PXAT 1; LPUSH l a; RENAME k x; SET k 1 PXAT 1; RENAME l k"),
-    case("in another database", "SET a 1; SELECT 1; SET a 1 PXAT 1; SELECT 0; COPY a a DB 1; SET a 2"),
-    case("what another meets", "SELECT 2; SET a 1 PXAT 1; SELECT 0; SET b 1; SELECT 2; EXISTS a; SET c 1"),
-    draws("active expiry", "SET a 1 PXAT 1; SET b 1 PXAT 1; DEBUG SET-ACTIVE-EXPIRE 1; ?; SET c 1"),
+    case("a key that a read meets", "LAPSED k v; GET k; GET k"),
+    case("a key that a write meets", "LAPSED k v; SET k v2; LAPSED k v; APPEND k x; LAPSED k v; INCR k"),
+    case("a key that a write finds nothing of", "LAPSED k v; LREM k 0 x; LAPSED k v; SET k v XX; LAPSED k v; DEL k"),
+    case("several keys", "LAPSED a 1; LAPSED b 1; MGET a b; LAPSED a 1; LAPSED b 1; DEL a b"),
+    case("lazily", "CONFIG SET lazyfree-lazy-expire yes; LAPSED k v; GET k"),
+    case("a command that is refused", "LAPSED k v; LPUSH l a; RENAME k x; LAPSED k 1; RENAME l k"),
+    case("in another database", "SET a 1; SELECT 1; LAPSED a 1; SELECT 0; COPY a a DB 1; SET a 2"),
+    case("what another meets", "SELECT 2; LAPSED a 1; SELECT 0; SET b 1; SELECT 2; EXISTS a; SET c 1"),
+    draws("active expiry", "LAPSED a 1; LAPSED b 1; DEBUG SET-ACTIVE-EXPIRE 1; ?; SET c 1"),
     draws(
         "active expiry, lazily",
-        "CONFIG SET lazyfree-lazy-expire yes; SET a 1 PXAT 1; DEBUG SET-ACTIVE-EXPIRE 1; ?; SET c 1",
+        "CONFIG SET lazyfree-lazy-expire yes; LAPSED a 1; DEBUG SET-ACTIVE-EXPIRE 1; ?; SET c 1",
     ),
     draws(
         "eviction, lazily",
         "CONFIG SET lazyfree-lazy-eviction yes; DEL case; SET a 1; CONFIG SET maxmemory-policy allkeys-lru; \
          CONFIG SET maxmemory 1; GET a; CONFIG SET maxmemory 0; CONFIG SET maxmemory-policy noeviction; SET c 1",
     ),
-    draws("SCAN", "SET a 1 PXAT 1; SET b 1 PXAT 1; SCAN 0 COUNT 100"),
+    draws("SCAN", "LAPSED a 1; LAPSED b 1; SCAN 0 COUNT 100"),
     case(
         "TOUCH and TYPE",
-        "SET a 1 PXAT 1; TYPE a; SET a 1 PXAT 1; TOUCH a; SET a 1 PXAT 1; TTL a; SET a 1 PXAT 1; \
+        "LAPSED a 1; TYPE a; LAPSED a 1; TOUCH a; LAPSED a 1; TTL a; LAPSED a 1; \
          OBJECT ENCODING a",
     ),
     case(
         "a source",
-        "SADD s a b; PEXPIREAT s 33177117420000; SET t x PXAT 1; SUNIONSTORE d s t; SET d x PXAT 1; \
+        "SADD s a b; PEXPIREAT s 33177117420000; LAPSED t x; SUNIONSTORE d s t; LAPSED d x; \
          SUNIONSTORE d s t",
     ),
     unlike(
         "a destination that stays empty",
-        "SET d x PXAT 1; SINTERSTORE d s t",
+        "MSETEX 1 d x PXAT 1; SINTERSTORE d s t",
         "SET d x PXAT 1; DEL d",
         "Redis removes what has expired as if it were there, and says SINTERSTORE: the same in the end",
     ),
-    draws("KEYS", "SET a 1 PXAT 1; SET b 1 PXAT 1; KEYS *"),
+    draws("KEYS", "LAPSED a 1; LAPSED b 1; KEYS *"),
     draws(
         "eviction",
         "SET a 1; SET b 2; CONFIG SET maxmemory-policy allkeys-lru; CONFIG SET maxmemory 1; GET a; \
@@ -348,10 +351,7 @@ pub const TRANSACTIONS: &[Case] = &[
         "7.0 selects the first database before MULTI",
     ),
     case("in one database", "SELECT 1; SET a 1; MULTI; SET k v; SELECT 0; SET k v; EXEC; SET a 1"),
-    case(
-        "with a key whose time has passed",
-        "SET k v PXAT 1; MULTI; GET k; EXEC; SET k v PXAT 1; MULTI; GET k; SET a 1; EXEC",
-    ),
+    case("with a key whose time has passed", "LAPSED k v; MULTI; GET k; EXEC; LAPSED k v; MULTI; GET k; SET a 1; EXEC"),
     case(
         "that is given up",
         "MULTI; SET k v; DISCARD; MULTI; SET k; EXEC; WATCH w; SET w 1; MULTI; SET k v; EXEC; WATCH w; \
@@ -367,7 +367,7 @@ pub const TRANSACTIONS: &[Case] = &[
         "XADD s 1-1 a b; XADD s 2-1 a b; XGROUP CREATE s g 0; MULTI; \
          XREADGROUP GROUP g c COUNT 1 STREAMS s >; XREADGROUP GROUP g c STREAMS s >; EXEC",
     ),
-    draws("with a walk", "SET a 1 PXAT 1; SET b 1 PXAT 1; MULTI; SCAN 0 COUNT 100; EXEC"),
+    draws("with a walk", "LAPSED a 1; LAPSED b 1; MULTI; SCAN 0 COUNT 100; EXEC"),
     draws(
         "without memory",
         "MULTI; INCR x; CONFIG SET maxmemory-policy allkeys-lru; CONFIG SET maxmemory 1; INCR x; EXEC; \

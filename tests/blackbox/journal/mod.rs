@@ -19,6 +19,7 @@ pub struct Case {
     pub name: &'static str,
     /// Requests, with `;` between them. `DEBUG` and the like are requests as others. `@1 request` goes over another connection, which
     /// waits for the reply only where `@1` stands alone. `?` waits until active expiry has left one key, that of the test.
+    /// `LAPSED key value` sets a key and waits until its time has passed.
     pub steps: &'static str,
     /// What is right where the redis-server of the test, 7.0, does otherwise, and why.
     pub unlike: Option<(&'static str, &'static str)>,
@@ -123,6 +124,11 @@ fn run(server: &Server, case: &Case) {
         if step == "?" {
             let left = || server.connect().must("DBSIZE").integer();
             assert!(holds_within(WAIT_LIMIT, || left() == 1), "{}: {} keys are there", case.name, left());
+            continue;
+        }
+        if let Some(key_and_value) = step.strip_prefix("LAPSED ") {
+            clients[0].must(&format!("SET {key_and_value} PX 1"));
+            clients[0].must("DEBUG SLEEP 0.003");
             continue;
         }
         let Some(other) = step.strip_prefix('@') else {

@@ -26,6 +26,15 @@ pub fn on_both(test: impl Fn(&Server)) {
     on_both_with(&[], test);
 }
 
+/// Like [`on_both_with`], for what has changed since Redis 7: beside Redis 8.8 and Valkey 9.1. For each that this machine
+/// lacks, it says that `name` is SKIPPED.
+pub fn on_newer_with(name: &str, args: &[&str], test: impl Fn(&Server)) {
+    for kind in [Kind::Slotcore].into_iter().chain(Kind::newer_peers(name)) {
+        println!("{kind:?}");
+        test(&Server::start(kind, args));
+    }
+}
+
 /// `on_both` with directives for both servers.
 pub fn on_both_with(args: &[&str], test: impl Fn(&Server)) {
     for kind in [Kind::Slotcore, Kind::Redis] {

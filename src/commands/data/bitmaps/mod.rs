@@ -13,7 +13,7 @@ use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Digits, StringValue};
+use crate::keyspace::{Digits, StringValue, ValueKind};
 use crate::resp::Args;
 
 /// A bit's place in a string that proto-max-bulk-len allows.
@@ -80,8 +80,14 @@ fn getbit(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     Ok(())
 }
 
-/// BITCOUNT key [start [end [BYTE | BIT]]]: how many bits are set. A key that is not there has none, whatever the arguments.
+/// BITCOUNT key [start [end [BYTE | BIT]]]: how many bits are set. A key that is not there has none.
 fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
+    if args.len() > 5 {
+        return Err(CommandError::Syntax);
+    }
+    let start = args.get(2).map_or(Ok(0), integer)?;
+    let end = args.get(3).map_or(Ok(-1), integer)?;
+    let unit = args.get(4).map_or(Ok(Unit::Byte), Unit::parse)?;
     let key = cx.key(&args[1]);
     let Some(value) = cx.keyspace.read(cx.db(), key) else {
         cx.reply.integer(0);
@@ -89,22 +95,9 @@ fn bitcount(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let mut digits = Digits::new();
     let bytes = string(value)?.as_bytes(&mut digits);
-    let count = match args.len() {
-        2 => bits::count_ones(bytes),
-        3..=5 => {
-            let (start, end) = (integer(&args[2])?, args.get(3).map_or(Ok(-1), integer)?);
-            // Looked at before the unit, which may then be anything.
-            let is_backwards = start < 0 && end < 0 && start > end;
-            if is_backwards {
-                0
-            } else {
-                let unit = args.get(4).map_or(Ok(Unit::Byte), Unit::parse)?;
-                let (first, last) = unit.range(start, end, bytes.len()).unwrap_or((1, 0));
-                bits::count_ones_between(bytes, first, last)
-            }
-        }
-        _ => return Err(CommandError::Syntax),
-    };
+    let is_backwards = start < 0 && end < 0 && start > end;
+    let range = unit.range(start, end, bytes.len()).filter(|_| !is_backwards);
+    let count = range.map_or(0, |(first, last)| bits::count_ones_between(bytes, first, last));
     cx.reply.integer(count as i64);
     Ok(())
 }
@@ -117,6 +110,12 @@ fn bitpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         1 => true,
         _ => return Err(CommandError::text_static("ERR The bit argument must be 1 or 0.")),
     };
+    if args.len() > 6 {
+        return Err(CommandError::Syntax);
+    }
+    let start = args.get(3).map_or(Ok(0), integer)?;
+    let unit = args.get(5).map_or(Ok(Unit::Byte), Unit::parse)?;
+    let end = args.get(4).map(integer).transpose()?;
     let key = cx.key(&args[1]);
     let Some(value) = cx.keyspace.read(cx.db(), key) else {
         cx.reply.integer(if wanted { -1 } else { 0 });
@@ -124,12 +123,6 @@ fn bitpos(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     };
     let mut digits = Digits::new();
     let bytes = string(value)?.as_bytes(&mut digits);
-    if args.len() > 6 {
-        return Err(CommandError::Syntax);
-    }
-    let start = args.get(3).map_or(Ok(0), integer)?;
-    let unit = args.get(5).map_or(Ok(Unit::Byte), Unit::parse)?;
-    let end = args.get(4).map(integer).transpose()?;
     let position = match unit.range(start, end.unwrap_or(-1), bytes.len()) {
         None => -1,
         Some((first, last)) => match bits::find_bit(bytes, wanted, first, last) {
@@ -218,6 +211,7 @@ fn bitop(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let removed = if length == 0 {
         entry.remove()
     } else {
+        entry.note_overwrite(ValueKind::String);
         entry.set_raw_shared(result.clone());
         entry.set_expiry(None);
         false

@@ -120,21 +120,28 @@ fn change_fields(
     match change {
         Change::Nothing => {}
         Change::Persist => {
-            cx.notify(NotifyFlags::HASH, "hpersist", name);
+            cx.notify_fields("hpersist", name, changed.iter().copied());
             journal_fields(cx, &[b"HPERSIST", name], changed.len(), &changed);
         }
         Change::Expire(expiry, _) => {
-            cx.notify(NotifyFlags::HASH, "hexpire", name);
+            cx.notify_fields("hexpire", name, changed.iter().copied());
             let mut time = Digits::new();
             journal_fields(cx, &[b"HPEXPIREAT", name, time.format(expiry.get()).as_bytes()], changed.len(), &changed);
         }
-        Change::ExpireNow(..) | Change::Delete => report_deleted(cx, name, &changed, is_emptied),
+        Change::ExpireNow(..) => report_expired(cx, name, &changed, is_emptied),
+        Change::Delete => report_deleted(cx, name, &changed, is_emptied),
     }
     Ok(())
 }
 
+/// Fields whose new expiry has passed count as expired, but subscribers hear of a deletion, as in Redis.
+fn report_expired(cx: &mut DataContext<'_>, name: &[u8], fields: &[&[u8]], is_emptied: bool) {
+    cx.keyspace.stats.expired_fields += fields.len() as u64;
+    report_deleted(cx, name, fields, is_emptied);
+}
+
 fn report_deleted(cx: &mut DataContext<'_>, name: &[u8], fields: &[&[u8]], is_emptied: bool) {
-    cx.notify(NotifyFlags::HASH, "hdel", name);
+    cx.notify_fields("hdel", name, fields.iter().copied());
     if is_emptied {
         cx.notify(NotifyFlags::GENERIC, "del", name);
     }
@@ -229,9 +236,9 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         && entry.collection::<Hash>()?.is_some_and(|hash| fields().any(|field| hash.expiry(field).is_some()));
     let count = words.len() / 2;
     let is_emptied = entry.commit(count as u64);
-    cx.notify(NotifyFlags::HASH, "hset", name);
+    cx.notify_fields("hset", name, fields());
     match lifetime {
-        _ if deletes => report_deleted(cx, name, &fields().collect::<Vec<_>>(), is_emptied),
+        _ if deletes => report_expired(cx, name, &fields().collect::<Vec<_>>(), is_emptied),
         // Replicas that do not know HSETEX stay connected as long as no field has an expiry.
         Lifetime::Keep if keeps_expiry => journal_fields(cx, &[b"HSETEX", name, b"KEEPTTL"], count, &words),
         Lifetime::Keep | Lifetime::Persist if cx.journals() => {
@@ -239,7 +246,7 @@ fn hsetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         }
         Lifetime::Keep | Lifetime::Persist => {}
         Lifetime::Until(expiry) => {
-            cx.notify(NotifyFlags::HASH, "hexpire", name);
+            cx.notify_fields("hexpire", name, fields());
             let mut time = Digits::new();
             journal_fields(cx, &[b"HSETEX", name, b"PXAT", time.format(expiry.get()).as_bytes()], count, &words);
         }

@@ -52,7 +52,7 @@ fn set_all(cx: &mut DataContext<'_>, args: &Args<'_>, command: &'static str) -> 
         true => set_pairs_among_expiring(&mut entry, args, limits)?,
     };
     entry.commit((args.len() - 2) as u64 / 2);
-    cx.notify(NotifyFlags::HASH, "hset", &args[1]);
+    cx.notify_fields("hset", &args[1], (2..args.len()).step_by(2).map(|at| &args[at]));
     Ok(added)
 }
 
@@ -89,7 +89,7 @@ fn hsetnx(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     entry.commit(u64::from(absent));
     cx.reply.integer(i64::from(absent));
     if absent {
-        cx.notify(NotifyFlags::HASH, "hset", &args[1]);
+        cx.notify_fields("hset", &args[1], [&args[2]]);
     }
     Ok(())
 }
@@ -174,10 +174,14 @@ fn hexists(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 
 /// HDEL key field [field ...]: how many were there.
 fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let key = cx.key(&args[1]);
+    let (key, names_fields) = (cx.key(&args[1]), cx.notifies_fields());
     let mut entry = cx.keyspace.write(cx.db(), key);
     entry.expire_fields(args.iter().skip(2));
-    let remove = |hash: &mut Hash| args.iter().skip(2).map(|field| u64::from(hash.remove(field))).sum::<u64>();
+    let mut named = Vec::new();
+    let mut remove = |hash: &mut Hash| {
+        let removed = args.iter().skip(2).filter(|field| hash.remove(field));
+        removed.inspect(|field| named.extend(names_fields.then_some(*field))).count() as u64
+    };
     let removed = match entry.collection_mut::<Hash>()? {
         Some(hash) if !hash.has_expiries() => remove(hash),
         _ => entry.edit_hash(remove).unwrap_or(0),
@@ -185,7 +189,7 @@ fn hdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let emptied = entry.commit(removed);
     cx.reply.integer(removed as i64);
     if removed > 0 {
-        cx.notify(NotifyFlags::HASH, "hdel", &args[1]);
+        cx.notify_fields("hdel", &args[1], named);
     }
     if emptied {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);

@@ -3,7 +3,6 @@
 use super::expiry::journal_fields;
 use super::limits;
 use crate::base::long_double::LongDouble;
-use crate::config::NotifyFlags;
 use crate::engine::arguments::integer;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
@@ -27,7 +26,7 @@ fn hincrby(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let after = before.checked_add(delta).ok_or(CommandError::IncrementOverflow)?;
     set(&mut entry, &args[2], Digits::new().format(after).as_bytes(), limits)?;
     cx.reply.integer(after);
-    cx.notify(NotifyFlags::HASH, "hincrby", &args[1]);
+    cx.notify_fields("hincrby", &args[1], [&args[2]]);
     Ok(())
 }
 
@@ -55,7 +54,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     set(&mut entry, &args[2], &text, limits)?;
     let has_expiry = entry.collection::<Hash>()?.is_some_and(|hash| hash.expiry(&args[2]).is_some());
     cx.reply.bulk(&text);
-    cx.notify(NotifyFlags::HASH, "hincrbyfloat", &args[1]);
+    cx.notify_fields("hincrbyfloat", &args[1], [&args[2]]);
     match has_expiry {
         true => journal_fields(cx, &[b"HSETEX", &args[1], b"KEEPTTL"], 1, &[&args[2], &text]),
         false => cx.journal_with(args, &[(0, b"HSET"), (3, &text)]),

@@ -1,6 +1,6 @@
 //! Searching a list: LPOS.
 
-use crate::engine::arguments::{integer, is_word};
+use crate::engine::arguments::{integer, is_word, negatable};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
@@ -68,13 +68,10 @@ impl Search {
 
 /// A rank: the first match is 1, the last one -1.
 fn rank(argument: &[u8]) -> Result<i64, CommandError> {
-    match integer(argument)? {
+    match negatable(argument)? {
         0 => Err(CommandError::text_static(
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start \
              from the end of the list",
-        )),
-        i64::MIN => Err(CommandError::text_static(
-            "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
         )),
         rank => Ok(rank),
     }

@@ -300,7 +300,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         name: "sinterstore",
         arity: Arity::AtLeast(3),
         flags: Flags::WRITE.and(Flags::DENYOOM),
-        keys: Keys::Into(1, Access::CHANGE),
+        keys: Keys::Into(1, Access::WRITE),
         group: Group::Set,
         since: "1.0.0",
         summary: "Stores the members that all of several sets have.",

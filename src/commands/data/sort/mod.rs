@@ -10,17 +10,16 @@ mod pattern;
 
 use std::cmp::Ordering;
 
-use options::Options;
+use options::{Options, Reach};
 use pattern::{Found, Pattern};
 
 use crate::base::number::parse_f64;
-use crate::base::slot::key_slot;
 use crate::config::NotifyFlags;
 use crate::engine::arguments::{is_word, text};
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::list::{DEFAULT_SETTING, End, Incoming, List};
+use crate::keyspace::list::{End, Incoming, List};
 use crate::keyspace::listpack::Digits;
 use crate::keyspace::sorted_set::SortedSet;
 use crate::keyspace::{Object, StringValue, Value, ValueKind};
@@ -36,27 +35,26 @@ fn sort_ro(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     run(cx, args, false)
 }
 
-/// Whether BY and GET name only keys in the slot of the sorted key. Valkey allows that in a cluster, so its stream and its
-/// files can have it.
-fn has_patterns_of_own_slot(args: &Args<'_>) -> bool {
-    let slot = key_slot(&args[1]);
-    let all_stay = |options: Options<'_>| options.by.iter().chain(&options.get).all(|pattern| pattern.stays_in(slot));
-    Options::parse(args, true, None).is_ok_and(all_stay)
-}
-
 fn run(cx: &mut DataContext<'_>, args: &Args<'_>, may_store: bool) -> CommandResult {
-    let ban = match cx.config.cluster_enabled {
-        true if cx.obeys() && has_patterns_of_own_slot(args) => None,
-        true => Some("in Cluster mode"),
-        false => (!cx.may_read_any_key(args)).then_some("due to insufficient ACL permissions"),
+    let reach = Reach {
+        only_slot: cx.config.cluster_enabled.then(|| cx.key(&args[1]).slot),
+        may_read_any_key: cx.may_read_any_key(args),
     };
-    let mut options = Options::parse(args, may_store, ban)?;
+    let mut options = Options::parse(args, may_store, reach)?;
     let (elements, wanted) = gather(cx, &args[1], &mut options)?;
     let order = if options.unsorted { Vec::new() } else { sorted(cx, &elements, &options, wanted.end)? };
     let chosen = wanted.map(|place| elements.get(order.get(place).copied().unwrap_or(place)));
     match options.store_at.map(|at| &args[at]) {
         None => reply(cx, chosen, &options.get),
-        Some(destination) => store(cx, chosen, &options.get, destination),
+        Some(destination) => {
+            let has_patterns = !options.get.is_empty() || options.by.is_some_and(|by| by.depends_on_element());
+            let changes_before = *cx.keyspace.dirty_mut();
+            store(cx, chosen, &options.get, destination);
+            if has_patterns && cx.config.cluster_enabled && cx.journals() && *cx.keyspace.dirty_mut() != changes_before
+            {
+                journal_stored(cx, destination);
+            }
+        }
     }
     Ok(())
 }
@@ -223,9 +221,9 @@ impl Weights<'_> {
 /// The numbers that elements, or the values that a pattern leads to, spell; 0 where there is no value.
 fn numbers(cx: &mut DataContext<'_>, elements: &Texts, by: Option<&Pattern<'_>>) -> Result<Vec<f64>, CommandError> {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
-    let mut all_spelled = true;
+    let (mut all_spelled, is_replayed) = (true, cx.obeys());
     let mut number = |text: &[u8]| {
-        let number = spelled(text);
+        let number = parse_f64(text).or_else(|| spelled(text).filter(|_| is_replayed));
         all_spelled &= number.is_some();
         number.unwrap_or(0.0)
     };
@@ -247,7 +245,8 @@ fn numbers(cx: &mut DataContext<'_>, elements: &Texts, by: Option<&Pattern<'_>>)
     }
 }
 
-/// A number as C's `strtod` reads it: after white space, up to a NUL. An empty text is 0.
+/// A number as C's `strtod` reads it: after white space, up to a NUL. An empty text is 0. Redis 7 sorts such texts,
+/// so its stream and older files can have a SORT of them.
 fn spelled(bytes: &[u8]) -> Option<f64> {
     let text = text(bytes);
     if text.is_empty() {
@@ -307,8 +306,7 @@ fn store<'e>(
 ) {
     let (db, mut name, mut digits) = (cx.db(), Vec::new(), Digits::new());
     let setting = cx.config.list_max_listpack_size;
-    // In nodes of the default size, whatever the setting: so does Redis, and it shows in the encoding later.
-    let mut list = List::large(DEFAULT_SETTING);
+    let mut list = List::large(setting);
     for element in chosen {
         if get.is_empty() {
             list.push(End::Back, Incoming::copied(element));
@@ -339,12 +337,28 @@ fn store<'e>(
     cx.reply.integer(count as i64);
 }
 
+/// Records the stored list in place of the request. Redis 7 refuses patterns in a cluster, and the target of a slot
+/// migration may not have the keys that they name yet.
+fn journal_stored(cx: &mut DataContext<'_>, destination: &[u8]) {
+    const ELEMENTS_PER_COMMAND: usize = 1024;
+    let mut elements = Texts::default();
+    if let Some(Value::Object(Object::List(list))) = cx.keyspace.glance(cx.db(), cx.key(destination)) {
+        let mut digits = Digits::new();
+        list.iter().for_each(|item| elements.push(item.as_bytes(&mut digits)));
+    }
+    cx.journal_as_removal(destination, true);
+    for first in (0..elements.len()).step_by(ELEMENTS_PER_COMMAND) {
+        let some = (first..elements.len()).take(ELEMENTS_PER_COMMAND).map(|index| elements.get(index));
+        cx.journal_as(&[&b"RPUSH"[..], destination].into_iter().chain(some).collect::<Vec<_>>());
+    }
+}
+
 // ---- rows ---------------------------------------------------------------------------------------------------------------
 
 /// The key that is sorted, and the one behind the last STORE, as the handler finds it. It stores nothing if an option is wrong.
 fn keys(args: &Args<'_>, found: &mut Vec<usize>) -> Result<(), CommandError> {
     found.push(1);
-    found.extend(match Options::parse(args, true, None) {
+    found.extend(match Options::parse(args, true, Reach::ANY_KEY) {
         Ok(options) => options.store_at,
         Err(_) => apparent_destination(args),
     });

@@ -3,9 +3,33 @@
 use std::ops::Range;
 
 use super::pattern::Pattern;
+use crate::base::slot::{Slot, slot_of_pattern};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::error::CommandError;
 use crate::resp::Args;
+
+/// Which keys the patterns of BY and GET may name.
+#[derive(Clone, Copy, Debug)]
+pub struct Reach {
+    /// In cluster mode, the slot of the sorted key.
+    pub only_slot: Option<Slot>,
+    pub may_read_any_key: bool,
+}
+
+impl Reach {
+    pub const ANY_KEY: Reach = Reach { only_slot: None, may_read_any_key: true };
+
+    fn check(self, pattern: &[u8], option: &str) -> Result<(), CommandError> {
+        let why = if self.only_slot.is_some_and(|slot| pattern != b"#" && slot_of_pattern(pattern) != Some(slot)) {
+            "in Cluster mode when keys formed by the pattern may be in different slots"
+        } else if !self.may_read_any_key {
+            "due to insufficient ACL permissions"
+        } else {
+            return Ok(());
+        };
+        Err(CommandError::formatted(format!("ERR {option} option of SORT denied {why}.")))
+    }
+}
 
 /// The options behind the key.
 #[derive(Debug)]
@@ -26,11 +50,11 @@ pub struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Reads them. `ban` says why patterns are refused: they would name keys of other slots, or keys that the user may not read.
+    /// Reads them, and refuses patterns that name keys out of `reach`.
     ///
     /// # Errors
     /// Of several mistakes, the first one's.
-    pub fn parse(args: &Args<'a>, may_store: bool, ban: Option<&str>) -> Result<Options<'a>, CommandError> {
+    pub fn parse(args: &Args<'a>, may_store: bool, reach: Reach) -> Result<Options<'a>, CommandError> {
         let mut options = Options {
             descending: false,
             alpha: false,
@@ -65,11 +89,11 @@ impl<'a> Options<'a> {
                     2
                 }
                 (Some(pattern), _) if is_word(word, "BY") => {
-                    options.sort_by(Pattern::new(pattern), ban)?;
+                    options.sort_by(pattern, reach)?;
                     2
                 }
                 (Some(pattern), _) if is_word(word, "GET") => {
-                    obey(ban, "GET")?;
+                    reach.check(pattern, "GET")?;
                     options.get.push(Pattern::new(pattern));
                     2
                 }
@@ -80,11 +104,12 @@ impl<'a> Options<'a> {
     }
 
     /// Once without `*`, the order stays, whatever BY comes behind it.
-    fn sort_by(&mut self, pattern: Pattern<'a>, ban: Option<&str>) -> Result<(), CommandError> {
+    fn sort_by(&mut self, text: &'a [u8], reach: Reach) -> Result<(), CommandError> {
+        let pattern = Pattern::new(text);
         if !pattern.depends_on_element() {
             self.unsorted = true;
         } else {
-            obey(ban, "BY")?;
+            reach.check(text, "BY")?;
         }
         self.by = Some(pattern);
         Ok(())
@@ -97,10 +122,6 @@ impl<'a> Options<'a> {
         let count = if self.limit.1 < 0 { len } else { within(self.limit.1) };
         start..start.saturating_add(count).min(len)
     }
-}
-
-fn obey(ban: Option<&str>, option: &str) -> Result<(), CommandError> {
-    ban.map_or(Ok(()), |why| Err(CommandError::formatted(format!("ERR {option} option of SORT denied {why}."))))
 }
 
 #[cfg(test)]
@@ -124,7 +145,7 @@ mod tests {
         ] {
             let args: ArgsBuf = format!("sort k {limit}").split_ascii_whitespace().collect();
             let args = args.as_args();
-            assert_eq!(Options::parse(&args, true, None).unwrap().range(5), expected, "{limit}");
+            assert_eq!(Options::parse(&args, true, Reach::ANY_KEY).unwrap().range(5), expected, "{limit}");
         }
     }
 
@@ -132,7 +153,7 @@ mod tests {
     fn a_constant_pattern_ends_the_sorting_for_good() {
         let args: ArgsBuf = "sort k by nosort by w_*".split(' ').collect();
         let args = args.as_args();
-        assert!(Options::parse(&args, true, None).unwrap().unsorted);
-        assert!(Options::parse(&args, true, Some("here")).is_err());
+        assert!(Options::parse(&args, true, Reach::ANY_KEY).unwrap().unsorted);
+        assert!(Options::parse(&args, true, Reach { may_read_any_key: false, ..Reach::ANY_KEY }).is_err());
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Redis reads patterns as C strings: `*` and `->` are looked for up to the first NUL.
 
-use crate::base::slot::{Slot, key_slot};
 use crate::engine::arguments::text;
 use crate::keyspace::listpack::{Digits, Element};
 use crate::keyspace::{Key, Keyspace, StringValue};
@@ -61,13 +60,6 @@ impl<'a> Pattern<'a> {
     /// Whether it has a `*`; `#` has none.
     pub fn depends_on_element(&self) -> bool {
         matches!(self, Pattern::Key { .. })
-    }
-
-    /// Whether all keys that it can name are in this slot: it names none, or has a hash tag before its `*`.
-    pub fn stays_in(&self, slot: Slot) -> bool {
-        let Pattern::Key { before, .. } = self else { return true };
-        let behind_brace = before.splitn(2, |byte| *byte == b'{').nth(1).unwrap_or_default();
-        memchr::memchr(b'}', behind_brace).is_some_and(|length| length > 0) && key_slot(before) == slot
     }
 
     /// The value for an element; `None` when there is none, or of another kind. `name` is room for the key.

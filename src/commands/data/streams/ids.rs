@@ -1,6 +1,6 @@
 //! Ids as clients write them: `ms-seq`, `ms` alone, `-` and `+`, `(` for an open end, `ms-*` for a sequence to be chosen.
 
-use crate::base::number::{parse_i64, parse_u64_lenient};
+use crate::base::number::parse_unsigned;
 use crate::engine::arguments::text;
 use crate::engine::error::CommandError;
 use crate::keyspace::stream::StreamId;
@@ -36,7 +36,7 @@ pub(super) fn any(argument: &[u8], missing_seq: u64) -> Result<StreamId, Command
 /// The text for what is no id.
 pub(super) fn strict(argument: &[u8], missing_seq: u64) -> Result<StreamId, CommandError> {
     let (ms, seq) = parts(argument)?;
-    let seq = seq.map_or(Some(missing_seq), part).ok_or(INVALID)?;
+    let seq = seq.map_or(Some(missing_seq), parse_unsigned).ok_or(INVALID)?;
     Ok(StreamId::new(ms, seq))
 }
 
@@ -81,17 +81,8 @@ fn parts(argument: &[u8]) -> Result<(u64, Option<&[u8]>), CommandError> {
     }
     let id = text(argument);
     let mut halves = id.splitn(2, |byte| *byte == b'-');
-    let ms = halves.next().and_then(part).ok_or(INVALID)?;
+    let ms = halves.next().and_then(parse_unsigned).ok_or(INVALID)?;
     Ok((ms, halves.next()))
-}
-
-/// One of the two numbers, as C's `strtoull` reads it, but for a plain negative one.
-fn part(digits: &[u8]) -> Option<u64> {
-    if let Some(number) = parse_i64(digits) {
-        return u64::try_from(number).ok();
-    }
-    let blanks = digits.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
-    parse_u64_lenient(&digits[blanks..])
 }
 
 #[cfg(test)]

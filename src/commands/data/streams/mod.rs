@@ -128,7 +128,7 @@ fn counting_lookup(
 ) -> CommandResult {
     let mut found = false;
     let result = handler(cx, args, &mut found);
-    cx.keyspace.stats.hits += u64::from(found);
-    cx.keyspace.stats.misses += u64::from(!found);
+    let key = cx.key(&args[1]);
+    cx.keyspace.count_read(cx.db(), key, found);
     result
 }

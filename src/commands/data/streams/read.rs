@@ -24,7 +24,6 @@ const CLAIM_RETRY_MS_MIN: i64 = 1000;
 /// XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...].
 fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let request = Request::parse(args, None)?;
-    request.may_wait(cx, args)?;
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
         let stream = cx.keyspace.read_as::<Stream>(db, key)?;
@@ -58,7 +57,6 @@ fn xread(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn xreadgroup(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let mut names = None;
     let request = Request::parse(args, Some(&mut names))?;
-    request.may_wait(cx, args)?;
     let (group, consumer) = names.ok_or(CommandError::text_static("ERR Missing GROUP option for XREADGROUP"))?;
     for (name, after) in request.streams(args) {
         let (db, key) = (cx.db(), cx.key(name));
@@ -154,14 +152,6 @@ impl Request {
     fn streams<'a>(&self, args: &Args<'a>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let keys = args.iter().skip(self.first_key).take(self.keys_count);
         keys.zip(args.iter().skip(self.first_key + self.keys_count))
-    }
-
-    /// Scripts do not even ask to wait.
-    fn may_wait(&self, cx: &DataContext<'_>, args: &Args<'_>) -> CommandResult {
-        if self.block.is_none() || !cx.is_in_script() {
-            return Ok(());
-        }
-        Err(CommandError::quoting("ERR ", &args[0], " command is not allowed with BLOCK option from scripts"))
     }
 
     fn wait(&self, args: &Args<'_>, timeout: Timeout, request: Option<ArgsBuf>) -> Wait {

@@ -18,7 +18,7 @@ use crate::engine::arguments::is_word;
 use crate::engine::context::DataContext;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
-use crate::keyspace::{Entry, KeyspaceStats, StringValue, Value};
+use crate::keyspace::{Disposal, Entry, StringValue, Value, ValueKind};
 use crate::resp::{Args, Reply};
 
 /// GET key.
@@ -45,7 +45,8 @@ fn access_of_set(args: &Args<'_>) -> Access {
 
 /// SET key value [NX | XX | IFEQ v | IFNE v | IFDEQ d | IFDNE d] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL].
 fn set(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    if args.len() > 3 {
+    const EVENTS: u32 = NotifyFlags::STRING | NotifyFlags::OVERWRITTEN | NotifyFlags::TYPE_CHANGED;
+    if args.len() > 3 || cx.config.notify_keyspace_events.has_any(EVENTS) {
         return set_with_options(cx, args);
     }
     let key = cx.key(&args[1]);
@@ -53,46 +54,58 @@ fn set(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     store(&mut entry, args, 2);
     entry.set_expiry(None);
     cx.reply.ok();
-    cx.notify(NotifyFlags::STRING, "set", &args[1]);
     Ok(())
 }
 
 fn set_with_options(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let options = Options::of_set(args)?;
-    let deadline = options.deadline(cx.keyspace.now(), "set")?;
+    let now = cx.keyspace.now();
+    let deadline = options.deadline(now, "set")?;
+    let has_passed = deadline.is_some_and(|deadline| deadline <= now && cx.removes_expired());
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let found = entry.exists();
     if options.get {
-        reply_old(&mut cx.reply, &entry)?;
+        reply_old(&mut cx.reply, &mut entry)?;
     }
-    let mut goes_on = if found { !options.nx } else { !options.xx };
+    let mut goes_on = if entry.exists() { !options.nx } else { !options.xx };
     if let Some((comparison, operand)) = options.condition {
         goes_on = goes_on && comparison.holds(entry.value(), operand)?;
     }
-    if goes_on {
-        store(&mut entry, args, 2);
-        if !options.keep_ttl {
-            entry.set_expiry(deadline);
-        }
+    match (options.get, goes_on) {
+        (true, _) => {}
+        (false, true) => cx.reply.ok(),
+        (false, false) => cx.reply.null(),
     }
-    if options.get {
-        count_lookup(&mut cx.keyspace.stats, found);
-    } else if goes_on {
-        cx.reply.ok();
-    } else {
-        cx.reply.null();
+    if !goes_on {
+        return Ok(());
     }
-    if goes_on {
-        cx.notify(NotifyFlags::STRING, "set", &args[1]);
+    if has_passed {
+        expire_at_once(cx, &args[1]);
+        return Ok(());
     }
-    if goes_on && deadline.is_some() {
+    replace(&mut entry, args, 2);
+    if !options.keep_ttl {
+        entry.set_expiry(deadline);
+    }
+    cx.notify(NotifyFlags::STRING, "set", &args[1]);
+    if deadline.is_some() {
         cx.notify(NotifyFlags::GENERIC, "expire", &args[1]);
     }
-    if goes_on && cx.journals() {
+    if cx.journals() {
         journal_set(cx, args, &options, deadline);
     }
     Ok(())
+}
+
+/// Ends a SET whose expiry has passed: the new value is never stored, and the old one is removed.
+#[cold]
+fn expire_at_once(cx: &mut DataContext<'_>, name: &[u8]) {
+    let (key, disposal) = (cx.key(name), cx.keyspace.lazy_free.expired);
+    cx.keyspace.stats.expired_keys += 1;
+    if cx.keyspace.remove(cx.db(), key, disposal) {
+        cx.notify(NotifyFlags::GENERIC, "del", name);
+        cx.journal_as_removal(name, disposal == Disposal::Background);
+    }
 }
 
 /// A SET that did something is recorded with the moment of its expiry, whatever form that had, and without GET and
@@ -150,7 +163,7 @@ fn psetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn set_until(cx: &mut DataContext<'_>, args: &Args<'_>, deadline: UnixMillis) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    store(&mut entry, args, 3);
+    replace(&mut entry, args, 3);
     entry.set_expiry(Some(deadline));
     cx.reply.ok();
     cx.notify(NotifyFlags::STRING, "set", &args[1]);
@@ -166,27 +179,15 @@ fn getex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let (now, removes_expired) = (cx.keyspace.now(), cx.removes_expired());
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let found = entry.exists();
-    reply_old(&mut cx.reply, &entry)?;
-    let (mut event, mut deadline) = (None, None);
-    if found {
-        match options.expiry {
-            None if options.persist => event = entry.set_expiry(None).then_some("persist"),
-            None => {}
-            Some((clause, argument)) => {
-                let moment = clause.deadline(argument, now, "getex")?;
-                deadline = Some(moment);
-                if clause.is_absolute() && moment <= now && removes_expired {
-                    entry.remove();
-                    event = Some("del");
-                } else {
-                    entry.set_expiry(Some(moment));
-                    event = Some("expire");
-                }
-            }
-        }
-    }
-    count_lookup(&mut cx.keyspace.stats, found);
+    // The time is checked only for a string that exists, and before anything is replied.
+    let is_string = entry.value().is_some_and(|value| value.string().is_ok());
+    let deadline = if is_string { options.deadline(now, "getex")? } else { None };
+    reply_old(&mut cx.reply, &mut entry)?;
+    let event = match deadline {
+        None => (options.persist && entry.set_expiry(None)).then_some("persist"),
+        Some(deadline) if deadline <= now && removes_expired => entry.remove().then_some("del"),
+        Some(_) => entry.set_expiry(deadline).then_some("expire"),
+    };
     let Some(event) = event else { return Ok(()) };
     cx.notify(NotifyFlags::GENERIC, event, &args[1]);
     match deadline {
@@ -204,10 +205,8 @@ fn getex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn getdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    reply_old(&mut cx.reply, &entry)?;
-    let found = entry.remove();
-    count_lookup(&mut cx.keyspace.stats, found);
-    if found {
+    reply_old(&mut cx.reply, &mut entry)?;
+    if entry.remove() {
         cx.notify(NotifyFlags::GENERIC, "del", &args[1]);
         cx.journal_as_removal(&args[1], false);
     }
@@ -218,11 +217,9 @@ fn getdel(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
 fn getset(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     let key = cx.key(&args[1]);
     let mut entry = cx.keyspace.write(cx.db(), key);
-    let found = entry.exists();
-    reply_old(&mut cx.reply, &entry)?;
-    store(&mut entry, args, 2);
+    reply_old(&mut cx.reply, &mut entry)?;
+    replace(&mut entry, args, 2);
     entry.set_expiry(None);
-    count_lookup(&mut cx.keyspace.stats, found);
     cx.notify(NotifyFlags::STRING, "set", &args[1]);
     cx.journal_with(args, &[(0, b"SET")]);
     Ok(())
@@ -284,7 +281,7 @@ fn msetex(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
         let name = &args[index];
         let key = cx.key(name);
         let mut entry = cx.keyspace.write(cx.db(), key);
-        store(&mut entry, args, index + 1);
+        replace(&mut entry, args, index + 1);
         if !options.keep_ttl {
             entry.set_expiry(deadline);
         }
@@ -305,10 +302,17 @@ fn check_pairs(args: &Args<'_>, command: &'static str) -> CommandResult {
 fn store_pairs(cx: &mut DataContext<'_>, args: &Args<'_>) {
     cx.for_each_key(args, 2, |cx, index, key| {
         let mut entry = cx.keyspace.write(cx.db(), key);
-        store(&mut entry, args, index + 1);
+        replace(&mut entry, args, index + 1);
         entry.set_expiry(None);
         cx.notify(NotifyFlags::STRING, "set", key.bytes);
     });
+}
+
+/// As [`store`], for a key that may have a value: notes that it is overwritten.
+#[inline]
+fn replace(entry: &mut Entry<'_>, args: &Args<'_>, value_at: usize) {
+    entry.note_overwrite(ValueKind::String);
+    store(entry, args, value_at);
 }
 
 /// Stores an argument as the value: as an integer when it is one, shared when it was received into a buffer of its own.
@@ -343,8 +347,9 @@ pub(super) fn string(value: Value<'_>) -> Result<StringValue<'_>, CommandError> 
     Ok(value.string()?)
 }
 
-/// The value at the write door as a bulk string, or null.
-fn reply_old(reply: &mut Reply<'_>, entry: &Entry<'_>) -> CommandResult {
+/// The value at the write door as a bulk string, or null. Counts as a read.
+fn reply_old(reply: &mut Reply<'_>, entry: &mut Entry<'_>) -> CommandResult {
+    entry.count_read();
     match entry.value() {
         Some(value) => reply_string(reply, value),
         None => {
@@ -352,12 +357,6 @@ fn reply_old(reply: &mut Reply<'_>, entry: &Entry<'_>) -> CommandResult {
             Ok(())
         }
     }
-}
-
-/// Commands that read through the write door count as readers all the same.
-pub(super) fn count_lookup(stats: &mut KeyspaceStats, found: bool) {
-    stats.hits += u64::from(found);
-    stats.misses += u64::from(!found);
 }
 
 pub const COMMANDS: &[CommandSpec] = &[

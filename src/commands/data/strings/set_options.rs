@@ -33,7 +33,7 @@ impl Clause {
     }
 
     /// The moment does not depend on when the command came.
-    pub fn is_absolute(self) -> bool {
+    fn is_absolute(self) -> bool {
         matches!(self, Clause::ExAt | Clause::PxAt)
     }
 

@@ -251,6 +251,7 @@ pub const FIELDS: &[Field] = &[
     // The allocator does not tell what it holds: as Redis does with such allocators, the process's memory stands for it.
     is(Memory, "allocator_active", |f| f.memory.resident_bytes.to_string()),
     is(Memory, "allocator_resident", |f| f.memory.resident_bytes.to_string()),
+    always(Memory, "allocator_muzzy", "0", "only jemalloc has pages in that state"),
     is(Memory, "total_system_memory", |f| f.memory.system_bytes.to_string()),
     is(Memory, "total_system_memory_human", |f| human(f.memory.system_bytes)),
     is(Memory, "used_memory_lua", |f| f.scripts.machine_bytes.to_string()),
@@ -678,12 +679,8 @@ fn cores(f: &Figures<'_>) -> Vec<String> {
 fn databases(f: &Figures<'_>) -> Vec<String> {
     let used = f.databases.iter().enumerate().filter(|(_, database)| database.keys > 0);
     used.map(|(db, DatabaseFigures { keys, volatile_keys, average_ttl_ms, expiring_hashes, .. })| {
-        let line = format!("db{db}:keys={keys},expires={volatile_keys},avg_ttl={average_ttl_ms}");
-        // Tools for Redis 7 expect three numbers, so the names of Redis 8 and Valkey 9 follow only if they are needed.
-        match expiring_hashes {
-            0 => line,
-            count => format!("{line},subexpiry={count},keys_with_volatile_items={count}"),
-        }
+        // Exporters drop a line with more than four fields, so Valkey's name for the last one cannot stand beside it.
+        format!("db{db}:keys={keys},expires={volatile_keys},avg_ttl={average_ttl_ms},subexpiry={expiring_hashes}")
     })
     .collect()
 }

@@ -289,7 +289,7 @@ impl ClientFigures {
         self.add(ClientFigures {
             count: 1,
             subscribers_count: u64::from(client.is_listening()),
-            watching_count: u64::from(client.watched_count > 0),
+            watching_count: u64::from(client.watched_keys.count() > 0),
             watched_keys_count: 0,
             import_bytes,
             export_bytes,

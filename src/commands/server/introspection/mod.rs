@@ -330,14 +330,14 @@ fn find_keys(args: &Args<'_>) -> Result<Vec<(usize, Access)>, CommandError> {
     let request = request.as_args();
     let command = table().find_request(&request).ok_or(CommandError::text_static("ERR Invalid command specified"))?;
     let spec = command.spec();
-    if key_specs(spec).is_empty() || spec.group == Group::Cluster {
+    if key_specs(spec).is_empty() || matches!(spec.group, Group::Cluster | Group::PubSub) {
         return Err(CommandError::text_static("ERR The command has no key arguments"));
     }
     if !spec.arity.accepts(request.len()) {
         return Err(CommandError::text_static("ERR Invalid number of arguments specified for command"));
     }
     let invalid = CommandError::text_static("ERR Invalid arguments specified for command");
-    if !counts_fit(spec, &request) {
+    if !counts_fit(spec, &request) && !spec.flags.has(Flags::NO_MANDATORY_KEYS) {
         return Err(invalid);
     }
     let indexes = match indexes_behind(spec, &request) {
@@ -350,10 +350,9 @@ fn find_keys(args: &Args<'_>) -> Result<Vec<(usize, Access)>, CommandError> {
     Ok(indexes.into_iter().map(|index| (index, access_at(spec, &request, index))).collect())
 }
 
-/// Are there as many keys as a `numkeys` says? What receives must have something to receive, though PFMERGE runs without.
+/// Are there as many keys as a `numkeys` says?
 fn counts_fit(spec: &CommandSpec, request: &Args<'_>) -> bool {
     match spec.keys {
-        Keys::Into(at, _) => request.len() > at + 1,
         Keys::Counted { count_at, .. } | Keys::IntoCounted { count_at, .. } => keys_count(request, count_at).is_some(),
         Keys::CountedPairs { count_at, .. } => {
             keys_count(request, count_at).is_some_and(|count| count_at + 2 * count <= request.len())

@@ -102,8 +102,7 @@ const KEYS: &[Row] = &[
     (2, "PERSIST <key>", Exact),
     (3, "{RENAME|RENAMENX} <key> <key>", Exact),
     (2, "COPY <key> <key> [REPLACE]", Exact),
-    // DB comes only once: 7.2 checks each index, 7.0 in a cluster only the last one.
-    (2, "COPY <key> <key> {DB <copy_db>|REPLACE DB <copy_db>|DB <copy_db> REPLACE}", Exact),
+    (2, "COPY <key> <key> [DB <db>|REPLACE]", Exact),
     // What is compressed, and how, is the server's own affair.
     (1, "DUMP <key>", SameType),
     (2, "RESTORE <key> 0 <payload> [REPLACE]", Exact),
@@ -116,8 +115,7 @@ const KEYS: &[Row] = &[
     (1, "SCAN <cursor> [MATCH <glob>|COUNT <bad_count>|TYPE string]", SameType),
     (2, "DBSIZE", Exact),
     (3, "OBJECT ENCODING <key>", Exact),
-    // Whether small integers are shared between keys is the server's own affair.
-    (1, "OBJECT REFCOUNT <key>", SameType),
+    (1, "OBJECT REFCOUNT <key>", Exact),
     (1, "OBJECT IDLETIME <key>", SameType),
     (1, "OBJECT FREQ <key>", Exact),
     (1, "OBJECT {HELP|<word>}", SameType),
@@ -385,10 +383,9 @@ impl Generator {
             _ => *compare,
         };
         // A damaged CLUSTER could drop slots, a damaged CLIENT kill the test's own connections, a damaged CONFIG list all.
-        // 7.0 runs the options of HELLO one by one and 7.2 all or none: more than one bad option shows that.
-        // 7.2 cuts an index of LSET to 32 bits and sets another element. RESTORE without ABSTTL would count from each server's now.
+        // Redis cuts an index of LSET to 32 bits and sets another element. RESTORE without ABSTTL would count from each server's now.
         const WHOLE: &[&[u8]] =
-            &[b"CLUSTER", b"CLIENT", b"CONFIG", b"SLOWLOG", b"LATENCY", b"MEMORY", b"HELLO", b"LSET", b"RESTORE"];
+            &[b"CLUSTER", b"CLIENT", b"CONFIG", b"SLOWLOG", b"LATENCY", b"MEMORY", b"LSET", b"RESTORE"];
         // And one of these could take different members on each side, ask for two billion, stop half-way, or wait.
         const RANDOM: &[&[u8]] = &[
             b"SPOP",
@@ -407,9 +404,8 @@ impl Generator {
             b"BLMOVE",
             b"BRPOPLPUSH",
         ];
-        // 7.0 creates consumers later, and a huge count of XAUTOCLAIM is a matter of the machine's memory.
-        const STREAMS: &[&[u8]] = &[b"XREADGROUP", b"XCLAIM", b"XAUTOCLAIM"];
-        let whole = [WHOLE, RANDOM, STREAMS].iter().any(|names| names.contains(&args[0].as_slice()));
+        // A huge count of XAUTOCLAIM is a matter of the machine's memory.
+        let whole = [WHOLE, RANDOM, &[b"XAUTOCLAIM"]].iter().any(|names| names.contains(&args[0].as_slice()));
         // Where a hash command has FIELDS, each peer refuses other spellings.
         let whole = whole || args.iter().any(|arg| arg == b"FIELDS");
         if !whole && self.random.chance(6) {
@@ -420,7 +416,6 @@ impl Generator {
         }
         let may_leave_expired = args.len() > 2 && args.iter().any(|arg| arg.to_ascii_uppercase().ends_with(b"AT"));
         let expired: Vec<Vec<u8>> = match args[0].to_ascii_uppercase().as_slice() {
-            b"SET" if may_leave_expired => vec![args[1].clone()],
             b"MSETEX" if may_leave_expired => args.iter().skip(2).step_by(2).cloned().collect(),
             _ => Vec::new(),
         };
@@ -601,9 +596,6 @@ impl Generator {
                 1 => "15".to_owned(),
                 _ => self.random.below(3).to_string(),
             },
-            // 7.2 refuses every other database of a cluster node while it reads the options, 7.0 after it has read them.
-            "<copy_db>" if self.cluster => self.random.pick(&["0", "0", "x", ""]).to_owned(),
-            "<copy_db>" => return self.word("<db>"),
             "<cursor>" => self.random.pick(&["x", "", "-1x", "1.5", "0"]).to_owned(),
             // Of `a`, of `12`, of nothing, and none.
             "<digest>" => {

@@ -4,7 +4,7 @@ use super::generate::Compare::{AnyOrder, Exact, SameType};
 use super::generate::{Request, Row};
 
 /// `<list>` is a key that mostly holds a list, `<elem>` an element that mostly occurs more than once, `<at>` an index
-/// that C's `int` holds: LSET of 7.2 cuts others off. `<only_list>` holds no other type: where SORT leaves the order
+/// that C's `int` holds: LSET of Redis cuts others off. `<only_list>` holds no other type: where SORT leaves the order
 /// as it is, each server has its own order for a set.
 pub const ROWS: &[Row] = &[
     (12, "{LPUSH|RPUSH} <list> <elem>+", Exact),

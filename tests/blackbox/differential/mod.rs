@@ -1,14 +1,16 @@
-//! The same random requests to slotcore and to redis-server, replies compared byte for byte.
+//! The same random requests to slotcore and to Redis 8.8, replies compared byte for byte. Without that server, the tests
+//! say SKIPPED.
 //!
 //! `SLOTCORE_DIFF_COMMANDS` requests (default 40000, half of them to standalone nodes and half to one-node clusters) from
 //! seed `SLOTCORE_DIFF_SEED`, or from a fresh one that the run prints. A difference prints the seed, the index, the
-//! requests that touched the key before it and both replies; the same seed repeats the run. `newer` does the same beside
-//! Redis 8 and Valkey 9.
+//! requests that touched the key before it and both replies; the same seed repeats the run. `newer` does the same for
+//! the commands that Redis 8 and Valkey 9 have added. `known` has the differences that are allowed.
 
 mod bits;
 mod generate;
 mod geo;
 mod hashes;
+mod known;
 mod lists;
 mod newer;
 pub mod requests;
@@ -22,7 +24,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use generate::{Compare, Generator, Request};
+use generate::{Compare, Generator, Request, Row};
 use transactions::Queue;
 
 use crate::cluster_one_node::own_all_slots;
@@ -41,139 +43,18 @@ const HISTORY: usize = 20_000;
 /// If a batch takes longer, the machine has stalled, and the servers have seen it at different times.
 const STALL: Duration = Duration::from_secs(1);
 
-/// Where Redis 7.0, which the test runs, and Redis 7.2, the contract, answer differently.
-struct Known {
-    command: &'static str,
-    redis_70: &'static str,
-    redis_72: &'static str,
-    reason: &'static str,
-}
-
-const KNOWN: &[Known] = &[
-    Known {
-        command: "COPY",
-        redis_70: "-ERR Copying to another database is not allowed in cluster mode",
-        redis_72: "-ERR DB index is out of range",
-        reason: "7.2 checks the index first, and a cluster node has one database",
-    },
-    Known {
-        command: "COPY",
-        redis_70: "-ERR value is not an integer or out of range",
-        redis_72: "-ERR DB index is out of range",
-        reason: "7.2 checks each index as it reads it, 7.0 only the last one",
-    },
-    Known {
-        command: "EXPIRETIME",
-        redis_70: ":9223372036854776",
-        redis_72: ":",
-        reason: "rounding the last representable millisecond overflows, and what comes out depends on the compiler",
-    },
-    Known {
-        command: "COMMAND",
-        redis_70: "-ERR wrong number of arguments for 'command|getkeysandflags' command",
-        redis_72: "-ERR Invalid ",
-        reason: "7.0 wants one argument more than there must be",
-    },
-    Known {
-        command: "COMMAND",
-        redis_70: "-ERR wrong number of arguments for 'command|getkeys' command",
-        redis_72: "-ERR ",
-        reason: "since 7.2 a command without arguments may be asked about, and the answer depends on it",
-    },
-    Known {
-        command: "LPOS",
-        redis_70: "nil",
-        redis_72: "-ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
-        reason: "7.2 refuses the rank that has no opposite",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'quicklist'",
-        redis_72: "'listpack'",
-        reason: "7.2 keeps small lists in one listpack",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'hashtable'",
-        redis_72: "'listpack'",
-        reason: "7.2 keeps small sets of any strings in one listpack",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'listpack'",
-        redis_72: "'hashtable'",
-        reason: "7.2 looks at how many fields are set at once before it chooses",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'intset'",
-        redis_72: "'listpack'",
-        reason: "7.2 looks at how many members are added at once before it chooses",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'intset'",
-        redis_72: "'hashtable'",
-        reason: "7.2 looks at how many members are added at once before it chooses",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'hashtable'",
-        redis_72: "'intset'",
-        reason: "7.2 makes an intset of the integers that SINTERSTORE finds",
-    },
-    Known {
-        command: "CONFIG",
-        redis_70: "-ERR Unknown option or number of arguments for CONFIG SET - 'set-max-listpack",
-        redis_72: "+OK",
-        reason: "7.0 has no sets in listpacks",
-    },
-    Known {
-        command: "OBJECT",
-        redis_70: "'listpack'",
-        redis_72: "'skiplist'",
-        reason: "7.2 looks at how many members are added at once before it chooses",
-    },
-    Known {
-        command: "ZRANK",
-        redis_70: "-ERR wrong number of arguments for 'zrank' command",
-        redis_72: "",
-        reason: "WITHSCORE is new in 7.2",
-    },
-    Known {
-        command: "ZREVRANK",
-        redis_70: "-ERR wrong number of arguments for 'zrevrank' command",
-        redis_72: "",
-        reason: "WITHSCORE is new in 7.2",
-    },
-    Known {
-        command: "XADD",
-        redis_70: "-ERR Elements are too large to be stored",
-        redis_72: "-ERR The ID specified in XADD is equal or smaller than the target stream top item",
-        reason: "7.0 has another error's text where a sequence number would run over",
-    },
-    Known {
-        command: "XREAD",
-        redis_70: "-ERR Unbalanced XREAD list of streams",
-        redis_72: "-ERR Unbalanced 'xread' list of streams",
-        reason: "7.2 names the command as it was called",
-    },
-    Known {
-        command: "XSETID",
-        redis_70: "-ERR The ID specified in XSETID is smaller than the target stream top item",
-        redis_72: "-ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-        reason: "7.2 looks at the greatest deleted id first",
-    },
-];
-
 #[test]
 fn standalone_replies_are_those_of_redis() {
-    run(Kind::Redis, false, COMMANDS_DEFAULT);
+    if Kind::Redis8.is_there("standalone_replies_are_those_of_redis") {
+        run(Kind::Redis8, false, &[], COMMANDS_DEFAULT);
+    }
 }
 
 #[test]
 fn one_node_cluster_replies_are_those_of_redis() {
-    run(Kind::Redis, true, COMMANDS_DEFAULT);
+    if Kind::Redis8.is_there("one_node_cluster_replies_are_those_of_redis") {
+        run(Kind::Redis8, true, &[], COMMANDS_DEFAULT);
+    }
 }
 
 /// One server under comparison with its connections.
@@ -227,7 +108,8 @@ struct Run {
     has_stalled: bool,
 }
 
-fn run(peer: Kind, cluster: bool, commands_default: u64) {
+/// Compares requests of these `families`. Without any, it takes all that Redis 7.2 had, and transactions of them.
+fn run(peer: Kind, cluster: bool, families: &'static [&'static [Row]], commands_default: u64) {
     let seed = seed();
     let commands = number_from_env("SLOTCORE_DIFF_COMMANDS", commands_default) / 2;
     println!("SLOTCORE_DIFF_SEED={seed} SLOTCORE_DIFF_COMMANDS={}, cluster: {cluster}", commands * 2);
@@ -238,8 +120,8 @@ fn run(peer: Kind, cluster: bool, commands_default: u64) {
         &["--stream-node-max-entries", "4"]
     };
     let mut generator = Generator::new(seed, cluster);
-    generator.families = newer::families(peer);
-    if peer == Kind::Redis8 {
+    generator.families = families;
+    if peer == Kind::Redis8 && !families.is_empty() {
         generator.stream_ms = streams::AHEAD_MS;
     }
     let mut run = Run {
@@ -266,14 +148,14 @@ fn run(peer: Kind, cluster: bool, commands_default: u64) {
             phase_end = index + PHASE_REQUESTS;
         }
         let connection = generator.random().index(CONNECTIONS);
-        let steps = if peer == Kind::Redis && generator.random().chance(TRANSACTIONS_PERCENT) {
+        let steps = if families.is_empty() && generator.random().chance(TRANSACTIONS_PERCENT) {
             transactions::steps(&mut generator, CONNECTIONS)
         } else {
             let len = 1 + generator.random().below(PIPELINE_MAX);
-            let requests = (0..len).flat_map(|_| generator.next());
-            vec![(connection, requests.filter(|request| newer::is_comparable(peer, cluster, &request.args)).collect())]
+            vec![(connection, (0..len).flat_map(|_| generator.next()).collect())]
         };
-        for (connection, batch) in steps {
+        for (connection, mut batch) in steps {
+            batch.retain(|request| known::is_comparable(peer, cluster, &request.args));
             let mut parts = batch.chunk_by(|one, next| !has_to_be_alone(one) && !has_to_be_alone(next));
             is_same = parts.all(|part| {
                 index += part.len() as u64;
@@ -319,7 +201,7 @@ fn seed() -> u64 {
     }
 }
 
-/// 7.2 leaves out the reply to a failed AUTH as long as replies before it have not been sent; and here a setting holds on
+/// Redis leaves out the reply to a failed AUTH as long as replies before it have not been sent; and here a setting holds on
 /// all cores once its reply is there, not earlier.
 fn has_to_be_alone(request: &Request) -> bool {
     let words: [&[u8]; 2] = [b"AUTH", b"CONFIG"];
@@ -381,8 +263,7 @@ impl Run {
             }
             if our.raw != their.raw
                 && !self.is_alike(our, their, request.compare)
-                && !is_known(&request.args, our, their)
-                && !newer::is_known(self.theirs.server.kind, &request.args, our, their)
+                && !known::is_known(self.theirs.server.kind, &request.args, our, their)
             {
                 self.report(at, connection, &request.args, our, their);
                 return false;
@@ -409,7 +290,8 @@ impl Run {
         theirs: &[Value],
     ) -> bool {
         for (queued, (our, their)) in executed.iter().zip(ours.iter().zip(theirs)) {
-            if our != their && !self.is_alike(our, their, queued.compare) && !is_known(&queued.args, our, their) {
+            let is_known = || known::is_known(self.theirs.server.kind, &queued.args, our, their);
+            if our != their && !self.is_alike(our, their, queued.compare) && !is_known() {
                 let lines: Vec<String> = executed.iter().map(|request| shown(&request.args)).collect();
                 eprintln!("in a transaction of\n  {}", lines.join("\n  "));
                 self.report(at, connection, &queued.args, our, their);
@@ -569,9 +451,10 @@ fn sorted(value: &Value) -> String {
     format!("[{}]", texts.join(","))
 }
 
-/// HELLO's reply with the two values left out that belong to one server and one connection.
+/// HELLO's reply with the values left out that belong to one server and one connection.
 fn without_identity(reply: &Value) -> Value {
-    let own = |name: &Value| matches!(name, Value::Bulk(name) if name == b"version" || name == b"id");
+    let own =
+        |name: &Value| matches!(name, Value::Bulk(name) if [&b"version"[..], b"id", b"modules"].contains(&&name[..]));
     match reply {
         Value::Map(pairs) => Value::Map(
             pairs
@@ -589,72 +472,6 @@ fn without_identity(reply: &Value) -> Value {
             Value::Array(items)
         }
         other => other.clone(),
-    }
-}
-
-fn is_known(args: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
-    let name = args[0].to_ascii_uppercase();
-    if (name.starts_with(b"Z") || name.starts_with(b"GEO")) && same_numbers(ours, theirs) {
-        return true;
-    }
-    // Only Valkey takes a start without an end.
-    if name == b"BITCOUNT" && args.len() == 3 && *theirs == Value::Error("ERR syntax error".to_owned()) {
-        return true;
-    }
-    // A set, which may be of another encoding, in the order in which it is kept.
-    let sorted = |items: &[Value]| {
-        let mut items: Vec<String> = items.iter().map(Value::to_string).collect();
-        items.sort();
-        items
-    };
-    if let (b"SORT" | b"SORT_RO", Value::Array(ours), Value::Array(theirs)) = (name.as_slice(), ours, theirs)
-        && args.iter().any(|arg| arg.eq_ignore_ascii_case(b"nosort"))
-        && sorted(ours) == sorted(theirs)
-    {
-        return true;
-    }
-    // In any order, and with scores written otherwise.
-    if name == b"ZRANDMEMBER" && same_numbers(&by_member(ours), &by_member(theirs)) {
-        return true;
-    }
-    // What comes after a watched key was touched is not queued, so that its slots do not count. Here that is known to the
-    // core of the watched key alone: the transaction does not run either.
-    let has_not_run = theirs.is_nil() || matches!(theirs, Value::Error(text) if text.starts_with("EXECABORT "));
-    if name == b"EXEC" && has_not_run && matches!(ours, Value::Error(text) if text.starts_with("CROSSSLOT ")) {
-        return true;
-    }
-    let (ours, theirs) = (ours.to_string(), theirs.to_string());
-    let known = KNOWN.iter().find(|known| {
-        args[0].eq_ignore_ascii_case(known.command.as_bytes())
-            && ours.starts_with(known.redis_72)
-            && theirs.starts_with(known.redis_70)
-    });
-    known.is_some_and(|known| !known.reason.is_empty())
-}
-
-/// Members with their scores, in the order of the members; anything else as it is.
-fn by_member(reply: &Value) -> Value {
-    let Value::Array(items) = reply else { return reply.clone() };
-    let mut pairs: Vec<Vec<Value>> = items.chunks(2).map(<[Value]>::to_vec).collect();
-    if items.iter().all(|item| matches!(item, Value::Array(_))) {
-        pairs = items.chunks(1).map(<[Value]>::to_vec).collect();
-    }
-    pairs.sort_by_key(|pair| pair.first().map(Value::to_string));
-    Value::Array(pairs.concat())
-}
-
-/// Whether replies differ only in how doubles are written: 7.2 writes the shortest form, 7.0 up to 17 digits.
-fn same_numbers(ours: &Value, theirs: &Value) -> bool {
-    let number = |value: &Value| match value {
-        Value::Double(text) => text.parse::<f64>().ok(),
-        Value::Bulk(bytes) => str::from_utf8(bytes).ok()?.parse().ok(),
-        _ => None,
-    };
-    match (ours, theirs) {
-        (Value::Array(ours), Value::Array(theirs)) => {
-            ours.len() == theirs.len() && ours.iter().zip(theirs).all(|(our, their)| same_numbers(our, their))
-        }
-        _ => ours == theirs || (number(ours).is_some() && number(ours) == number(theirs)),
     }
 }
 

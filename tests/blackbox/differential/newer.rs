@@ -7,7 +7,7 @@ use super::bits::BITS;
 use super::generate::Compare::{AnyOrder, Claimed, Close, Exact};
 use super::generate::{Row, STRINGS};
 use super::{hashes, run, streams};
-use crate::support::{Kind, Value};
+use crate::support::Kind;
 
 const COMMANDS_DEFAULT: u64 = 6000;
 
@@ -87,34 +87,6 @@ const OF_VALKEY: &[Row] = &[
     (1, "GEOSEARCHSTORE <geo> <geo> BYPOLYGON 4 <vertex> <vertex> <vertex> <vertex>", Exact),
 ];
 
-/// Where a peer answers otherwise than Redis 7.2, or than the other peer: the commands, how the peer's reply begins, how
-/// ours begins, and why. None of these requests changes data.
-const KNOWN: &[(&str, &str, &str, &str)] = &[
-    ("BITCOUNT BITPOS GETEX", "-ERR ", "", "since 7.2 the peers check the arguments before they look for the key"),
-    ("MSETEX", "-ERR invalid numkeys value or", "-ERR invalid numkeys value", "we give Redis's text"),
-    ("MSETEX", "-ERR syntax error", "-ERR wrong number of key-value pairs", "we give Redis's text"),
-    ("MSETEX", "-ERR ", "-CROSSSLOT ", "the servers find other keys if the count is wrong"),
-    ("MSETEX", "-CROSSSLOT ", "-ERR ", "the servers find other keys if the count is wrong"),
-    ("GEOSEARCH GEOSEARCHSTORE", "-ERR exactly one of BYRADIUS, ", "-ERR exactly one of BY", "we give Redis's text"),
-    ("HSCAN", "-ERR invalid cursor", "", "as in Redis 7.2, an empty cursor counts as 0"),
-    ("XREAD", "-ERR Unbalanced 'xread' ", "-ERR Unbalanced 'xread' ", "we give Redis's text, which names `+`"),
-    ("XREAD XREADGROUP", "-CROSSSLOT ", "-ERR Unbalanced ", "Redis 8 also finds keys in an unbalanced list"),
-    ("OBJECT", "'", "'", "each server has its own limits for encodings"),
-];
-
-/// Fields of XINFO STREAM that we leave out while they have these values, as docs/streams.md says.
-const UNUSED_STATE: &[(&str, i64)] = &[
-    ("idmp-duration", 100),
-    ("idmp-maxsize", 100),
-    ("pids-tracked", 0),
-    ("iids-tracked", 0),
-    ("iids-added", 0),
-    ("iids-duplicates", 0),
-    ("nacked-count", 0),
-];
-
-const DIFFERING_FIELDS: &[&str] = &["max-deleted-entry-id", "radix-tree-keys", "pids-tracked"];
-
 #[test]
 fn newer_commands_answer_as_in_redis_8() {
     compare_with(Kind::Redis8, "newer_commands_answer_as_in_redis_8");
@@ -127,13 +99,13 @@ fn newer_commands_answer_as_in_valkey() {
 
 fn compare_with(peer: Kind, test: &str) {
     if peer.is_there(test) {
-        run(peer, false, COMMANDS_DEFAULT);
-        run(peer, true, COMMANDS_DEFAULT);
+        run(peer, false, families(peer), COMMANDS_DEFAULT);
+        run(peer, true, families(peer), COMMANDS_DEFAULT);
     }
 }
 
-/// The families of requests for a peer, each as often as it should be drawn. Empty for Redis 7.
-pub fn families(peer: Kind) -> &'static [&'static [Row]] {
+/// The families of requests for a peer, each as often as it should be drawn.
+fn families(peer: Kind) -> &'static [&'static [Row]] {
     match peer {
         Kind::Redis8 => &[
             STRINGS,
@@ -154,71 +126,4 @@ pub fn families(peer: Kind) -> &'static [&'static [Row]] {
         }
         Kind::Redis | Kind::Slotcore => &[],
     }
-}
-
-/// False for a request that is left out. After most of them, the servers would have different data.
-pub fn is_comparable(peer: Kind, cluster: bool, args: &[Vec<u8>]) -> bool {
-    let name = args[0].to_ascii_uppercase();
-    let after = |word: &[u8]| args.iter().position(|arg| arg == word).map_or(&[][..], |at| &args[at + 1..]);
-    let has = |args: &[Vec<u8>], words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word.as_bytes()));
-    let number = |arg: &Vec<u8>| str::from_utf8(arg).ok()?.parse::<f64>().ok();
-    match (peer, name.as_slice()) {
-        (Kind::Redis, _) => true,
-        // These have nothing new, but since 7.2 the peers find the key of a PFMERGE without sources.
-        (_, b"COMMAND" | [b'P', b'F', ..]) => false,
-        // Redis 8.8 sends two replies if the digest has a wrong length.
-        (Kind::Redis8, b"SET") if has(args, &["GET"]) => {
-            args.windows(2).all(|pair| !pair[0].starts_with(b"IFD") || pair[1].len() == 16)
-        }
-        // What `~` removes depends on the nodes, and Redis 8.8 goes on filling one that trimming has emptied.
-        // With MAXLEN and ACKED, it stops at the end of a node.
-        (Kind::Redis8, b"XADD" | b"XTRIM") => {
-            let depends_on_nodes = has(args, &["~"]) || has(args, &["MAXLEN"]) && has(args, &["ACKED"]);
-            !depends_on_nodes
-        }
-        // Valkey 9.1 sets keys of different slots.
-        (Kind::Valkey, b"MSETEX") if cluster => {
-            let count = args.get(1).and_then(number).unwrap_or(0.0) as usize;
-            args.iter()
-                .skip(2)
-                .step_by(2)
-                .take(count)
-                .all(|key| key.starts_with(b"{t") && key.get(..4) == args[2].get(..4))
-        }
-        // Only Redis lets these follow IFEQ.
-        (Kind::Valkey, b"SET") => !has(after(b"IFEQ"), &["NX", "XX", "IFEQ"]),
-        // Valkey reads no hexadecimal scores and positions, and can miss members of a huge polygon.
-        (Kind::Valkey, b"ZADD" | b"GEOADD" | b"GEOSEARCH" | b"GEOSEARCHSTORE") => {
-            let vertices = after(b"BYPOLYGON").iter().skip(1).take_while(|arg| *arg != b"COUNT");
-            !has(args, &["0x10"]) && vertices.filter_map(number).all(|degrees| (10.0..44.0).contains(&degrees))
-        }
-        _ => true,
-    }
-}
-
-pub fn is_known(peer: Kind, args: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
-    if peer == Kind::Redis8 && args[0].eq_ignore_ascii_case(b"XINFO") {
-        let [ours, theirs] = [ours, theirs].map(|reply| without_unused_state(&streams::without_times(reply)));
-        return ours == theirs;
-    }
-    let (ours, theirs) = (ours.to_string(), theirs.to_string());
-    let is_command = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
-    peer != Kind::Redis
-        && KNOWN.iter().any(|(commands, their_start, our_start, _)| {
-            commands.split(' ').any(is_command) && theirs.starts_with(their_start) && ours.starts_with(our_start)
-        })
-}
-
-/// XINFO's reply without [`UNUSED_STATE`] and more differences of docs/streams.md: only slotcore's `ACKED` raises the
-/// greatest deleted id, and only Redis keeps emptied nodes and producers without an id.
-fn without_unused_state(reply: &Value) -> Value {
-    let Value::Array(items) = reply else { return reply.clone() };
-    let is_unused = |pair: &[Value]| match pair {
-        [Value::Bulk(name), _] if DIFFERING_FIELDS.iter().any(|field| field.as_bytes() == name) => true,
-        [Value::Bulk(name), Value::Integer(value)] => {
-            UNUSED_STATE.iter().any(|unused| (unused.0.as_bytes(), unused.1) == (name, *value))
-        }
-        _ => false,
-    };
-    Value::Array(items.chunks(2).filter(|pair| !is_unused(pair)).flatten().map(without_unused_state).collect())
 }

@@ -15,8 +15,7 @@ pub const ROWS: &[Row] = &[
     (5, "XTRIM <stream> {MAXLEN|MAXLEN =|MAXLEN ~} <few> [LIMIT <few>]", Exact),
     (3, "XTRIM <stream> {MINID|MINID =|MINID ~} <id> [LIMIT <few>]", Exact),
     (6, "XDEL <stream> <id> <id> <id>", Exact),
-    // 7.0 lets an empty stream's last id go below one that was deleted.
-    (2, "XSETID <stream> <ahead> [ENTRIESADDED <few>|MAXDELETEDID <id>]", Exact),
+    (2, "XSETID <stream> {<ahead>|<id>} [ENTRIESADDED <few>|MAXDELETEDID <id>]", Exact),
     (3, "XLEN <stream>", Exact),
     (5, "{XRANGE|XREVRANGE} <stream> <end> <end> [COUNT <few>]", Exact),
     (3, "XRANGE <stream> - <max> [COUNT <few>]", Exact),
@@ -100,10 +99,10 @@ pub fn words(token: &str, random: &mut Random, last_ms: &mut u64) -> Option<Vec<
             5 => format!("({}", near(random)),
             _ => near(random),
         },
-        // 7.0 does not read from `+`.
+        // `newer` reads from `+`.
         "<after>" if random.chance(95) => near(random),
         "<after>" => random.pick(EDGE_IDS).replace('+', "-"),
-        // 7.0 lets the greatest count wrap around.
+        // Redis lets the greatest count wrap around.
         "<deliveries>" => random.pick(&["0", "1", "7", "-1", "x", "9223372036854775808"]).to_owned(),
         "<max>" => "+".to_owned(),
         "<few>" if random.chance(90) => random.below(12).to_string(),
@@ -138,8 +137,7 @@ fn entry(random: &mut Random) -> Vec<Vec<u8>> {
     }
 }
 
-/// What is sent before a request. 7.0 creates a consumer only when there is something for it, and `*` must not take its
-/// id from the clock.
+/// What is sent before a request. `*` must not take its id from the clock.
 pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
     let is = |name: &[u8]| args[0].eq_ignore_ascii_case(name);
     if is(b"XADD") && args.iter().any(|arg| arg.starts_with(b"IDMP")) {
@@ -147,23 +145,11 @@ pub fn before(args: &[Vec<u8>]) -> Vec<Request> {
         let words: [&[u8]; 5] = [b"XADD", &args[1], id.as_bytes(), b"f", b"first"];
         return vec![Request { args: words.map(<[u8]>::to_vec).to_vec(), compare: Compare::Exact }];
     }
-    let (keys, names) = if is(b"XREADGROUP") {
-        let first = args.iter().position(|arg| arg == b"STREAMS").map_or(args.len(), |streams| streams + 1);
-        (&args[first..first + (args.len() - first) / 2], &args[2..4])
-    } else if is(b"XCLAIM") || is(b"XAUTOCLAIM") {
-        (&args[1..2], &args[2..4])
-    } else {
-        return Vec::new();
-    };
-    let create = |key: &Vec<u8>| {
-        let words: [&[u8]; 5] = [b"XGROUP", b"CREATECONSUMER", key, &names[0], &names[1]];
-        Request { args: words.map(<[u8]>::to_vec).to_vec(), compare: Compare::Exact }
-    };
-    keys.iter().map(create).collect()
+    Vec::new()
 }
 
-/// Fields of XINFO that are left out: times, what 7.0 does not tell, and how a radix tree has split. Also what
-/// 7.0 counts wrongly after XDEL and XTRIM, which `journal::groups` compares with Valkey.
+/// Fields of XINFO that are left out: times, and how a radix tree has split. Also the counts in which
+/// Redis and Valkey differ, which `journal::groups` compares with Valkey.
 const OWN_FIELDS: &[&[u8]] =
     &[b"idle", b"inactive", b"seen-time", b"active-time", b"radix-tree-nodes", b"entries-read", b"lag"];
 

@@ -4,9 +4,6 @@ use super::generate::{Generator, Request};
 use super::has_to_be_alone;
 use crate::support::Value;
 
-/// What 7.0 refuses with arguments that 7.2 takes: it would abort the transaction.
-const NARROWER_IN_70: &[&[u8]] = &[b"COMMAND", b"ZRANK", b"ZREVRANK"];
-
 /// A batch and the connection that it goes over.
 pub type Step = (usize, Vec<Request>);
 
@@ -67,9 +64,8 @@ fn block(generator: &mut Generator) -> Vec<Request> {
 /// Up to `most` requests of any family.
 fn some(generator: &mut Generator, most: u64) -> Vec<Request> {
     let count = generator.random().below(most + 1);
-    let is_narrower = |request: &Request| NARROWER_IN_70.iter().any(|name| request.args[0].eq_ignore_ascii_case(name));
     let all = (0..count).flat_map(|_| generator.next());
-    all.filter(|request| !has_to_be_alone(request) && !is_narrower(request)).collect()
+    all.filter(|request| !has_to_be_alone(request)).collect()
 }
 
 /// Requests of a connection that have been queued, with how to compare what EXEC answers for each.

@@ -1,20 +1,19 @@
-//! Clients that wait, beside redis-server: a schedule that is the same on both sides.
+//! Clients that wait, beside Redis 8.8: a schedule that is the same on both sides.
 //!
 //! In each round some connections send commands that wait without a limit, and others bring, take away and rename keys. After every
 //! step the test goes on only when each server says that as many clients are blocked as have no reply yet; then all
 //! replies are compared, those of the step and those that came to waiting clients. A round ends with CLIENT UNBLOCK for
 //! who still waits.
-//!
-//! 7.0 serves in another way than 7.2: with it as the peer only waits for a single key are compared.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::generate::Compare::StreamTimes;
 use super::generate::{Generator, Request};
-use super::{Side, cut, is_known, same, seed, shown};
+use super::known::is_known;
+use super::{Side, cut, same, seed, shown};
 use crate::support::client::encode;
-use crate::support::{Reply, Server, number_from_env};
+use crate::support::{Kind, Reply, Server, number_from_env};
 
 /// Connections: 0 looks, then come those that act, then those that wait.
 const ACTORS: std::ops::Range<usize> = 1..3;
@@ -37,14 +36,6 @@ const WAITS: &[&str] = &[
     "XREAD BLOCK 0 STREAMS <s> 30-0",
     "XREADGROUP GROUP g {c|d} BLOCK 0 STREAMS <s> >",
     "XREADGROUP GROUP g c BLOCK 0 NOACK COUNT 1 STREAMS <s> <s> > >",
-];
-
-/// Those that 7.0 serves as 7.2 does: for one key, which moves nothing on.
-const WAITS_IN_70: &[&str] = &[
-    "{BLPOP|BRPOP} <q> 0",
-    "BLMPOP 0 1 <q> {LEFT|RIGHT|LEFT COUNT 2}",
-    "{BZPOPMIN|BZPOPMAX} <z> 0",
-    "BZMPOP 0 1 <z> {MIN|MAX|MIN COUNT 2}",
 ];
 
 const ACTS: &[&str] = &[
@@ -90,22 +81,22 @@ fn waiting_clients_of_a_one_node_cluster_are_served_as_by_redis() {
 }
 
 fn run(cluster: bool) {
+    if !Kind::Redis8.is_there("waiting clients") {
+        return;
+    }
     let seed = seed();
     // A step is some requests, and takes as long as many.
     let rounds = number_from_env("SLOTCORE_DIFF_COMMANDS", 40_000) / 2 / 200;
     println!("SLOTCORE_DIFF_SEED={seed}, {rounds} rounds of waiting, cluster: {cluster}");
     let args: &[&str] = if cluster { &["--cluster-enabled", "yes"] } else { &[] };
     let connections = WAITERS.end;
-    let servers = [Server::slotcore(args), Server::redis(args)];
-    let mut sides = servers.map(|server| Side::new(server, cluster, connections));
-    let serves_one_by_one =
-        sides[1].clients[0].info("redis_version").is_some_and(|version| version.starts_with("7.0."));
+    let servers = [Server::slotcore(args), Server::start(Kind::Redis8, args)];
+    let sides = servers.map(|server| Side::new(server, cluster, connections));
     let mut schedule = Schedule {
         generator: Generator::new(seed, cluster),
         cluster,
         tag: 0,
         last_id: 0,
-        serves_one_by_one,
         sides,
         waiting: vec![VecDeque::new(); connections],
         log: Vec::new(),
@@ -129,8 +120,6 @@ struct Schedule {
     generator: Generator,
     cluster: bool,
     tag: u64,
-    /// The peer is of 7.0, where who waits is served key by key, with what that key has, and does not run its command anew.
-    serves_one_by_one: bool,
     last_id: u64,
     /// Ours and theirs.
     sides: [Side; 2],
@@ -173,8 +162,7 @@ impl Schedule {
         let choice = self.generator.random().below(100);
         if choice < 40 && !idle.is_empty() {
             let waiter = idle[self.generator.random().index(idle.len())];
-            let waits = if self.serves_one_by_one { WAITS_IN_70 } else { WAITS };
-            let mut requests = vec![self.request(waits)];
+            let mut requests = vec![self.request(WAITS)];
             if !is_pipelined && self.generator.random().chance(15) {
                 requests.push(self.request(&["PING", "RPUSH <q> mine", "XADD <s> <new> f mine", "BLPOP <q> 0"]));
             }
@@ -222,7 +210,7 @@ impl Schedule {
         let template = self.generator.random().pick(templates);
         let mut request = self.generator.line(template);
         let cluster = self.cluster;
-        // A cluster node has one database, and 7.2 and 7.0 say so in different words.
+        // A cluster node has one database.
         if cluster && [&b"SWAPDB"[..], b"MOVE"].contains(&request.args[0].as_slice()) {
             request = self.generator.line("DBSIZE");
         }
@@ -239,8 +227,7 @@ impl Schedule {
                 }
                 _ => continue,
             };
-            let crosses = !self.serves_one_by_one && self.generator.random().chance(7);
-            let names = if crosses { NAMES } else { names };
+            let names = if self.generator.random().chance(7) { NAMES } else { names };
             *arg = key(cluster, self.tag, self.generator.random().pick(names));
         }
         request
@@ -335,7 +322,7 @@ fn key(cluster: bool, tag: u64, name: &str) -> Vec<u8> {
 }
 
 fn compare(connection: usize, request: &Request, our: &Reply, their: &Reply) -> Result<(), String> {
-    if our.raw == their.raw || same(our, their, request.compare) || is_known(&request.args, our, their) {
+    if our.raw == their.raw || same(our, their, request.compare) || is_known(Kind::Redis8, &request.args, our, their) {
         return Ok(());
     }
     let (our, their) = (cut(&our.to_string()), cut(&their.to_string()));

@@ -25,8 +25,8 @@ pub struct ReplicationFigures {
     pub second: (HexId, i64),
     /// `master_repl_offset`.
     pub place: u64,
-    pub log_is_kept: bool,
-    pub log_begin: u64,
+    /// The offset at which the log begins. `None` if no log is kept.
+    pub log_begin: Option<u64>,
     pub log_bytes: u64,
     pub log_memory_bytes: usize,
     pub write_limit: WriteLimit,
@@ -57,8 +57,7 @@ impl ReplicationFigures {
             id: replication.history.id,
             second: replication.history.second(),
             place: log.end(),
-            log_is_kept: log.is_kept(),
-            log_begin: log.begin(),
+            log_begin: log.is_kept().then(|| log.begin()),
             log_bytes: log.kept_bytes(),
             log_memory_bytes: log.memory_bytes(),
             write_limit: replicas.write_limit,
@@ -70,7 +69,7 @@ impl ReplicationFigures {
 
     /// `repl_backlog_first_byte_offset`: counted from 1, 0 without a log.
     pub fn first_byte(&self) -> u64 {
-        if self.log_is_kept { self.log_begin + 1 } else { 0 }
+        self.log_begin.map_or(0, |begin| begin + 1)
     }
 }
 
@@ -85,8 +84,7 @@ impl Default for ReplicationFigures {
             id: HexId::ZEROS,
             second: (HexId::ZEROS, -1),
             place: 0,
-            log_is_kept: false,
-            log_begin: 0,
+            log_begin: None,
             log_bytes: 0,
             log_memory_bytes: 0,
             write_limit: WriteLimit::default(),

@@ -29,6 +29,8 @@ pub struct Lifecycle {
     pub has_seen_all_primaries: bool,
     /// Since its start it has synchronised with a primary, so its data are not just those of an old file.
     pub has_synchronised: bool,
+    /// A replica that loads its primary's snapshot, or has failed to.
+    pub is_loading: bool,
 }
 
 /// What a node says of its data.
@@ -53,9 +55,10 @@ impl Standing {
         self.place.map_or(self.offset, |place| place.offset)
     }
 
-    /// A replica's data, as far as its packets tell. They do not say why a replica without a place stands back.
+    /// A replica's data, as far as its packets tell. A halted replica looks like one without data.
     pub fn copy(&self, lifecycle: Lifecycle) -> DataCopy {
         let condition = match (self.place, lifecycle.has_synchronised, self.stands_back) {
+            _ if lifecycle.is_loading => Condition::Loading,
             (_, true, false) => Condition::Current,
             (Some(_), true, true) => Condition::Outdated,
             (Some(_), false, _) => Condition::Unsynchronised,

@@ -225,7 +225,7 @@ pub struct Replicas {
     pub must_be_asked: bool,
     /// A migration to this node waits for their acknowledgements.
     pub is_awaited_by_import: bool,
-    /// This primary has started without its data, so a replica that synchronised would lose its own.
+    /// This primary has started from files that may lack writes, which a replica would lose if it synchronised.
     pub are_refused: bool,
     /// At most one for each kind of replica.
     gaps: Vec<Gap>,

@@ -134,6 +134,18 @@ fn a_restarted_primary_waits_for_a_replica_that_is_paused() {
 }
 
 #[test]
+fn a_restarted_primary_waits_for_a_replica_that_loads_its_snapshot() {
+    on_shard(1, "--rdb-del-sync-files yes", |cluster, primary, replica| {
+        count(primary, 1);
+        replica.must("CONFIG SET key-load-delay 5000000");
+        primary.client().ask_all(&["DEBUG CHANGE-REPL-ID", "CLIENT KILL TYPE replica"]);
+        wait_until("the replica loads", || replica.info("loading") == "1");
+        primary.restart();
+        expect(cluster, replica, 1);
+    });
+}
+
+#[test]
 fn the_wait_for_a_replica_that_is_down_too_is_limited() {
     on_shard(1, "--cluster-node-timeout 8000", |_, primary, replica| {
         count(primary, 1);

@@ -191,6 +191,7 @@ impl Machine {
             has_lost_data: self.has_lost_data(),
             has_seen_all_primaries: self.has_seen_all_primaries(),
             has_synchronised: self.data.has_synchronised,
+            is_loading: self.data.is_lacking,
         }
     }
 

@@ -16,6 +16,9 @@ use crate::cluster::health::RETURN_DELAY_MS;
 use crate::cluster::message::Body;
 use crate::cluster::node::{ClusterNode, NodeIndex};
 
+/// How long a primary waits for a replica that loads a snapshot which it has sent before its restart.
+const LOADING_WAIT_MS: u64 = 60_000;
+
 /// The wait of a primary whose files may lack writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Recovery {
@@ -68,6 +71,7 @@ impl Machine {
         if silent().next().is_some() && now.ms < recovery.begun_ms + RETURN_DELAY_MS {
             return;
         }
+        let is_loading = |node: &ClusterNode| may_take_over(node) && node.contact.lifecycle.is_loading;
         match self.successor(recovery) {
             // The cluster is down in any case. The replica keeps its data until it can be elected.
             Some(_) if !self.reaches_majority() => {}
@@ -79,6 +83,7 @@ impl Machine {
                 self.tick_recovery(now);
             }
             None if now.ms < recovery.begun_ms + self.timeout_ms() && silent().any(|node| self.may_run(now, node)) => {}
+            None if now.ms < recovery.begun_ms + LOADING_WAIT_MS && self.own_replicas().any(is_loading) => {}
             None => self.end_recovery(),
         }
     }

@@ -19,7 +19,8 @@
 //! 2214     2  how many extensions there are
 //! 2216    30  reserved: zero bytes, but from a node of this kind
 //!             8 "slotcore", 1 flags: 1 the place follows, 2 the last word on a primary that has failed, 4 will not ask for votes,
-//!               8 is shutting down, 16 has started without its data, 32 has seen all primaries since its start;
+//!               8 is shutting down, 16 may lack writes after a start, 32 has seen all primaries since its start,
+//!               64 has synchronised since its start, 128 loads a full synchronisation;
 //!             8 mark of the history that its data are of, 8 offset in it, 5 zero bytes
 //! 2246     2  the other port for clients
 //! 2248     2  port of the bus
@@ -79,6 +80,7 @@ pub(super) const LEAVING: u8 = 8;
 pub(super) const LOST_DATA: u8 = 16;
 pub(super) const SEEN_ALL_PRIMARIES: u8 = 32;
 pub(super) const SYNCHRONISED: u8 = 64;
+pub(super) const LOADING: u8 = 128;
 /// Bytes of all that it has there.
 pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8;
 

@@ -45,6 +45,7 @@ const RUNTIME_ONLY: &[&str] = &[
 /// Files that may say `unsafe`, below `src/`; each has its reason beside the block.
 const UNSAFE_FILES: &[&str] = &[
     "main.rs",
+    "admin/backup/follow.rs",
     "keyspace/bucket.rs",
     "keyspace/entry.rs",
     "runtime/process/allocator.rs",

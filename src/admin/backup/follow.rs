@@ -64,10 +64,14 @@ impl Interrupt {
 }
 
 /// Whether the process was started with this signal ignored.
+#[allow(unsafe_code)]
 fn is_ignored(signal: Signal) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & (1_u64 << (signal as i32 - 1)) != 0)
+    // SAFETY: all zeros are a valid `sigaction`. Without a new action, the call only fills in the present one.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(signal as libc::c_int, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 /// Applies writes until a signal arrives, and then those that the source has run by then. Returns the last line to

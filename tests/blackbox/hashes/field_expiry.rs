@@ -431,6 +431,9 @@ fn a_small_hash_with_expiries_stays_small_within_the_limits() {
         ("HPEXPIRETIME h FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
         ("HPEXPIRETIME long FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
         ("HPEXPIRETIME many FIELDS 3 1 b 3", "[:-1, :4102444800002, :4102444800001]"),
+        ("HPERSIST long FIELDS 2 b 3", "[:1, :1]"),
+        ("OBJECT ENCODING long", "'hashtable'"),
+        ("HMGET long 1 b 3", "['one', '123456789', '33']"),
         ("HPERSIST h FIELDS 1 b", "[:1]"),
         ("HDEL h 3", ":1"),
         ("OBJECT ENCODING h", "'listpack'"),
@@ -443,11 +446,15 @@ fn a_small_hash_with_expiries_stays_small_within_the_limits() {
 fn an_expiry_adds_few_bytes_to_a_small_hash() {
     let server = Server::slotcore(&[]);
     let mut client = server.connect();
-    for count in [1, 5, 100] {
-        let pairs: String = (0..count).map(|number| format!(" field:{number} value:{number}")).collect();
-        client.must(&format!("HSET a{count}{pairs}"));
-        client.must(&format!("HSETEX b{count} EX 5000 FIELDS {count}{pairs}"));
-        let [plain, expiring] = ["a", "b"].map(|key| client.must(&format!("MEMORY USAGE {key}{count}")).integer());
-        assert!(expiring <= plain + 8 + 6 * count, "{count} fields: {expiring} bytes, without expiries {plain}");
+    for (count, value_bytes) in [(1, 6), (5, 6), (100, 6), (1, 200), (5, 200)] {
+        let fields: String = (0..count).map(|number| format!(" f{number}")).collect();
+        let pairs: String = (0..count).map(|number| format!(" f{number} {}", "v".repeat(value_bytes))).collect();
+        client.must("DEL a b c");
+        client.must(&format!("HSET a{pairs}"));
+        client.must(&format!("HSETEX b EX 5000 FIELDS {count}{pairs}"));
+        client.must("COPY a c");
+        client.must(&format!("HEXPIRE c 5000 FIELDS {count}{fields}"));
+        let [plain, set, later] = ["a", "b", "c"].map(|key| client.must(&format!("MEMORY USAGE {key}")).integer());
+        assert!(set.max(later) <= plain + 8 + 6 * count, "{count} fields: {set} and {later} bytes, else {plain}");
     }
 }

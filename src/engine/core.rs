@@ -28,8 +28,10 @@ use super::pause::Pause;
 use super::pubsub::{Delivery, Subscriptions};
 use super::relocation::Layout;
 use super::scripting::ScriptName;
+use super::scripting::Scripting;
+use super::scripting::cache::ScriptUse;
+use super::scripting::libraries::LibraryChange;
 use super::scripting::reach::Reach;
-use super::scripting::{Libraries, Scripting};
 use super::slot_usage::SlotUsage;
 use super::stats::CoreStats;
 use super::tracking::{Prefixes, Redirect, Redirects};
@@ -324,11 +326,8 @@ pub enum Effect {
     },
     /// A client of this core waits until everything that the cores have recorded so far is on the disk (WAITAOF).
     AwaitDurable(ClientRef),
-    /// This core has cached a new script. The other cores must cache it, too.
-    Script {
-        digest: crate::script::Digest,
-        code: Bytes,
-    },
+    /// This core has used a script of EVAL. The caches of the other cores must record that, too.
+    ScriptUse(Box<ScriptUse>),
     /// A run has shown this about the script or function with this name. The other cores must know it, too.
     ScriptReach(Box<(ScriptName, Reach)>),
     /// Simulate this fault of the disk from now on. For tests only.
@@ -345,7 +344,7 @@ pub enum StateUpdate {
     Disk(DiskView),
     Replication(ReplicationView),
     Migration(MigrationView),
-    Libraries(Libraries),
+    Libraries(LibraryChange),
     Tls(Credentials),
     /// With the client that has asked for the change.
     Users(UserChanges, ClientRef),
@@ -424,7 +423,9 @@ impl Core {
             }
             StateUpdate::Replication(view) => self.follow_role(view),
             StateUpdate::Migration(view) => super::migration::follow(self, view),
-            StateUpdate::Libraries(libraries) => self.scripting.set_libraries(libraries),
+            // Core 0 has applied the change when it made it.
+            StateUpdate::Libraries(_) if self.id == CoreId::FIRST => {}
+            StateUpdate::Libraries(change) => self.scripting.change_libraries(change),
             StateUpdate::Tls(credentials) => self.tls = Some(credentials),
             StateUpdate::Users(changes, caller) => super::accounts::apply(self, changes, caller),
         }

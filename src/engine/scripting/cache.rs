@@ -80,11 +80,6 @@ impl ScriptCache {
         script.is_some_and(|script| script.used_at.is_none_or(|time| self.now - time < RECENT_USES))
     }
 
-    /// The last recorded use of a script, for the other cores. `None` if the script is not evictable or has gone.
-    pub fn last_use(&self, digest: Digest, code: Bytes) -> Option<ScriptUse> {
-        Some(ScriptUse { digest, code, time: self.get(digest)?.used_at? })
-    }
-
     pub(super) fn get(&self, digest: Digest) -> Option<&CachedScript> {
         self.scripts.get(&digest)
     }
@@ -208,10 +203,10 @@ pub fn record_use(core: &mut Core, used: ScriptUse) {
 
 #[cold]
 fn announce_use(core: &mut Core, digest: Digest, code: Bytes) {
-    if core.facts.cores_count > 1 {
-        core.effects.push(Effect::Script { digest, code: code.clone() });
-    }
     let used = core.scripting.cache.new_use(digest, code);
+    if core.facts.cores_count > 1 {
+        core.effects.push(Effect::ScriptUse(Box::new(used.clone())));
+    }
     record_use(core, used);
 }
 

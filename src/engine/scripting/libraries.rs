@@ -114,14 +114,6 @@ impl Libraries {
 }
 
 impl Scripting {
-    /// Takes over a change that core 0 has published.
-    pub fn set_libraries(&mut self, change: LibraryChange) {
-        match self.own_changes_count.checked_sub(1) {
-            Some(left) => self.own_changes_count = left,
-            None => self.change_libraries(change),
-        }
-    }
-
     /// Applies a change to this core's copy of the libraries. Each change must be applied once.
     pub fn change_libraries(&mut self, change: LibraryChange) {
         let (gone, new) = match change {
@@ -198,7 +190,6 @@ pub fn forget_all(core: &mut Core) {
 /// transaction see it.
 pub fn publish(core: &mut Core, change: LibraryChange) {
     core.scripting.change_libraries(change.clone());
-    core.scripting.own_changes_count += 1;
     core.effects.push(Effect::Publish(StateUpdate::Libraries(change)));
 }
 

@@ -22,7 +22,7 @@ pub mod run;
 use hashbrown::HashMap;
 
 use cache::ScriptCache;
-pub use libraries::LibraryChange as Libraries;
+use libraries::Libraries;
 use machine::Interpreter;
 use parked::{Busy, Parked};
 
@@ -46,9 +46,7 @@ pub struct Scripting {
     pub cache: ScriptCache,
     /// The client of the last script's commands, whose memory the next script uses again.
     spare_client: Option<Box<Client>>,
-    libraries: libraries::Libraries,
-    /// Changes of the libraries that this core has made, and that have yet to come back as state updates.
-    own_changes_count: usize,
+    libraries: Libraries,
     /// What runs have shown about functions, by their registered names.
     function_reach: HashMap<Vec<u8>, Reach>,
     /// For the next library (core 0).
@@ -120,7 +118,7 @@ impl ScriptFigures {
 
 impl Scripting {
     /// All libraries of the node.
-    pub fn libraries(&self) -> &libraries::Libraries {
+    pub fn libraries(&self) -> &Libraries {
         &self.libraries
     }
 

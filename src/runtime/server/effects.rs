@@ -77,11 +77,7 @@ impl CoreServer {
             }
             Effect::Left(client) => self.announce(client, Departure::Reset),
             Effect::MonitorLeft(client) => self.monitor_left(client),
-            Effect::Script { digest, code } => {
-                if let Some(used) = self.core.scripting.cache.last_use(digest, code) {
-                    self.mesh.send_to_others(|| Message::ScriptUse(Box::new(used.clone())));
-                }
-            }
+            Effect::ScriptUse(used) => self.mesh.send_to_others(|| Message::ScriptUse(used.clone())),
             Effect::ScriptReach(seen) => self.mesh.send_to_others(|| Message::ScriptReach(seen.clone())),
             Effect::Close { index, reason } => self.close(index, reason),
             Effect::Log { client, entry } => self.log_command(client, entry),

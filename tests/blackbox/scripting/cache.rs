@@ -40,7 +40,9 @@ fn the_least_recently_used_script_of_eval_is_evicted() {
         check(client, &[(&evicted, "-NOSCRIPT No matching script. Please use EVAL.")]);
         generate(client, 503..1003, "");
         assert!(exists(client, "return 'loaded'") && exists(client, "return 3") && !exists(client, "return 2"));
-        assert_eq!(client.info_number("number_of_cached_scripts"), 502);
+        assert_eq!(["number_of_cached_scripts", "evicted_scripts"].map(|field| client.info_number(field)), [502, 502]);
+        client.must("CONFIG RESETSTAT");
+        assert_eq!(client.info_number("evicted_scripts"), 0);
     }
 }
 

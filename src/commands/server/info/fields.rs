@@ -377,7 +377,7 @@ pub const FIELDS: &[Field] = &[
     is(Stats, "expire_cycle_cpu_milliseconds", |f| (f.stats.expire_cycle_ns / 1_000_000).to_string()),
     is(Stats, "evicted_keys", |f| f.keyspace.evicted_keys.to_string()),
     is(Stats, "evicted_clients", |f| f.stats.evicted_clients.to_string()),
-    always(Stats, "evicted_scripts", "0", "scripts stay until SCRIPT FLUSH"),
+    is(Stats, "evicted_scripts", |f| f.stats.evicted_scripts.to_string()),
     is(Stats, "total_eviction_exceeded_time", |f| {
         ((f.stats.eviction_exceeded_us + f.eviction_exceeded_us()) / 1000).to_string()
     }),

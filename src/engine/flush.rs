@@ -4,7 +4,7 @@ use super::core::{Core, Effect};
 use super::spec::CommandSpec;
 use super::tracking;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
-use crate::keyspace::Disposal;
+use crate::keyspace::{Disposal, Key};
 use crate::persistence::aof::format::values::UNLINK_MOVED;
 
 /// The most keys in one recorded command that removes them.
@@ -50,6 +50,20 @@ pub fn drop_slots(core: &mut Core, slots: &SlotSet) {
         }
         core.settle();
     }
+}
+
+/// Drops those of these keys, given with their databases, that this core has. They are old copies of keys that live on at
+/// another node, so there are no `del` events.
+pub fn drop_moved_keys<'k>(core: &mut Core, keys: impl Iterator<Item = (usize, &'k [u8])>) {
+    let recorded_as = core.journal.is_kept().then_some(UNLINK_MOVED);
+    for (db, name) in keys {
+        let key = Key::new(name);
+        let is_own = db < core.keyspace.databases() && core.owners.owner(key.slot) == core.id;
+        if is_own && core.keyspace.remove(db, key, Disposal::Background) {
+            tell_removals(core, db, &[name.into()], recorded_as);
+        }
+    }
+    core.settle();
 }
 
 /// Goes on with what follows from dropped keys: of so many of them at most. Whether there was any.

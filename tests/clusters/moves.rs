@@ -1,5 +1,7 @@
 //! Slots that move while nodes fail.
 
+mod ownership;
+
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -61,7 +63,7 @@ fn a_slot_that_has_just_come_survives_a_failover() {
 }
 
 #[test]
-fn a_slot_moves_although_the_replica_of_its_target_is_silent() {
+fn a_slot_moves_once_a_silent_replica_of_its_target_is_declared_failed() {
     simulate(1, |_| {
         let cluster = Cluster::create(3, 1, "");
         let (source, target) = (cluster.node(0), cluster.node(1));

@@ -24,6 +24,7 @@ impl Job {
                 acts.push(Act::Walk);
                 self.go_to(now, State::Snapshotting);
             }
+            Event::Securing => self.queued_ms = now.ms,
             Event::Refused(why) => self.fail_export(now, &why, acts),
             Event::Lost => {
                 // What is still made for it goes.

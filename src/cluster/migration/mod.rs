@@ -50,6 +50,8 @@
 mod export;
 pub mod facts;
 mod import;
+pub mod ownership;
+pub mod receipts;
 mod requests;
 mod review;
 #[cfg(test)]
@@ -195,6 +197,8 @@ pub enum Event {
     Heard(Word),
     /// Bytes of the source have come. Valkey says no word while it sends the keys.
     Data,
+    /// The target is still making the keys safe.
+    Securing,
     /// The source is connected to the target.
     Connected,
     /// The target has accepted the job.

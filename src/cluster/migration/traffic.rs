@@ -10,6 +10,12 @@ use crate::base::hex::HexId;
 
 /// So much may wait in the connection to a target before a core gets its window back.
 pub const QUEUED_BYTES_MAX: usize = 1 << 20;
+/// A job's slots take writes again when this many bytes fewer wait than made them stop.
+const BRAKE_MARGIN_BYTES: usize = 256 << 10;
+/// A target that has read nothing for this long has stalled, and no write waits for it.
+const STALL_MS: u64 = 1000;
+/// A job that is ready for its last step waits this long for its connection to run empty by itself.
+const DRAIN_MS: u64 = 500;
 
 /// What is on its way to a target.
 #[derive(Default)]
@@ -20,6 +26,33 @@ struct Outflow {
     /// The sizes of the chunks in the connection that do not count as sent, with their cores. And their sum.
     unsent: VecDeque<(CoreId, usize)>,
     unsent_bytes: usize,
+    /// The bytes of all chunks so far.
+    put_bytes: u64,
+    brake: Brake,
+}
+
+/// Holds the writes to a job's slots while its target reads more slowly than clients write. Otherwise the job would
+/// never end, or fail at the limit of its connection.
+#[derive(Default)]
+struct Brake {
+    is_on: bool,
+    /// How many bytes the target has read, and when that last grew, in monotonic milliseconds.
+    read_bytes: u64,
+    read_ms: u64,
+    /// Since when the job has been ready for its last step.
+    ready_ms: Option<u64>,
+}
+
+/// The connection to a target at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    /// Monotonic milliseconds.
+    pub now_ms: u64,
+    pub queued_bytes: usize,
+    /// Writes are held while more than this waits.
+    pub tolerated_bytes: usize,
+    /// The job waits only for the connection to run empty.
+    pub is_ready: bool,
 }
 
 /// What comes from a source.
@@ -78,6 +111,7 @@ impl Traffic {
         let Some(outflow) = self.outflows.get_mut(&job) else { return false };
         outflow.unsent.push_back((from, bytes));
         outflow.unsent_bytes += bytes;
+        outflow.put_bytes += bytes as u64;
         true
     }
 
@@ -90,6 +124,29 @@ impl Traffic {
             sent.push((core, bytes));
         }
         Some(sent)
+    }
+
+    /// Decides whether writes to the job's slots must wait for its target. Returns true if that has changed.
+    pub fn update_brake(&mut self, job: HexId, backlog: Backlog) -> bool {
+        let Some(Outflow { put_bytes, brake, .. }) = self.outflows.get_mut(&job) else { return false };
+        let Backlog { now_ms, queued_bytes, tolerated_bytes, is_ready } = backlog;
+        let read_bytes = put_bytes.saturating_sub(queued_bytes as u64);
+        if read_bytes > brake.read_bytes {
+            (brake.read_bytes, brake.read_ms) = (read_bytes, now_ms);
+        }
+        brake.ready_ms = is_ready.then(|| brake.ready_ms.unwrap_or(now_ms));
+        let limit_bytes = match () {
+            () if brake.ready_ms.is_some_and(|ready_ms| now_ms >= ready_ms + DRAIN_MS) => 0,
+            () if brake.is_on => tolerated_bytes.saturating_sub(BRAKE_MARGIN_BYTES),
+            () => tolerated_bytes,
+        };
+        let is_on = queued_bytes > limit_bytes && now_ms <= brake.read_ms + STALL_MS;
+        std::mem::replace(&mut brake.is_on, is_on) != is_on
+    }
+
+    /// Whether writes to the job's slots wait for its target.
+    pub fn is_braking(&self, job: HexId) -> bool {
+        self.outflows.get(&job).is_some_and(|outflow| outflow.brake.is_on)
     }
 
     /// A core is through its slots. Returns the job's event if it was the last.
@@ -154,6 +211,28 @@ mod tests {
         assert_eq!(traffic.take_sent(JOB, 2 * QUEUED_BYTES_MAX + 1), Some(vec![]));
         assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX + 1), Some(vec![(cores[0], QUEUED_BYTES_MAX)]));
         assert_eq!(traffic.take_sent(JOB, QUEUED_BYTES_MAX), Some(vec![(cores[1], QUEUED_BYTES_MAX)]));
+    }
+
+    #[test]
+    fn writes_wait_for_a_slow_target_but_not_for_one_that_has_stalled() {
+        let mut traffic = Traffic::default();
+        traffic.begin_export(JOB, 1);
+        traffic.put(JOB, CoreId::FIRST, 20 << 20);
+        for (now_ms, queued_mib, is_ready, is_braking) in [
+            (10, 12, false, true),
+            (1011, 12, false, false),
+            (1020, 11, false, true),
+            (1030, 7, false, false),
+            (1040, 6, true, false),
+            (1540, 5, true, true),
+            (1550, 0, true, false),
+        ] {
+            traffic.update_brake(
+                JOB,
+                Backlog { now_ms, queued_bytes: queued_mib << 20, tolerated_bytes: 8 << 20, is_ready },
+            );
+            assert_eq!(traffic.is_braking(JOB), is_braking, "at {now_ms}");
+        }
     }
 
     #[test]

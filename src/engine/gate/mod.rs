@@ -243,7 +243,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
-    if core.migration.held.is_some() && migration::is_held(core, client, spec, slot) {
+    if core.migration.may_hold_requests() && migration::is_held(core, client, spec, slot) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     Verdict::Run { command, place, slot, is_slot_open }

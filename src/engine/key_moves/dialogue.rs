@@ -143,6 +143,11 @@ impl Dialogue {
         self.awaited.is_empty()
     }
 
+    /// The places of the keys that the target has acknowledged.
+    pub fn acknowledged(&self) -> &[usize] {
+        &self.moved
+    }
+
     /// Returns the places of the keys that were refused for their version. They count as refused no more.
     pub fn take_wrong_version(&mut self) -> Vec<usize> {
         std::mem::take(&mut self.wrong_version)

@@ -9,14 +9,15 @@ use super::restore::Restore;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
 use crate::base::slot::{SlotSet, key_slot};
-use crate::cluster::view::Serving;
+use crate::cluster::view::{Open, Serving};
 use crate::config::NotifyFlags;
 use crate::engine::attention;
 use crate::engine::client::Caller;
-use crate::engine::core::Core;
+use crate::engine::core::{Core, Effect};
 use crate::engine::execute::{self, Call};
 use crate::engine::flush;
 use crate::engine::keys;
+use crate::engine::migration;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::table::CommandId;
 use crate::engine::transactions::{Exec, Queued};
@@ -239,6 +240,10 @@ pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) ->
     let job = core.key_moves.remove(number);
     core.running_client = job.caller.client.id;
     let is_short = !job.order.copies && remove_keys(core, &job, moved) < moved.len();
+    let slot = job.keys.first().map(|key| key_slot(key));
+    if let Some(slot) = slot.filter(|slot| core.cluster.open(*slot) == Some(Open::Importing)) {
+        core.effects.push(Effect::Migration(migration::Order::KeysReturned(slot)));
+    }
     // A migration may have taken the keys along. As after a broken connection, two nodes may have them then.
     let has_left = |key: &[u8]| matches!(core.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });
     let is_in_doubt = is_short && core.cluster.enabled && job.keys.first().is_some_and(|key| has_left(key));

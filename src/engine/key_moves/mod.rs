@@ -11,6 +11,7 @@
 //!   -> RESTORE      for each key in turn, or RESTORE-ASKING in cluster mode, made in slices (`dump`); a large value is complete
 //!                   before its first byte leaves, since its length stands in front
 //!   -> the replies  are read as they come (`dialogue`)
+//!   -> the target   makes the keys safe and keeps receipts, if the slot moves to a slotcore node (`confirmation`)
 //!   -> the end      (`end`): what was acknowledged is removed, in one unit of the journal (DEL), which replicas and files
 //!                   get; then the client is answered, and those who have waited run
 //! ```
@@ -25,6 +26,7 @@
 //! - *The client goes*: the job goes on, as in Redis, which would not have noticed before its end.
 //! - *The connection breaks, or nothing moves for the time limit*: what was acknowledged is removed, the rest stays, `IOERR`. The target may have
 //!   a key of which its answer was lost: so it is in Redis. Before the first answer it is tried once more, on a new connection.
+//!   Keys that need a confirmation stay unless they have it.
 //! - *Writes are held* (CLIENT PAUSE, a failover ordered by hand, a shutdown): the end waits for that, because it writes.
 //! - *The node becomes a replica, or loads data* (DEBUG RELOAD): the job ends as if the connection had broken; those who have waited are
 //!   told where the slot is by then.
@@ -35,6 +37,7 @@
 //!
 //! Called by the gate's way to handlers, by `blocking::run` (which admits the job) and by the runtime. Knows no socket.
 
+mod confirmation;
 mod dialogue;
 mod dump;
 mod job;

@@ -6,6 +6,7 @@
 //!                    They wait for the reply to a SELECT that changes the database
 //! replies come       a line each
 //! all is answered    keys whose version the target has refused are sent once more, in the other dialect
+//!                    then the rest of the confirmation, if the job needs one
 //!                    then, or when something has gone wrong, the job has ended
 //! ```
 
@@ -14,8 +15,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 
-use super::{Dialogue, Dumper, Outcome, Selection};
+use super::confirmation::{Confirmation, Verdict};
+use super::{Dialogue, Dumper, Job, Outcome, Selection};
 use crate::base::number::parse_u64_lenient;
+use crate::base::slot::key_slot;
 use crate::engine::core::Core;
 
 /// While so many bytes of a job wait to leave, no more are made.
@@ -130,6 +133,7 @@ struct Move<N: Network> {
     stage: Stage<N::Search>,
     dumper: Dumper,
     dialogue: Dialogue,
+    confirmation: Option<Confirmation>,
     /// When something last happened, in monotonic milliseconds.
     moved_ms: u64,
     timeout_ms: u64,
@@ -148,13 +152,19 @@ impl<N: Network> Default for Mover<N> {
 impl<N: Network> Mover<N> {
     /// Begins the job of this number.
     pub fn take_up(&mut self, core: &Core, network: &mut N, number: usize) {
-        let order = &core.key_moves.job(number).order;
+        let Job { order, keys, db, .. } = core.key_moves.job(number);
+        let is_move = !order.copies && usize::try_from(order.db) == Ok(*db);
+        let target = Target { host: order.host.clone(), port: order.port.clone() };
+        let confirmed = core.migration.confirmed_moves.as_ref();
+        let confirmed = confirmed
+            .filter(|moves| is_move && keys.iter().all(|key| moves.includes(key_slot(key), target.port_number())));
         let mut job = Move {
             number,
-            target: Target { host: order.host.clone(), port: order.port.clone() },
+            target,
             stage: Stage::InLine(Vec::new()),
             dumper: Dumper::new(core),
             dialogue: Dialogue::default(),
+            confirmation: confirmed.map(|moves| Confirmation::new(moves.term)),
             moved_ms: 0,
             timeout_ms: order.timeout_ms,
             has_retried: false,
@@ -196,12 +206,12 @@ impl<N: Network> Mover<N> {
             LinkEvent::Open => job.talk(core, network, link),
             LinkEvent::Room => {}
             LinkEvent::Lines(lines) => {
-                if !lines.iter().all(|line| job.dialogue.heard(line)) {
+                if !lines.iter().all(|line| job.heard(line)) {
                     job.lost(core, network, false);
                 }
             }
             LinkEvent::Lost(lines) => {
-                lines.iter().for_each(|line| _ = job.dialogue.heard(line));
+                lines.iter().for_each(|line| _ = job.heard(line));
                 job.lost(core, network, false);
             }
         }
@@ -268,9 +278,20 @@ impl<N: Network> Move<N> {
         (!matches!(self.stage, Stage::Ended { .. })).then(|| self.moved_ms.saturating_add(self.timeout_ms))
     }
 
+    /// A reply has come. Returns false if nobody has asked for it.
+    fn heard(&mut self, line: &[u8]) -> bool {
+        match self.confirmation.as_mut().filter(|confirmation| confirmation.awaits_reply()) {
+            Some(confirmation) => confirmation.heard(line),
+            None => return self.dialogue.heard(line),
+        }
+        true
+    }
+
     /// Whether there are keys that could be sent now.
     fn has_keys_to_send(&self, core: &Core) -> bool {
-        self.dialogue.takes_keys() && !self.dumper.is_done(core.key_moves.job(self.number))
+        self.dialogue.takes_keys()
+            && self.confirmation.as_ref().is_none_or(Confirmation::takes_keys)
+            && !self.dumper.is_done(core.key_moves.job(self.number))
     }
 
     fn wants_to_dump(&self, core: &Core, network: &N) -> bool {
@@ -329,6 +350,7 @@ impl<N: Network> Move<N> {
         let mut bytes = Vec::new();
         self.dialogue = Dialogue::begin(&core.key_moves.job(self.number).order, network.selection(link), &mut bytes);
         self.dumper.restart();
+        self.confirmation.iter_mut().for_each(Confirmation::restart);
         if !bytes.is_empty() {
             network.push(link, Bytes::from(bytes));
         }
@@ -349,10 +371,24 @@ impl<N: Network> Move<N> {
             {
                 return self.dumper.repeat_in_other_dialect(places);
             }
+            if self.confirmation.as_ref().is_some_and(Confirmation::awaits_reply) {
+                return;
+            }
+            if let Some(request) = self.confirming_request(core.key_moves.job(self.number)) {
+                network.push(link, Bytes::from(request));
+                return self.send(core, network);
+            }
             let selection = self.dialogue.selection(core.key_moves.job(self.number).order.db);
             network.keep(link, selection, now_ms(core));
             self.end(None);
         }
+    }
+
+    /// What the confirmation says next, now that everything is answered.
+    fn confirming_request(&mut self, job: &Job) -> Option<Vec<u8>> {
+        let confirmation = self.confirmation.as_mut()?;
+        let keys = self.dialogue.acknowledged().iter().filter_map(|place| job.keys.get(*place));
+        confirmation.next_request(job.db, &keys.map(|key| &**key).collect::<Vec<_>>(), self.timeout_ms)
     }
 
     /// The connection is of no use any more. Before the target has answered for a key, the job is tried once more, unless
@@ -391,9 +427,16 @@ impl<N: Network> Move<N> {
         }
     }
 
-    /// The keys that were acknowledged have moved. The client hears `failure`, if there is one.
+    /// The keys that were acknowledged have moved, unless they lack a confirmation. The client hears `failure`, if there is
+    /// one and it has kept keys from moving.
     fn end(&mut self, failure: Option<Outcome>) {
-        let (moved, outcome) = std::mem::take(&mut self.dialogue).into_outcome(failure);
+        let dialogue = std::mem::take(&mut self.dialogue);
+        let (moved, outcome) = match self.confirmation.take().map(Confirmation::into_verdict) {
+            None | Some(Verdict::Unsupported) => dialogue.into_outcome(failure),
+            Some(Verdict::Moved) => dialogue.into_outcome(None),
+            Some(Verdict::Unconfirmed) => (Vec::new(), dialogue.into_outcome(failure).1),
+            Some(Verdict::Refused(line)) => (Vec::new(), Outcome::Refused(line)),
+        };
         self.stage = Stage::Ended { moved, outcome };
     }
 }

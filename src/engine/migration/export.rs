@@ -12,7 +12,8 @@ use crate::base::tally::Tally;
 use crate::engine::core::Core;
 use crate::persistence::aof::format::ValueWriter;
 
-/// A walk stops while so many bytes of its core are not sent. What is recorded does not stop.
+/// A walk stops while so many of its bytes are not sent. Those of clients' writes do not count: enough of them would
+/// keep the window shut for ever.
 pub const WINDOW_BYTES: usize = 2 << 20;
 
 /// One core's part in one job.
@@ -24,7 +25,11 @@ struct Export {
     writer: ValueWriter,
     /// Keys in the bytes for the target, since core 0 was last told.
     keys: u64,
+    /// What the walk has written and is not sent yet.
     unsent_bytes: usize,
+    /// Its part of each chunk that is not sent, and of the output that is no chunk yet.
+    walked_in_chunks: VecDeque<usize>,
+    walked_in_output: usize,
     /// Core 0 knows that all walks have ended.
     has_told: bool,
 }
@@ -42,8 +47,17 @@ impl Exports {
     pub fn begin(&mut self, core: &mut Core, job: HexId, slots: &SlotSet) {
         let slots = slots.iter().filter(|slot| core.owners.owner(*slot) == core.id).collect();
         core.set_tap(job, true);
-        let writer = ValueWriter::default();
-        self.exports.push(Export { job, slots, walk: None, writer, keys: 0, unsent_bytes: 0, has_told: false });
+        self.exports.push(Export {
+            job,
+            slots,
+            walk: None,
+            writer: ValueWriter::default(),
+            keys: 0,
+            unsent_bytes: 0,
+            walked_in_chunks: VecDeque::new(),
+            walked_in_output: 0,
+            has_told: false,
+        });
     }
 
     /// Nothing more is wanted of this job.
@@ -71,8 +85,7 @@ impl Exports {
     /// the changes of one slot at a time.
     pub fn step(&mut self, core: &mut Core) -> bool {
         let Some(export) = self.exports.iter_mut().find(|export| export.walks()) else { return false };
-        let untaken_bytes = core.journal.tap_of(&export.job).map_or(0, |tap| tap.output.len_bytes());
-        let has_room = export.unsent_bytes + untaken_bytes < WINDOW_BYTES;
+        let has_room = export.unsent_bytes < WINDOW_BYTES;
         if has_room {
             export.step(core);
         }
@@ -89,7 +102,7 @@ impl Exports {
                 let mut bytes = tap.output.take();
                 // They may wait for long.
                 bytes.shrink_to_fit();
-                export.unsent_bytes += bytes.len();
+                export.walked_in_chunks.push_back(std::mem::take(&mut export.walked_in_output));
                 news.push(MigrationMessage::Chunk { job, bytes: bytes.into(), keys: std::mem::take(&mut export.keys) });
             }
             if !export.walks() && !std::mem::replace(&mut export.has_told, true) {
@@ -99,10 +112,10 @@ impl Exports {
         news
     }
 
-    /// So many of this core's bytes have been sent.
-    pub fn sent(&mut self, job: HexId, bytes: usize) {
+    /// This core's oldest chunk has been sent.
+    pub fn sent(&mut self, job: HexId) {
         if let Some(export) = self.exports.iter_mut().find(|export| export.job == job) {
-            export.unsent_bytes = export.unsent_bytes.saturating_sub(bytes);
+            export.unsent_bytes -= export.walked_in_chunks.pop_front().unwrap_or(0);
         }
     }
 
@@ -139,7 +152,11 @@ impl Export {
         }
         let Some(walk) = &mut self.walk else { return };
         let (writer, followed, out) = (&mut self.writer, &mut tap.followed, &mut tap.output);
+        let before_bytes = out.len_bytes();
         let goes_on = walk.step(&mut Means { keyspace: &mut core.keyspace, followed, writer, out });
+        let walked_bytes = tap.output.len_bytes().saturating_sub(before_bytes);
+        self.unsent_bytes += walked_bytes;
+        self.walked_in_output += walked_bytes;
         self.keys += std::mem::take(&mut walk.keys);
         if !goes_on {
             tap.slots.insert(walk.slot);

@@ -5,6 +5,8 @@
 pub mod export;
 mod walk;
 
+use std::collections::BTreeMap;
+
 use super::client::Client;
 use super::core::{Core, Effect};
 use super::keys;
@@ -25,6 +27,8 @@ pub enum Order {
     Broken { client: ClientRef, why: String },
     /// Ask the source for the move that the request of this name describes (core 0).
     AskSource(HexId),
+    /// MIGRATE has taken keys out of a slot that is IMPORTING.
+    KeysReturned(Slot),
     /// The primary, or a file, has told of a job (core 0).
     Known,
 }
@@ -60,20 +64,48 @@ pub enum MigrationMessage<B> {
     Prepared(HexId),
     Dropped(HexId),
     /// The answer to `Feed`.
-    Fed(HexId),
+    Fed {
+        name: HexId,
+        needs_snapshot: bool,
+    },
+    /// The answer to `Survey`.
+    Surveyed {
+        term: HexId,
+        with_keys: Box<SlotSet>,
+    },
+    /// The answer to `Delete`.
+    Deleted {
+        term: HexId,
+        node: HexId,
+    },
+    /// As the order of this name.
+    KeysReturned(Slot),
     // From core 0.
-    /// Give your records to the replication backlog.
-    Feed(HexId),
+    /// Give your records to the replication backlog, and say whether you have keys of the slots `to_save`.
+    Feed {
+        name: HexId,
+        to_save: Option<Box<SlotSet>>,
+    },
+    /// This node begins to lead. Drop the slots that have left, and say of which slots you have keys then.
+    Survey {
+        term: HexId,
+        departed: Box<SlotSet>,
+    },
+    /// `node` has receipts for `slots`, and for these `keys` of the `migrating` slots. Delete your copies.
+    Delete {
+        term: HexId,
+        node: HexId,
+        slots: Box<SlotSet>,
+        migrating: Box<SlotSet>,
+        keys: Box<[u8]>,
+    },
     /// Walk through your slots of these.
     Walk {
         job: HexId,
         slots: Box<SlotSet>,
     },
-    /// So many of your bytes have been sent.
-    Sent {
-        job: HexId,
-        bytes: usize,
-    },
+    /// Your oldest chunk has been sent.
+    Sent(HexId),
     /// Writes are held, as you were told just now: tell the others, and be quiet when they are.
     Quiesce(HexId),
     /// Nothing more is wanted of this job.
@@ -113,11 +145,38 @@ pub struct MigrationView {
     pub held: Option<Box<SlotSet>>,
     /// Slots whose keys are here and are shown to nobody.
     pub hidden: Option<Box<SlotSet>>,
+    /// Slots that may have old copies of keys which have moved. All requests for them wait while they are open.
+    pub unverified: Option<Box<SlotSet>>,
+    pub confirmed_moves: Option<Box<ConfirmedMoves>>,
+}
+
+/// The key-by-key moves whose target may be a slotcore node (`key_moves::confirmation`).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfirmedMoves {
+    /// This primary's term.
+    pub term: HexId,
+    /// The slots, each with the client ports of its target.
+    pub target_ports: BTreeMap<Slot, [u16; 2]>,
+}
+
+impl ConfirmedMoves {
+    /// Whether a key of `slot` that is sent to this port is part of such a move. The host may have any name.
+    pub fn includes(&self, slot: Slot, port: u16) -> bool {
+        self.target_ports.get(&slot).is_some_and(|ports| ports.contains(&port))
+    }
+}
+
+impl MigrationView {
+    /// Whether [`is_held`] can be true for any request.
+    #[inline]
+    pub fn may_hold_requests(&self) -> bool {
+        self.held.is_some() || self.unverified.is_some()
+    }
 }
 
 /// Takes over a new view.
 pub fn follow(core: &mut Core, view: MigrationView) {
-    if view.held != core.migration.held {
+    if view.held != core.migration.held || view.unverified != core.migration.unverified {
         core.effects.push(Effect::PauseChanged);
     }
     if view.hidden != core.migration.hidden {
@@ -129,14 +188,17 @@ pub fn follow(core: &mut Core, view: MigrationView) {
     core.migration = view;
 }
 
-/// Whether a request has to wait: it writes to a slot that is being handed over, or to all slots.
+/// Whether a request has to wait: it writes to a held slot or to all slots, or it uses an open slot that is unverified.
 #[cold]
 pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Slot>) -> bool {
     const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
-    let Some(held) = &core.migration.held else { return false };
+    let MigrationView { held, unverified, .. } = &core.migration;
+    let is_unverified =
+        |slot| unverified.as_ref().is_some_and(|slots| slots.contains(slot)) && core.cluster.open(slot).is_some();
     let is_one = |spec: &CommandSpec, slot: Option<Slot>| {
         let is_about_data = spec.group != Group::PubSub && spec.flags.0 & WRITES != 0;
-        is_about_data && slot.is_none_or(|slot| held.contains(slot))
+        is_about_data && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
+            || slot.is_some_and(is_unverified)
     };
     let slot_at = |spec: &CommandSpec, slot: Option<Slot>, args: &Args<'_>| slot.or_else(|| first_slot(spec, args));
     match spec.name {

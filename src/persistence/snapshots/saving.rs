@@ -20,6 +20,13 @@ pub struct ShutdownOptions {
 const RETRY_DELAY_S: i64 = 5;
 /// A snapshot is due this long after the last slot has left, so that a reshard leads to one and not to many.
 const AFTER_SLOTS_LEFT_S: i64 = 3;
+/// A snapshot is due this long after keys have come from another shard: before their source takes one without them.
+const AFTER_ARRIVAL_S: i64 = 1;
+
+/// Whether the node takes snapshots by itself, and a start would read the last one.
+pub fn relies_on_snapshots(config: &Config) -> bool {
+    !config.appendonly && !config.save.is_empty()
+}
 
 /// Who wants a snapshot in `dbfilename`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +55,9 @@ pub struct Saving {
     scheduled: bool,
     /// All keys were removed: the file is to follow at once.
     flushed: bool,
-    /// The slots that this node had at the last tick, and when the last one has left that the file may still have.
-    own_slots: Option<Box<SlotSet>>,
-    slots_left_s: Option<i64>,
+    moves: Moves,
+    /// The number of the last snapshot that has ended with a file or with a failure, and whether it has a file.
+    last_ended: (u64, bool),
     last_save_s: i64,
     last_try_s: i64,
     /// The last one in the background.
@@ -66,6 +73,16 @@ pub struct Saving {
     signalled: bool,
     /// What was loaded last broke off: the file has more.
     is_partial: bool,
+}
+
+/// The moves of slots that make a snapshot due.
+#[derive(Debug, Default)]
+struct Moves {
+    /// The slots that this node had at the last tick, and when the last one has left that the file may still have.
+    own_slots: Option<Box<SlotSet>>,
+    slots_left_s: Option<i64>,
+    /// When the first keys came from another shard that no snapshot has.
+    arrived_s: Option<i64>,
 }
 
 /// A snapshot under way.
@@ -155,14 +172,42 @@ impl Saving {
     /// Notes which slots this node serves as a primary (`None` on a replica). If slots have left and a start would read the
     /// snapshot, a new one becomes due. The old one would bring their keys back as stray copies after a crash.
     pub fn note_own_slots(&mut self, config: &Config, slots: Option<&SlotSet>, now_s: i64) {
-        if self.own_slots.as_deref() == slots {
+        if self.moves.own_slots.as_deref() == slots {
             return;
         }
-        let have_left = self.own_slots.as_deref().zip(slots).is_some_and(|(old, new)| !old.without(new).is_empty());
-        if have_left && !config.appendonly && !config.save.is_empty() {
-            self.slots_left_s = Some(now_s);
+        let have_left =
+            self.moves.own_slots.as_deref().zip(slots).is_some_and(|(old, new)| !old.without(new).is_empty());
+        if have_left {
+            self.note_departure(config, now_s);
         }
-        self.own_slots = slots.cloned().map(Box::new);
+        self.moves.own_slots = slots.cloned().map(Box::new);
+    }
+
+    /// The keys of slots that have left were deleted.
+    pub fn note_departure(&mut self, config: &Config, now_s: i64) {
+        if relies_on_snapshots(config) {
+            self.moves.slots_left_s = Some(now_s);
+        }
+    }
+
+    /// Keys have come from another shard. If a start would read the snapshot, a new one becomes due.
+    pub fn note_arrival(&mut self, config: &Config, now_s: i64) {
+        if relies_on_snapshots(config) {
+            self.moves.arrived_s.get_or_insert(now_s);
+        }
+    }
+
+    /// The number of the snapshot that has begun last, or 0.
+    pub fn last_number(&self) -> u64 {
+        self.saves
+    }
+
+    /// Whether a snapshot that began after the one with this number has been saved or has failed. Until one has, this
+    /// returns `None` and schedules one.
+    pub fn demand_after(&mut self, number: u64) -> Option<bool> {
+        let (ended, is_saved) = self.last_ended;
+        self.scheduled |= ended <= number && self.current.is_none();
+        (ended > number).then_some(is_saved)
     }
 
     /// BGSAVE SCHEDULE: a snapshot begins as soon as it can.
@@ -187,6 +232,7 @@ impl Saving {
         assert!(self.current.is_none(), "one snapshot at a time");
         self.saves += u64::from(!matches!(purpose, SaveFor::Shutdown(_)));
         self.last_try_s = now_s;
+        self.moves.arrived_s.take_if(|_| purpose == SaveFor::Background);
         self.current = Some(CurrentSave {
             purpose,
             begun_s: now_s,
@@ -222,6 +268,9 @@ impl Saving {
         let is_background = matches!(current.purpose, SaveFor::Background | SaveFor::ReplicasFile);
         if current.purpose == SaveFor::Replicas {
             return; // there is no file
+        }
+        if let Some(is_saved) = outcome {
+            self.last_ended = (self.saves, is_saved);
         }
         match outcome {
             Some(true) => {
@@ -267,7 +316,13 @@ impl Saving {
             tracing::info!("Writes are refused until a snapshot succeeds. Saving...");
             return true;
         }
-        if self.slots_left_s.take_if(|left_s| !(0..AFTER_SLOTS_LEFT_S).contains(&(now_s - *left_s))).is_some() {
+        let has_arrived =
+            self.moves.arrived_s.take_if(|at_s| !(0..AFTER_ARRIVAL_S).contains(&(now_s - *at_s))).is_some();
+        if has_arrived && self.unsaved(changes) > 0 {
+            tracing::info!("Keys have come from another node. Saving...");
+            return true;
+        }
+        if self.moves.slots_left_s.take_if(|left_s| !(0..AFTER_SLOTS_LEFT_S).contains(&(now_s - *left_s))).is_some() {
             tracing::info!("Slots have left this node. Saving...");
             return true;
         }
@@ -333,6 +388,21 @@ mod tests {
             };
             assert_eq!((0..20).filter(is_due).collect::<Vec<_>>(), expected_s);
         }
+    }
+
+    #[test]
+    fn a_demand_is_met_only_by_a_snapshot_that_begins_after_it() {
+        let (mut saving, config) = (Saving::new(0), config(&[(3600, 1)]));
+        saving.begin(SaveFor::Background, 1);
+        let number = saving.last_number();
+        saving.end(SaveFor::Background, Some(true), 2);
+        assert_eq!(saving.demand_after(number), None);
+        assert!(saving.is_due(&config, 2, 0, false));
+        saving.begin(SaveFor::Background, 2);
+        assert_eq!(saving.demand_after(number), None);
+        saving.end(SaveFor::Background, Some(true), 3);
+        assert_eq!(saving.demand_after(number), Some(true));
+        assert!(!saving.is_due(&config, 3, 0, false));
     }
 
     #[test]

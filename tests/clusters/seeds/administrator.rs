@@ -237,13 +237,13 @@ fn migrate_with_tool(stage: &Stage, command: &str) -> Option<()> {
 }
 
 fn reshard_key_by_key(stage: &Stage, random: &mut Random) -> Option<()> {
-    let (_, (source, from), (_, to)) = pick_move(stage, random)?;
+    let (_, (source, from), (target, to)) = pick_move(stage, random)?;
     // The tool takes the lowest slots.
     let slots: Vec<u16> = from.slots.iter().cloned().flatten().take(1 + random.index(4)).collect();
     let what = format!("--cluster-from {} --cluster-to {} --cluster-slots {}", from.id, to.id, slots.len());
     let began = linux::now();
     let result = run_tool(stage, &format!("reshard {} {what} --cluster-key-by-key {MOVE_OPTIONS}", source.address()));
-    stage.record(began, IncidentKind::KeyMove { slots, is_interrupted: result.is_err() });
+    stage.record(began, IncidentKind::KeyMove { slots, target: Some(target.index), is_interrupted: result.is_err() });
     Some(())
 }
 
@@ -274,7 +274,7 @@ fn move_keys(stage: &Stage, random: &mut Random) -> Option<()> {
     if is_interrupted {
         stage.record(began, IncidentKind::OpenSlot { slot, source: source.index, target: target.index });
     }
-    stage.record(began, IncidentKind::KeyMove { slots: vec![slot], is_interrupted });
+    stage.record(began, IncidentKind::KeyMove { slots: vec![slot], target: Some(target.index), is_interrupted });
     Some(())
 }
 
@@ -286,7 +286,7 @@ fn fix(stage: &Stage, entry: &Node) -> Result<String, String> {
         Err(output) if output.contains("--cluster-replace") => run_tool(stage, &format!("{command} --cluster-replace")),
         result => result,
     };
-    stage.record(began, IncidentKind::KeyMove { slots, is_interrupted: true });
+    stage.record(began, IncidentKind::KeyMove { slots, target: None, is_interrupted: true });
     result
 }
 

@@ -91,9 +91,10 @@ pub enum IncidentKind {
         source: usize,
         target: usize,
     },
-    /// Keys of these slots may have moved one by one.
+    /// Keys of these slots may have moved one by one: to `target`, or with `fix` to any node.
     KeyMove {
         slots: Vec<u16>,
+        target: Option<usize>,
         is_interrupted: bool,
     },
 }

@@ -57,6 +57,8 @@ pub struct Roles {
     resumptions: Vec<(Duration, usize)>,
     /// When the source of a migration has taken slots back from a target that had failed.
     reclaims: Vec<(Duration, usize)>,
+    /// When a new primary has learned which of its keys another node has got.
+    receipts: Vec<(Duration, usize)>,
     /// The replicas that are in an orderly failover, and those in a forced one.
     caught_up: BTreeSet<usize>,
     forced: BTreeSet<usize>,
@@ -88,6 +90,8 @@ impl Roles {
             self.resumptions.push((at, node));
         } else if says(&["The target failed before it was heard", "to other nodes have not been taken"]) {
             self.reclaims.push((at, node));
+        } else if says(&["has receipts for"]) && !says(&["and 0 key(s)"]) {
+            self.receipts.push((at, node));
         } else if says(&["manual failover can start"]) {
             self.caught_up.insert(node);
         } else if says(&["Manual failover timed out", "Forced failover", "Ready to accept"]) {
@@ -116,6 +120,10 @@ impl Roles {
 
     pub fn has_reclaimed(&self, node: usize, after: Duration, before: Duration) -> bool {
         self.reclaims.iter().any(|(at, own)| *own == node && (after..before).contains(at))
+    }
+
+    pub fn has_got_receipts(&self, node: usize, after: Duration, before: Duration) -> bool {
+        self.receipts.iter().any(|(at, own)| *own == node && (after..before).contains(at))
     }
 
     pub fn imports_of(&self, slot: u16) -> impl Iterator<Item = &Import> {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
-use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, state, state_mut, step, tell_first};
+use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, state, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::Grant;
-use crate::cluster::migration::traffic::QUEUED_BYTES_MAX;
+use crate::cluster::migration::traffic::{Backlog, QUEUED_BYTES_MAX};
 use crate::cluster::migration::{End, Event, State, TargetFacts, Word};
 use crate::engine::client::{Client, MigrationEnd, ReplyMode};
 use crate::engine::core::Core;
@@ -24,6 +24,8 @@ use crate::runtime::process::allocator::Uncounted;
 
 /// How long a walk goes on between two turns.
 const SLICE_NS: u64 = 100_000;
+/// Beyond the windows of the walks, so many bytes of writes may wait for a target before further ones are held.
+const TOLERATED_BYTES: u64 = 4 << 20;
 /// Why a job fails whose target lets too much wait.
 const TOO_SLOW: &str =
     "The target reads too slowly: more waits for it than client-output-buffer-limit allows for a replica";
@@ -155,6 +157,9 @@ fn poll_attempts(host: &mut impl Host) -> bool {
         match report {
             Report::Connected => step(host, job, Event::Connected),
             Report::Failed(why) => step(host, job, Event::Refused(why)),
+            Report::Answer(_) => {
+                step(host, job, Event::Refused("Unexpected reply during handshake to target".to_owned()))
+            }
             Report::Made(socket, rest) => established(host, job, socket, rest),
         }
     }
@@ -207,6 +212,8 @@ fn poll_connections(host: &mut impl Host) -> bool {
     // Beyond the windows of the walks, as much may wait as for a replica.
     let windows_bytes = (host.core().facts.cores_count * WINDOW_BYTES + QUEUED_BYTES_MAX) as u64;
     let limit_bytes = host.core().config.client_output_buffer_limit.replica.hard_bytes;
+    let extra_bytes = if limit_bytes > 0 { TOLERATED_BYTES.min(limit_bytes / 4) } else { TOLERATED_BYTES };
+    let (now_ms, tolerated_bytes) = (host.now_ms(), (windows_bytes + extra_bytes) as usize);
     let jobs: Vec<_> = host.core_mut().node().migrations.open(End::Export).map(|job| (job.name, job.state)).collect();
     let mut worked = false;
     for (job, job_state) in jobs {
@@ -220,9 +227,14 @@ fn poll_connections(host: &mut impl Host) -> bool {
         let Some(sent) = state_mut(host).traffic.take_sent(job, queued_bytes) else { continue };
         host.core_mut().node().migrations.note_queued(&job, queued_bytes as u64);
         worked |= !sent.is_empty();
-        sent.into_iter().for_each(|(core, bytes)| MigrationDriver::send(host, core, Said::Sent { job, bytes }));
-        if job_state == State::WaitingToPause {
+        sent.into_iter().for_each(|(core, _)| MigrationDriver::send(host, core, Said::Sent(job)));
+        let is_ready = job_state == State::WaitingToPause;
+        if is_ready {
             step(host, job, Event::Queued { bytes: queued_bytes as u64 });
+        }
+        if state_mut(host).traffic.update_brake(job, Backlog { now_ms, queued_bytes, tolerated_bytes, is_ready }) {
+            publish(host);
+            host.carry_out_effects();
         }
     }
     worked

@@ -1,6 +1,8 @@
 //! The target's side: a source that comes, slots that become this node's, and keys that go again if they do not.
 
-use super::{MigrationDriver, Said, is_handing_over, job_named, moment, publish, send, state_mut, step, tell_first};
+use super::{
+    MigrationDriver, Said, is_handing_over, job_named, moment, ownership, publish, send, state_mut, step, tell_first,
+};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -51,6 +53,9 @@ pub(super) fn claim(host: &mut impl Host, job: HexId) {
         Ok(Err(ClaimRefusal::CutOff)) => Err("The target was cut off from the majority".to_owned()),
         Err(error) => Err(format!("The cluster config file cannot be written: {error}")),
     };
+    if claimed.is_ok() {
+        ownership::note_received(host, &slots, source);
+    }
     step(host, job, Event::Claimed(claimed));
 }
 
@@ -93,6 +98,7 @@ pub fn on_loaded(host: &mut impl Host, imports: &[String], are_primarys: bool) {
     imports.iter().for_each(|fact| node.migrations.note_fact(now, &limits, fact));
     // The files of a long time may tell of many.
     node.trim_migrations();
+    ownership::on_loaded(host);
     publish(host);
 }
 

@@ -1,6 +1,6 @@
 //! A source's connection to its target while it is made: a thread of its own connects, authenticates and has the job accepted. Then the
 //! socket goes to core 0, as a connection whose input are the target's words. A target that asks its source for a move
-//! (`request`) makes the same attempt, and drops the socket.
+//! (`request`) makes the same attempt, and drops the socket. So does a node that asks for receipts (`ownership`).
 //!
 //! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
@@ -59,6 +59,8 @@ pub enum Report {
     Connected,
     /// The job is accepted: the socket, and what has been read behind the answer.
     Made(Transport, Vec<u8>),
+    /// The other node has replied with this bulk string.
+    Answer(Vec<u8>),
     Failed(String),
 }
 
@@ -158,6 +160,9 @@ impl Attempt {
         let lost = || format!("Connection lost during handshake to {peer}");
         socket.write_all(&self.settings.request).map_err(|_| lost())?;
         let (line, rest) = answer(&mut socket).ok_or_else(lost)?;
+        if let Some(length) = line.strip_prefix('$').and_then(|digits| digits.parse().ok()) {
+            return read_bulk(&mut socket, length, &rest).map(Report::Answer).ok_or_else(lost);
+        }
         if !line.starts_with('+') {
             return Err(format!("Received error during handshake to {peer}: {line}"));
         }
@@ -189,6 +194,13 @@ impl Attempt {
         *held = SocketHandle::Socket(socket.try_clone()?);
         Ok(socket)
     }
+}
+
+/// The content of a bulk string of `length` bytes, which begins with `rest`. `None` if it does not arrive whole.
+fn read_bulk(socket: &mut Transport, length: u64, rest: &[u8]) -> Option<Vec<u8>> {
+    let mut bulk = Vec::new();
+    rest.chain(socket).take(length).read_to_end(&mut bulk).ok()?;
+    (bulk.len() as u64 == length).then_some(bulk)
 }
 
 /// The next line, without its end, and what was read behind it. None when the other side has nothing to say.

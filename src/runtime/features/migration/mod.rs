@@ -8,11 +8,13 @@
 //! target           the connection is like a client's, on any core (`import`). Its words come to core 0 when all cores have
 //!                  run what came before them. Two of them then wait for the disk and the replicas (`safeguard`)
 //! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
+//! a new primary    deletes the keys that have moved to other nodes, if it still has any (`ownership`)
 //! ```
 
 pub mod export;
 pub mod import;
 mod link;
+mod ownership;
 mod request;
 pub mod safeguard;
 
@@ -54,6 +56,8 @@ pub struct MigrationDriver {
     requests: Vec<(HexId, link::TargetAttempt)>,
     /// Core 0 only.
     safeguards: Vec<safeguard::Safeguard>,
+    /// Core 0 only, in cluster mode.
+    custody: Option<Box<ownership::Custody>>,
     ticked_ms: u64,
     /// The view of the cluster by which the jobs were last reviewed.
     generation: u64,
@@ -63,7 +67,7 @@ impl Feature for MigrationDriver {
     type Message = Said;
 
     fn receive(host: &mut impl Host, from: CoreId, message: Said) {
-        if matches!(message, Said::Walk { .. } | Said::Prepare { .. }) {
+        if matches!(message, Said::Walk { .. } | Said::Prepare { .. } | Said::Delete { .. }) {
             // A migration must not begin between two writes of a script.
             host.complete_script();
         }
@@ -79,11 +83,19 @@ impl Feature for MigrationDriver {
             Said::WalkEnds(job) => (Some(job), own.traffic.walk_ended(job)),
             Said::Quiet(job) => (Some(job), own.traffic.is_quiet(job)),
             Said::Prepared(job) => return import::core_has_prepared(host, job),
-            Said::Feed(job) => return safeguard::feed(host, job),
-            Said::Fed(job) => return safeguard::on_fed(host, job),
+            Said::Feed { name, to_save } => return safeguard::feed(host, name, to_save.as_deref()),
+            Said::Fed { name, needs_snapshot } => return safeguard::on_fed(host, name, needs_snapshot),
+            Said::Survey { term, departed } => return ownership::survey(host, term, &departed),
+            Said::Surveyed { term, with_keys } => return ownership::on_surveyed(host, term, &with_keys),
+            Said::Delete { term, node, slots, migrating, keys } => {
+                ownership::delete(host, &slots, &migrating, &keys);
+                return tell_first(host, Said::Deleted { term, node });
+            }
+            Said::Deleted { term, node } => return ownership::on_deleted(host, term, node),
+            Said::KeysReturned(slot) => return ownership::on_keys_returned(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
-            Said::Sent { job, bytes } => return own.exporting.exports.sent(job, bytes),
+            Said::Sent(job) => return own.exporting.exports.sent(job),
             Said::Quiesce(job) => return Self::send_to_all(host, || Said::Mark(job)),
             Said::Stop(job) => return own.exporting.exports.stop(core, job),
             Said::Prepare { job, slots } => return import::prepare(host, job, &slots),
@@ -108,12 +120,9 @@ impl Feature for MigrationDriver {
 
     #[inline]
     fn poll(host: &mut impl Host) -> bool {
-        let has_jobs = host
-            .core()
-            .node
-            .as_ref()
-            .is_some_and(|node| !node.migrations.is_empty() || node.migrations.requests().next().is_some());
-        has_jobs && !host.core().disk.loading && poll_jobs(host)
+        let Some(node) = host.core().node.as_ref().filter(|node| node.cluster.is_some()) else { return false };
+        let has_jobs = !node.migrations.is_empty() || node.migrations.requests().next().is_some();
+        ownership::poll(host) | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
     }
 
     #[inline]
@@ -169,7 +178,11 @@ pub fn carry_out(host: &mut impl Host, order: Order) {
         Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
         Order::AskSource(name) => request::ask_source(host, name),
-        Order::Known => publish(host),
+        Order::KeysReturned(slot) => tell_first(host, Said::KeysReturned(slot)),
+        Order::Known => {
+            ownership::review(host);
+            publish(host);
+        }
     }
 }
 
@@ -197,7 +210,7 @@ pub fn judge(host: &mut impl Host, index: u32, args: &Args<'_>) -> Verdict {
 // ---- core 0 ----------------------------------------------------------------------------------------------------------
 
 fn poll_jobs(host: &mut impl Host) -> bool {
-    let worked = export::poll(host) | request::poll(host) | safeguard::poll(host);
+    let worked = export::poll(host) | request::poll(host);
     let now_ms = host.now_ms();
     let is_due = now_ms.saturating_sub(state_mut(host).ticked_ms) >= TICK_MS;
     let (core, own) = host.split::<MigrationDriver>();
@@ -242,12 +255,26 @@ fn hear_word(host: &mut impl Host, client: ClientRef, words: &ArgsBuf) {
             Err(error) => error,
         },
         (None, None) if said.eq_ignore_ascii_case(b"FINISH") => words::finish_refusal(host.core_mut(), &args),
-        // Nothing that it might name is supported yet.
+        (Some(job), None) if args.iter().skip(2).eq(safeguard::PROGRESS) => return step(host, job, Event::Securing),
+        // Nothing else that it might name is supported yet.
         (_, None) if said.eq_ignore_ascii_case(b"CAPA") => return,
         (Some(job), None) => return step(host, job, Event::Broken("Unknown SYNCSLOTS subcommand used".to_owned())),
-        (None, None) => CommandError::text_static("ERR syntax error"),
+        (None, None) => match hear_key_move(host, client, said, &args) {
+            Ok(()) => return,
+            Err(error) => error,
+        },
     };
     send(host, client, format!("-{}\r\n", String::from_utf8_lossy(&refusal.line())).into());
+}
+
+/// A word that belongs to no job: it comes from the source of a key-by-key move, or from a new primary.
+fn hear_key_move(host: &mut impl Host, client: ClientRef, word: &[u8], args: &Args<'_>) -> Result<(), CommandError> {
+    match word.to_ascii_uppercase().as_slice() {
+        b"SECURE" => safeguard::hear_secure(host, client, args),
+        b"RELEASE" => ownership::hear_release(host, client, args),
+        b"RECEIPTS" => ownership::hear_question(host, client, args),
+        _ => Err(CommandError::Syntax),
+    }
 }
 
 /// Gives a job an event, and carries out what follows.
@@ -295,9 +322,14 @@ fn say(host: &mut impl Host, job: HexId, word: Word) {
     if word == Word::FailoverGranted {
         export::note_grants(host);
     }
+    say_words(host, job, &[word.text().as_bytes()]);
+}
+
+/// Sends CLUSTER SYNCSLOTS with these arguments to the other node of a job.
+fn say_words(host: &mut impl Host, job: HexId, words: &[&[u8]]) {
     let Some(to) = state_mut(host).traffic.end_of(job) else { return };
     let mut bytes = Vec::new();
-    write_request(&mut bytes, [&b"CLUSTER"[..], b"SYNCSLOTS", word.text().as_bytes()].into_iter());
+    write_request(&mut bytes, [&[&b"CLUSTER"[..], b"SYNCSLOTS"], words].concat().into_iter());
     send(host, to, bytes);
 }
 
@@ -320,9 +352,17 @@ fn close(host: &mut impl Host, job: HexId) {
 
 /// Gives every core the view of migrations, if it has changed.
 fn publish(host: &mut impl Host) {
-    let jobs = &host.core_mut().node().migrations;
+    let (core, MigrationDriver { traffic, custody, .. }) = host.split();
+    let jobs = &core.node().migrations;
+    let mut held = jobs.held_slots();
+    held.extend(jobs.under_way().filter(|job| traffic.is_braking(job.name)).flat_map(|job| job.slots.iter()));
     let some = |slots: SlotSet| (!slots.is_empty()).then(|| Box::new(slots));
-    let view = MigrationView { held: some(jobs.held_slots()), hidden: some(jobs.hidden_slots()) };
+    let view = MigrationView {
+        held: some(held),
+        hidden: some(jobs.hidden_slots()),
+        unverified: custody.as_ref().and_then(|custody| some(custody.unverified())),
+        confirmed_moves: custody.as_ref().and_then(|custody| custody.confirmed_moves()),
+    };
     if view != host.core().migration {
         host.publish(vec![StateUpdate::Migration(view)], None);
     }

@@ -1,35 +1,72 @@
-//! The target makes imported keys safe before it asks for the next step: on its disk, and on its replicas.
+//! The target makes imported keys safe before their source may delete them: in its files, and on its replicas.
 //!
-//! The keys may be years old, and the source deletes them once the slots have moved. Without this, a loss of power or a
-//! failover of the target right after the move would lose whole slots. It is done twice: at the end of the snapshot, while
-//! clients still write, and for the few later changes while writes are held.
+//! The keys may be years old. Without this, a crash or a failover of the target right after a move would lose them.
+//!
+//! | When | Append-only files | Snapshot, with save points alone | Replicas |
+//! |---|---|---|---|
+//! | Whole slots have come, and clients still write | synced | taken | awaited |
+//! | Their last changes have come, and writes are held | synced | follows | awaited |
+//! | `MIGRATE` has brought keys, and says `CLUSTER SYNCSLOTS SECURE milliseconds` | synced | follows | awaited |
+//!
+//! All replicas count that the cluster has not declared failed, connected or not: any of them could be elected. If they
+//! do not have the keys in time, the move fails, and the source keeps its keys.
 
-use super::{MigrationDriver, Said, job_named, state_mut, step, tell_first};
+use super::{MigrationDriver, Said, job_named, ownership, say_words, send, state_mut, step, tell_first};
+use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
+use crate::base::number::parse_i64;
+use crate::base::slot::SlotSet;
 use crate::cluster::migration::{Event, Word};
+use crate::cluster::node::NodeIndex;
+use crate::engine::arguments::is_word;
+use crate::engine::core::Core;
+use crate::engine::error::CommandError;
+use crate::engine::gate::rules::lacks_replicas;
+use crate::engine::node::Node;
 use crate::persistence::aof::waits::Waiter;
+use crate::persistence::snapshots::saving::relies_on_snapshots;
 use crate::replication::replicas::Having;
+use crate::resp::Args;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::replication::feed;
 use crate::runtime::features::{Driver, Host};
 
-/// How long a move waits for a replica that is slow: after the snapshot, and while writes are held.
+/// How long a move waits for replicas while clients write: this long, or two node timeouts if that is more. A replica
+/// that has died is declared failed by then.
 const SNAPSHOT_LIMIT_MS: u64 = 10_000;
-const PAUSED_LIMIT_MS: u64 = 500;
-/// Replicas report once a second. A move does not wait for one that has been silent for longer than this.
-const SILENCE_MAX_S: i64 = 1;
+/// The same while a replica is connected and gets its first copy.
+const SYNCHRONISING_LIMIT_MS: u64 = 600_000;
+/// The same while writes are held.
+const PAUSED_LIMIT_MS: u64 = 3_000;
+/// The source of whole slots is told so often that the target is still at work.
+const PROGRESS_EVERY_MS: u64 = 1_000;
+/// What follows CLUSTER SYNCSLOTS then. Earlier releases ignore it.
+pub(super) const PROGRESS: [&[u8]; 2] = [b"CAPA", b"securing"];
 
-/// A word of the source that the job does not get yet.
+/// Who waits for the keys to be safe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// The job gets this word of its source then.
+    Job(Word),
+    /// This client, a source in MIGRATE, gets its reply then. It waits for `limit_ms` at most.
+    Keys { client: ClientRef, limit_ms: u64 },
+}
+
+/// One wait.
 pub(super) struct Safeguard {
-    job: HexId,
-    word: Word,
+    /// The name of the job, or a random one.
+    name: HexId,
+    purpose: Purpose,
     awaits_fsync: bool,
+    /// The number of the last snapshot that has begun too early. `None` if no snapshot is needed.
+    last_early_snapshot: Option<u64>,
     /// The cores that have not yet given their records to the replication backlog.
     unfed_cores_count: usize,
     /// The offset that replicas must acknowledge. It is known when all cores have answered.
     offset: u64,
-    /// In monotonic milliseconds. It limits only the wait for replicas.
-    deadline_ms: u64,
+    /// In monotonic milliseconds.
+    begun_ms: u64,
+    told_ms: u64,
 }
 
 /// The source has said `word`, and all cores have applied what came before it (core 0).
@@ -38,74 +75,212 @@ pub(super) fn begin(host: &mut impl Host, job: HexId, word: Word) {
         // A source that does not wait for the answer to its last word: the job refuses that.
         return step(host, job, Event::Heard(word));
     }
-    let (awaits_fsync, unfed_cores_count) = (host.core().records_in_files(), host.core().facts.cores_count);
-    let deadline_ms = host.now_ms() + if word == Word::Paused { PAUSED_LIMIT_MS } else { SNAPSHOT_LIMIT_MS };
-    state_mut(host).safeguards.push(Safeguard { job, word, awaits_fsync, unfed_cores_count, offset: 0, deadline_ms });
-    if awaits_fsync {
-        writer::fsync_now(host, Waiter::Import(job));
+    let needs_snapshot = word == Word::SnapshotEof && relies_on_snapshots(&host.core().config);
+    let slots = job_named(host, job).filter(|_| needs_snapshot).map(|job| job.slots.clone());
+    wait(host, job, Purpose::Job(word), true, slots);
+}
+
+/// CLUSTER SYNCSLOTS SECURE milliseconds [NOSYNC]: replies `OK` when all that this node has is safe, or `NOREPLICAS` or
+/// `IOERR` when the time is over. With NOSYNC it waits only for replicas.
+pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
+    let syncs = args.len() == 4;
+    if !(syncs || args.len() == 5 && is_word(&args[4], "NOSYNC")) {
+        return Err(CommandError::Syntax);
     }
-    MigrationDriver::send_to_all(host, || Said::Feed(job));
+    let limit_ms = args.get(3).and_then(parse_i64).and_then(|ms| u64::try_from(ms).ok());
+    let purpose = Purpose::Keys { client, limit_ms: limit_ms.ok_or(CommandError::Syntax)?.min(SYNCHRONISING_LIMIT_MS) };
+    let is_of_client = |other: &Safeguard| matches!(other.purpose, Purpose::Keys { client: it, .. } if it == client);
+    if state_mut(host).safeguards.iter().any(is_of_client) {
+        return Err(CommandError::text_static("ERR CLUSTER SYNCSLOTS SECURE is still waiting on this connection"));
+    }
+    ownership::note_arrival(host);
+    let name = HexId::random(&mut host.core_mut().random);
+    wait(host, name, purpose, syncs, None);
+    Ok(())
+}
+
+/// Begins a wait. With `syncs` it includes the append-only files. It includes a snapshot if there are keys of the slots `to_save`.
+fn wait(host: &mut impl Host, name: HexId, purpose: Purpose, syncs: bool, to_save: Option<Box<SlotSet>>) {
+    let (awaits_fsync, now_ms) = (syncs && host.core().records_in_files(), host.now_ms());
+    let safeguard = Safeguard {
+        name,
+        purpose,
+        awaits_fsync,
+        last_early_snapshot: None,
+        unfed_cores_count: host.core().facts.cores_count,
+        offset: 0,
+        begun_ms: now_ms,
+        told_ms: now_ms,
+    };
+    state_mut(host).safeguards.push(safeguard);
+    if awaits_fsync {
+        writer::fsync_now(host, Waiter::Import(name));
+    }
+    MigrationDriver::send_to_all(host, || Said::Feed { name, to_save: to_save.clone() });
 }
 
 /// Gives this core's records to the replication backlog, and tells core 0 (any core).
-pub(super) fn feed(host: &mut impl Host, job: HexId) {
+pub(super) fn feed(host: &mut impl Host, name: HexId, to_save: Option<&SlotSet>) {
     feed::flush_journal(host);
-    tell_first(host, Said::Fed(job));
+    let needs_snapshot = to_save.is_some_and(|slots| !host.core().keyspace.used_slots(slots).is_empty());
+    tell_first(host, Said::Fed { name, needs_snapshot });
 }
 
-pub(super) fn on_fed(host: &mut impl Host, job: HexId) {
-    let offset = host.core_mut().node().replication.place_of_data();
-    if let Some(safeguard) = find(host, job) {
-        (safeguard.unfed_cores_count, safeguard.offset) = (safeguard.unfed_cores_count - 1, offset);
-        if safeguard.unfed_cores_count == 0 {
-            let replicas = &mut host.core_mut().node().replication.replicas;
-            (replicas.is_awaited_by_import, replicas.must_be_asked) = (true, true);
-            poll(host);
-        }
+pub(super) fn on_fed(host: &mut impl Host, name: HexId, needs_snapshot: bool) {
+    let node = host.core_mut().node();
+    let (offset, last_snapshot) = (node.replication.place_of_data(), node.persistence.saving.last_number());
+    let Some(safeguard) = find(host, name) else { return };
+    (safeguard.unfed_cores_count, safeguard.offset) = (safeguard.unfed_cores_count - 1, offset);
+    if needs_snapshot {
+        safeguard.last_early_snapshot = Some(last_snapshot);
+    }
+    if safeguard.unfed_cores_count == 0 {
+        let replicas = &mut host.core_mut().node().replication.replicas;
+        (replicas.is_awaited_by_import, replicas.must_be_asked) = (true, true);
+        poll(host);
     }
 }
 
-/// All cores have what came before the job's last word on the disk.
-pub fn on_fsynced(host: &mut impl Host, job: HexId) {
-    if let Some(safeguard) = find(host, job) {
+/// All cores have on the disk what they had when the wait of this name began.
+pub fn on_fsynced(host: &mut impl Host, name: HexId) {
+    if let Some(safeguard) = find(host, name) {
         safeguard.awaits_fsync = false;
         poll(host);
     }
 }
 
-/// Gives the jobs whose keys are safe their words (core 0). Returns true if there were any.
+/// Ends the waits whose keys are safe, or cannot be made safe (core 0). Returns true if there were any.
+#[inline]
 pub fn poll(host: &mut impl Host) -> bool {
-    if state_mut(host).safeguards.is_empty() {
-        return false;
-    }
-    let (now_ms, now) = (host.now_ms(), host.core().clock.monotonic());
+    !state_mut(host).safeguards.is_empty() && poll_waits(host)
+}
+
+fn poll_waits(host: &mut impl Host) -> bool {
+    let (now_ms, mut ended, mut slow_jobs) = (host.now_ms(), Vec::new(), Vec::new());
     let (core, own) = host.split::<MigrationDriver>();
-    let replicas = &mut core.node().replication.replicas;
-    let is_safe = |safeguard: &mut Safeguard| {
-        let mut behind = replicas.behind(safeguard.offset);
-        let is_replicated = !behind.any(|replica| replica.state.is_online() && replica.lag_s(now) <= SILENCE_MAX_S);
-        !safeguard.awaits_fsync
-            && safeguard.unfed_cores_count == 0
-            && (is_replicated || now_ms >= safeguard.deadline_ms)
-    };
-    let safe: Vec<Safeguard> = own.safeguards.extract_if(.., is_safe).collect();
-    replicas.is_awaited_by_import = !own.safeguards.is_empty();
-    for Safeguard { job, word, offset, .. } in &safe {
-        let count = host.core_mut().node().replication.replicas.count_having(Having::Applied, Some(*offset));
-        if let Some(job) = job_named(host, *job).filter(|job| *word == Word::Paused && !job.state.is_over()) {
-            tracing::info!("Slot migration {}: {count} replica(s) have all keys", job.description());
+    own.safeguards.retain_mut(|safeguard| {
+        let outcome = safeguard.outcome(core, now_ms);
+        if outcome.is_none() && now_ms >= safeguard.told_ms + PROGRESS_EVERY_MS {
+            safeguard.told_ms = now_ms;
+            slow_jobs.push(safeguard.name);
         }
-        step(host, *job, Event::Heard(*word));
+        ended.extend(outcome.map(|outcome| (safeguard.name, safeguard.purpose, safeguard.offset, outcome)));
+        outcome.is_none()
+    });
+    core.node().replication.replicas.is_awaited_by_import = !own.safeguards.is_empty();
+    slow_jobs.into_iter().for_each(|job| report_progress(host, job));
+    let has_ended = !ended.is_empty();
+    ended.into_iter().for_each(|(name, purpose, offset, outcome)| end(host, name, purpose, offset, outcome));
+    has_ended
+}
+
+/// Keeps a slotcore source from giving up. Valkey sets no limit for this step.
+fn report_progress(host: &mut impl Host, job: HexId) {
+    let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).map(|cluster| cluster.state());
+    let source = job_named(host, job).and_then(|job| job.source);
+    if state.zip(source).is_some_and(|(state, id)| state.find(&id).is_some_and(|it| state.node(it).contact.is_kin)) {
+        say_words(host, job, &PROGRESS);
     }
-    !safe.is_empty()
+}
+
+fn end(host: &mut impl Host, name: HexId, purpose: Purpose, offset: u64, outcome: Result<(), Danger>) {
+    match (purpose, outcome) {
+        (Purpose::Keys { client, .. }, Ok(())) => send(host, client, b"+OK\r\n".into()),
+        (Purpose::Keys { client, .. }, Err(danger)) => {
+            let code = if danger == Danger::Replicas { "NOREPLICAS" } else { "IOERR" };
+            send(host, client, format!("-{code} {}\r\n", danger.text()).into());
+        }
+        (Purpose::Job(_), Err(danger)) => step(host, name, Event::Broken(danger.text().to_owned())),
+        (Purpose::Job(word), Ok(())) => {
+            let count = host.core_mut().node().replication.replicas.count_having(Having::Applied, Some(offset));
+            if let Some(job) = job_named(host, name).filter(|job| word == Word::Paused && !job.state.is_over()) {
+                tracing::info!("Slot migration {}: {count} replica(s) have all keys", job.description());
+            }
+            step(host, name, Event::Heard(word));
+        }
+    }
+}
+
+/// Why keys are not safe.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Danger {
+    Replicas,
+    Disk,
+    Demoted,
+    LostData,
+}
+
+impl Danger {
+    fn text(self) -> &'static str {
+        match self {
+            Danger::Replicas => {
+                "The target's replicas have not confirmed the keys. Check their links, and min-replicas-to-write"
+            }
+            Danger::Disk => "The target could not write the keys to its disk",
+            Danger::Demoted => "A failover occurred during slot import",
+            Danger::LostData => "The target has started without its data, and is about to be replaced",
+        }
+    }
+}
+
+impl Safeguard {
+    /// `None` while the wait goes on. Asks for the snapshot that it needs.
+    fn outcome(&self, core: &mut Core, now_ms: u64) -> Option<Result<(), Danger>> {
+        if core.replication.role.is_replica() {
+            // A job hears of the new role by itself.
+            return matches!(self.purpose, Purpose::Keys { .. }).then_some(Err(Danger::Demoted));
+        }
+        if core.cluster.has_lost_data {
+            return Some(Err(Danger::LostData));
+        }
+        if self.unfed_cores_count > 0 {
+            return None;
+        }
+        let (lacks_replicas, node) = (lacks_replicas(core), core.node());
+        let is_late = now_ms.saturating_sub(self.begun_ms) >= self.limit_ms(node);
+        if lacks_replicas || !have_replicas_acknowledged(node, self.offset) {
+            return is_late.then_some(Err(Danger::Replicas));
+        }
+        if self.awaits_fsync {
+            return (is_late && matches!(self.purpose, Purpose::Keys { .. })).then_some(Err(Danger::Disk));
+        }
+        let Some(number) = self.last_early_snapshot else { return Some(Ok(())) };
+        node.persistence.saving.demand_after(number).map(|is_saved| is_saved.then_some(()).ok_or(Danger::Disk))
+    }
+
+    fn limit_ms(&self, node: &Node) -> u64 {
+        let is_synchronising = || node.replication.replicas.list.iter().any(|replica| replica.acked.is_none());
+        match self.purpose {
+            Purpose::Keys { limit_ms, .. } => limit_ms,
+            Purpose::Job(Word::Paused) => PAUSED_LIMIT_MS,
+            Purpose::Job(_) if is_synchronising() => SYNCHRONISING_LIMIT_MS,
+            Purpose::Job(_) => SNAPSHOT_LIMIT_MS.max(node.config.cluster_node_timeout.saturating_mul(2)),
+        }
+    }
+}
+
+/// Whether every replica that has not been declared failed has acknowledged `offset`.
+fn have_replicas_acknowledged(node: &Node, offset: u64) -> bool {
+    let Some(state) = node.cluster.as_deref().map(|cluster| cluster.state()) else { return true };
+    let links = &node.replication.replicas.list;
+    let having = || links.iter().filter(|link| link.has(Having::Applied, Some(offset)));
+    let members = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index));
+    let unconfirmed = members.filter(|it| !it.has_failed() && having().all(|link| link.facts.node_id != Some(it.id)));
+    // The cluster may not know yet that a node has become a replica.
+    let is_newcomer_behind = links.iter().any(|link| {
+        let member = link.facts.node_id.and_then(|id| state.find(&id)).map(|index| state.node(index));
+        member.is_some_and(|member| !member.has_failed()) && !link.has(Having::Applied, Some(offset))
+    });
+    // Redis does not say its id.
+    !is_newcomer_behind && unconfirmed.count() <= having().filter(|link| link.facts.node_id.is_none()).count()
 }
 
 /// The job has ended.
 pub(super) fn cancel(host: &mut impl Host, job: HexId) {
-    state_mut(host).safeguards.retain(|safeguard| safeguard.job != job);
+    state_mut(host).safeguards.retain(|safeguard| safeguard.name != job);
     host.core_mut().node().replication.replicas.is_awaited_by_import = !state_mut(host).safeguards.is_empty();
 }
 
-fn find(host: &mut impl Host, job: HexId) -> Option<&mut Safeguard> {
-    state_mut(host).safeguards.iter_mut().find(|safeguard| safeguard.job == job)
+fn find(host: &mut impl Host, name: HexId) -> Option<&mut Safeguard> {
+    state_mut(host).safeguards.iter_mut().find(|safeguard| safeguard.name == name)
 }

@@ -61,15 +61,6 @@ fn compare(one: &[(String, Value)], other: &[(String, Value)]) -> Result<(), Str
     difference.map_or(Ok(()), |((question, one), (_, other))| Err(format!("{question}\n{one}\n{other}")))
 }
 
-/// After a failover, a primary may have old keys of slots that have left it. The manual says how they go.
-pub fn trim_foreign_slots(stage: &Stage) {
-    for (primary, myself) in stage.cluster.roles().iter().filter(|(_, myself)| myself.is_primary()) {
-        for slot in SLOTS.into_iter().filter(|slot| !myself.has_slot(*slot)) {
-            assert_eq!(primary.ask(&format!("TRIMSLOTS RANGES 1 {slot} {slot}")), "+OK");
-        }
-    }
-}
-
 /// Replicas equal their primaries, and no primary has keys of another one's slots.
 pub fn check_replicas(stage: &Stage) {
     let roles = stage.cluster.roles();

@@ -120,7 +120,7 @@ impl Loss<'_> {
         };
         self.story.roles.takeovers.iter().any(|takeover| self.takeover_excuses(takeover))
             || self.incidents_meanwhile().any(crash_excuses)
-            || self.is_hidden_by_old_copy()
+            || self.is_hidden_for_lack_of_receipts()
             || self.is_of_unheard_target()
     }
 
@@ -133,23 +133,36 @@ impl Loss<'_> {
         })
     }
 
-    /// "If the source returns with older data, it has keys again that it had sent away", and answers for them. The write
-    /// was made on the target.
-    fn is_hidden_by_old_copy(&self) -> bool {
+    /// The source of an interrupted key-by-key move has returned with older data, and could not learn that the key had
+    /// moved: "The target has no receipts after its own restart or failover", and a source that does not reach it, or has not
+    /// heard of the move, gets none. The write was made on the target.
+    fn is_hidden_for_lack_of_receipts(&self) -> bool {
         let Story { roles, incidents, plan, slot, .. } = self.story;
         incidents.iter().any(|open| {
             let IncidentKind::OpenSlot { slot: opened, source, target } = open.kind else { return false };
-            let loses_data = |crash: &Incident| {
-                matches!(crash.kind, IncidentKind::Restart(node, ending) if node == source && !plan.persistence().survives(ending))
-                    && crash.overlaps(open.began, open.ended)
+            let restarts = |wanted: usize| {
+                incidents.iter().filter_map(move |crash| match crash.kind {
+                    IncidentKind::Restart(node, ending) if node == wanted => Some((crash, ending)),
+                    _ => None,
+                })
             };
-            let is_replaced = |takeover: &Takeover| {
-                takeover.from == Some(source) && !takeover.is_orderly && open.overlaps(takeover.at, takeover.at)
+            let takeovers = |from: usize| roles.takeovers.iter().filter(move |takeover| takeover.from == Some(from));
+            let crashes = restarts(source).filter(|(crash, ending)| {
+                !plan.persistence().survives(*ending) && crash.overlaps(open.began, open.ended)
+            });
+            let failovers = takeovers(source).filter(|one| !one.is_orderly && open.overlaps(one.at, one.at));
+            let mut returns =
+                crashes.map(|(crash, _)| (crash.began, source)).chain(failovers.map(|one| (one.at, one.to)));
+            let has_target_changed = restarts(target).any(|(crash, _)| crash.overlaps(open.began, self.miss.ended))
+                || takeovers(target).any(|takeover| (open.began..self.miss.ended).contains(&takeover.at));
+            let lacks_receipts = |(at, node): (Duration, usize)| {
+                // A source that was replaced without knowing it may have moved the key later.
+                has_target_changed || at < self.first_sight.ended || !roles.has_got_receipts(node, at, self.miss.began)
             };
             opened == *slot
                 && self.first_sight.node == Some(target)
                 && open.overlaps(self.first_sight.began, self.first_sight.ended)
-                && (incidents.iter().any(loses_data) || roles.takeovers.iter().any(is_replaced))
+                && returns.any(lacks_receipts)
         })
     }
 
@@ -326,9 +339,12 @@ impl Loss<'_> {
         }
     }
 
-    /// Whether the write may have come to `node` in this time: from its client, from a primary, or with its key.
+    /// Whether the write may have come to `node` in this time: from its client, from a primary, or with a key that `fix` has
+    /// moved. The target of any other move syncs its keys, but the source may forget that they have left.
     fn may_have_arrived(&self, node: usize, after: Duration, before: Duration) -> bool {
-        let mut moves = self.story.incidents.iter().filter(|incident| self.story.is_key_move(incident));
+        let is_target =
+            |one: &Incident| matches!(one.kind, IncidentKind::KeyMove { target, .. } if target == Some(node));
+        let mut moves = self.story.incidents.iter().filter(|one| self.story.is_key_move(one) && !is_target(one));
         self.first_sight.ended > after
             || self.story.roles.has_taken_over(node, after, before)
             || moves.any(|incident| incident.overlaps(after, before))

@@ -27,9 +27,6 @@ pub fn check_outcome(stage: &Stage, baseline: &Baseline) {
     let roles = stage.roles();
     replicas::check_elections(stage, &roles);
     replicas::check_confirmed_writes(stage, &roles);
-    if roles.takeovers.iter().any(|takeover| !takeover.is_orderly) {
-        contents::trim_foreign_slots(stage);
-    }
     contents::check_replicas(stage);
     let mut reference = contents::Reference::start();
     let backups = stage.history().backups.clone();
@@ -83,7 +80,7 @@ impl Story<'_> {
     /// For each key-by-key move of the slot, whether it was interrupted.
     fn key_moves(&self) -> impl Iterator<Item = bool> {
         self.incidents.iter().filter_map(|incident| match &incident.kind {
-            IncidentKind::KeyMove { slots, is_interrupted } if slots.contains(&self.slot) => {
+            IncidentKind::KeyMove { slots, is_interrupted, .. } if slots.contains(&self.slot) => {
                 Some(*is_interrupted || incident.may_be_undone(self.incidents, self.plan.persistence()))
             }
             _ => None,

@@ -468,7 +468,8 @@ mod tests {
             ("get {a*}", false),
         ] {
             let args: crate::resp::ArgsBuf = format!("sort {{a}}list {options}").split(' ').collect();
-            assert_eq!(has_patterns_of_own_slot(&args.as_args()), stays, "{options}");
+            let reach = Reach { only_slot: Some(crate::base::slot::key_slot(b"a")), may_read_any_key: true };
+            assert_eq!(Options::parse(&args.as_args(), true, reach).is_ok(), stays, "{options}");
         }
     }
 }

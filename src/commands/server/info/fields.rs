@@ -497,7 +497,7 @@ pub const FIELDS: &[Field] = &[
     is(Replicas, "master_replid2", |f| f.replication.second.0.to_string()),
     is(Replicas, "master_repl_offset", |f| f.replication.place.to_string()),
     is(Replicas, "second_repl_offset", |f| f.replication.second.1.to_string()),
-    is(Replicas, "repl_backlog_active", |f| u8::from(f.replication.log_is_kept).to_string()),
+    is(Replicas, "repl_backlog_active", |f| u8::from(f.replication.log_begin.is_some()).to_string()),
     is(Replicas, "repl_backlog_size", |f| f.config.repl_backlog_size.to_string()),
     is(Replicas, "repl_backlog_first_byte_offset", |f| f.replication.first_byte().to_string()),
     is(Replicas, "repl_backlog_histlen", |f| f.replication.log_bytes.to_string()),

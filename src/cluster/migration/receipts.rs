@@ -22,7 +22,7 @@ use crate::base::slot::{SLOT_BITMAP_BYTES, Slot, SlotSet, key_slot};
 /// The receipts of one primary.
 #[derive(Debug, Default)]
 pub struct Receipts {
-    /// The slots that this node has got by a move and still has, each with the shard that it came from.
+    /// The slots that this node has got by a move and of which no key has left since, each with the shard that it came from.
     slots: BTreeMap<Slot, HexId>,
     /// The slots that are IMPORTING.
     open: BTreeMap<Slot, OpenSlot>,
@@ -55,8 +55,9 @@ impl Receipts {
         }
     }
 
-    /// Keys of a slot that is IMPORTING have left again. The source may have the only copy of any of them.
-    pub fn forget_keys(&mut self, slot: Slot) {
+    /// MIGRATE has taken keys of a slot away. Its former source may have the only copy of any of them now.
+    pub fn forget(&mut self, slot: Slot) {
+        self.slots.remove(&slot);
         self.open.remove(&slot);
     }
 
@@ -64,7 +65,7 @@ impl Receipts {
     pub fn review(&mut self, roles: &SlotRoles) {
         let closed = self.open.extract_if(.., |slot, _| !roles.importing.contains(*slot));
         self.slots.extend(closed.filter_map(|(slot, open)| Some((slot, open.shard?))));
-        self.slots.retain(|slot, _| roles.own.contains(*slot));
+        self.slots.retain(|slot, _| roles.own.contains(*slot) && !roles.migrating.contains(*slot));
     }
 
     /// The answer for a new primary of `shard`. `open` are the slots that it names and that are IMPORTING here.

@@ -8,7 +8,7 @@ use super::dialogue::Outcome;
 use super::restore::Restore;
 use crate::base::client_ref::ClientRef;
 use crate::base::hash::HashMap;
-use crate::base::slot::{SlotSet, key_slot};
+use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::cluster::view::{Open, Serving};
 use crate::config::NotifyFlags;
 use crate::engine::attention;
@@ -241,8 +241,9 @@ pub fn end(core: &mut Core, number: usize, moved: &[usize], outcome: Outcome) ->
     core.running_client = job.caller.client.id;
     let is_short = !job.order.copies && remove_keys(core, &job, moved) < moved.len();
     let slot = job.keys.first().map(|key| key_slot(key));
-    if let Some(slot) = slot.filter(|slot| core.cluster.open(*slot) == Some(Open::Importing)) {
-        core.effects.push(Effect::Migration(migration::Order::KeysReturned(slot)));
+    let is_migrating = |slot: &Slot| matches!(core.cluster.open(*slot), Some(Open::MigratingTo(_)));
+    if let Some(slot) = slot.filter(|slot| core.cluster.enabled && !job.order.copies && !is_migrating(slot)) {
+        core.effects.push(Effect::Migration(migration::Order::KeysLeft(slot)));
     }
     // A migration may have taken the keys along. As after a broken connection, two nodes may have them then.
     let has_left = |key: &[u8]| matches!(core.cluster.serving(key_slot(key)), Serving::Elsewhere { .. });

@@ -27,8 +27,8 @@ pub enum Order {
     Broken { client: ClientRef, why: String },
     /// Ask the source for the move that the request of this name describes (core 0).
     AskSource(HexId),
-    /// MIGRATE has taken keys out of a slot that is IMPORTING.
-    KeysReturned(Slot),
+    /// MIGRATE has taken keys out of a slot that is not MIGRATING.
+    KeysLeft(Slot),
     /// The primary, or a file, has told of a job (core 0).
     Known,
 }
@@ -79,7 +79,7 @@ pub enum MigrationMessage<B> {
         node: HexId,
     },
     /// As the order of this name.
-    KeysReturned(Slot),
+    KeysLeft(Slot),
     // From core 0.
     /// Give your records to the replication backlog, and say whether you have keys of the slots `to_save`.
     Feed {

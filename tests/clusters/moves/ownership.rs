@@ -276,6 +276,25 @@ fn a_key_that_has_been_moved_back_stays_when_its_source_restarts() {
 }
 
 #[test]
+fn keys_on_their_way_back_stay_on_a_node_that_restarts_without_knowing_of_that_move() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[], DURABLE);
+        let [first_owner, owner] = cluster.first();
+        fill(&first_owner);
+        assert_eq!(move_whole(&first_owner, &owner), "success");
+        first_owner.must(&format!("CLUSTER SETSLOT 0 IMPORTING {}", owner.id()));
+        if seed == 0 {
+            owner.must(&format!("CLUSTER SETSLOT 0 MIGRATING {}", first_owner.id()));
+        }
+        assert_eq!(migrate(&owner, &first_owner, "", [0]), "+OK");
+        first_owner.must("CLUSTER SETSLOT 0 STABLE");
+        first_owner.restart();
+        first_owner.wait_for_log("has receipts for");
+        assert_eq!([&first_owner, &owner].map(keys_count), [1, KEYS_COUNT - 1]);
+    });
+}
+
+#[test]
 fn a_slot_moves_although_clients_write_faster_than_its_target_reads() {
     simulate(1, |_| {
         let cluster = Cluster::joined(3, &[], PATIENT);

@@ -92,7 +92,7 @@ impl Feature for MigrationDriver {
                 return tell_first(host, Said::Deleted { term, node });
             }
             Said::Deleted { term, node } => return ownership::on_deleted(host, term, node),
-            Said::KeysReturned(slot) => return ownership::on_keys_returned(host, slot),
+            Said::KeysLeft(slot) => return ownership::on_keys_left(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
             Said::Sent(job) => return own.exporting.exports.sent(job),
@@ -178,7 +178,7 @@ pub fn carry_out(host: &mut impl Host, order: Order) {
         Order::Word { client, words } => tell_first(host, Said::Word { client, words }),
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
         Order::AskSource(name) => request::ask_source(host, name),
-        Order::KeysReturned(slot) => tell_first(host, Said::KeysReturned(slot)),
+        Order::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
         Order::Known => {
             ownership::review(host);
             publish(host);

@@ -373,9 +373,9 @@ pub(super) fn hear_question(host: &mut impl Host, client: ClientRef, args: &Args
     Ok(())
 }
 
-/// MIGRATE has taken keys of a slot away that is IMPORTING.
-pub(super) fn on_keys_returned(host: &mut impl Host, slot: Slot) {
-    custody(host).receipts.forget_keys(slot);
+/// MIGRATE has taken keys of a slot away that is not MIGRATING.
+pub(super) fn on_keys_left(host: &mut impl Host, slot: Slot) {
+    custody(host).receipts.forget(slot);
 }
 
 /// The slots that are IMPORTING on this primary, each with the shard of its source.

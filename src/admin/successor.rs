@@ -35,8 +35,11 @@ pub fn copy_of(info: &Info) -> DataCopy {
 
 /// Returns the best of a shard's replicas, with the objection to its promotion if there is one.
 pub fn best<T>(replicas: impl Iterator<Item = (T, DataCopy)>) -> Option<(T, Result<(), Objection>)> {
-    let (replica, copy) =
-        replicas.max_by(|(_, one), (_, other)| one.condition.cmp(&other.condition).then_with(|| one.compare(other)))?;
+    // Among replicas that have synchronised, the offset decides: a link that has lasted longer may have lagged.
+    let class = |copy: &DataCopy| copy.condition.min(Condition::Outdated);
+    let (replica, copy) = replicas.max_by(|(_, one), (_, other)| {
+        class(one).cmp(&class(other)).then(one.compare(other)).then(one.condition.cmp(&other.condition))
+    })?;
     Some((replica, copy.may_replace(Predecessor::Down { accepts_old_data: false })))
 }
 
@@ -72,6 +75,13 @@ mod tests {
 
     fn copy(fields: &str) -> DataCopy {
         copy_of(&Info::parse(fields.replace(' ', "\r\n").as_bytes()))
+    }
+
+    #[test]
+    fn the_highest_offset_of_the_synchronised_replicas_is_best() {
+        let at = |condition, primary_offset| DataCopy { condition, place: None, primary_offset };
+        let copies = [at(Condition::Halted, 900), at(Condition::Outdated, 200), at(Condition::Current, 100)];
+        assert_eq!(best(copies.into_iter().enumerate()), Some((1, Err(Objection::Unfit(Condition::Outdated)))));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::admin::successor::copy_of;
 use crate::admin::topology::View;
 use crate::base::leadership::Condition;
 
-/// A replica is outdated if its primary has answered so long after the replica lost its link. Times are whole seconds.
+/// A replica is outdated if its primary has answered more than this after the link was lost. Times are whole seconds.
 const OUTDATED_AFTER_S: u64 = 3;
 
 /// All addresses that are polled.
@@ -96,7 +96,7 @@ fn replication(replica: &Report, primary: Option<&Watched>) -> Replication {
         primary.zip(offset.filter(|_| is_link_up)).and_then(|(primary, offset)| primary.lag_of(offset, replica.second));
     let mut data = copy_of(info);
     let has_outlasted_link =
-        |(last, down_s): (&Report, u64)| last.second.saturating_add(down_s) >= replica.second + OUTDATED_AFTER_S;
+        |(last, down_s): (&Report, u64)| last.second.saturating_add(down_s) > replica.second + OUTDATED_AFTER_S;
     if primary.and_then(|primary| primary.last.as_ref()).zip(down_s).is_some_and(has_outlasted_link) {
         data.condition = data.condition.min(Condition::Outdated);
     }

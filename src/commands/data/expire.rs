@@ -164,9 +164,9 @@ fn pexpiretime(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
     reply_expiry(cx, args, |expiry| expiry.get().max(0))
 }
 
-/// The nearest second. Wraps at the end of the range, where Redis's sum does.
+/// The nearest second of a time that is not negative. Does not overflow at the end of the range.
 fn rounded_seconds(millis: i64) -> i64 {
-    millis.wrapping_add(SECONDS / 2) / SECONDS
+    millis / SECONDS + i64::from(millis % SECONDS >= SECONDS / 2)
 }
 
 /// -2 without the key, -1 without an expiry.

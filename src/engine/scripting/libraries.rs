@@ -83,7 +83,7 @@ impl Libraries {
 
     /// Fails with Redis's text if a function of `new` exists in a library that is not about to be replaced.
     fn check_functions(&self, new: &Library, is_replaced: impl Fn(&[u8]) -> bool) -> Result<(), Vec<u8>> {
-        let mut taken = new.functions.iter().filter_map(|facts| self.find(&facts.name));
+        let mut taken = new.functions.iter().filter_map(|facts| Some((self.find(&facts.name)?.0, facts)));
         match taken.find(|(library, _)| !is_replaced(&library.name)) {
             Some((_, facts)) => Err([b"Function ", facts.name.as_slice(), b" already exists"].concat()),
             None => Ok(()),

@@ -115,7 +115,8 @@ const KEYS: &[Row] = &[
     (1, "SCAN <cursor> [MATCH <glob>|COUNT <bad_count>|TYPE string]", SameType),
     (2, "DBSIZE", Exact),
     (3, "OBJECT ENCODING <key>", Exact),
-    (1, "OBJECT REFCOUNT <key>", Exact),
+    // Redis also counts a queued request that still has the value.
+    (1, "OBJECT REFCOUNT <key>", SameType),
     (1, "OBJECT IDLETIME <key>", SameType),
     (1, "OBJECT FREQ <key>", Exact),
     (1, "OBJECT {HELP|<word>}", SameType),

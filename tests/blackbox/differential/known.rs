@@ -13,6 +13,8 @@ const OF_REDIS: &[Known] = &[
     ("MSETEX", "-CROSSSLOT ", "-ERR ", "the servers find other keys if the count is wrong"),
     ("XREAD XREADGROUP", "-CROSSSLOT ", "-ERR Unbalanced ", "Redis 8 also finds keys in an unbalanced list"),
     ("OBJECT", "'raw'", "'embstr'", "Redis keeps that encoding when a key gets a shorter name"),
+    ("OBJECT", "'listpack'", "'hashtable'", "that of a computed set depends on the order in which members are met"),
+    ("OBJECT", "'hashtable'", "'listpack'", "that of a computed set depends on the order in which members are met"),
     ("OBJECT", "'listpackex'", "'listpack'", "Redis keeps that encoding when no field has an expiry any more"),
 ];
 

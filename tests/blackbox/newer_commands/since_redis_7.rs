@@ -115,6 +115,12 @@ fn older_files_replay_what_clients_are_refused_now() {
 }
 
 #[test]
+fn the_latest_expiry_is_rounded_without_overflow() {
+    let server = Server::slotcore(&[]);
+    check(&mut server.connect(), &[("SET k v PXAT 9223372036854775807", "+OK"), ("EXPIRETIME k", ":9223372036854776")]);
+}
+
+#[test]
 fn a_cursor_is_neither_empty_nor_negative() {
     table(
         "cursors",
@@ -171,6 +177,11 @@ fn scripts_may_ask_to_block_and_do_not_wait() {
             (r#"EVAL "return redis.call('ECHO', tonumber('-0'))" 0"#, "'0'"),
             (r#"EVAL "error({})" 0"#, "-ERR unknown error script: ..."),
             (r#"EVAL "redis.log(9, 'text')" 0"#, "-ERR Invalid log level. script: ..."),
+            (r##"FUNCTION LOAD "#!lua name=a\nredis.register_function('f', function() end)""##, "'a'"),
+            (
+                r##"FUNCTION LOAD "#!lua name=b\nredis.register_function('F', function() end)""##,
+                "-ERR Function F already exists",
+            ),
         ],
     );
 }

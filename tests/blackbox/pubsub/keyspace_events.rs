@@ -37,6 +37,7 @@ fn writes_that_read_tell_of_a_miss_and_object_does_not() {
             ("PFCOUNT none", "keymiss none"),
             ("XACK none group 1", "keymiss none"),
             ("XAUTOCLAIM none group consumer 0 0", "keymiss none"),
+            ("LCS list none", "keymiss none"),
             ("OBJECT ENCODING none", ""),
             ("GETSET first v", "keymiss first"),
             ("SET second v GET", "keymiss second"),

@@ -141,7 +141,6 @@ fn errors_say_what_and_where() {
         ("return unpack({}, 1, 1e5)", &[]),
         ("return redis.log(1)", &[]),
         ("return redis.log('x', 'y')", &[]),
-        ("return redis.log(9, 'y')", &[]),
         ("redis.log(redis.LOG_DEBUG, 'a', 'b') return 'logged'", &[]),
         ("redis.setresp()", &[]),
         ("redis.setresp(4)", &[]),

@@ -43,8 +43,10 @@ impl Options {
 
 /// LCS key1 key2 [LEN] [IDX] [MINMATCHLEN n] [WITHMATCHLEN]. Keys that are not there count as empty strings.
 fn lcs(cx: &mut DataContext<'_>, args: &Args<'_>) -> CommandResult {
-    let a = value_of(cx, &args[1])?;
+    // Both keys count as read, even if the first has another type.
+    let a = value_of(cx, &args[1]);
     let b = value_of(cx, &args[2])?;
+    let a = a?;
     let options = Options::parse(args)?;
     let table = Table::new(&a, &b, cx.config.proto_max_bulk_len)?;
     let length = i64::from(table.at(a.len(), b.len()));

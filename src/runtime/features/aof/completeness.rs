@@ -38,15 +38,12 @@ impl Inspection {
         }
     }
 
-    /// Judges the files after they have been loaded. `base_keys_count` counts the keys of the base.
-    pub fn is_complete(&self, loaded: &Loaded, base_keys_count: u64) -> bool {
+    /// Judges the files after they have been loaded.
+    pub fn is_complete(&self, loaded: &Loaded) -> bool {
         let is_shortened = |(sequence, bytes): &(u64, u64)| {
             loaded.valid_bytes.iter().any(|(cut, _)| cut == sequence) && !bytes.is_multiple_of(PAGE_BYTES)
         };
-        let has_end =
-            if self.is_from_earlier_boot { self.is_synced } else { !self.increments.iter().any(is_shortened) };
-        // An earlier start may have created blank files in place of lost ones.
-        has_end && (base_keys_count > 0 || self.increments.iter().any(|(_, bytes)| *bytes > 0))
+        if self.is_from_earlier_boot { self.is_synced } else { !self.increments.iter().any(is_shortened) }
     }
 }
 

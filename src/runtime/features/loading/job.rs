@@ -90,10 +90,8 @@ impl Prepared {
 fn read(mut reader: FileReader, inspection: Option<Inspection>, at_start: bool) {
     match reader.load() {
         Ok(()) => {
-            let shared = &reader.dealer.shared;
-            let keys_count = shared.keys_loaded.load(Ordering::Relaxed);
-            let is_complete = inspection.is_some_and(|files| files.is_complete(&reader.found, keys_count));
-            shared.note_history(|history| history.is_complete = is_complete);
+            let is_complete = inspection.is_some_and(|files| files.is_complete(&reader.found));
+            reader.dealer.shared.note_history(|history| history.is_complete = is_complete);
         }
         Err(Failure::Ended) => return,
         Err(Failure::Fatal(line)) if at_start => {

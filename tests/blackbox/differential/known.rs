@@ -7,27 +7,30 @@ use crate::support::{Kind, Value};
 /// begins, and why. None of these requests changes data.
 type Known = (&'static str, &'static str, &'static str, &'static str);
 
+const OF_BOTH: &[Known] = &[
+    (KEYS_AMONG_OPTIONS, "-ERR ", "-CROSSSLOT ", "each server finds other keys in a malformed request"),
+    (KEYS_AMONG_OPTIONS, "-CROSSSLOT ", "-ERR ", "each server finds other keys in a malformed request"),
+];
+
+const KEYS_AMONG_OPTIONS: &str = "MSETEX XREAD XREADGROUP GEORADIUS GEORADIUSBYMEMBER";
+
 const OF_REDIS: &[Known] = &[
     ("BITCOUNT", "-ERR syntax error", "", "only Valkey takes a start without an end"),
-    ("MSETEX", "-ERR ", "-CROSSSLOT ", "the servers find other keys if the count is wrong"),
-    ("MSETEX", "-CROSSSLOT ", "-ERR ", "the servers find other keys if the count is wrong"),
-    ("XREAD XREADGROUP", "-CROSSSLOT ", "-ERR Unbalanced ", "Redis 8 also finds keys in an unbalanced list"),
     ("OBJECT", "'raw'", "'embstr'", "Redis keeps that encoding when a key gets a shorter name"),
     ("OBJECT", "'listpack'", "'hashtable'", "that of a computed set depends on the order in which members are met"),
     ("OBJECT", "'hashtable'", "'listpack'", "that of a computed set depends on the order in which members are met"),
-    ("OBJECT", "'listpackex'", "'listpack'", "Redis keeps that encoding when no field has an expiry any more"),
+    ("OBJECT", "'listpackex'", "'", "Redis keeps that encoding when no field has an expiry any more"),
+    ("OBJECT", "'hashtable'", "'listpackex'", "the servers convert hashes with expiries at other moments"),
 ];
 
 const OF_VALKEY: &[Known] = &[
     ("COMMAND", "-ERR Invalid arguments specified", "[", "only Redis finds the key of a PFMERGE without sources"),
+    ("BITCOUNT", "-ERR syntax error", "-ERR value is not", "only Valkey checks the unit before the end"),
     ("GETEX", "-ERR ", "", "only Valkey checks the time before it looks for the key"),
     ("MSETEX", "-ERR invalid numkeys value or", "-ERR invalid numkeys value", "we give Redis's text"),
     ("MSETEX", "-ERR syntax error", "-ERR wrong number of key-value pairs", "we give Redis's text"),
-    ("MSETEX", "-ERR ", "-CROSSSLOT ", "the servers find other keys if the count is wrong"),
-    ("MSETEX", "-CROSSSLOT ", "-ERR ", "the servers find other keys if the count is wrong"),
     ("GEOSEARCH GEOSEARCHSTORE", "-ERR exactly one of BYRADIUS, ", "-ERR exactly one of BY", "we give Redis's text"),
     ("XREAD", "-ERR Unbalanced 'xread' ", "-ERR Unbalanced 'xread' ", "we give Redis's text, which names `+`"),
-    ("XREAD XREADGROUP", "-CROSSSLOT ", "-ERR Unbalanced ", "Valkey also finds keys in an unbalanced list"),
     ("OBJECT", "'", "'", "we name encodings as Redis does"),
 ];
 
@@ -51,6 +54,10 @@ pub fn is_comparable(peer: Kind, cluster: bool, args: &[Vec<u8>]) -> bool {
     let has = |args: &[Vec<u8>], words: &[&str]| args.iter().any(|arg| words.iter().any(|word| arg == word.as_bytes()));
     let number = |arg: &Vec<u8>| str::from_utf8(arg).ok()?.parse::<f64>().ok();
     match (peer, name.as_slice()) {
+        // The peers check the slot of the first destination, and write to the last.
+        (_, b"GEORADIUS" | b"GEORADIUSBYMEMBER") if cluster => {
+            args.iter().filter(|arg| arg.to_ascii_uppercase().starts_with(b"STORE")).count() < 2
+        }
         // Redis 8.8 sends two replies if the digest has a wrong length.
         (Kind::Redis8, b"SET") if has(args, &["GET"]) => {
             args.windows(2).all(|pair| !pair[0].starts_with(b"IFD") || pair[1].len() == 16)
@@ -108,7 +115,7 @@ pub fn is_known(peer: Kind, args: &[Vec<u8>], ours: &Value, theirs: &Value) -> b
     }
     let is_command = |name: &str| args[0].eq_ignore_ascii_case(name.as_bytes());
     let known = if peer == Kind::Valkey { OF_VALKEY } else { OF_REDIS };
-    known.iter().any(|(commands, their_start, our_start, _)| {
+    known.iter().chain(OF_BOTH).any(|(commands, their_start, our_start, _)| {
         commands.split(' ').any(is_command) && theirs.starts_with(their_start) && ours.starts_with(our_start)
     })
 }

@@ -95,6 +95,7 @@ pub(super) const FAMILIES: &[Family] = &[
         "Searches for expired keys that ran out of time.",
     ),
     counter("evicted_keys_total", field("evicted_keys"), "Keys evicted because of maxmemory."),
+    counter("evicted_scripts_total", field("evicted_scripts"), "Scripts of EVAL that newer ones have displaced."),
     gauge("lazyfree_pending_objects", field("lazyfree_pending_objects"), "Values that wait to be freed."),
     counter("lazyfreed_objects_total", field("lazyfreed_objects"), "Values freed in the background."),
     gauge("cached_scripts", field("number_of_cached_scripts"), "Scripts in the cache."),
@@ -205,6 +206,11 @@ pub(super) const FAMILIES: &[Family] = &[
         "replication_throttled_seconds_total",
         milliseconds("repl_writes_throttled_ms"),
         "Time in which a slow replica has limited writes.",
+    ),
+    gauge(
+        "replication_write_limit_bytes",
+        field("repl_write_limit_bytes_per_sec"),
+        "Bytes a second that a slow replica lets this node write. 0 without a limit.",
     ),
     counter("replication_syncs_total", SYNCS, "Synchronisations that replicas have asked for."),
     counter(

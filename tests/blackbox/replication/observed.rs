@@ -24,8 +24,9 @@ fn fields(server: &Server) -> Vec<String> {
         "repl_backlog_active",
         "repl_backlog_size",
     ];
-    /// Redis 8 or Valkey 9 has added these.
+    /// Redis 8, Valkey 9 or slotcore has added these.
     const NEWER: &[&str] = &[
+        "repl_write",
         "replicas_waiting_psync",
         "replicas_repl_buffer_",
         "replica_full_sync_buffer_",

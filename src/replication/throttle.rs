@@ -7,14 +7,18 @@
 //! Only bytes that a replica has read change its measured rate. So a replica that stalls never lowers the limit, and
 //! after [`STALL_MS`] it sets none. Then `client-output-buffer-limit` closes its link, as in Redis.
 
+use std::ops::RangeInclusive;
+
 use crate::base::clock::MonotonicMillis;
+use crate::base::hash::HashMap;
 use crate::config::{OutputLimit, OutputLimits};
 
 /// The bytes that wait for a slow replica while writers go at its speed. It is more than a full socket frees in one
 /// step, so the replica always has something to read.
 const TARGET_BYTES: u64 = 4 << 20;
-/// A replica that has read nothing for this long has stalled.
+/// A replica that has read nothing for this long has stalled. Its acknowledgements come once a second, and count longer.
 const STALL_MS: i64 = 1000;
+const ACKED_STALL_MS: i64 = 1500;
 /// The shortest time over which a rate is measured.
 const WINDOW_MS: i64 = 100;
 /// Writers always get this many bytes a second. A replica that reads less loses its link in the end.
@@ -22,6 +26,20 @@ const RATE_MIN: u64 = 256 << 10;
 /// A core can save up the budget of this long a time, and owes at most that of `DEBT_MAX_US`.
 const CREDIT_MAX_US: i64 = 10_000;
 const DEBT_MAX_US: i64 = 1_000_000;
+
+/// Writes wait before they run while the core owes the budget of this long a time.
+const DEEP_DEBT_US: i64 = 100_000;
+/// The range of what a client may write in a second without waiting. The least is enough for Sentinel's messages.
+const ALLOWANCE_BYTES: RangeInclusive<u64> = 512..=16 << 10;
+
+/// What a replica has of the stream.
+pub struct Reading<F> {
+    /// The bytes that its socket was offered and has not taken.
+    pub waiting_bytes: u64,
+    /// Returns the offset up to which its host has received the stream. This costs a system call.
+    pub received_offset: F,
+    pub acked_offset: Option<u64>,
+}
 
 /// Measures how fast one replica reads, while it is behind.
 #[derive(Clone, Copy, Debug, Default)]
@@ -31,10 +49,13 @@ pub struct DrainMeter(Option<Drain>);
 struct Drain {
     /// In bytes a second.
     rate: u64,
-    /// When the replica's socket last took bytes, and the offset that it had then.
+    /// When the replica's host last received bytes, and the offset that it had then.
     last: Progress,
-    /// Where the next measurement begins. `None` until the socket has taken something.
+    /// Where the next measurement begins. `None` until the host has received something.
     window: Option<Progress>,
+    acked_offset: Option<u64>,
+    /// From then on the replica counts as stalled, unless it gets on.
+    stalls_at: MonotonicMillis,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,32 +65,47 @@ struct Progress {
 }
 
 impl DrainMeter {
-    /// Returns the bytes a second that the node may write, or `None` if this replica sets no limit. Its socket has taken
-    /// the stream up to `offset`, and has not taken `waiting_bytes` that it was offered.
-    pub fn update(&mut self, at: MonotonicMillis, offset: u64, waiting_bytes: u64, limit: OutputLimit) -> Option<u64> {
-        let limits = [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
-        let target_bytes = limits.map(|bytes| bytes / 4).fold(TARGET_BYTES, u64::min);
-        if waiting_bytes <= target_bytes / 2 {
+    /// Returns the bytes a second that the node may write, or `None` if this replica sets no limit.
+    pub fn update(
+        &mut self,
+        at: MonotonicMillis,
+        reading: Reading<impl Fn() -> u64>,
+        limit: OutputLimit,
+    ) -> Option<u64> {
+        let limits = || [limit.hard_bytes, limit.soft_bytes].into_iter().filter(|bytes| *bytes > 0);
+        let target_bytes = limits().map(|bytes| bytes / 4).fold(TARGET_BYTES, u64::min);
+        if reading.waiting_bytes <= target_bytes / 2 {
             self.0 = None;
             return None;
         }
-        let now = Progress { at, offset };
-        // Until it is known whether the replica is slow or has stalled, writers fill at most half of its limit.
-        let hard_bytes = if limit.hard_bytes > 0 { limit.hard_bytes } else { OutputLimits::DEFAULT.replica.hard_bytes };
-        let drain = self.0.get_or_insert(Drain { rate: hard_bytes / 2, last: now, window: None });
-        if offset > drain.last.offset {
+        let (now, acked_offset) = (Progress { at, offset: (reading.received_offset)() }, reading.acked_offset);
+        // Until it is known whether the replica is slow or has stalled, writers fill at most half of its lower limit.
+        let rate = limits().min().unwrap_or(OutputLimits::DEFAULT.replica.soft_bytes);
+        let stalls_at = at.plus(STALL_MS);
+        let drain = self.0.get_or_insert(Drain { rate, last: now, window: None, acked_offset, stalls_at });
+        if now.offset > drain.last.offset {
             drain.advance(now);
         }
+        // A host with a large receive buffer opens its window seldom. Acknowledgements show that the replica still reads.
+        if acked_offset > std::mem::replace(&mut drain.acked_offset, acked_offset) {
+            drain.stalls_at = at.plus(ACKED_STALL_MS);
+        }
         // From twice the replica's rate at half of the target, to half of its rate at twice the target.
-        let rate = drain.rate.saturating_mul(target_bytes) / waiting_bytes;
-        (at.since(drain.last.at) <= STALL_MS).then(|| rate.max(drain.rate / 2).max(RATE_MIN))
+        let rate = drain.rate.saturating_mul(target_bytes) / reading.waiting_bytes;
+        (at <= drain.stalls_at).then(|| rate.max(drain.rate / 2).max(RATE_MIN))
+    }
+
+    /// Whether the replica is behind, and is known to read faster than the limit lets the node write.
+    pub fn is_catching_up(&self, now: MonotonicMillis) -> bool {
+        self.0.is_some_and(|drain| drain.window.is_some() && drain.rate > RATE_MIN && now <= drain.stalls_at)
     }
 }
 
 impl Drain {
     fn advance(&mut self, now: Progress) {
-        let has_stalled = now.at.since(self.last.at) > STALL_MS;
+        let has_stalled = now.at > self.stalls_at;
         self.last = now;
+        self.stalls_at = self.stalls_at.max(now.at.plus(STALL_MS));
         match self.window.filter(|_| !has_stalled) {
             Some(begin) if now.at.since(begin.at) < WINDOW_MS => return,
             Some(begin) => self.rate = (now.offset - begin.offset) * 1000 / now.at.since(begin.at).unsigned_abs(),
@@ -102,8 +138,8 @@ impl WriteLimit {
     }
 }
 
-/// What one core may still write: a token bucket. A write is never held back. Its client waits afterwards, while the
-/// core is in debt.
+/// What one core may still write: a token bucket. Only after a write is its size in the stream known, so its client
+/// waits afterwards, while the core is in debt.
 #[derive(Clone, Copy, Debug)]
 pub struct WriteBudget {
     /// In bytes a second, at least 1.
@@ -140,11 +176,45 @@ impl WriteBudget {
         self.paid_at_us > now_us.cast_signed()
     }
 
-    /// Charges bytes of the stream that the core has not recorded.
-    pub fn charge(&mut self, bytes: u64, now_us: u64) {
+    /// Whether the core owes so much that it is not enough to let clients wait after their writes. That happens if each
+    /// connection writes only once.
+    pub fn is_deep_in_debt(&self, now_us: u64) -> bool {
+        self.paid_at_us > now_us.cast_signed() + DEEP_DEBT_US
+    }
+
+    fn charge(&mut self, bytes: u64, now_us: u64) {
         let cost_us = (bytes.saturating_mul(1_000_000) / self.rate).min(DEBT_MAX_US.unsigned_abs()).cast_signed();
         let now_us = now_us.cast_signed();
         self.paid_at_us = (self.paid_at_us.max(now_us - CREDIT_MAX_US) + cost_us).min(now_us + DEBT_MAX_US);
+    }
+}
+
+/// What the clients have written on one core in the present second. Those that write little never wait, or the renewal
+/// of a lock and Sentinel's PING would stand in line behind all bulk writers.
+#[derive(Debug, Default)]
+pub struct Allowances {
+    second: u64,
+    /// By client id.
+    written_bytes: HashMap<u64, u64>,
+    /// How many clients have written in the second before.
+    writers_count: usize,
+}
+
+impl Allowances {
+    /// What one client may write in a second without waiting. All allowances together take half of the budget.
+    pub fn each_bytes(&self, budget: &WriteBudget) -> u64 {
+        let writers_count = self.writers_count.max(self.written_bytes.len()).max(1) as u64;
+        (budget.rate / 2 / writers_count).clamp(*ALLOWANCE_BYTES.start(), *ALLOWANCE_BYTES.end())
+    }
+
+    /// Notes a write of a client. Returns what it has written in this second.
+    pub fn add(&mut self, now_us: u64, client_id: u64, bytes: u64) -> u64 {
+        if std::mem::replace(&mut self.second, now_us / 1_000_000) != self.second {
+            self.writers_count = std::mem::take(&mut self.written_bytes).len();
+        }
+        let written_bytes = self.written_bytes.entry(client_id).or_default();
+        *written_bytes += bytes;
+        *written_bytes
     }
 }
 
@@ -153,9 +223,10 @@ mod tests {
     use super::*;
 
     const MB: u64 = 1 << 20;
+    const STEP_BYTES: u64 = MB / 4;
     const LIMIT: OutputLimit = OutputLimits::DEFAULT.replica;
 
-    /// A primary whose writers want 300 MB a second, and a replica whose socket takes the stream in steps of 1 MB.
+    /// A primary whose writers want 300 MB a second, and a replica whose host takes the stream in steps of 256 KB.
     #[derive(Default)]
     struct Model {
         meter: DrainMeter,
@@ -164,6 +235,7 @@ mod tests {
         now_ms: u64,
         written: u64,
         read: u64,
+        acked: u64,
         waiting_max: u64,
     }
 
@@ -175,9 +247,15 @@ mod tests {
                 self.now_ms += 1;
                 let (now, now_us) = (MonotonicMillis(self.now_ms.cast_signed()), self.now_ms * 1000);
                 self.read = (self.read + rate / 1000).min(self.written);
-                let offset = self.read / MB * MB;
+                let offset = self.read / STEP_BYTES * STEP_BYTES;
                 self.waiting_max = self.waiting_max.max(self.written - offset);
-                if self.limit.update(now, self.meter.update(now, offset, self.written - offset, LIMIT)) {
+                let acked_offset = Some(self.acked);
+                if self.now_ms.is_multiple_of(1000) {
+                    self.acked = self.read;
+                }
+                let reading =
+                    Reading { waiting_bytes: self.written - offset, received_offset: || offset, acked_offset };
+                if self.limit.update(now, self.meter.update(now, reading, LIMIT)) {
                     self.budget = self.limit.rate.map(|rate| {
                         let mut budget = self.budget.unwrap_or(WriteBudget::new(rate, now_us, self.written));
                         budget.set_rate(rate, now_us);
@@ -185,9 +263,10 @@ mod tests {
                     });
                 }
                 for _ in 0..300 {
-                    if !self.budget.as_mut().is_some_and(|budget| budget.is_spent(now_us, self.written)) {
-                        self.written += MB / 1000;
+                    if self.budget.as_mut().is_some_and(|budget| budget.is_spent(now_us, self.written)) {
+                        break;
                     }
+                    self.written += MB / 1000;
                 }
             }
             self.written - before
@@ -203,12 +282,12 @@ mod tests {
 
     #[test]
     fn writers_go_at_the_speed_of_a_slow_replica_which_stays_within_its_limits() {
-        for rate in [3 * MB, 20 * MB, 150 * MB] {
+        for (rate, settling_s) in [(MB / 2, 160), (3 * MB, 20), (20 * MB, 5), (150 * MB, 5)] {
             let mut model = Model::default();
-            model.run(40_000, rate);
+            model.run(settling_s * 1000, rate);
             assert!(model.waiting_max < LIMIT.soft_bytes, "{} at {rate}", model.waiting_max);
             model.waiting_max = 0;
-            assert!(model.run(20_000, rate).abs_diff(20 * rate) < 4 * MB);
+            assert!(model.run(5000, rate).abs_diff(5 * rate) < 4 * MB);
             assert!(model.waiting_max < 2 * TARGET_BYTES, "{} at {rate}", model.waiting_max);
         }
     }
@@ -216,8 +295,8 @@ mod tests {
     #[test]
     fn a_stalled_replica_slows_writers_for_a_second_and_never_stops_them() {
         let mut model = Model::default();
-        model.run(100, 400 * MB);
-        assert!((0..10).all(|_| model.run(100, 0) > 6 * MB));
+        model.run(1001, 400 * MB);
+        assert!((0..10).all(|_| model.run(100, 0) > 3 * MB));
         model.run(50, 0);
         assert!(model.run(100, 0) > 29 * MB && model.limit.rate.is_none());
         assert!((1000..1010).contains(&model.limit.limited_ms), "{}", model.limit.limited_ms);
@@ -226,7 +305,7 @@ mod tests {
     #[test]
     fn a_replica_that_reads_again_catches_up_while_writers_get_half_of_its_speed() {
         let mut model = Model::default();
-        model.run(1500, 0);
+        model.run(1300, 0);
         assert!(model.run(1000, 200 * MB) > 90 * MB);
         model.run(2000, 200 * MB);
         assert!(model.written - model.read < 2 * TARGET_BYTES);

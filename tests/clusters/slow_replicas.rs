@@ -11,8 +11,8 @@ use crate::run::simulate;
 
 const LIMITS: &str = "CONFIG SET repl-backlog-size 16kb client-output-buffer-limit \"replica 2mb 0 0\"";
 const WRITERS_COUNT: usize = 4;
-const WRITES_EACH: usize = 150;
-const VALUE_BYTES: usize = 10_000;
+const WRITES_EACH: usize = 75;
+const VALUE_BYTES: usize = 20_000;
 const CLOSED: &str = "client_output_buffer_limit_disconnections";
 
 /// Starts a primary, and returns it with the link of a replica that the test plays.
@@ -40,12 +40,16 @@ fn read_slowly(mut link: TcpStream, wanted_bytes: usize) -> thread::JoinHandle<u
     })
 }
 
-/// Sends three times the replica's limit, as fast as the node takes it. Returns the longest wait for a reply.
-fn write_all(primary: &Node, command: &'static str) -> Duration {
+/// Sends three times the replica's limit, as fast as the node takes it. With `reconnects`, each write has a connection of
+/// its own. Returns the longest wait for a reply.
+fn write_all(primary: &Node, command: &'static str, reconnects: bool) -> Duration {
     let writer = |number| {
-        let mut client = primary.client();
+        let (mut client, primary) = (primary.client(), primary.clone());
         thread::spawn(move || {
             let write = |key| {
+                if reconnects {
+                    client = primary.client();
+                }
                 let begun = Instant::now();
                 let reply = client.ask(&format!("{command} {number}:{key} {}", "x".repeat(VALUE_BYTES)));
                 assert!(reply == "+OK" || reply == ":0", "{reply}");
@@ -60,20 +64,22 @@ fn write_all(primary: &Node, command: &'static str) -> Duration {
 
 #[test]
 fn writers_are_slowed_down_so_that_a_slow_replica_keeps_its_link() {
-    simulate(4, |seed| {
+    simulate(6, |seed| {
         let (primary, link) = primary_and_link(seed, "");
         let all_bytes = WRITERS_COUNT * WRITES_EACH * VALUE_BYTES;
         let replica = read_slowly(link, all_bytes);
         let mut reader = primary.client();
         let reads = thread::spawn(move || {
-            for _ in 0..30 {
-                sleep_ms(100);
+            for _ in 0..10 {
+                sleep_ms(300);
                 let begun = Instant::now();
-                assert_eq!(reader.ask("EXISTS nothing"), ":0");
-                assert!(begun.elapsed() < Duration::from_millis(10), "a client that only reads has waited");
+                for request in ["PUBLISH hello 1", "EVAL \"return 0\" 0", "SETBIT small 0 0", "EXISTS nothing"] {
+                    assert_eq!(reader.ask(request), ":0");
+                }
+                assert!(begun.elapsed() < Duration::from_millis(10), "a client that hardly writes has waited");
             }
         });
-        write_all(&primary, if seed == 3 { "PUBLISH" } else { "SET" });
+        write_all(&primary, if seed == 3 { "PUBLISH" } else { "SET" }, seed > 3);
         reads.join().unwrap();
         assert_eq!(primary.info(CLOSED), "0");
         assert_ne!(primary.info("repl_writes_throttled_ms"), "0");
@@ -87,7 +93,7 @@ fn without_throttling_a_slow_replica_loses_its_link() {
     simulate(1, |seed| {
         let (primary, link) = primary_and_link(seed, "--repl-throttle-writes no");
         let replica = read_slowly(link, usize::MAX);
-        write_all(&primary, "SET");
+        write_all(&primary, "SET", false);
         assert_eq!([primary.info(CLOSED), primary.info("repl_writes_throttled_ms")], ["1", "0"]);
         replica.join().unwrap();
     });
@@ -97,7 +103,7 @@ fn without_throttling_a_slow_replica_loses_its_link() {
 fn a_stalled_replica_stalls_no_writer() {
     simulate(3, |seed| {
         let (primary, _link) = primary_and_link(seed, "");
-        let longest = write_all(&primary, "SET");
+        let longest = write_all(&primary, "SET", false);
         assert!(longest < Duration::from_millis(400), "{longest:?}");
         assert_eq!(primary.info(CLOSED), "1");
         let throttled_ms: u64 = primary.info("repl_writes_throttled_ms").parse().unwrap();

@@ -1,7 +1,8 @@
 //! Gives the log to the connections of replicas, at the end of each turn of core 0.
 //!
 //! A connection holds only a window of the log, which grows with what the turn has written. So a replica gets the writes
-//! of a turn before their clients get the replies, unless its socket is full. If it stays behind, writers are slowed down
+//! of a turn of core 0 before their clients get the replies, unless its socket is full.
+//! If it stays behind, writers are slowed down
 //! (`throttle`).
 
 use super::serving::say;
@@ -12,6 +13,7 @@ use crate::replication::log::{Log, Piece};
 use crate::replication::replicas::{Gap, Replica, ReplicaState};
 use crate::replication::screen::{Obstacle, screen};
 use crate::replication::state::Replication;
+use crate::replication::throttle::Reading;
 
 /// The window of an idle node. This is enough to keep a socket busy.
 const WINDOW_MIN_BYTES: u64 = 256 << 10;
@@ -22,6 +24,9 @@ const NEW_BYTES_MAX: u64 = 4 << 20;
 pub trait Outputs {
     /// The bytes that have not been sent to a replica. `None` if its connection is being closed.
     fn unsent_bytes(&self, replica: ClientRef) -> Option<usize>;
+
+    /// The bytes that have been sent to a replica, and that its host has not received yet.
+    fn socket_bytes(&self, replica: ClientRef) -> usize;
 
     /// Appends a piece of the log to the output of a replica.
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>);
@@ -63,8 +68,12 @@ pub fn feed(books: &mut Replication, config: &Config, now: MonotonicMillis, outp
             if throttles {
                 // The socket has not been offered the new bytes yet.
                 let sent_offset = begin.saturating_sub(unsent_bytes as u64);
-                let waiting_bytes = (log.end() - new_bytes).saturating_sub(sent_offset);
-                let rate = replica.drain.update(now, sent_offset, waiting_bytes, output_limit(config));
+                let reading = Reading {
+                    waiting_bytes: (log.end() - new_bytes).saturating_sub(sent_offset),
+                    received_offset: || sent_offset.saturating_sub(outputs.socket_bytes(replica.client) as u64),
+                    acked_offset: replica.acked,
+                };
+                let rate = replica.drain.update(now, reading, output_limit(config));
                 write_rate = write_rate.into_iter().chain(rate).min();
             }
             let is_relayed = upstream.is_some() || history.is_inherited(begin);
@@ -138,6 +147,10 @@ mod tests {
     impl Outputs for Sent {
         fn unsent_bytes(&self, _: ClientRef) -> Option<usize> {
             Some(0)
+        }
+
+        fn socket_bytes(&self, _: ClientRef) -> usize {
+            0
         }
 
         fn push(&mut self, _: ClientRef, piece: Piece<'_>) {

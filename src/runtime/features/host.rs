@@ -252,6 +252,9 @@ pub trait ClientOutputs {
     /// The bytes that wait to be sent. `None` if there is no such connection.
     fn unsent_bytes(&self, index: u32) -> Option<usize>;
 
+    /// The bytes that have been sent, and that the peer's host has not received yet. This costs a system call.
+    fn socket_bytes(&self, index: u32) -> usize;
+
     /// Appends bytes, which are sent at the end of the turn.
     fn write(&mut self, index: u32, bytes: &[u8]);
 

@@ -21,6 +21,8 @@ pub struct SocketCalls {
     pub has_ended: fn(RawFd) -> bool,
     /// Sets TCP_NODELAY. Has no effect on Unix sockets.
     pub set_nodelay: fn(RawFd, bool),
+    /// The bytes in the send queue that the peer's host has not acknowledged. 0 if that is not known.
+    pub queued_bytes: fn(RawFd) -> usize,
     /// Returns another descriptor of the socket, for a thread beside the cores.
     pub duplicate: fn(RawFd) -> io::Result<OwnedFd>,
     pub close: fn(RawFd),
@@ -59,6 +61,11 @@ impl Socket {
         (self.calls.set_nodelay)(self.descriptor, nodelay);
     }
 
+    /// See [`SocketCalls::queued_bytes`].
+    pub fn queued_bytes(&self) -> usize {
+        (self.calls.queued_bytes)(self.descriptor)
+    }
+
     /// See [`SocketCalls::duplicate`].
     ///
     /// # Errors
@@ -90,6 +97,12 @@ pub static KERNEL_SOCKETS: SocketCalls = SocketCalls {
     shut_down: |descriptor| _ = with_socket(descriptor, |socket| SockRef::from(&socket).shutdown(Shutdown::Both)),
     has_ended: |descriptor| with_socket(descriptor, has_ended).unwrap_or(false),
     set_nodelay: |descriptor, on| _ = with_socket(descriptor, |socket| SockRef::from(&socket).set_tcp_nodelay(on)),
+    queued_bytes: |descriptor| {
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: this request writes one int, or nothing if it fails.
+        unsafe { libc::ioctl(descriptor, libc::TIOCOUTQ, &raw mut bytes) };
+        usize::try_from(bytes).unwrap_or(0)
+    },
     duplicate: |descriptor| with_socket(descriptor, |socket| socket.try_clone_to_owned()),
     close: |descriptor| _ = nix::unistd::close(descriptor),
 };

@@ -100,7 +100,7 @@ impl CoreServer {
         if may_write && self.core.journal.is_fed() {
             // The journal goes to core 0 only at the end of the turn.
             self.mesh.count(CoreId::FIRST, 0);
-            is_throttled = throttle::holds_writers(self);
+            is_throttled = throttle::slows_writer(self, caller.client.id);
         }
         let full = self.mesh.take_filled().map(Until::QueueHasRoom);
         if let Some(until) = is_throttled.then_some(Until::WritesAreAllowed).or(full)
@@ -210,7 +210,7 @@ impl CoreServer {
             own.note_request(spec);
         }
         let (is_here, may_wait) = (place == Place::Connection || place == Place::Core(self.core.id), call.may_wait());
-        if is_here && !may_wait && replies_at_once(self, call) && !awaits_keys(&self.core, call) {
+        if is_here && !may_wait && replies_at_once(self, call) && !self.may_hold(call) {
             return self.run_in_place(call);
         }
         let connection = self.connections.at(client.index);
@@ -247,7 +247,7 @@ impl CoreServer {
             Place::Every => self.begin_gather(call, sequence),
             Place::Core(core) if core != self.core.id => self.forward(core, call, sequence),
             Place::AllKeys if self.core.id != CoreId::FIRST => self.forward(CoreId::FIRST, call, sequence),
-            _ if awaits_keys(&self.core, call) => self.admit(Work::call(call, sequence), false),
+            _ if self.may_hold(call) => self.admit(Work::call(call, sequence), false),
             Place::Core(_) | Place::AllKeys => self.run_call(call, sequence, None),
             Place::Connection => {
                 self.report_buffers(call);

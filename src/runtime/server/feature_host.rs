@@ -287,6 +287,10 @@ impl ClientOutputs for &mut Connections {
         Some(self.get(index)?.output_bytes())
     }
 
+    fn socket_bytes(&self, index: u32) -> usize {
+        self.get(index).map_or(0, Connection::socket_bytes)
+    }
+
     fn write(&mut self, index: u32, bytes: &[u8]) {
         self.get_mut(index).into_iter().for_each(|connection| connection.push(bytes));
         self.mark_dirty(index);

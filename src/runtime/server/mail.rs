@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::message::Message;
 use super::replies::replies_at_once;
-use super::work::{Work, awaits_keys};
+use super::work::Work;
 use super::{CoreServer, PREFETCH_MIN};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
@@ -177,7 +177,7 @@ impl CoreServer {
     fn needs_second_check(&self, call: &Call<'_>, checked_version: u64) -> bool {
         checked_version != self.mesh.state_version()
             || late::has_own_objections(&self.core)
-            || awaits_keys(&self.core, call)
+            || self.may_hold(call)
             || self.waits.has_foreign(call.caller.client.id)
     }
 

@@ -104,7 +104,7 @@ impl CoreServer {
         if self.waits.has_lines() {
             // One at a time, so that each client gets a whole run, and those that have waited longest go first.
             while let Some(client) = self.waits.first(Until::WritesAreAllowed)
-                && !throttle::holds_writers(self)
+                && !throttle::is_spent(self)
             {
                 self.waits.end(client.id);
                 self.resume_ended_waits();

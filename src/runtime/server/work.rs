@@ -26,6 +26,7 @@ use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ArgsBuf;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
+use crate::runtime::features::replication::throttle;
 use crate::runtime::features::replies::ReplyScope;
 
 /// What a client wants a core to do.
@@ -142,6 +143,16 @@ impl Work {
         }
     }
 
+    /// The size of the requests that the work writes with. 0 if it must run at once.
+    fn deferrable_write_bytes(&self) -> usize {
+        match self {
+            _ if self.caller().must_not_wait || !self.is_for_keys() || !self.may_write() => 0,
+            Work::Call { call, .. } => call.args.as_args().wire_bytes(),
+            Work::Exec { exec, .. } => exec.queue.iter().map(|queued| queued.args.as_args().wire_bytes()).sum(),
+            Work::Share { .. } => 0,
+        }
+    }
+
     /// The keys that the work changes and whose large values a snapshot has not saved yet, and their database.
     fn unsaved_keys(&self, core: &Core) -> (usize, Vec<Key<'_>>) {
         let db = self.caller().db;
@@ -237,6 +248,14 @@ pub fn awaits_keys(core: &Core, call: &Call<'_>) -> bool {
 }
 
 impl CoreServer {
+    /// Whether `admit` may let this call wait although the gate has accepted it.
+    #[inline]
+    pub(super) fn may_hold(&self, call: &Call<'_>) -> bool {
+        let spec = call.command.spec();
+        awaits_keys(&self.core, call)
+            || throttle::defers_write(self, || call.args.wire_bytes()) && spec.run.is_for_owner() && spec.may_write()
+    }
+
     /// Takes work that has just left the gate of its client's core.
     pub(super) fn take_work(&mut self, work: Work) {
         match work {
@@ -265,6 +284,10 @@ impl CoreServer {
         let verdict = work.judge(&self.core);
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited)) {
             return self.hold(work, until);
+        }
+        let may_defer = !has_waited && verdict.is_ok() && !self.core.pause.is_at_barrier && !self.core.is_borrowing();
+        if may_defer && throttle::defers_write(self, || work.deferrable_write_bytes()) {
+            return self.hold(work, Until::WritesAreAllowed);
         }
         self.mesh.take_filled();
         let may_write = work.may_write();

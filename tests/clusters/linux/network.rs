@@ -452,9 +452,13 @@ impl Kernel {
     }
 
     fn room_bytes(&self, id: usize) -> usize {
+        self.link_of(id).window_bytes.saturating_sub(self.unread_bytes(id))
+    }
+
+    /// The bytes that a socket has sent and its peer has not read.
+    pub fn unread_bytes(&self, id: usize) -> usize {
         let socket = &self.sockets[id];
-        let unread_bytes = socket.peer.map_or(0, |peer| self.sockets[peer].received.len());
-        self.link_of(id).window_bytes.saturating_sub(socket.outgoing.bytes_count + unread_bytes)
+        socket.outgoing.bytes_count + socket.peer.map_or(0, |peer| self.sockets[peer].received.len())
     }
 
     /// As on Linux, a little room is not worth a wake-up.

@@ -61,7 +61,7 @@ fn flush_journal_now(host: &mut impl Host) {
 pub fn append(host: &mut impl Host, bytes: Vec<u8>) {
     if host.core().replication.feeds {
         flush_journal(host);
-        throttle::charge(host, bytes.len());
+        throttle::count_published(host, bytes.len());
         ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::Feed(vec![Uncounted::from(bytes)], None));
     }
 }
@@ -176,6 +176,10 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         self.connections.unsent_bytes(replica.index)
     }
 
+    fn socket_bytes(&self, replica: ClientRef) -> usize {
+        self.connections.socket_bytes(replica.index)
+    }
+
     fn push(&mut self, replica: ClientRef, piece: Piece<'_>) {
         match piece {
             Piece::Borrowed(bytes) => self.connections.write(replica.index, bytes),
@@ -192,7 +196,10 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         // If the node is killed between two sends, clients then have no reply to a write that the replica lacks.
         self.connections.send_first(index);
         let bytes = bytes + if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
-        if self.limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
+        // While writers are slowed down for the replica, what waits for it shrinks.
+        let soft_bytes = if replica.drain.is_catching_up(self.now) { 0 } else { self.limit.soft_bytes };
+        let limit = OutputLimit { soft_bytes, ..self.limit };
+        if limit.is_exceeded(bytes, self.now, &mut self.clients[index as usize].output_soft_since) {
             self.overrun.push(index);
         }
     }

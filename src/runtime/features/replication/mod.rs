@@ -31,7 +31,6 @@ use crate::replication::machine::{
     Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
 };
 use crate::replication::selection::Selection;
-use crate::replication::throttle::WriteBudget;
 use crate::replication::upstream::Halt;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -84,7 +83,7 @@ pub struct ReplicationDriver {
     core_holds: CoreHolds,
     applier: apply::Applier,
     /// `None` while writes are not limited.
-    write_budget: Option<WriteBudget>,
+    throttle: Option<Box<throttle::Throttle>>,
     /// Core 0 only.
     machines: Machines,
     transfers: replicas::Transfers,
@@ -127,6 +126,11 @@ impl Feature for ReplicationDriver {
             replicas::tick(host);
             primary::tick(host);
         }
+    }
+
+    #[inline]
+    fn begin_turn(host: &mut impl Host) {
+        throttle::begin_turn(host);
     }
 
     #[inline]

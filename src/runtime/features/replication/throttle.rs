@@ -1,37 +1,85 @@
 //! One core's share of the limit that a slow replica sets for writes (`replication::throttle`).
 
-use super::{state, state_mut};
-use crate::replication::throttle::WriteBudget;
+use super::{ReplicationDriver, state, state_mut};
+use crate::engine::core::Core;
+use crate::replication::throttle::{Allowances, WriteBudget};
 use crate::runtime::features::Host;
+
+/// One core's state while writes are limited.
+pub(super) struct Throttle {
+    budget: WriteBudget,
+    allowances: Allowances,
+    /// What this core has given to replicas beside its journal.
+    published_bytes: u64,
+    /// The position after the last request, or at the beginning of the turn.
+    seen_position: u64,
+}
+
+impl Throttle {
+    /// Counts the bytes that this core has added to the stream.
+    fn position(&self, core: &Core) -> u64 {
+        core.journal.position() + self.published_bytes
+    }
+}
 
 /// Takes over the node's limit, in bytes a second. The cores with slots get equal shares.
 pub(super) fn set_limit(host: &mut impl Host, rate: Option<u64>) {
     let core = host.core();
     let share = rate.map(|rate| rate / core.owners.cores_count() as u64);
     let (now_us, position) = (core.clock.monotonic_us(), core.journal.position());
-    match (&mut state_mut(host).write_budget, share) {
-        (Some(budget), Some(share)) => budget.set_rate(share, now_us),
-        (budget, _) => *budget = share.map(|share| WriteBudget::new(share, now_us, position)),
+    let begin = |share| {
+        let budget = WriteBudget::new(share, now_us, position);
+        Box::new(Throttle { budget, allowances: Allowances::default(), published_bytes: 0, seen_position: position })
+    };
+    match (&mut state_mut(host).throttle, share) {
+        (Some(own), Some(share)) => own.budget.set_rate(share, now_us),
+        (own, _) => *own = share.map(begin),
     }
 }
 
-/// Whether writes are limited. Each write must then be followed by [`holds_writers`].
+/// Whether writes are limited. Each write must then be followed by [`slows_writer`].
 #[inline]
 pub fn is_on(host: &impl Host) -> bool {
-    state(host).write_budget.is_some()
+    state(host).throttle.is_some()
 }
 
-/// Whether clients that have written must wait, because this core has used up its budget.
+/// Keeps what background work has recorded from counting for the next client.
 #[inline]
-pub fn holds_writers(host: &mut impl Host) -> bool {
-    let (core, own) = host.split::<super::ReplicationDriver>();
-    own.write_budget.as_mut().is_some_and(|budget| budget.is_spent(core.clock.monotonic_us(), core.journal.position()))
+pub(super) fn begin_turn(host: &mut impl Host) {
+    if let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() {
+        own.seen_position = own.position(core);
+    }
 }
 
-/// Charges bytes that go to replicas and are in no journal.
-pub(super) fn charge(host: &mut impl Host, bytes: usize) {
-    let now_us = host.core().clock.monotonic_us();
-    if let Some(budget) = &mut state_mut(host).write_budget {
-        budget.charge(bytes as u64, now_us);
+/// Whether the clients that wait must go on waiting, because this core has used up its budget.
+pub fn is_spent(host: &mut impl Host) -> bool {
+    let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
+    own.budget.is_spent(core.clock.monotonic_us(), own.position(core))
+}
+
+/// Charges a client for what its request has just written. Returns true if it must wait.
+#[inline]
+pub fn slows_writer(host: &mut impl Host, client_id: u64) -> bool {
+    let (core, ReplicationDriver { throttle: Some(own), .. }) = host.split() else { return false };
+    std::hint::cold_path();
+    let (now_us, position) = (core.clock.monotonic_us(), own.position(core));
+    let bytes = position.saturating_sub(std::mem::replace(&mut own.seen_position, position));
+    let is_heavy = bytes > 0 && own.allowances.add(now_us, client_id, bytes) > own.allowances.each_bytes(&own.budget);
+    own.budget.is_spent(now_us, position) && is_heavy
+}
+
+/// Whether a write must wait before it runs. `request_bytes` returns the size of its request.
+#[inline]
+pub fn defers_write(host: &impl Host, request_bytes: impl FnOnce() -> usize) -> bool {
+    state(host).throttle.as_ref().is_some_and(|own| {
+        own.budget.is_deep_in_debt(host.core().clock.monotonic_us())
+            && request_bytes() as u64 > own.allowances.each_bytes(&own.budget)
+    })
+}
+
+/// Counts bytes that go to replicas and are in no journal.
+pub(super) fn count_published(host: &mut impl Host, bytes: usize) {
+    if let Some(own) = &mut state_mut(host).throttle {
+        own.published_bytes += bytes as u64;
     }
 }

@@ -150,6 +150,11 @@ impl Connection {
         self.send_budget = SendBudget::LARGEST;
     }
 
+    /// The bytes that have been sent, and that the peer's host has not received yet.
+    pub fn socket_bytes(&self) -> usize {
+        self.socket.queued_bytes()
+    }
+
     /// Returns another descriptor of the same socket.
     ///
     /// # Errors

@@ -49,6 +49,9 @@ replace! {
     fn ioctl(descriptor: c_int, request: c_ulong, argument: *mut c_int) -> c_int {
         status(call(|kernel| match request {
             libc::FIONBIO => kernel.description(descriptor).map(|one| one.is_nonblocking = unsafe { *argument } != 0),
+            libc::TIOCOUTQ => {
+                kernel.socket_id(descriptor).map(|id| unsafe { *argument = kernel.unread_bytes(id) as c_int })
+            }
             _ => Err(Errno::ENOTTY),
         }))
     }

@@ -105,7 +105,7 @@ pub struct UpstreamFigures {
     pub last_io: MonotonicMillis,
     pub transfer: Transfer,
     pub halt: Option<Halt>,
-    /// Up to where the stream was received and applied; nothing is known while all data are to come.
+    /// Up to where the stream was received and applied; 1 if the data are at no known offset.
     pub received: u64,
     pub applied: u64,
     pub history: LinkHistory,

@@ -8,8 +8,8 @@
 //! Halted      a command of the stream could not be applied. There is no link and no attempt until the next order
 //! ```
 //!
-//! When the link is lost, the history and the place in it stay, and the primary is asked for what follows. Once it has
-//! said that all data will come instead, they are of no use. The old data are served until the new ones are loaded.
+//! When the link is lost, the history and the place in it stay, and the primary is asked for what follows. If it sends
+//! all data instead, the old data and their place stay until the loading begins: the transfer may break off.
 
 use super::applying::Applying;
 use super::{Action, Closing, Context, hand_over};
@@ -157,14 +157,11 @@ impl Following {
 
     // ---- full synchronisation ----------------------------------------------------------------------------------------
 
-    /// All data will come, so this node's place in its history is of no use any more.
+    /// All data will come. This node keeps its own, and their place, until the loading begins.
     pub fn full_sync_begins(&mut self, cx: &mut Context<'_>) {
         hand_over::accepted(cx);
         let Some(upstream) = &mut cx.books.upstream else { return };
         upstream.link = LinkState::Syncing;
-        if std::mem::take(&mut upstream.resumes) {
-            tracing::info!("Discarding previously cached master state.");
-        }
         cx.actions.push(Action::CutStreamOff);
     }
 
@@ -206,11 +203,14 @@ impl Following {
         cx.close_replicas();
     }
 
-    /// The cores begin to load the data.
+    /// The cores begin to load the data, so this node's place in its history is of no use any more.
     pub fn begin_loading(&mut self, cx: &mut Context<'_>) {
         self.is_loading = true;
         if let Some(upstream) = &mut cx.books.upstream {
             upstream.transfer.is_loading = true;
+            if std::mem::take(&mut upstream.resumes) {
+                tracing::info!("Discarding previously cached master state.");
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 //! under which old one, and up to where, its history is the same as its siblings'.
 
 use crate::base::hex::HexId;
+use crate::base::leadership::Files;
 use crate::base::random::Random;
 
 /// The ids of what this node has.
@@ -23,8 +24,8 @@ pub struct HistoryFacts {
     pub place: Option<u64>,
     /// The database that the stream has selected there.
     pub db: Option<u16>,
-    /// The data come from append-only files that have every write which the node has acknowledged.
-    pub is_complete: bool,
+    /// If the data come from append-only files: whether those have every write that the node has acknowledged.
+    pub append_only: Option<Files>,
 }
 
 impl History {

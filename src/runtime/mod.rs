@@ -32,6 +32,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use assembly::{FirstCore, NodeSetup};
 use core_threads::{CoreBackend, CoreThreads, Work};
 use cores::mesh::Mesh;
+use features::aof::marker::{Gap, Marker};
 use features::aof::{Folder, Loaded};
 use features::bus::links::Bus;
 use features::loading::{Inbox, KeyRules, Plan, Prepared};
@@ -153,6 +154,11 @@ fn run(
     let (config, cores_count) = (&setup.config, setup.facts.cores_count);
     let folder = if config.appendonly { Some(Folder::open(config)?) } else { None };
     let plan = folder.as_ref().map_or_else(|| Plan::snapshot(config), Plan::append_only)?;
+    match Marker::of(config) {
+        Some(mut marker) if !config.appendonly => marker.set(Gap::LastWrites),
+        Some(mut marker) if plan.is_none() => marker.set(Gap::Everything),
+        _ => {}
+    }
     let (folder, append_only) = match folder {
         Some(folder) if plan.is_none() => (None, Some(begin_append_only(folder, config, cores_count)?)),
         folder => (folder.map(|folder| (folder, writers_count(config, cores_count))), None),

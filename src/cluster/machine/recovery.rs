@@ -44,6 +44,11 @@ impl Machine {
         self.recovery.is_some()
     }
 
+    /// Whether this node serves its data as a primary, or follows the node that does.
+    pub fn has_data_of_shard(&self) -> bool {
+        if self.state.myself().is_replica() { self.is_linked_to_primary() } else { !self.has_lost_data() }
+    }
+
     pub(super) fn tick_recovery(&mut self, now: Now) {
         // The state may have been restored to an earlier one, because nodes.conf could not be written.
         self.state.outlook.has_lost_data = self.has_lost_data();

@@ -83,6 +83,8 @@ pub enum Action<F = File> {
     /// Do this job on the folder, and call [`Files::job_ended`].
     Work(FolderJob),
     CloseFolder,
+    /// Note on the disk that the files lack what changes from now on.
+    MarkIncomplete,
     /// Delete this file as soon as nobody writes to it.
     Delete(PathBuf),
     /// Make the snapshot of the rewrite, and call [`Files::base_is_written`].
@@ -284,6 +286,11 @@ impl Files {
         matches!(self.stage, Stage::Begins | Stage::On)
     }
 
+    /// Whether the manifest leads to the data and to everything that is recorded.
+    pub fn are_on(&self) -> bool {
+        self.stage == Stage::On
+    }
+
     /// Whether no core has a file, and the folder is closed.
     pub fn are_closed(&self) -> bool {
         self.stage == Stage::Off && self.rewrite.is_none()
@@ -323,6 +330,7 @@ impl Files {
         }
         let count = cx.facts.writers_count;
         self.stage = Stage::Ends { missing: count };
+        cx.actions.push(Action::MarkIncomplete);
         self.switched.clear();
         self.flushed_bases.clear();
         self.give_up_rewrite(cx);

@@ -2,7 +2,7 @@
 //! primary whose files may lack some looks for a replica that has them (`base::leadership`).
 //!
 //! The files name no replication offset, but a write is in the kernel before its reply leaves. So they are complete
-//! unless the machine has restarted, or something other than the node has shortened them.
+//! unless the machine has restarted, something other than the node has shortened them, or they have a `marker`.
 
 use std::fs;
 use std::path::Path;
@@ -11,6 +11,8 @@ use std::time::{Duration, SystemTime};
 use nix::time::{ClockId, clock_gettime};
 
 use super::Loaded;
+use super::marker::{Gap, Marker};
+use crate::base::leadership::Files;
 use crate::config::{AppendFsync, Config};
 
 /// When a process is killed within a `write`, Linux stops at a multiple of this size.
@@ -24,6 +26,7 @@ pub struct Inspection {
     is_from_earlier_boot: bool,
     /// Each write was on the disk before its reply left.
     is_synced: bool,
+    marker: Option<Marker>,
 }
 
 impl Inspection {
@@ -35,11 +38,25 @@ impl Inspection {
             increments: files.iter().filter_map(|(file, sequence)| Some(((*sequence)?, file.len()))).collect(),
             is_from_earlier_boot: modified.zip(boot_time()).is_some_and(|(modified, boot)| modified < boot),
             is_synced: config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite,
+            marker: Marker::of(config),
         }
     }
 
-    /// Judges the files after they have been loaded.
-    pub fn is_complete(&self, loaded: &Loaded) -> bool {
+    /// Judges the files after they have been loaded. If they may lack writes, marks them, because the evidence is gone
+    /// once the node has cut their ends off or written to them.
+    pub fn judge(mut self, loaded: &Loaded) -> Files {
+        let gap = self.marker.as_ref().and_then(Marker::gap);
+        match gap {
+            Some(Gap::Everything) => Files::Absent { are_expected: true },
+            None if self.seem_complete(loaded) => Files::Complete,
+            Some(Gap::LastWrites) | None => {
+                self.marker.iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+                Files::Incomplete
+            }
+        }
+    }
+
+    fn seem_complete(&self, loaded: &Loaded) -> bool {
         let is_shortened = |(sequence, bytes): &(u64, u64)| {
             loaded.valid_bytes.iter().any(|(cut, _)| cut == sequence) && !bytes.is_multiple_of(PAGE_BYTES)
         };

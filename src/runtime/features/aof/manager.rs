@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, channel};
 
 use super::Folder;
 use super::folder::remove;
+use super::marker::{Gap, Marker};
 use super::writer;
 use crate::base::core_id::CoreId;
 use crate::persistence::aof::files::{
@@ -16,7 +17,7 @@ use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::events::{Condition, Event, emit};
 use crate::runtime::features::snapshots::{self, Base, DueSnapshot, header};
-use crate::runtime::features::{Driver, Feature, Host, retired};
+use crate::runtime::features::{Driver, Feature, Host, bus, retired};
 use crate::runtime::process::threads;
 
 /// What the thread sends back.
@@ -28,6 +29,8 @@ pub struct ManagerDriver {
     files: Files,
     /// `None` while it is closed, or a thread has it.
     folder: Option<Folder>,
+    /// Of the folder that was open last.
+    marker: Option<Marker>,
     job: Option<Receiver<Done>>,
     /// Snapshots that must be deleted as soon as nobody writes to them.
     needless: Vec<PathBuf>,
@@ -64,6 +67,7 @@ impl Feature for ManagerDriver {
         if !host.core().awaits_base() {
             writer::end_waits_for_base(host);
         }
+        clear_marker_if_complete(host);
         advance(host);
         step(host, Files::begin_due_rewrite);
         host.publish_refusal();
@@ -112,6 +116,7 @@ fn files(host: &impl Host) -> &Files {
 pub fn start(host: &mut impl Host, folder: Folder, files: Vec<AppendFile>) {
     let facts = facts_of(&folder);
     state_mut(host).folder = Some(folder);
+    state_mut(host).marker = Marker::of(&host.core().config);
     step(host, |machine, cx| machine.start(cx, facts));
     for (index, file) in files.into_iter().enumerate() {
         writer::tell(host, CoreId::new(index), RecorderMessage::Open(Box::new(file)));
@@ -246,6 +251,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
         Action::OpenFolder(number) => open_for_rewrite(host, number),
         Action::Work(job) => begin_job(host, job),
         Action::CloseFolder => state_mut(host).folder = None,
+        Action::MarkIncomplete => mark_incomplete(host),
         Action::Delete(path) => state_mut(host).needless.push(path),
         Action::BeginSnapshot => {
             tracing::info!("Background append only file rewriting started by pid {}", host.core().facts.process_id);
@@ -260,12 +266,29 @@ fn carry_out(host: &mut impl Host, action: Action) {
 
 fn open_for_rewrite(host: &mut impl Host, number: u64) {
     let folder = state_mut(host).folder.take().map_or_else(|| Folder::open(&host.core().config), Ok);
+    if !files(host).is_recording() {
+        // The folder may be new, and nothing is appended to its files yet.
+        state_mut(host).marker = Marker::of(&host.core().config);
+        mark_incomplete(host);
+    }
     let opened = folder.map(|folder| {
         let name = folder.temporary_name("rewriteaof", number);
         let place = RewritePlace { folder: folder.path().to_owned(), name, first: folder.next_increment() };
         (facts_of(state_mut(host).folder.insert(folder)), place)
     });
     step(host, |files, cx| files.folder_opened(cx, opened));
+}
+
+fn mark_incomplete(host: &mut impl Host) {
+    state_mut(host).marker.iter_mut().for_each(|marker| marker.set(Gap::LastWrites));
+}
+
+/// Deletes the marker once the files have all data of this node, and these are the data of its shard.
+fn clear_marker_if_complete(host: &mut impl Host) {
+    let is_marked = state(host).marker.as_ref().and_then(Marker::gap).is_some();
+    if is_marked && files(host).are_on() && bus::has_data_of_shard(host) {
+        state_mut(host).marker.iter_mut().for_each(Marker::clear);
+    }
 }
 
 fn begin_job(host: &mut impl Host, job: FolderJob) {

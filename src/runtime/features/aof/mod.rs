@@ -6,13 +6,15 @@
 //!
 //! One manifest lists the files of all cores. Core 0's `manager` changes it when a core switches to another file, and
 //! runs rewrites. `folder` has the files and the manifest, and holds their `lock`. `check_aof` is the tool that checks
-//! and repairs them. `offset_file` keeps a replica's replication offset over a restart.
+//! and repairs them. `offset_file` keeps a replica's replication offset over a restart. `completeness` and `marker`
+//! tell a cluster node that starts whether the files may lack writes.
 
 pub mod check_aof;
 pub mod completeness;
 pub mod folder;
 pub mod lock;
 pub mod manager;
+pub mod marker;
 pub mod offset_file;
 mod owner;
 pub mod relay;

@@ -306,6 +306,13 @@ pub fn on_history_loaded(host: &mut impl Host, facts: HistoryFacts) {
     state_mut(host).on_bus.iter_mut().for_each(|on_bus| on_bus.loaded = Some(facts));
 }
 
+/// Whether this node is a primary that waits for no replica with newer data, or a replica that is linked to its primary.
+pub fn has_data_of_shard(host: &impl Host) -> bool {
+    let is_open = state(host).on_bus.as_ref().is_some_and(|on_bus| on_bus.is_open);
+    let cluster = host.core().node.as_ref().and_then(|node| node.cluster.as_deref());
+    is_open && cluster.is_some_and(|cluster| cluster.machine().has_data_of_shard())
+}
+
 fn open_if_loaded(host: &mut impl Host) -> bool {
     if host.core().disk.loading || Condition::Loading.holds(host) {
         return false;

@@ -19,7 +19,7 @@ pub fn report(core: &mut Core) -> bool {
             // An order may not have been carried out yet. The link is still the old one then.
             let is_ordered = cluster.machine().follows(&upstream.host, upstream.port);
             DataFacts {
-                // While all data must come anew, this node has none to offer.
+                // Data that are being replaced, or have diverged, are at no place.
                 place: upstream.resumes.then(|| at(upstream.applied)),
                 upstream: Some(UpstreamFacts {
                     is_linked: upstream.is_linked() && is_ordered,
@@ -38,8 +38,7 @@ pub fn files_at_start(loaded: Option<HistoryFacts>, config: &Config) -> Files {
     let place = |(id, offset)| HistoryPlace { history: HistoryMark::of(&id), offset };
     match loaded {
         None => Files::Absent { are_expected: config.appendonly || !config.save.is_empty() },
-        Some(facts) if facts.is_complete => Files::Complete,
-        Some(_) if config.appendonly => Files::Incomplete,
+        Some(HistoryFacts { append_only: Some(files), .. }) => files,
         Some(facts) => Files::Snapshot(facts.id.zip(facts.place).map(place)),
     }
 }

@@ -32,8 +32,6 @@ pub struct Prepared {
     pub rules: KeyRules,
     source: Source,
     reader: FileReader,
-    /// Of append-only files.
-    inspection: Option<Inspection>,
 }
 
 impl Prepared {
@@ -62,8 +60,18 @@ impl Prepared {
         let drops_expired = source == Source::Snapshot && config.replicaof.is_none();
         let rules = KeyRules { drops_expired, replaces: false };
         let found = Loaded { may_continue: true, ..Loaded::default() };
-        let reader = FileReader { plan, routes, settings, dealer, folder, items_count: 0, found, active_times: None };
-        Prepared { inboxes, shared, rules, source, reader, inspection }
+        let reader = FileReader {
+            plan,
+            routes,
+            settings,
+            dealer,
+            folder,
+            inspection,
+            items_count: 0,
+            found,
+            active_times: None,
+        };
+        Prepared { inboxes, shared, rules, source, reader }
     }
 
     /// What each core begins with, in their order.
@@ -76,8 +84,7 @@ impl Prepared {
     /// # Errors
     /// When the thread cannot be had.
     pub fn begin(self, at_start: bool) -> std::io::Result<()> {
-        threads::spawn_with_stack("loading", STACK_BYTES, move || read(self.reader, self.inspection, at_start))
-            .map(|_| ())
+        threads::spawn_with_stack("loading", STACK_BYTES, move || read(self.reader, at_start)).map(|_| ())
     }
 
     /// Core 0's view of the thread.
@@ -87,12 +94,9 @@ impl Prepared {
 }
 
 /// The thread.
-fn read(mut reader: FileReader, inspection: Option<Inspection>, at_start: bool) {
+fn read(mut reader: FileReader, at_start: bool) {
     match reader.load() {
-        Ok(()) => {
-            let is_complete = inspection.is_some_and(|files| files.is_complete(&reader.found));
-            reader.dealer.shared.note_history(|history| history.is_complete = is_complete);
-        }
+        Ok(()) => {}
         Err(Failure::Ended) => return,
         Err(Failure::Fatal(line)) if at_start => {
             tracing::error!("{line}");

@@ -24,6 +24,7 @@ use crate::persistence::rdb::{
     ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
 };
 use crate::resp::Span;
+use crate::runtime::features::aof::completeness::Inspection;
 use crate::runtime::features::aof::{Folder, Loaded, offset_file};
 
 /// What the reader does as the settings say.
@@ -62,6 +63,8 @@ pub struct FileReader {
     pub dealer: Dealer,
     /// The folder of append-only files, and how many cores write to it: it is taken up when all is loaded.
     pub folder: Option<(Folder, usize)>,
+    /// What the append-only files were like before the loading.
+    pub inspection: Option<Inspection>,
     /// Keys and commands so far: every so many of them are delayed.
     pub items_count: u64,
     /// What was found in the files.
@@ -129,7 +132,11 @@ impl FileReader {
                     }
                 }
             }
-            _ => folder.begin(writers, &self.found).map_err(Failure::Fatal)?,
+            _ => {
+                let files = self.inspection.take().map(|inspection| inspection.judge(&self.found));
+                self.dealer.shared.note_history(|history| history.append_only = files);
+                folder.begin(writers, &self.found).map_err(Failure::Fatal)?
+            }
         };
         self.dealer.shared.leave_folder(folder, files);
         Ok(())

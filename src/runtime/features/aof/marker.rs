@@ -1,0 +1,76 @@
+//! The file that says that the append-only files of a cluster node may lack writes: `appendonly.aof.incomplete`.
+//!
+//! The node creates it when it runs without appending, and when it starts from absent or incomplete files. It deletes it
+//! once it appends again and its data are known to be those of its shard. Other servers do not read it.
+//!
+//! The file has one line: `blank` if the node has started without any files, and otherwise `stale`.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use crate::base::folder;
+use crate::config::Config;
+
+const BLANK: &str = "blank\n";
+const STALE: &str = "stale\n";
+
+/// What the files may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    LastWrites,
+    /// The node has created them in place of files that it did not find.
+    Everything,
+}
+
+/// The marker of one node, whether or not its file exists. Changes wait for the disk, and are rare.
+pub struct Marker {
+    folder: PathBuf,
+    name: String,
+    gap: Option<Gap>,
+}
+
+impl Marker {
+    /// Reads the marker. `None` without cluster mode, where no replica can take over at a restart.
+    pub fn of(config: &Config) -> Option<Marker> {
+        let folder = std::path::absolute(&config.appenddirname).ok().filter(|_| config.cluster_enabled)?;
+        let name = format!("{}.incomplete", config.appendfilename);
+        let gap = match fs::read(folder.join(&name)) {
+            Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Ok(_) | Err(_) => Some(Gap::LastWrites),
+        };
+        Some(Marker { folder, name, gap })
+    }
+
+    /// `None` if the files are not marked.
+    pub fn gap(&self) -> Option<Gap> {
+        self.gap
+    }
+
+    /// Marks the files, unless they are marked already or their folder does not exist. A failure is logged.
+    pub fn set(&mut self, gap: Gap) {
+        if self.gap.is_some() || !self.folder.is_dir() {
+            return;
+        }
+        self.gap = Some(gap);
+        let path = self.folder.join(&self.name);
+        let text = if gap == Gap::Everything { BLANK } else { STALE };
+        let written = File::create(&path).and_then(|mut file| {
+            file.write_all(text.as_bytes())?;
+            file.sync_all()
+        });
+        if let Err(error) = written.and_then(|()| folder::sync(&self.folder)) {
+            tracing::warn!("Can't write {}: {}", path.display(), folder::reason(&error));
+        }
+    }
+
+    /// Deletes the file. A failure is logged.
+    pub fn clear(&mut self) {
+        self.gap = None;
+        let path = self.folder.join(&self.name);
+        if let Err(error) = fs::remove_file(&path).and_then(|()| folder::sync(&self.folder)) {
+            tracing::warn!("Can't delete {}: {}", path.display(), folder::reason(&error));
+        }
+    }
+}

@@ -14,11 +14,14 @@
 //!
 //! A voter has one vote per epoch, for all shards. Where several primaries have failed together, their replicas ask one shard after the
 //! other; whoever still finds that the votes of its epoch are gone asks under another.
+//!
+//! Other servers and earlier releases never find a primary failing whose address another node has taken. Its replicas stand
+//! all the same, by the same rule and in the same order, and mark their requests as ordered so that they get votes.
 
 use std::cmp::Ordering;
 
 use super::super::message::{Body, Header, Message};
-use super::super::node::{Epoch, NodeIndex};
+use super::super::node::{Epoch, NodeFlags, NodeIndex};
 use super::{Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Condition, Objection};
@@ -92,7 +95,8 @@ impl Machine {
         let no_failover = self.state.settings.no_failover && !is_ordered || self.is_leaving();
         self.give_last_word();
         let leader = self.state.node(primary);
-        if !leader.has_failed() && !is_ordered || no_failover || leader.slots_count() == 0 {
+        let down_since_ms = if leader.has_failed() { Some(leader.contact.failed_ms) } else { self.displaced_ms(now) };
+        if down_since_ms.is_none() && !is_ordered || no_failover || leader.slots_count() == 0 {
             self.election.said = None;
             return;
         }
@@ -104,7 +108,7 @@ impl Machine {
         }
         let lasts_ms = self.election_ms();
         // A sibling that could not win by then may never stand.
-        let down_ms = now.ms.saturating_sub(self.state.node(primary).contact.failed_ms);
+        let down_ms = down_since_ms.map_or(0, |since_ms| now.ms.saturating_sub(since_ms));
         if !is_ordered && down_ms < lasts_ms && self.must_leave_it_to_sibling() {
             return self.say(now, Obstacle::Sibling);
         }
@@ -144,6 +148,14 @@ impl Machine {
         self.say(now, Obstacle::Votes);
     }
 
+    /// Since when this replica's primary counts as down without the flag FAIL: it has lost its address, and is silent.
+    /// After the node timeout the others have one more round of pings, to find it failing or to tell its new address.
+    fn displaced_ms(&self, now: Now) -> Option<u64> {
+        let primary = self.state.node(self.state.myself().primary?);
+        let since_ms = primary.contact.data_ms.max(primary.contact.pong_ms) + self.timeout_ms() * 3 / 2;
+        (primary.flags.has(NodeFlags::NO_ADDRESS) && !primary.has_failed() && now.ms >= since_ms).then_some(since_ms)
+    }
+
     /// How long a replica may win with the votes that it has asked for.
     fn election_ms(&self) -> u64 {
         (self.timeout_ms() * TIMEOUTS_PER_ELECTION).max(ELECTION_MIN_MS)
@@ -180,7 +192,7 @@ impl Machine {
         let Some(primary) = self.state.myself().primary else { return Vec::new() };
         let is_rival = |index: &NodeIndex| {
             let node = self.state.node(*index);
-            *index != NodeIndex::MYSELF && !node.flags.has(super::super::node::NodeFlags::NO_FAILOVER)
+            *index != NodeIndex::MYSELF && !node.flags.has(NodeFlags::NO_FAILOVER)
         };
         self.state.replicas_of(primary).filter(is_rival).collect()
     }
@@ -286,7 +298,7 @@ impl Machine {
 
     fn send_request(&mut self, now: Now, is_ordered: bool) {
         self.election.asked_ms = Some(now.ms);
-        let header = Header { is_ordered, ..self.header() };
+        let header = Header { is_ordered: is_ordered || self.displaced_ms(now).is_some(), ..self.header() };
         self.broadcast(&Message { header, body: Body::VoteRequest }, |_, _| true);
     }
 

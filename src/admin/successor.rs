@@ -1,21 +1,27 @@
 //! Which replica an operator may promote when its primary is down. Applies `base::leadership` to the replicas' INFO, for
 //! the advice of `check`, `fix`, the dashboard and `top`.
 
+use super::client::Client;
 use super::members::Cluster;
 use super::monitor::Info;
 use crate::base::hex::HexId;
-use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor};
+use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
 
 /// The `slave_repl_offset` of a replica that has given up its history for a full synchronisation.
 const NO_OFFSET: u64 = 1;
 
-/// Returns the data of a replica of slotcore, Redis or Valkey. One reply cannot show that they are outdated.
+/// The field in which a replica of slotcore in cluster mode says how its own elections judge it.
+const CONDITION_FIELD: &str = "replica_condition";
+
+/// Returns the data of a replica of slotcore, Redis or Valkey. Only `replica_condition` can show that they are outdated.
 pub fn copy_of(info: &Info) -> DataCopy {
     // The time is -1 until there has been a link.
     let was_linked = info.text("master_link_status") == "up" || info.number("master_link_down_since_seconds").is_some();
     let offset = info.number("slave_repl_offset").filter(|offset| *offset != NO_OFFSET);
     let condition = if info.is_set("loading") {
         Condition::Loading
+    } else if let Some(own) = Condition::parse(info.text(CONDITION_FIELD)) {
+        own
     } else if !info.text("replica_halted_command").is_empty() {
         Condition::Halted
     } else if info.databases().is_empty() && !(was_linked && offset.is_some()) {
@@ -50,8 +56,8 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
     lost.filter_map(|primary| {
         let replicas = members.iter_mut().filter(|member| member.myself().primary == Some(primary.node.id));
         let (replica, verdict) = best(replicas.map(|replica| {
-            let info = replica.client.ask(&["INFO"]).ok().map(|reply| Info::parse(reply.bytes()));
-            ((replica.name().to_owned(), info.is_some()), copy_of(&info.unwrap_or_default()))
+            let copy = ask_for_copy(&mut replica.client);
+            ((replica.name().to_owned(), copy.is_some()), copy.unwrap_or_else(|| copy_of(&Info::default())))
         }))?;
         let (primary, (replica, has_answered)) = (primary.name(), replica);
         Some(match verdict {
@@ -67,6 +73,29 @@ pub fn advice(cluster: &mut Cluster) -> Vec<String> {
         })
     })
     .collect()
+}
+
+/// Returns the data of a replica in cluster mode as its elections judge them. `None` if it does not answer.
+fn ask_for_copy(client: &mut Client) -> Option<DataCopy> {
+    let info = Info::parse(client.ask(&["INFO"]).ok()?.bytes());
+    let mut copy = copy_of(&info);
+    if let Some(down_s) = info.number("master_link_down_since_seconds")
+        && info.text(CONDITION_FIELD).is_empty()
+        && ask_for_validity(client).is_exceeded_by(down_s.saturating_mul(1000))
+    {
+        copy.condition = copy.condition.min(Condition::Outdated);
+    }
+    Some(copy)
+}
+
+/// Reads a replica's settings. Where CONFIG is refused, Redis's defaults stand in for them.
+fn ask_for_validity(client: &mut Client) -> Validity {
+    let mut setting = |name| client.ask(&["CONFIG", "GET", name]).ok()?.field(name)?.text().parse::<u64>().ok();
+    Validity {
+        factor: setting("cluster-replica-validity-factor").unwrap_or(10),
+        node_timeout_ms: setting("cluster-node-timeout").unwrap_or(15_000),
+        replica_ping_ms: setting("repl-ping-replica-period").unwrap_or(10).saturating_mul(1000),
+    }
 }
 
 #[cfg(test)]
@@ -93,6 +122,7 @@ mod tests {
             ("master_link_down_since_seconds:-1 slave_repl_offset:90", Condition::Missing),
             ("master_link_down_since_seconds:-1 slave_repl_offset:90 db0:keys=1", Condition::Unsynchronised),
             ("master_link_down_since_seconds:3 replica_halted_command:arset db0:keys=1", Condition::Halted),
+            ("master_link_down_since_seconds:3 replica_condition:outdated db0:keys=1", Condition::Outdated),
             ("master_link_down_since_seconds:3 loading:1 db0:keys=1", Condition::Loading),
         ] {
             assert_eq!(copy(fields).condition, expected, "{fields}");

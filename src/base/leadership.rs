@@ -58,11 +58,52 @@ pub enum Condition {
     Current,
 }
 
+impl Condition {
+    const ALL: [Condition; 6] =
+        [Self::Missing, Self::Loading, Self::Halted, Self::Unsynchronised, Self::Outdated, Self::Current];
+
+    /// The value of `replica_condition` in INFO.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Loading => "loading",
+            Self::Halted => "halted",
+            Self::Unsynchronised => "unsynchronised",
+            Self::Outdated => "outdated",
+            Self::Current => "current",
+        }
+    }
+
+    /// The condition with this [`Condition::name`].
+    pub fn parse(name: &str) -> Option<Condition> {
+        Self::ALL.into_iter().find(|condition| condition.name() == name)
+    }
+}
+
+/// The settings that say for how long a replica without a link stays [`Condition::Current`].
+#[derive(Clone, Copy, Debug)]
+pub struct Validity {
+    /// `cluster-replica-validity-factor`. 0 means for ever.
+    pub factor: u64,
+    pub node_timeout_ms: u64,
+    pub replica_ping_ms: u64,
+}
+
+impl Validity {
+    /// Whether a link that was lost `age_ms` ago makes the replica's data outdated.
+    pub fn is_exceeded_by(&self, age_ms: u64) -> bool {
+        // So long the primary was down before it was found to be.
+        let age_ms = if age_ms > self.node_timeout_ms { age_ms - self.node_timeout_ms } else { age_ms };
+        let limit_ms = self.replica_ping_ms.saturating_add(self.node_timeout_ms.saturating_mul(self.factor));
+        self.factor > 0 && age_ms > limit_ms
+    }
+}
+
 /// What a replica has of its shard's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DataCopy {
     pub condition: Condition,
-    /// `None` if the place is not known, as during a full synchronisation.
+    /// `None` if the place is not known, as after a stream that could not be read.
     pub place: Option<HistoryPlace>,
     /// The replica's offset in the latest history of its primary that it knows of. 0 if its data are of another history.
     pub primary_offset: u64,
@@ -117,14 +158,15 @@ impl DataCopy {
             (Files::Complete, _) => Err(Objection::NotNewer),
             // Within one history, the offsets are proof.
             (Files::Snapshot(Some(saved)), Some(own)) if own.history == saved.history => newer_if(!saved.covers(&own)),
-            (Files::Absent { are_expected: true }, _) => Ok(()),
-            // The primary may be empty by right. A replica's old file would bring deleted keys back.
-            _ if !has_keys => needs(Condition::Outdated),
             // Offsets go on counting when a node starts from a snapshot or is promoted. So a replica that has followed
             // the primary beyond the snapshot's offset has what was written after the snapshot.
             (Files::Snapshot(Some(saved)), _) => {
                 needs(Condition::Outdated).and(newer_if(self.primary_offset > saved.offset))
             }
+            (Files::Absent { are_expected: true }, _) if !has_keys => Ok(()),
+            // The primary may be empty by right. A replica's old data would bring deleted keys back.
+            (Files::Absent { .. }, _) if !has_keys => needs(Condition::Outdated),
+            _ if !has_keys => needs(Condition::Outdated).and(newer_if(self.primary_offset > 0)),
             // The files name no place. Only a replica that has followed the primary to its end is known to be as new.
             _ => needs(Condition::Current).and(newer_if(self.primary_offset > 0)),
         }
@@ -155,11 +197,9 @@ impl fmt::Display for Objection {
 
 #[cfg(test)]
 mod tests {
-    use super::Condition::{Current, Halted, Loading, Missing, Outdated, Unsynchronised};
+    use super::Condition::{Current, Outdated, Unsynchronised};
     use super::*;
     use crate::base::random::Random;
-
-    const CONDITIONS: [Condition; 6] = [Missing, Loading, Halted, Unsynchronised, Outdated, Current];
 
     fn place(history: u64, offset: u64) -> HistoryPlace {
         HistoryPlace { history: HistoryMark(history), offset }
@@ -188,12 +228,16 @@ mod tests {
             (with_keys(snapshot(1, 100)), [None; 2]),
             (with_keys(Files::Snapshot(None)), [Some(Current), None]),
             (with_keys(Files::Incomplete), [Some(Current), None]),
-            (empty(Files::Incomplete), [Some(Outdated); 2]),
+            (empty(snapshot(1, 99)), [Some(Outdated), None]),
+            (empty(snapshot(1, 100)), [None; 2]),
+            (empty(Files::Snapshot(None)), [Some(Outdated), None]),
+            (empty(Files::Incomplete), [Some(Outdated), None]),
+            (with_keys(Files::Absent { are_expected: true }), [Some(Current), None]),
             (empty(Files::Absent { are_expected: false }), [Some(Outdated); 2]),
             (empty(Files::Absent { are_expected: true }), [Some(Unsynchronised); 2]),
         ] {
             let least = |is_in_step| {
-                CONDITIONS.into_iter().find(|&it| copy(it, 100, is_in_step).may_replace(predecessor).is_ok())
+                Condition::ALL.into_iter().find(|&it| copy(it, 100, is_in_step).may_replace(predecessor).is_ok())
             };
             assert_eq!([true, false].map(least), expected, "{predecessor:?}");
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::cluster::script::{DURABLE, PATIENT, sleep_ms, with_cores};
-use crate::cluster::{Cluster, Node, wait_until};
+use crate::cluster::{Cluster, Node, tool, wait_until};
 use crate::linux::{self, Link};
 use crate::run::simulate;
 
@@ -40,6 +40,19 @@ fn set_cut_off(one: &Node, other: &Node, is_down: bool) {
     one.host.reset_connections_with(other.host);
     one.host.set_link_to(other.host, Link { is_down, ..Link::default() });
     other.host.set_link_to(one.host, Link { is_down, ..Link::default() });
+}
+
+fn move_files_away() {
+    std::fs::rename("/data/appendonlydir", "/data/gone").unwrap();
+}
+
+/// Cuts the last command of each incremental file.
+fn shorten_files() {
+    let paths = std::fs::read_dir("/data/appendonlydir").unwrap().map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.to_string_lossy().ends_with(".incr.aof")) {
+        let bytes = std::fs::read(&path).unwrap();
+        std::fs::write(&path, &bytes[..bytes.len().saturating_sub(3)]).unwrap();
+    }
 }
 
 #[test]
@@ -194,13 +207,7 @@ fn a_replica_replaces_a_primary_whose_append_only_files_were_shortened() {
     on_shard(1, DURABLE, |cluster, primary, replica| {
         (0..3).for_each(|_| count(primary, 1));
         primary.kill();
-        primary.host.run(|| {
-            let paths = std::fs::read_dir("/data/appendonlydir").unwrap().map(|entry| entry.unwrap().path());
-            for path in paths.filter(|path| path.to_string_lossy().ends_with(".incr.aof")) {
-                let bytes = std::fs::read(&path).unwrap();
-                std::fs::write(&path, &bytes[..bytes.len().saturating_sub(3)]).unwrap();
-            }
-        });
+        primary.host.run(shorten_files);
         primary.restart();
         expect(cluster, replica, 3);
     });
@@ -212,9 +219,149 @@ fn a_replica_replaces_a_primary_whose_append_only_files_are_gone_also_after_its_
         count(primary, 1);
         replica.shut_down();
         primary.kill();
-        primary.host.run(|| std::fs::rename("/data/appendonlydir", "/data/gone").unwrap());
+        primary.host.run(move_files_away);
         replica.restart();
         primary.restart();
         expect(cluster, replica, 1);
+    });
+}
+
+#[test]
+fn a_replica_whose_full_synchronisation_broke_off_replaces_a_primary_with_an_old_snapshot() {
+    on_shard(1, "--repl-backlog-size 16kb --repl-diskless-sync-delay 0", |cluster, primary, replica| {
+        count(primary, 1);
+        primary.must("SAVE");
+        count(primary, 1);
+        set_cut_off(primary, replica, true);
+        primary.client().ask_all(&["CLIENT KILL TYPE replica", "CONFIG SET rdb-key-save-delay 5000000"]);
+        let filler = format!("SET filler {}", "x".repeat(50_000));
+        (0..40).for_each(|_| _ = primary.must(&filler));
+        set_cut_off(primary, replica, false);
+        wait_until("all data are on their way", || replica.info("master_sync_in_progress") == "1");
+        primary.restart();
+        expect(cluster, replica, 2);
+        assert_eq!(replica.ask("EXISTS filler"), ":0");
+    });
+}
+
+#[test]
+fn flushed_keys_do_not_come_back_from_a_replica_that_has_missed_the_flush() {
+    fn flush(cluster: &Cluster, primary: &Node, replica: &Node) {
+        count(primary, 1);
+        replica.must("CONFIG SET masteruser nobody masterauth wrong");
+        primary.must("CLIENT KILL TYPE replica");
+        sleep_ms(4000);
+        primary.must("FLUSHALL");
+        primary.shut_down();
+        replica.must("CONFIG SET masteruser default");
+        primary.restart();
+        cluster.wait_until_settled();
+        assert!(primary.is_primary());
+        assert_eq!([primary.ask("DBSIZE"), replica.ask("DBSIZE")], [":0", ":0"]);
+    }
+    // Without a backlog, the snapshot names no offset.
+    on_shard(1, "--save \"3600 1\" --repl-backlog-ttl 1", flush);
+    on_shard(1, "--save \"3600 1\"", flush);
+}
+
+fn is_marked(node: &Node) -> bool {
+    node.host.run(|| std::fs::metadata("/data/appendonlydir/appendonly.aof.incomplete").is_ok())
+}
+
+#[test]
+fn append_only_files_that_lack_writes_are_no_better_at_the_second_start() {
+    fn start_twice(cluster: &Cluster, primary: &Node, replica: &Node, damage: fn()) {
+        (0..3).for_each(|_| count(primary, 1));
+        primary.kill();
+        primary.host.run(damage);
+        replica.process().pause();
+        primary.restart();
+        sleep_ms(1000);
+        primary.kill();
+        replica.process().resume();
+        primary.restart();
+        expect(cluster, replica, 3);
+        wait_until("the files are complete again", || !is_marked(primary));
+    }
+    on_shard(1, DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, move_files_away));
+    on_shard(1, DURABLE, |cluster, primary, replica| start_twice(cluster, primary, replica, shorten_files));
+}
+
+#[test]
+fn a_replica_replaces_a_primary_that_had_stopped_appending() {
+    fn crash(cluster: &Cluster, primary: &Node, replica: &Node, setting: &str) {
+        count(primary, 1);
+        primary.must("CONFIG SET appendonly no rdb-key-save-delay 5000000");
+        count(primary, 1);
+        primary.must(setting);
+        count(primary, 1);
+        primary.restart();
+        expect(cluster, replica, 3);
+    }
+    on_shard(1, DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly no"));
+    // The crash comes within the first rewrite.
+    on_shard(1, DURABLE, |cluster, primary, replica| crash(cluster, primary, replica, "CONFIG SET appendonly yes"));
+}
+
+#[test]
+fn append_only_files_are_complete_again_after_the_first_rewrite() {
+    on_shard(1, DURABLE, |cluster, primary, replica| {
+        count(primary, 1);
+        primary.must("CONFIG SET appendonly no");
+        assert!(is_marked(primary));
+        primary.must("CONFIG SET appendonly yes");
+        wait_until("the files are complete again", || !is_marked(primary));
+        set_cut_off(primary, replica, true);
+        count(primary, 0);
+        primary.kill();
+        set_cut_off(primary, replica, false);
+        primary.restart();
+        expect(cluster, primary, 2);
+    });
+}
+
+/// The voters do not find the primary failing in time. Other servers and earlier releases never do.
+#[test]
+fn the_best_replica_replaces_a_primary_whose_address_is_taken_without_the_flag_fail() {
+    simulate(3, |_| {
+        let cluster = Cluster::joined(3, &[0, 0, 0], "--cluster-node-timeout 600000 --cluster-ping-interval 500");
+        let [primary, _, _, behind, best, restarted] = cluster.first();
+        let write = |replicas_count: i64| {
+            let mut client = primary.client();
+            client.ask("INCR b");
+            assert_eq!(client.ask(&format!("WAIT {replicas_count} 0")).integer(), replicas_count);
+        };
+        write(3);
+        behind.must("CONFIG SET masteruser nobody masterauth wrong");
+        primary.must("CLIENT KILL TYPE replica");
+        write(2);
+        restarted.must("SAVE");
+        primary.replace();
+        restarted.restart();
+        // A replica that has not synchronised since its start does not stand.
+        restarted.must("CONFIG SET cluster-node-timeout 1000");
+        sleep_ms(5000);
+        assert!(!restarted.is_primary());
+        for replica in [&behind, &best] {
+            replica.must("CONFIG SET cluster-node-timeout 1000");
+        }
+        wait_until("a replica takes over", || behind.is_primary() || best.is_primary());
+        wait_until("the best one serves", || best.ask("GET b") == "'2'");
+    });
+}
+
+#[test]
+fn check_does_not_advise_a_replica_that_elections_refuse_as_outdated() {
+    simulate(1, |_| {
+        let options = "--cluster-node-timeout 1000 --cluster-replica-validity-factor 1 --repl-ping-replica-period 1";
+        let cluster = Cluster::joined(3, &[0], options);
+        let [primary, other, _, replica] = cluster.first();
+        wait_until("the replica is current", || replica.info("replica_condition") == "current");
+        replica.must("CONFIG SET masteruser nobody masterauth wrong");
+        primary.must("CLIENT KILL TYPE replica");
+        wait_until("the replica is outdated", || replica.info("replica_condition") == "outdated");
+        primary.kill();
+        let advice = tool(&format!("check {}", other.address())).unwrap_err();
+        assert!(advice.contains("lost its link long before its primary went down"), "{advice}");
     });
 }

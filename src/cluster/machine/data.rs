@@ -5,7 +5,7 @@
 //! are told the true place as well: when a new primary dies before anybody has synchronised with it, that decides.
 
 use super::Machine;
-use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor};
+use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
 use crate::base::slot::SlotSet;
 use crate::cluster::node::NodeIndex;
 use crate::cluster::standing::{Kin, Lifecycle, Standing};
@@ -214,7 +214,7 @@ impl Machine {
     }
 
     /// The state of this replica's data.
-    pub(super) fn condition(&self) -> Condition {
+    pub fn condition(&self) -> Condition {
         match self.data.facts.upstream.and_then(|upstream| upstream.age_ms) {
             _ if self.data.is_lacking => Condition::Loading,
             _ if self.data.is_halted => Condition::Halted,
@@ -228,9 +228,11 @@ impl Machine {
     /// Whether a link that was lost `age_ms` ago exceeds `cluster-replica-validity-factor`.
     fn is_too_old(&self, age_ms: u64) -> bool {
         let settings = &self.state.settings;
-        // So long the primary was down before it was found to be.
-        let age_ms = if age_ms > settings.node_timeout_ms { age_ms - settings.node_timeout_ms } else { age_ms };
-        let limit_ms = settings.replica_ping_ms + settings.node_timeout_ms.saturating_mul(settings.validity_factor);
-        settings.validity_factor > 0 && age_ms > limit_ms
+        let validity = Validity {
+            factor: settings.validity_factor,
+            node_timeout_ms: settings.node_timeout_ms,
+            replica_ping_ms: settings.replica_ping_ms,
+        };
+        validity.is_exceeded_by(age_ms)
     }
 }

@@ -256,6 +256,7 @@ pub(super) const NOT_EXPORTED: &[(&str, &str)] = &[
          mem_total_replication_buffers aof_buffer_length multiplexing_api expired_subkeys expired_subkeys_active",
     ),
     ("it is text, for which the probe and the orchestrator have their own labels", "readiness availability_zone"),
+    ("it is text, and sums up the metrics of the link, of loading and of a halt", "replica_condition"),
     (
         "it follows from other metrics",
         "used_memory_peak_perc used_memory_dataset_perc used_memory_scripts allocator_frag_bytes \

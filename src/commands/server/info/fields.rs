@@ -472,6 +472,7 @@ pub const FIELDS: &[Field] = &[
     of_primary("total_disconnect_time_sec", |_, primary| Some(primary.total_down_s().to_string())),
     of_primary("replica_halted_command", |_, primary| primary.halt.as_ref().map(|halt| halt.command.clone())),
     of_primary("replica_halted_error", |_, primary| primary.halt.as_ref().map(|halt| halt.error.clone())),
+    of_primary("replica_condition", |f, _| f.replica_condition.map(|condition| condition.name().to_owned())),
     // Sentinel never promotes a replica with priority 0.
     of_primary("slave_priority", |f, primary| {
         Some(if primary.halt.is_some() { 0 } else { f.config.replica_priority }.to_string())

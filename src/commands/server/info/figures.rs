@@ -2,6 +2,7 @@
 
 use super::common::CommonFigures;
 use crate::base::clock::Clock;
+use crate::base::leadership::Condition;
 use crate::config::Config;
 use crate::engine::blocking::WaitFigures;
 use crate::engine::client::{Client, MigrationEnd};
@@ -74,6 +75,7 @@ struct NodeShare {
     memory: ProcessMemory,
     cpu: CpuTimes,
     replication: ReplicationFigures,
+    replica_condition: Option<Condition>,
     loading: Loading,
     rewrite: RewriteFigures,
     saving: SavingFigures,
@@ -169,6 +171,8 @@ pub struct Figures<'a> {
     pub memory: ProcessMemory,
     pub cpu: CpuTimes,
     pub replication: ReplicationFigures,
+    /// How elections judge this node's data, if it is a replica. `None` without cluster mode.
+    pub replica_condition: Option<Condition>,
     pub loading: Loading,
     pub saving: SavingFigures,
     pub bus: BusFigures,
@@ -209,6 +213,7 @@ impl Share {
             memory: if wanted.memory { node.host.memory() } else { ProcessMemory::default() },
             cpu: node.host.cpu_times(),
             replication: ReplicationFigures::of(&node.replication, &node.config, core.clock.monotonic()),
+            replica_condition: node.cluster.as_deref().map(|cluster| cluster.machine().condition()),
             loading: node.persistence.loading,
             rewrite: node.persistence.append_only.figures(&core.clock),
             saving: node.persistence.saving.figures(),
@@ -385,6 +390,7 @@ impl<'a> Figures<'a> {
             memory: ProcessMemory::default(),
             cpu: CpuTimes::default(),
             replication: ReplicationFigures::default(),
+            replica_condition: None,
             loading: Loading::default(),
             saving: SavingFigures::default(),
             bus: BusFigures::default(),
@@ -433,6 +439,7 @@ impl<'a> Figures<'a> {
             self.memory = node.memory;
             self.cpu = node.cpu;
             self.replication = node.replication.clone();
+            self.replica_condition = node.replica_condition;
             self.loading = node.loading;
             self.rewrite = node.rewrite;
             self.saving = node.saving;

@@ -18,6 +18,7 @@ impl Job {
             (event, State::OccurringOnPrimary) => self.known_event(now, event, acts),
             (Event::Heard(word), _) => self.source_says(now, word, acts),
             (Event::Data, _) => self.heard_ms = now.ms,
+            (Event::Securing, _) => self.is_source_patient = true,
             (Event::Lost, _) => {
                 self.is_linked = false;
                 self.fail_import(now, LOST, acts);

@@ -197,7 +197,7 @@ pub enum Event {
     Heard(Word),
     /// Bytes of the source have come. Valkey says no word while it sends the keys.
     Data,
-    /// The target is still making the keys safe.
+    /// On the source: the target is still making the keys safe. On the target: the source waits as long as it hears that.
     Securing,
     /// The source is connected to the target.
     Connected,
@@ -312,6 +312,8 @@ pub struct Job {
     holds_until_ms: u64,
     /// Of a target: when it has asked for the grant.
     asked_ms: u64,
+    /// Of a target: the source has said that it waits while the keys are made safe.
+    pub is_source_patient: bool,
     /// The connection is there, as far as the job knows.
     is_linked: bool,
     /// It was cancelled and cannot end at once: a source has granted the slots already, or a target drops the keys.
@@ -342,6 +344,7 @@ impl Job {
             holds: false,
             holds_until_ms: 0,
             asked_ms: 0,
+            is_source_patient: false,
             is_linked: false,
             is_cancelled: false,
         }

@@ -33,6 +33,8 @@ pub struct SlotRoles {
     pub importing: SlotSet,
     /// The slots that leave key by key.
     pub migrating: SlotSet,
+    /// Their targets.
+    targets: BTreeMap<Slot, HexId>,
     /// Those among them whose target may be a slotcore node, each with the target's client ports.
     pub target_ports: BTreeMap<Slot, [u16; 2]>,
     /// The slots of other shards that are not on their way here. This node should have no keys of them.
@@ -49,11 +51,18 @@ impl SlotRoles {
         roles.importing = state.importing_from.keys().copied().collect();
         roles.migrating = state.migrating_to.keys().copied().collect();
         let targets = state.migrating_to.iter().map(|(slot, target)| (*slot, state.node(*target)));
+        roles.targets = targets.clone().map(|(slot, node)| (slot, node.id)).collect();
         let targets = targets.filter(|(_, target)| may_be_slotcore(target));
         roles.target_ports = targets.map(|(slot, node)| (slot, [node.address.port, node.address.tls_port])).collect();
         roles.follows_slotcore = leader.is_some_and(|leader| !leader.is_myself() && leader.contact.is_kin);
         roles.foreign = roles.others.without(&roles.importing).without(hidden);
         roles
+    }
+
+    /// The slots that stay in this shard although they were MIGRATING `before`, each with its former target.
+    pub fn abandoned_since(&self, before: &SlotRoles) -> Vec<(Slot, HexId)> {
+        let targets = before.targets.iter().map(|(slot, target)| (*slot, *target));
+        targets.filter(|(slot, target)| self.own.contains(*slot) && self.targets.get(slot) != Some(target)).collect()
     }
 }
 

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! CLUSTER SYNCSLOTS RELEASE term db key ...        the source deletes these keys, which MIGRATE has brought: +OK
+//! CLUSTER SYNCSLOTS REVOKE slot ...                the source serves the released keys of these slots again: +OK
 //! CLUSTER SYNCSLOTS RECEIPTS term shard slot ...   a new primary of that shard asks: a bulk string
 //!
 //! bulk string   2048 bytes: the bitmap of the slots that have come from the shard. Then the released keys of those slots
@@ -13,7 +14,7 @@
 //!
 //! A term is a random id for the time in which one process leads its shard without a break.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::ownership::SlotRoles;
 use crate::base::hex::HexId;
@@ -46,12 +47,31 @@ impl Receipts {
 
     /// The primary of `shard` has released a key of a slot that is IMPORTING.
     pub fn note_key(&mut self, shard: HexId, term: HexId, db: u16, key: &[u8]) {
-        let open = self.open.entry(key_slot(key)).or_default();
-        if let Ok(length) = u32::try_from(key.len())
-            && open.term.is_none_or(|asker| asker == term)
-        {
+        let slot = key_slot(key);
+        if self.accepts(slot, term) {
+            let open = self.open.entry(slot).or_default();
             open.shard = Some(shard);
-            open.keys.extend(db.to_be_bytes().iter().chain(&length.to_be_bytes()).chain(key));
+            write_key(&mut open.keys, usize::from(db), key);
+        }
+    }
+
+    /// Whether the primary of `term` may speak for the source of `slot`: no other has asked for its receipts last.
+    pub fn accepts(&self, slot: Slot, term: HexId) -> bool {
+        self.open.get(&slot).and_then(|open| open.term).is_none_or(|asker| asker == term)
+    }
+
+    /// Drops the receipts for all keys of an IMPORTING slot, because its source may have newer values.
+    pub fn revoke(&mut self, slot: Slot) {
+        self.open.entry(slot).and_modify(|open| open.keys = Vec::new());
+    }
+
+    /// Drops the receipts for these keys of an IMPORTING slot.
+    pub fn revoke_keys(&mut self, slot: Slot, db: u16, keys: &[Box<[u8]>]) {
+        let Some(open) = self.open.get_mut(&slot) else { return };
+        let revoked: BTreeSet<_> = keys.iter().map(|key| (usize::from(db), &**key)).collect();
+        let before = std::mem::take(&mut open.keys);
+        for (db, key) in released_keys(&before).filter(|released| !revoked.contains(released)) {
+            write_key(&mut open.keys, db, key);
         }
     }
 
@@ -80,6 +100,13 @@ impl Receipts {
             }
         }
         answer
+    }
+}
+
+/// Appends a released key as an answer has it.
+fn write_key(into: &mut Vec<u8>, db: usize, key: &[u8]) {
+    if let (Ok(db), Ok(length)) = (u16::try_from(db), u32::try_from(key.len())) {
+        into.extend(db.to_be_bytes().iter().chain(&length.to_be_bytes()).chain(key));
     }
 }
 
@@ -139,6 +166,18 @@ mod tests {
         assert_eq!([b'a', b'b'].map(|shard| ask(&mut receipts, shard, b'2').0), [true, false]);
         receipts.review(&SlotRoles::default());
         assert_eq!(ask(&mut receipts, b'a', b'2'), (false, Vec::new()));
+    }
+
+    #[test]
+    fn receipts_are_revoked_by_key_or_by_slot() {
+        let mut receipts = Receipts::default();
+        for (db, key) in [(0, b"{t}1"), (1, b"{t}1"), (0, b"{t}2")] {
+            receipts.note_key(id(b'a'), id(b'1'), db, key);
+        }
+        receipts.revoke_keys(key_slot(b"t"), 0, &[Box::from(&b"{t}1"[..])]);
+        assert_eq!(ask(&mut receipts, b'a', b'1').1, ["1 {t}1", "0 {t}2"]);
+        receipts.revoke(key_slot(b"t"));
+        assert!(ask(&mut receipts, b'a', b'1').1.is_empty());
     }
 
     #[test]

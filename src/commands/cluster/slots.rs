@@ -11,6 +11,7 @@ use crate::engine::blocking::Timeout;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
+use crate::engine::migration::Order;
 use crate::engine::spec::{CommandResult, Part};
 use crate::keyspace::Key;
 use crate::resp::{Args, write_request};
@@ -199,6 +200,8 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     if matches!(form, SetSlot::Node(_)) {
         cx.core.node().closing_slots.remove(&slot);
     }
+    let is_importing = matches!(form, SetSlot::Importing(_));
+    cx.core.effects.push(Effect::Migration(Order::SlotSet { slot, is_importing }));
     cx.reply.ok();
     Ok(())
 }

@@ -6,16 +6,18 @@
 //! RESTORE-ASKING ...                          (`dialogue`)
 //! CLUSTER SYNCSLOTS SECURE ms                 the target syncs its files, and waits for its replicas
 //! CLUSTER SYNCSLOTS RELEASE term db key ...   the target keeps receipts (`cluster::migration::receipts`)
+//! CLUSTER SYNCSLOTS DISCARD term db key ...   in its place, if the second SECURE fails: the target deletes its copies
 //! ```
 //!
-//! If the second SECURE fails, both nodes have the keys, as after a broken connection. Once RELEASE is sent, the keys are
-//! deleted here whatever becomes of the connection. Pure: bytes in and out.
+//! If the connection breaks before that last word, both nodes may have the keys. Once RELEASE is sent, the keys are deleted
+//! here whatever becomes of the connection. Pure: bytes in and out.
 
 use crate::base::hex::HexId;
 use crate::resp::write_request;
 
-/// How the target says that keys are not safe.
-const REFUSALS: [&[u8]; 2] = [b"-NOREPLICAS ", b"-IOERR "];
+/// How a target says that it does not know SECURE, or that this user may not say it. Any other error, such as LOADING or
+/// BUSY, may be over when the keys arrive, so it fails the MIGRATE.
+const UNSUPPORTED: [&[u8]; 3] = [b"-ERR ", b"-NOPERM ", b"-NOAUTH "];
 
 /// One job's confirmation.
 #[derive(Debug)]
@@ -33,6 +35,9 @@ enum Stage {
     Securing,
     Secured,
     Releasing,
+    /// The second SECURE has failed with this error.
+    Unsafe(Vec<u8>),
+    Discarding(Vec<u8>),
     Ended(Verdict),
 }
 
@@ -67,19 +72,19 @@ impl Confirmation {
 
     /// Whether the target's next line is a reply for [`Confirmation::heard`].
     pub fn awaits_reply(&self) -> bool {
-        matches!(self.stage, Stage::Checking | Stage::Securing | Stage::Releasing)
+        matches!(self.stage, Stage::Checking | Stage::Securing | Stage::Releasing | Stage::Discarding(_))
     }
 
     /// Returns the next request when all before it is answered, or `None` if there is no more. The target has acknowledged
     /// `keys`, which are in the database `db`. It must answer well within `timeout_ms`.
     pub fn next_request(&mut self, db: usize, keys: &[&[u8]], timeout_ms: u64) -> Option<Vec<u8>> {
         let (limit_ms, db) = ((timeout_ms - timeout_ms / 4).to_string(), db.to_string());
-        let (stage, words): (Stage, Vec<&[u8]>) = match self.stage {
+        let with_keys = |word: &'static [u8]| [&[word, self.term.as_bytes(), db.as_bytes()], keys].concat();
+        let (stage, words): (Stage, Vec<&[u8]>) = match &self.stage {
             Stage::NotBegun => (Stage::Checking, vec![b"SECURE", limit_ms.as_bytes(), b"NOSYNC"]),
             Stage::Sending if !keys.is_empty() => (Stage::Securing, vec![b"SECURE", limit_ms.as_bytes()]),
-            Stage::Secured => {
-                (Stage::Releasing, [&[&b"RELEASE"[..], self.term.as_bytes(), db.as_bytes()], keys].concat())
-            }
+            Stage::Secured => (Stage::Releasing, with_keys(b"RELEASE")),
+            Stage::Unsafe(error) => (Stage::Discarding(error.clone()), with_keys(b"DISCARD")),
             _ => return None,
         };
         let mut bytes = Vec::new();
@@ -90,14 +95,17 @@ impl Confirmation {
 
     /// A reply has come: its line, without the end.
     pub fn heard(&mut self, line: &[u8]) {
+        let error = || line.strip_prefix(b"-").unwrap_or(line).to_vec();
         self.stage = match (&self.stage, line) {
+            (Stage::Discarding(error), _) => Stage::Ended(Verdict::Refused(error.clone())),
             (Stage::Releasing, _) => Stage::Ended(Verdict::Moved),
             (Stage::Checking, b"+OK") => Stage::Sending,
-            (Stage::Checking, _) if !REFUSALS.iter().any(|code| line.starts_with(code)) => {
+            (Stage::Checking, _) if UNSUPPORTED.iter().any(|code| line.starts_with(code)) => {
                 Stage::Ended(Verdict::Unsupported)
             }
+            (Stage::Checking, _) => Stage::Ended(Verdict::Refused(error())),
             (_, b"+OK") => Stage::Secured,
-            _ => Stage::Ended(Verdict::Refused(line.strip_prefix(b"-").unwrap_or(line).to_vec())),
+            _ => Stage::Unsafe(error()),
         };
     }
 
@@ -105,6 +113,7 @@ impl Confirmation {
         match self.stage {
             Stage::NotBegun | Stage::Checking | Stage::Sending | Stage::Securing => Verdict::Unconfirmed,
             Stage::Secured | Stage::Releasing => Verdict::Moved,
+            Stage::Unsafe(error) | Stage::Discarding(error) => Verdict::Refused(error),
             Stage::Ended(verdict) => verdict,
         }
     }
@@ -133,6 +142,10 @@ mod tests {
             (&["+OK", "+OK"], true, Verdict::Moved),
             (&["+OK"], true, Verdict::Unconfirmed),
             (&["-ERR syntax error"], true, Verdict::Unsupported),
+            (&["-NOPERM x"], true, Verdict::Unsupported),
+            (&["-LOADING x"], false, Verdict::Refused(b"LOADING x".to_vec())),
+            (&["-BUSY x"], false, Verdict::Refused(b"BUSY x".to_vec())),
+            (&["+OK", "-IOERR x", "+OK"], true, Verdict::Refused(b"IOERR x".to_vec())),
             (&["-NOREPLICAS x"], false, Verdict::Refused(b"NOREPLICAS x".to_vec())),
             (&["+OK", "-LOADING x"], true, Verdict::Refused(b"LOADING x".to_vec())),
         ] {

@@ -26,7 +26,7 @@
 //! - *The client goes*: the job goes on, as in Redis, which would not have noticed before its end.
 //! - *The connection breaks, or nothing moves for the time limit*: what was acknowledged is removed, the rest stays, `IOERR`. The target may have
 //!   a key of which its answer was lost: so it is in Redis. Before the first answer it is tried once more, on a new connection.
-//!   Keys that need a confirmation stay unless they have it.
+//!   Keys that need a confirmation stay unless they have it. A target that refuses it deletes its copies.
 //! - *Writes are held* (CLIENT PAUSE, a failover ordered by hand, a shutdown): the end waits for that, because it writes.
 //! - *The node becomes a replica, or loads data* (DEBUG RELOAD): the job ends as if the connection had broken; those who have waited are
 //!   told where the slot is by then.

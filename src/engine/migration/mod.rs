@@ -29,6 +29,8 @@ pub enum Order {
     AskSource(HexId),
     /// MIGRATE has taken keys out of a slot that is not MIGRATING.
     KeysLeft(Slot),
+    /// CLUSTER SETSLOT has been accepted for this slot (core 0).
+    SlotSet { slot: Slot, is_importing: bool },
     /// The primary, or a file, has told of a job (core 0).
     Known,
 }
@@ -129,6 +131,8 @@ pub enum MigrationMessage<B> {
         slots: Box<SlotSet>,
     },
     // From any core to any.
+    /// Delete these keys, whose slot you have, and reply.
+    Discard(Box<Discard>),
     /// Nothing that you get from me from now on writes to the slots that this job holds.
     Mark(HexId),
     /// What comes before this was the last for these slots: drop them.
@@ -136,6 +140,17 @@ pub enum MigrationMessage<B> {
         job: HexId,
         slots: Box<SlotSet>,
     },
+}
+
+/// Keys of one slot that MIGRATE has brought, and that their source keeps after all.
+pub struct Discard {
+    /// The source's connection.
+    pub client: ClientRef,
+    pub slot: Slot,
+    pub db: u16,
+    pub keys: Vec<Box<[u8]>>,
+    /// From this monotonic time on, the source may have let clients write the keys again.
+    pub deadline_ms: u64,
 }
 
 /// What every core must know of migrations: a snapshot that core 0 publishes.

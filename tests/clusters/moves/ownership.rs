@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cluster::script::{DURABLE, PATIENT, sleep_ms, with_cores};
 use crate::cluster::{Cluster, Node, PORT, Value, tool, wait_until};
-use crate::linux::{self, Link};
+use crate::linux::{self, Disk, Link};
 use crate::run::simulate;
 
 /// The keys with this hash tag are in slot 0, which the first primary has.
@@ -194,6 +194,128 @@ fn no_key_moves_to_a_primary_whose_replica_could_be_elected_without_it() {
 }
 
 #[test]
+fn no_key_is_sent_to_a_target_whose_replica_has_stalled_since_its_last_acknowledgement() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[1], PATIENT);
+        let [source, target, _, replica] = cluster.first();
+        fill(&source);
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        let replica_id = replica.id();
+        replica.process().pause();
+        sleep_ms(10);
+        target.must("CONFIG RESETSTAT");
+        let reply = migrate(&source, &target, "", [1]).to_string();
+        assert!(reply.contains("NOREPLICAS") && reply.contains(&replica_id), "{reply}");
+        assert!(!target.must("INFO commandstats").text().contains("restore"));
+    });
+}
+
+#[test]
+fn a_target_that_cannot_make_keys_safe_keeps_no_copy_of_them() {
+    simulate(4, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, "--appendonly yes"));
+        let [source, target] = cluster.first();
+        fill(&source);
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        target.must(["DEBUG DISK-FAULT FSYNC HOLD", "DEBUG DISK-FAULT WRITE 28 1000000"][seed as usize % 2]);
+        assert!(migrate(&source, &target, "", 1..3).to_string().contains("IOERR The target could not write"));
+        assert_eq!([&source, &target].map(keys_count), [KEYS_COUNT - 1, 1]);
+        target.must(["DEBUG DISK-FAULT FSYNC NONE", "DEBUG DISK-FAULT WRITE NONE"][seed as usize % 2]);
+        wait_until("the disk works", || target.ask("PING") == "+PONG");
+        assert_eq!(migrate(&source, &target, "", [2]), "+OK");
+        target.restart();
+        assert_eq!(keys_count(&target), 2);
+    });
+}
+
+#[test]
+fn a_target_discards_keys_only_right_after_it_has_refused_them() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "");
+        let [source, target] = cluster.first();
+        fill(&source);
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        target.must("CONFIG SET min-replicas-to-write 1");
+        let (mut client, discard) = (target.client(), format!("CLUSTER SYNCSLOTS DISCARD {} 0 {TAG}0", source.id()));
+        assert!(client.ask(&discard).is_error());
+        for (delay_ms, kept_count) in [(200, 1), (0, 0)] {
+            assert!(client.ask("CLUSTER SYNCSLOTS SECURE 100").is_error());
+            sleep_ms(delay_ms);
+            assert_eq!(client.ask(&discard).is_error(), kept_count == 1);
+            assert_eq!(keys_count(&target), kept_count);
+        }
+    });
+}
+
+#[test]
+fn no_key_is_sent_to_a_target_that_is_loading() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], PATIENT);
+        let [source, target] = cluster.first();
+        fill(&source);
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", 1..KEYS_COUNT), "+OK");
+        target.must("CONFIG SET key-load-delay 100000");
+        let mut loader = target.client();
+        loader.send(&["DEBUG RELOAD"]).unwrap();
+        wait_until("the target loads", || target.info("loading") == "1");
+        target.must("CONFIG RESETSTAT");
+        assert!(migrate(&source, &target, "", [0]).to_string().contains("LOADING"));
+        assert!(!target.must("INFO commandstats").text().contains("restore"));
+    });
+}
+
+#[test]
+fn a_move_fails_if_the_disk_of_its_target_is_full_or_stalls() {
+    simulate(4, |seed| {
+        let files = ["--appendonly yes", SAVE_POINTS][seed as usize % 2];
+        let cluster = Cluster::joined(3, &[], &format!("{PATIENT} {files} --repl-timeout 3"));
+        let [source, target] = cluster.first();
+        fill(&source);
+        match seed {
+            0 | 1 => target.host.set_disk(Disk { free_bytes: Some(0), ..Disk::default() }),
+            2 => _ = target.must("DEBUG DISK-FAULT FSYNC HOLD"),
+            _ => _ = target.must("CONFIG SET rdb-key-save-delay 60000000"),
+        }
+        assert_eq!(move_whole(&source, &target), "failed");
+        let message = target.must("CLUSTER GETSLOTMIGRATIONS").items()[0].field("message").unwrap().text();
+        assert_eq!(message, "The target could not write the keys to its disk");
+        assert_eq!(keys_count(&source), KEYS_COUNT);
+    });
+}
+
+#[test]
+fn a_source_of_an_earlier_release_does_not_wait_for_a_snapshot() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], SAVE_POINTS);
+        let [source, target] = cluster.first();
+        target.must("CONFIG SET rdb-key-save-delay 60000000");
+        let mut link = target.client();
+        let establish = format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {0} NAME {0} SLOTSRANGE 0 0", source.id());
+        assert_eq!(link.ask(&establish), "+OK");
+        link.send(&["CLUSTER SYNCSLOTS ACK", &format!("SET {TAG} old"), "CLUSTER SYNCSLOTS SNAPSHOT-EOF"]).unwrap();
+        let mut words = (0..3).map(|_| link.receive().unwrap().items()[2].text());
+        assert_eq!(words.find(|word| word != "ACK").as_deref(), Some("REQUEST-PAUSE"));
+    });
+}
+
+#[test]
+fn a_replica_whose_address_another_node_has_taken_holds_up_no_move() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[1], PATIENT);
+        let [source, target, _, replica] = cluster.first();
+        fill(&source);
+        replica.replace();
+        wait_until("the address is lost", || target.must("CLUSTER NODES").text().contains("noaddr"));
+        move_either_way(seed, &source, &target);
+        assert_eq!(keys_count(&target), KEYS_COUNT);
+    });
+}
+
+#[test]
 fn no_slot_moves_to_a_primary_that_lacks_its_minimum_of_replicas() {
     simulate(1, |_| {
         let cluster = Cluster::joined(3, &[], "");
@@ -255,6 +377,63 @@ fn a_source_that_restarts_in_a_key_by_key_move_hides_no_write_on_the_target() {
         move_some_keys(&source, &target, || _ = source.must("SAVE"));
         source.restart();
         assert_hides_nothing(&source);
+    });
+}
+
+fn wait_for_revocation(source: &Node, target: &Node) {
+    let question = format!("CLUSTER SYNCSLOTS RECEIPTS {} {} 0", source.id(), source.must("CLUSTER MYSHARDID").text());
+    wait_until("the target drops its receipts", || !target.must(&question).text().contains(TAG));
+}
+
+/// Seed 0 opens the slot again on the source alone. With seed 1 the target is out of reach at first, and with seed 2 until
+/// the source has died.
+#[test]
+fn a_value_written_after_a_move_was_called_off_survives_a_restart() {
+    simulate(3, |seed| {
+        let cluster = Cluster::joined(3, &[], &format!("{DURABLE} {PATIENT}"));
+        let [source, target] = cluster.first();
+        fill(&source);
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        source.host.set_link_to(target.host, Link { is_down: seed > 0, ..Link::default() });
+        let reopen = format!("CLUSTER SETSLOT 0 MIGRATING {}", target.id());
+        let replies = source.client().ask_all(&["CLUSTER SETSLOT 0 STABLE", &format!("SET {TAG}0 newer"), &reopen]);
+        assert!(replies.iter().all(|reply| *reply == "+OK"));
+        if seed == 2 {
+            let import = format!("CLUSTER SETSLOT 0 IMPORTING {}", source.id());
+            source.kill();
+            target.must(&import);
+        }
+        sleep_ms(500);
+        source.host.set_link_to(target.host, Link::default());
+        if seed < 2 {
+            wait_for_revocation(&source, &target);
+        }
+        source.restart();
+        source.wait_for_log("has receipts for");
+        assert_eq!(keys_count(&source), KEYS_COUNT);
+    });
+}
+
+#[test]
+fn a_value_written_on_a_source_that_has_got_no_receipts_survives_its_next_restart() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "");
+        let [source, target] = cluster.first();
+        fill(&source);
+        source.must("SAVE");
+        open_slot(&source, &target);
+        assert_eq!(migrate(&source, &target, "", [0]), "+OK");
+        source.host.set_link_to(target.host, Link { is_down: true, ..Link::default() });
+        source.restart();
+        source.wait_for_log("has not said which keys it has got");
+        source.host.set_link_to(target.host, Link::default());
+        wait_until("the source serves its copy", || source.ask(&format!("SET {TAG}0 newer")) == "+OK");
+        source.must("SAVE");
+        wait_for_revocation(&source, &target);
+        source.restart();
+        source.wait_for_log("has receipts for");
+        assert_eq!(keys_count(&source), KEYS_COUNT);
     });
 }
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::link::{Peer, Report, Settings, TargetAttempt};
-use super::{MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, state, state_mut, step, tell_first};
+use super::{
+    MigrationDriver, Said, TICK_MS, is_handing_over, job_named, publish, safeguard, state, state_mut, step, tell_first,
+};
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
@@ -156,7 +158,7 @@ fn poll_attempts(host: &mut impl Host) -> bool {
         retired::join_later(host, threads);
         match report {
             Report::Connected => step(host, job, Event::Connected),
-            Report::Failed(why) => step(host, job, Event::Refused(why)),
+            Report::Refused(why) | Report::Failed(why) => step(host, job, Event::Refused(why)),
             Report::Answer(_) => {
                 step(host, job, Event::Refused("Unexpected reply during handshake to target".to_owned()))
             }
@@ -179,6 +181,7 @@ fn established(host: &mut impl Host, job: HexId, socket: Transport, mut rest: Ve
             state_mut(host).traffic.connected(job, client);
             exporting(host).targets.push(client);
             step(host, job, Event::Established);
+            safeguard::offer_patience(host, job);
             if !rest.is_empty() {
                 host.handle_input(client.index, &rest);
             }

@@ -1,6 +1,6 @@
 //! A source's connection to its target while it is made: a thread of its own connects, authenticates and has the job accepted. Then the
 //! socket goes to core 0, as a connection whose input are the target's words. A target that asks its source for a move
-//! (`request`) makes the same attempt, and drops the socket. So does a node that asks for receipts (`ownership`).
+//! (`request`) makes the same attempt, and drops the socket. So does a node that asks for receipts or revokes them.
 //!
 //! Each attempt has one thread, like the link to a primary (`features::replication::link`). It reports by a channel and
 //! wakes core 0. If it is cancelled, it ends when its socket is shut down.
@@ -61,6 +61,9 @@ pub enum Report {
     Made(Transport, Vec<u8>),
     /// The other node has replied with this bulk string.
     Answer(Vec<u8>),
+    /// The other node has replied with an error.
+    Refused(String),
+    /// The other node was not reached, or has not replied.
     Failed(String),
 }
 
@@ -154,7 +157,7 @@ impl Attempt {
             let (line, _) =
                 answer(&mut socket).ok_or_else(|| format!("{title} node did not respond to AUTH command"))?;
             if line.starts_with('-') {
-                return Err(format!("Failed to AUTH to {peer} node: {}", user_data::peer_reply(&line)));
+                return Ok(Report::Refused(format!("Failed to AUTH to {peer} node: {}", user_data::peer_reply(&line))));
             }
         }
         let lost = || format!("Connection lost during handshake to {peer}");
@@ -164,7 +167,7 @@ impl Attempt {
             return read_bulk(&mut socket, length, &rest).map(Report::Answer).ok_or_else(lost);
         }
         if !line.starts_with('+') {
-            return Err(format!("Received error during handshake to {peer}: {line}"));
+            return Ok(Report::Refused(format!("Received error during handshake to {peer}: {line}")));
         }
         let ready = socket.socket().set_read_timeout(None).and_then(|()| socket.socket().set_nonblocking(true));
         ready.map(|()| Report::Made(socket, rest)).map_err(|error| error.to_string())

@@ -9,13 +9,16 @@
 //!                  run what came before them. Two of them then wait for the disk and the replicas (`safeguard`)
 //! target, failure  the core of the connection tells the others to drop the keys, behind what it has sent them
 //! a new primary    deletes the keys that have moved to other nodes, if it still has any (`ownership`)
+//! key by key       a move that fails or is called off leaves no copies (`discards`) and no receipts (`revocations`)
 //! ```
 
+mod discards;
 pub mod export;
 pub mod import;
 mod link;
 mod ownership;
 mod request;
+mod revocations;
 pub mod safeguard;
 
 use bytes::Bytes;
@@ -56,6 +59,10 @@ pub struct MigrationDriver {
     requests: Vec<(HexId, link::TargetAttempt)>,
     /// Core 0 only.
     safeguards: Vec<safeguard::Safeguard>,
+    /// Core 0 only: the clients whose SECURE was refused, each with the monotonic time until which it may say DISCARD.
+    discard_permits: Vec<(ClientRef, u64)>,
+    /// Core 0 only.
+    revocations: revocations::Revocations,
     /// Core 0 only, in cluster mode.
     custody: Option<Box<ownership::Custody>>,
     ticked_ms: u64,
@@ -67,7 +74,7 @@ impl Feature for MigrationDriver {
     type Message = Said;
 
     fn receive(host: &mut impl Host, from: CoreId, message: Said) {
-        if matches!(message, Said::Walk { .. } | Said::Prepare { .. } | Said::Delete { .. }) {
+        if matches!(message, Said::Walk { .. } | Said::Prepare { .. } | Said::Delete { .. } | Said::Discard(_)) {
             // A migration must not begin between two writes of a script.
             host.complete_script();
         }
@@ -92,6 +99,7 @@ impl Feature for MigrationDriver {
                 return tell_first(host, Said::Deleted { term, node });
             }
             Said::Deleted { term, node } => return ownership::on_deleted(host, term, node),
+            Said::Discard(discard) => return discards::carry_out(host, discard),
             Said::KeysLeft(slot) => return ownership::on_keys_left(host, slot),
             Said::Dropped(job) => (Some(job), own.traffic.dropped(job)),
             Said::Walk { job, slots } => return own.exporting.begin(core, job, &slots),
@@ -122,7 +130,9 @@ impl Feature for MigrationDriver {
     fn poll(host: &mut impl Host) -> bool {
         let Some(node) = host.core().node.as_ref().filter(|node| node.cluster.is_some()) else { return false };
         let has_jobs = !node.migrations.is_empty() || node.migrations.requests().next().is_some();
-        ownership::poll(host) | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
+        let has_answers = ownership::poll(host);
+        revocations::poll(host);
+        has_answers | safeguard::poll(host) | (has_jobs && !host.core().disk.loading && poll_jobs(host))
     }
 
     #[inline]
@@ -179,6 +189,7 @@ pub fn carry_out(host: &mut impl Host, order: Order) {
         Order::Broken { client, why } => tell_first(host, Said::Broken { client, why }),
         Order::AskSource(name) => request::ask_source(host, name),
         Order::KeysLeft(slot) => tell_first(host, Said::KeysLeft(slot)),
+        Order::SlotSet { slot, is_importing } => ownership::on_slot_set(host, slot, is_importing),
         Order::Known => {
             ownership::review(host);
             publish(host);
@@ -272,6 +283,8 @@ fn hear_key_move(host: &mut impl Host, client: ClientRef, word: &[u8], args: &Ar
     match word.to_ascii_uppercase().as_slice() {
         b"SECURE" => safeguard::hear_secure(host, client, args),
         b"RELEASE" => ownership::hear_release(host, client, args),
+        b"DISCARD" => discards::hear(host, client, args),
+        b"REVOKE" => revocations::hear(host, client, args),
         b"RECEIPTS" => ownership::hear_question(host, client, args),
         _ => Err(CommandError::Syntax),
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use super::export::link_settings;
 use super::link::{Peer, Report, Settings, TargetAttempt};
-use super::{MigrationDriver, Said, TICK_MS, publish, send, state, state_mut, tell_first};
+use super::{MigrationDriver, Said, TICK_MS, publish, revocations, send, state, state_mut, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
@@ -102,7 +102,11 @@ fn custody(host: &mut impl Host) -> &mut Custody {
     state_mut(host).custody.get_or_insert_default()
 }
 
-fn cluster(host: &impl Host) -> Option<&Membership> {
+pub(super) fn receipts(host: &mut impl Host) -> &mut Receipts {
+    &mut custody(host).receipts
+}
+
+pub(super) fn cluster(host: &impl Host) -> Option<&Membership> {
     host.core().node.as_ref()?.cluster.as_deref()
 }
 
@@ -137,8 +141,20 @@ pub(super) fn review(host: &mut impl Host) {
     let roles = SlotRoles::of(cluster.state(), &node.migrations.hidden_slots());
     let own = custody(host);
     own.receipts.review(&roles);
+    let abandoned = if own.term.is_some() { roles.abandoned_since(own.ownership.roles()) } else { Vec::new() };
     if !own.ownership.review(roles).is_empty() {
         note_arrival(host);
+    }
+    abandoned.into_iter().for_each(|(slot, target)| revocations::revoke(host, target, slot));
+}
+
+/// CLUSTER SETSLOT has been accepted. The next one may undo it before the cluster's state is looked at again.
+pub(super) fn on_slot_set(host: &mut impl Host, slot: Slot, is_importing: bool) {
+    if is_importing {
+        // A new move begins. Its source may have served the keys of the last one meanwhile.
+        receipts(host).revoke(slot);
+    } else if custody(host).ownership.roles().migrating.contains(slot) {
+        review(host);
     }
 }
 
@@ -255,20 +271,32 @@ fn plan_checks(host: &impl Host, with_keys: &SlotSet, stray: &SlotSet) -> Vec<Ch
 
 fn ask(host: &mut impl Host, term: HexId, check: Check) -> Option<Check> {
     let shard = cluster(host)?.state().myself().shard;
-    let mut words = ["CLUSTER", "SYNCSLOTS", "RECEIPTS", term.as_str(), shard.as_str()].map(str::to_owned).to_vec();
-    words.extend(check.migrating.iter().map(|slot| slot.to_string()));
-    let patience = Duration::from_millis(host.core().config.cluster_node_timeout.max(1));
-    let settings = link_settings(host, Peer::Target, check.node, &words);
-    match settings.and_then(|settings| TargetAttempt::begin(Settings { patience, ..settings }, host.waker())) {
+    match ask_about(host, check.node, &["RECEIPTS", term.as_str(), shard.as_str()], &check.migrating) {
         Ok(attempt) => Some(Check { attempt: Some(attempt), ..check }),
         Err(why) => {
-            warn_unchecked(check.node, &why);
+            keep_unchecked(host, check.node, &check.migrating, &why);
             None
         }
     }
 }
 
-fn warn_unchecked(node: HexId, why: &str) {
+/// Sends `node` CLUSTER SYNCSLOTS with these words and slots, and waits for `cluster-node-timeout` at most.
+pub(super) fn ask_about(
+    host: &mut impl Host,
+    node: HexId,
+    words: &[&str],
+    slots: &SlotSet,
+) -> Result<TargetAttempt, String> {
+    let words = ["CLUSTER", "SYNCSLOTS"].iter().chain(words).map(|word| (*word).to_owned());
+    let words: Vec<String> = words.chain(slots.iter().map(|slot| slot.to_string())).collect();
+    let patience = Duration::from_millis(host.core().config.cluster_node_timeout.max(1));
+    let settings = link_settings(host, Peer::Target, node, &words)?;
+    TargetAttempt::begin(Settings { patience, ..settings }, host.waker())
+}
+
+/// This node serves its copies of the `migrating` slots from now on, so the receipts of `node` no longer apply to them.
+fn keep_unchecked(host: &mut impl Host, node: HexId, migrating: &SlotSet, why: &str) {
+    migrating.iter().for_each(|slot| revocations::revoke(host, node, slot));
     tracing::warn!("Node {node} has not said which keys it has got from this shard, so they all stay here: {why}");
 }
 
@@ -282,13 +310,14 @@ fn poll_checks(host: &mut impl Host) -> bool {
     retired::join_later(host, [thread]);
     let answer = match &report {
         Report::Answer(bytes) => receipts::split_answer(bytes).ok_or("its answer is too short"),
-        Report::Failed(why) => Err(why.as_str()),
+        Report::Refused(why) | Report::Failed(why) => Err(why.as_str()),
         Report::Connected | Report::Made(..) => Err("its answer is of another kind"),
     };
     match answer {
         Ok((slots, keys)) => delete_received(host, id, node, &slots, keys),
         Err(why) => {
-            warn_unchecked(node, why);
+            let migrating = check_of(host, id, node).map(|check| check.migrating.clone()).unwrap_or_default();
+            keep_unchecked(host, node, &migrating, why);
             end_check(host, id, node);
         }
     }
@@ -347,8 +376,7 @@ pub(super) fn note_received(host: &mut impl Host, slots: &SlotSet, source: HexId
 
 /// CLUSTER SYNCSLOTS RELEASE term db key [key ...]. Keys of slots that are not IMPORTING are passed over.
 pub(super) fn hear_release(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
-    let term = args.get(3).and_then(HexId::parse).ok_or(CommandError::Syntax)?;
-    let db = args.get(4).and_then(parse_i64).and_then(|db| u16::try_from(db).ok()).ok_or(CommandError::Syntax)?;
+    let (term, db) = term_and_database(args)?;
     let sources = sources_of_open_slots(host);
     for key in args.iter().skip(5) {
         if let Some(shard) = sources.get(&key_slot(key)) {
@@ -359,12 +387,23 @@ pub(super) fn hear_release(host: &mut impl Host, client: ClientRef, args: &Args<
     Ok(())
 }
 
+/// The first two arguments of RELEASE and DISCARD.
+pub(super) fn term_and_database(args: &Args<'_>) -> Result<(HexId, u16), CommandError> {
+    let db = args.get(4).and_then(parse_i64).and_then(|db| u16::try_from(db).ok());
+    args.get(3).and_then(HexId::parse).zip(db).ok_or(CommandError::Syntax)
+}
+
+/// The slots that the arguments from `first` on name.
+pub(super) fn slots_from(args: &Args<'_>, first: usize) -> Result<SlotSet, CommandError> {
+    let slots = args.iter().skip(first).map(|word| parse_i64(word).and_then(Slot::checked));
+    slots.collect::<Option<_>>().ok_or(CommandError::InvalidSlot)
+}
+
 /// CLUSTER SYNCSLOTS RECEIPTS term shard [slot ...].
 pub(super) fn hear_question(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let id = |at| args.get(at).and_then(HexId::parse).ok_or(CommandError::Syntax);
     let (term, shard) = (id(3)?, id(4)?);
-    let slots = args.iter().skip(5).map(|word| parse_i64(word).and_then(Slot::checked));
-    let slots: SlotSet = slots.collect::<Option<_>>().ok_or(CommandError::InvalidSlot)?;
+    let slots = slots_from(args, 5)?;
     review(host);
     let open = slots.common(&sources_of_open_slots(host).into_keys().collect());
     let (answer, mut reply) = (custody(host).receipts.answer(shard, term, &open), Vec::new());
@@ -379,7 +418,7 @@ pub(super) fn on_keys_left(host: &mut impl Host, slot: Slot) {
 }
 
 /// The slots that are IMPORTING on this primary, each with the shard of its source.
-fn sources_of_open_slots(host: &impl Host) -> BTreeMap<Slot, HexId> {
+pub(super) fn sources_of_open_slots(host: &impl Host) -> BTreeMap<Slot, HexId> {
     let Some(cluster) = cluster(host).filter(|cluster| cluster.state().myself().is_primary()) else {
         return BTreeMap::new();
     };

@@ -35,7 +35,7 @@ pub(super) fn poll(host: &mut impl Host) -> bool {
         let threads: Vec<_> = ended.map(|(_, attempt)| attempt.retire()).collect();
         retired::join_later(host, threads);
         // A source that has agreed makes a connection of its own.
-        if let Report::Failed(why) = answer {
+        if let Report::Refused(why) | Report::Failed(why) = answer {
             fail(host, name, &why);
         }
     }

@@ -8,16 +8,19 @@
 //! | Their last changes have come, and writes are held | synced | follows | awaited |
 //! | `MIGRATE` has brought keys, and says `CLUSTER SYNCSLOTS SECURE milliseconds` | synced | follows | awaited |
 //!
-//! All replicas count that the cluster has not declared failed, connected or not: any of them could be elected. If they
-//! do not have the keys in time, the move fails, and the source keeps its keys.
+//! All replicas count that have an address and that the cluster has not declared failed, connected or not: any of them could
+//! be elected. If they do not have the keys in time, or the disk fails or stalls, the move fails, and the source keeps its keys.
+//!
+//! A source of an earlier release gives up after `repl-timeout`, whatever it hears. For its slots the snapshot follows.
 
-use super::{MigrationDriver, Said, job_named, ownership, say_words, send, state_mut, step, tell_first};
+use super::{MigrationDriver, Said, discards, job_named, ownership, say_words, send, state_mut, step, tell_first};
 use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::slot::SlotSet;
+use crate::cluster::migration::ownership::may_be_slotcore;
 use crate::cluster::migration::{Event, Word};
-use crate::cluster::node::NodeIndex;
+use crate::cluster::node::{ClusterNode, NodeFlags, NodeIndex};
 use crate::engine::arguments::is_word;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -25,7 +28,7 @@ use crate::engine::gate::rules::lacks_replicas;
 use crate::engine::node::Node;
 use crate::persistence::aof::waits::Waiter;
 use crate::persistence::snapshots::saving::relies_on_snapshots;
-use crate::replication::replicas::Having;
+use crate::replication::replicas::{Having, Replica};
 use crate::resp::Args;
 use crate::runtime::features::aof::writer;
 use crate::runtime::features::replication::feed;
@@ -38,9 +41,13 @@ const SNAPSHOT_LIMIT_MS: u64 = 10_000;
 const SYNCHRONISING_LIMIT_MS: u64 = 600_000;
 /// The same while writes are held.
 const PAUSED_LIMIT_MS: u64 = 3_000;
+/// How long a job waits for a disk that makes no progress: this long, or `repl-timeout` if that is more.
+const STALLED_LIMIT_MS: u64 = 20_000;
+/// Only so many snapshots count as progress. One may be under way, and one may be given up, before the awaited one begins.
+const SNAPSHOTS_MAX: u64 = 3;
 /// The source of whole slots is told so often that the target is still at work.
 const PROGRESS_EVERY_MS: u64 = 1_000;
-/// What follows CLUSTER SYNCSLOTS then. Earlier releases ignore it.
+/// What follows CLUSTER SYNCSLOTS then. A source says the same once, to show that it understands it. Earlier releases ignore it.
 pub(super) const PROGRESS: [&[u8]; 2] = [b"CAPA", b"securing"];
 
 /// Who waits for the keys to be safe.
@@ -67,6 +74,30 @@ pub(super) struct Safeguard {
     /// In monotonic milliseconds.
     begun_ms: u64,
     told_ms: u64,
+    progress: Progress,
+}
+
+/// How far the node's snapshots have got. The first base of the append-only files is one, too.
+struct Progress {
+    /// The number of the last snapshot that began before the wait.
+    first_number: u64,
+    /// The number of the last snapshot, and the keys that it has written.
+    reached: (u64, u64),
+    /// When that last grew, or the wait for the replicas ended. In monotonic milliseconds.
+    at_ms: u64,
+}
+
+/// The source has connected. Tells a slotcore target that this node waits for as long as it hears of progress (core 0).
+pub(super) fn offer_patience(host: &mut impl Host, job: HexId) {
+    if is_slotcore(host, job_named(host, job).and_then(|job| job.target)) {
+        say_words(host, job, &PROGRESS);
+    }
+}
+
+/// Whether the node `id` may be a slotcore node.
+fn is_slotcore(host: &impl Host, id: Option<HexId>) -> bool {
+    let state = ownership::cluster(host).map(|cluster| cluster.state());
+    state.zip(id).is_some_and(|(state, id)| state.find(&id).is_some_and(|index| may_be_slotcore(state.node(index))))
 }
 
 /// The source has said `word`, and all cores have applied what came before it (core 0).
@@ -76,12 +107,14 @@ pub(super) fn begin(host: &mut impl Host, job: HexId, word: Word) {
         return step(host, job, Event::Heard(word));
     }
     let needs_snapshot = word == Word::SnapshotEof && relies_on_snapshots(&host.core().config);
-    let slots = job_named(host, job).filter(|_| needs_snapshot).map(|job| job.slots.clone());
+    // Valkey sets no limit for this step.
+    let patient = job_named(host, job).filter(|job| job.is_source_patient || !is_slotcore(host, job.source));
+    let slots = patient.filter(|_| needs_snapshot).map(|job| job.slots.clone());
     wait(host, job, Purpose::Job(word), true, slots);
 }
 
 /// CLUSTER SYNCSLOTS SECURE milliseconds [NOSYNC]: replies `OK` when all that this node has is safe, or `NOREPLICAS` or
-/// `IOERR` when the time is over. With NOSYNC it waits only for replicas.
+/// `IOERR` when the time is over. With NOSYNC it waits only for replicas. They must answer anew, even if they have all data.
 pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'_>) -> Result<(), CommandError> {
     let syncs = args.len() == 4;
     if !(syncs || args.len() == 5 && is_word(&args[4], "NOSYNC")) {
@@ -91,7 +124,7 @@ pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'
     let purpose = Purpose::Keys { client, limit_ms: limit_ms.ok_or(CommandError::Syntax)?.min(SYNCHRONISING_LIMIT_MS) };
     let is_of_client = |other: &Safeguard| matches!(other.purpose, Purpose::Keys { client: it, .. } if it == client);
     if state_mut(host).safeguards.iter().any(is_of_client) {
-        return Err(CommandError::text_static("ERR CLUSTER SYNCSLOTS SECURE is still waiting on this connection"));
+        return Err(CommandError::text_static("TRYAGAIN CLUSTER SYNCSLOTS SECURE is still waiting on this connection"));
     }
     ownership::note_arrival(host);
     let name = HexId::random(&mut host.core_mut().random);
@@ -102,6 +135,7 @@ pub(super) fn hear_secure(host: &mut impl Host, client: ClientRef, args: &Args<'
 /// Begins a wait. With `syncs` it includes the append-only files. It includes a snapshot if there are keys of the slots `to_save`.
 fn wait(host: &mut impl Host, name: HexId, purpose: Purpose, syncs: bool, to_save: Option<Box<SlotSet>>) {
     let (awaits_fsync, now_ms) = (syncs && host.core().records_in_files(), host.now_ms());
+    let first_number = host.core_mut().node().persistence.saving.last_number();
     let safeguard = Safeguard {
         name,
         purpose,
@@ -111,6 +145,7 @@ fn wait(host: &mut impl Host, name: HexId, purpose: Purpose, syncs: bool, to_sav
         offset: 0,
         begun_ms: now_ms,
         told_ms: now_ms,
+        progress: Progress { first_number, reached: (0, 0), at_ms: now_ms },
     };
     state_mut(host).safeguards.push(safeguard);
     if awaits_fsync {
@@ -174,11 +209,9 @@ fn poll_waits(host: &mut impl Host) -> bool {
     has_ended
 }
 
-/// Keeps a slotcore source from giving up. Valkey sets no limit for this step.
+/// Keeps a patient source from giving up.
 fn report_progress(host: &mut impl Host, job: HexId) {
-    let state = host.core().node.as_ref().and_then(|node| node.cluster.as_deref()).map(|cluster| cluster.state());
-    let source = job_named(host, job).and_then(|job| job.source);
-    if state.zip(source).is_some_and(|(state, id)| state.find(&id).is_some_and(|it| state.node(it).contact.is_kin)) {
+    if job_named(host, job).is_some_and(|job| job.is_source_patient) {
         say_words(host, job, &PROGRESS);
     }
 }
@@ -186,11 +219,12 @@ fn report_progress(host: &mut impl Host, job: HexId) {
 fn end(host: &mut impl Host, name: HexId, purpose: Purpose, offset: u64, outcome: Result<(), Danger>) {
     match (purpose, outcome) {
         (Purpose::Keys { client, .. }, Ok(())) => send(host, client, b"+OK\r\n".into()),
-        (Purpose::Keys { client, .. }, Err(danger)) => {
-            let code = if danger == Danger::Replicas { "NOREPLICAS" } else { "IOERR" };
+        (Purpose::Keys { client, limit_ms }, Err(danger)) => {
+            discards::permit(host, client, limit_ms);
+            let code = if matches!(danger, Danger::Replica(_) | Danger::FewReplicas) { "NOREPLICAS" } else { "IOERR" };
             send(host, client, format!("-{code} {}\r\n", danger.text()).into());
         }
-        (Purpose::Job(_), Err(danger)) => step(host, name, Event::Broken(danger.text().to_owned())),
+        (Purpose::Job(_), Err(danger)) => step(host, name, Event::Broken(danger.text())),
         (Purpose::Job(word), Ok(())) => {
             let count = host.core_mut().node().replication.replicas.count_having(Having::Applied, Some(offset));
             if let Some(job) = job_named(host, name).filter(|job| word == Word::Paused && !job.state.is_over()) {
@@ -204,28 +238,29 @@ fn end(host: &mut impl Host, name: HexId, purpose: Purpose, offset: u64, outcome
 /// Why keys are not safe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Danger {
-    Replicas,
+    /// This replica has not confirmed them.
+    Replica(HexId),
+    FewReplicas,
     Disk,
     Demoted,
     LostData,
 }
 
 impl Danger {
-    fn text(self) -> &'static str {
+    fn text(self) -> String {
         match self {
-            Danger::Replicas => {
-                "The target's replicas have not confirmed the keys. Check their links, and min-replicas-to-write"
-            }
-            Danger::Disk => "The target could not write the keys to its disk",
-            Danger::Demoted => "A failover occurred during slot import",
-            Danger::LostData => "The target has started without its data, and is about to be replaced",
+            Danger::Replica(id) => format!("The target's replica {id} has not confirmed the keys. Check its link"),
+            Danger::FewReplicas => "The target has fewer good replicas than min-replicas-to-write asks for".into(),
+            Danger::Disk => "The target could not write the keys to its disk".into(),
+            Danger::Demoted => "A failover occurred during slot import".into(),
+            Danger::LostData => "The target has started without its data, and is about to be replaced".into(),
         }
     }
 }
 
 impl Safeguard {
     /// `None` while the wait goes on. Asks for the snapshot that it needs.
-    fn outcome(&self, core: &mut Core, now_ms: u64) -> Option<Result<(), Danger>> {
+    fn outcome(&mut self, core: &mut Core, now_ms: u64) -> Option<Result<(), Danger>> {
         if core.replication.role.is_replica() {
             // A job hears of the new role by itself.
             return matches!(self.purpose, Purpose::Keys { .. }).then_some(Err(Danger::Demoted));
@@ -238,14 +273,31 @@ impl Safeguard {
         }
         let (lacks_replicas, node) = (lacks_replicas(core), core.node());
         let is_late = now_ms.saturating_sub(self.begun_ms) >= self.limit_ms(node);
-        if lacks_replicas || !have_replicas_acknowledged(node, self.offset) {
-            return is_late.then_some(Err(Danger::Replicas));
+        if self.awaits_fsync && node.persistence.append_only.failure().is_some() {
+            return Some(Err(Danger::Disk));
         }
-        if self.awaits_fsync {
-            return (is_late && matches!(self.purpose, Purpose::Keys { .. })).then_some(Err(Danger::Disk));
+        let missing = missing_replica(node, |link| self.is_confirmed_by(link));
+        if let Some(danger) = missing.map(Danger::Replica).or(lacks_replicas.then_some(Danger::FewReplicas)) {
+            self.progress.at_ms = now_ms;
+            return is_late.then_some(Err(danger));
         }
-        let Some(number) = self.last_early_snapshot else { return Some(Ok(())) };
-        node.persistence.saving.demand_after(number).map(|is_saved| is_saved.then_some(()).ok_or(Danger::Disk))
+        if !self.awaits_fsync {
+            let Some(number) = self.last_early_snapshot else { return Some(Ok(())) };
+            if let Some(is_saved) = node.persistence.saving.demand_after(number) {
+                return Some(is_saved.then_some(()).ok_or(Danger::Disk));
+            }
+        }
+        let gives_up = match self.purpose {
+            Purpose::Keys { .. } => is_late,
+            Purpose::Job(_) => self.progress.has_stalled(node, now_ms),
+        };
+        gives_up.then_some(Err(Danger::Disk))
+    }
+
+    /// MIGRATE asks before it sends keys, so an old acknowledgement would not show a replica that has stalled since.
+    fn is_confirmed_by(&self, link: &Replica) -> bool {
+        let is_fresh = u64::try_from(link.heard.0).is_ok_and(|heard_ms| heard_ms >= self.begun_ms);
+        link.has(Having::Applied, Some(self.offset)) && (is_fresh || matches!(self.purpose, Purpose::Job(_)))
     }
 
     fn limit_ms(&self, node: &Node) -> u64 {
@@ -259,20 +311,34 @@ impl Safeguard {
     }
 }
 
-/// Whether every replica that has not been declared failed has acknowledged `offset`.
-fn have_replicas_acknowledged(node: &Node, offset: u64) -> bool {
-    let Some(state) = node.cluster.as_deref().map(|cluster| cluster.state()) else { return true };
+impl Progress {
+    /// Takes note of the snapshot under way. Returns true if nothing has been written for too long.
+    fn has_stalled(&mut self, node: &Node, now_ms: u64) -> bool {
+        let figures = node.persistence.saving.figures();
+        let reached = (figures.saves, figures.keys_processed);
+        if reached > self.reached && figures.saves <= self.first_number + SNAPSHOTS_MAX {
+            (self.reached, self.at_ms) = (reached, now_ms);
+        }
+        now_ms.saturating_sub(self.at_ms) >= STALLED_LIMIT_MS.max(u64::from(node.config.repl_timeout) * 1000)
+    }
+}
+
+/// A replica that could be elected, and has no link that `confirms` the keys.
+fn missing_replica(node: &Node, confirms: impl Fn(&Replica) -> bool) -> Option<HexId> {
+    let state = node.cluster.as_deref()?.state();
     let links = &node.replication.replicas.list;
-    let having = || links.iter().filter(|link| link.has(Having::Applied, Some(offset)));
-    let members = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index));
-    let unconfirmed = members.filter(|it| !it.has_failed() && having().all(|link| link.facts.node_id != Some(it.id)));
     // The cluster may not know yet that a node has become a replica.
-    let is_newcomer_behind = links.iter().any(|link| {
-        let member = link.facts.node_id.and_then(|id| state.find(&id)).map(|index| state.node(index));
-        member.is_some_and(|member| !member.has_failed()) && !link.has(Having::Applied, Some(offset))
-    });
-    // Redis does not say its id.
-    !is_newcomer_behind && unconfirmed.count() <= having().filter(|link| link.facts.node_id.is_none()).count()
+    let behind = links.iter().filter(|link| !confirms(link)).filter_map(|link| state.find(&link.facts.node_id?));
+    if let Some(member) = behind.map(|index| state.node(index)).find(|member| !member.has_failed()) {
+        return Some(member.id);
+    }
+    let confirming = || links.iter().filter(|link| confirms(link)).map(|link| link.facts.node_id);
+    // Another node has taken the address of a member that has none. The cluster may never declare that member failed.
+    let may_be_elected = |member: &&ClusterNode| !member.has_failed() && !member.flags.has(NodeFlags::NO_ADDRESS);
+    let members = state.replicas_of(NodeIndex::MYSELF).map(|index| state.node(index)).filter(may_be_elected);
+    let mut unconfirmed = members.map(|member| member.id).filter(|id| confirming().all(|other| other != Some(*id)));
+    // Redis does not say its id, so each link without one stands for any member.
+    unconfirmed.nth(confirming().filter(Option::is_none).count())
 }
 
 /// The job has ended.

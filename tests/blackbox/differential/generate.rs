@@ -409,6 +409,8 @@ impl Generator {
         let whole = [WHOLE, RANDOM, &[b"XAUTOCLAIM"]].iter().any(|names| names.contains(&args[0].as_slice()));
         // Where a hash command has FIELDS, each peer refuses other spellings.
         let whole = whole || args.iter().any(|arg| arg == b"FIELDS");
+        // Ranges of members are undefined in a set whose scores differ.
+        let whole = whole || template.starts_with("ZADD <lexset>");
         if !whole && self.random.chance(6) {
             self.damage(&mut args);
         }

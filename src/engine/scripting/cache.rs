@@ -2,15 +2,16 @@
 //!
 //! A script of SCRIPT LOAD stays until SCRIPT FLUSH. Of the others, the [`EVICTABLE_MAX`] most recently used stay.
 //!
-//! Each core has a copy of the cache. A core gives a use of a script a time from a logical clock, and tells the other
-//! cores ([`ScriptUse`]). All cores keep the scripts with the latest times, so their copies agree in whichever order the
-//! messages arrive. A use is not recorded while no script is added and the script is far from eviction. So a steady set
-//! of scripts costs no messages.
+//! Each core has a copy of the cache, and tells the other cores about uses ([`ScriptUse`]). Each new script begins a
+//! *generation*, and only the first use of a script in a generation is recorded. So a steady set of scripts costs no
+//! messages. The order of uses within a generation is unknown, so a generation is evicted as a whole, once the later
+//! ones hold [`EVICTABLE_MAX`] scripts. The cache thus grows to twice that number at worst. The rule looks only at the
+//! last generation of each script, so the copies agree in whichever order the messages arrive.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 
 use super::reach::Reach;
 use super::reach_of_code;
@@ -21,17 +22,19 @@ use crate::script::{Digest, FunctionFlags, Job, Outcome, Shebang};
 
 pub const NO_SCRIPT: CommandError = CommandError::text_static("NOSCRIPT No matching script. Please use EVAL.");
 
-/// How many scripts of EVAL a node keeps. Redis and Valkey have the same limit.
+/// So many of the most recently used scripts of EVAL always stay. Redis and Valkey have the same limit.
 const EVICTABLE_MAX: usize = 500;
-/// A script is far from eviction until so many later uses have been recorded.
-const RECENT_USES: u64 = 400;
+/// A script is far from eviction until later generations hold so many scripts.
+const RECENT_SCRIPTS: usize = 400;
+/// For so many evicted scripts, at least, a core remembers that they need all keys.
+const ROAMING_MAX: usize = 5000;
 
 /// A use of a script that came with EVAL. It has the code, because the receiver may not have the script.
 #[derive(Clone, Debug)]
 pub struct ScriptUse {
     digest: Digest,
     pub code: Bytes,
-    time: u64,
+    generation: u64,
 }
 
 /// One core's copy of the cache.
@@ -42,11 +45,41 @@ pub struct ScriptCache {
     digests: HashMap<Bytes, Digest>,
     /// The length of all code.
     code_bytes: usize,
-    /// The scripts that may be evicted, by the time of their last recorded use.
-    evictable: BTreeSet<(u64, Digest)>,
-    /// The logical clock, and its time when the last evictable script was added.
-    now: u64,
-    added_at: u64,
+    /// The scripts that may be evicted, by the generation of their last use. No generation is empty.
+    generations: BTreeMap<u64, BTreeSet<Digest>>,
+    /// The number of scripts in `generations`.
+    evictable_count: usize,
+    /// The latest generation that this core has heard of.
+    generation: u64,
+    /// Scripts with [`Reach::WholeNode`] that have left the cache. Without this, they would fail again when they return.
+    roaming: RecentDigests,
+}
+
+/// A set that keeps the last [`ROAMING_MAX`] digests that were inserted, and at most twice as many.
+#[derive(Default)]
+struct RecentDigests {
+    newer: HashSet<Digest>,
+    older: HashSet<Digest>,
+}
+
+impl RecentDigests {
+    fn len(&self) -> usize {
+        self.newer.len() + self.older.len()
+    }
+
+    fn contains(&self, digest: Digest) -> bool {
+        self.newer.contains(&digest) || self.older.contains(&digest)
+    }
+
+    /// Returns whether the digest is new.
+    fn insert(&mut self, digest: Digest) -> bool {
+        let was_older = self.older.remove(&digest);
+        let is_new = self.newer.insert(digest) && !was_older;
+        if self.newer.len() == ROAMING_MAX {
+            self.older = std::mem::take(&mut self.newer);
+        }
+        is_new
+    }
 }
 
 pub(super) struct CachedScript {
@@ -54,8 +87,8 @@ pub(super) struct CachedScript {
     /// Those of the shebang, if there is one.
     pub flags: Option<FunctionFlags>,
     pub reach: Reach,
-    /// The time of the last recorded use. `None` for a script of SCRIPT LOAD.
-    used_at: Option<u64>,
+    /// The generation of its last use. `None` for a script of SCRIPT LOAD.
+    generation: Option<u64>,
 }
 
 impl ScriptCache {
@@ -77,15 +110,29 @@ impl ScriptCache {
     /// Whether a script with this code is cached, and far from eviction. The other cores then have it, too.
     pub fn holds_safely(&self, code: &[u8]) -> bool {
         let script = self.digest_of(code).and_then(|digest| self.get(digest));
-        script.is_some_and(|script| script.used_at.is_none_or(|time| self.now - time < RECENT_USES))
+        let later_count = |own: u64| self.generations.range(own + 1..).map(|(_, later)| later.len()).sum::<usize>();
+        script.is_some_and(|script| script.generation.is_none_or(|own| later_count(own) < RECENT_SCRIPTS))
     }
 
     pub(super) fn get(&self, digest: Digest) -> Option<&CachedScript> {
         self.scripts.get(&digest)
     }
 
-    pub(super) fn reach_mut(&mut self, digest: Digest) -> Option<&mut Reach> {
-        self.scripts.get_mut(&digest).map(|script| &mut script.reach)
+    /// Which keys the script with this code may use, whether it is cached or not. `None` if its shebang is invalid.
+    pub(super) fn reach_of_code(&self, code: &[u8]) -> Option<Reach> {
+        match self.digest_of(code) {
+            Some(digest) => self.get(digest).map(|script| script.reach),
+            None if self.roaming.len() > 0 && self.roaming.contains(Digest::of(code)) => Some(Reach::WholeNode),
+            None => Some(reach_of_code(code, &Shebang::of_script(code).ok()?)),
+        }
+    }
+
+    /// Notes what a run has shown, also if its script has been evicted since. Returns false if that is nothing new.
+    pub(super) fn note_reach(&mut self, digest: Digest, seen: Reach) -> bool {
+        match self.scripts.get_mut(&digest) {
+            Some(script) => script.reach.raise_to(seen),
+            None => seen == Reach::WholeNode && self.roaming.insert(digest),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -95,57 +142,79 @@ impl ScriptCache {
     /// The code of all scripts and what it takes to find them, about.
     pub(super) fn memory_bytes(&self) -> usize {
         const ENTRY_BYTES: usize = size_of::<(Digest, CachedScript)>() + size_of::<(Bytes, Digest)>();
-        self.code_bytes + self.scripts.len() * ENTRY_BYTES + self.evictable.len() * size_of::<(u64, Digest)>()
+        let digests_count = self.evictable_count + self.roaming.len();
+        self.code_bytes + self.scripts.len() * ENTRY_BYTES + digests_count * size_of::<Digest>()
     }
 
-    /// Whether a use of this script could change which scripts are evicted next.
+    /// Whether a use of this script is its first in the latest generation.
     #[inline]
     fn must_record_use(&self, script: &CachedScript) -> bool {
-        script.used_at.is_some_and(|time| time < self.added_at || self.now - time >= RECENT_USES)
+        script.generation.is_some_and(|generation| generation < self.generation)
     }
 
-    /// A use on this core, later than all that it knows.
+    /// A use on this core. A new script begins a generation.
     fn new_use(&self, digest: Digest, code: Bytes) -> ScriptUse {
-        ScriptUse { digest, code, time: self.now + 1 }
+        ScriptUse { digest, code, generation: self.generation + u64::from(!self.contains(digest)) }
     }
 
-    /// Records a use, and adds its script if that is missing. Returns the script that this has evicted.
-    fn record(&mut self, ScriptUse { digest, code, time }: ScriptUse) -> Option<Digest> {
-        // Each record advances the clock, so that the age of a script is at least the number of newer ones.
-        self.now = time.max(self.now + 1);
-        match self.scripts.get_mut(&digest) {
-            Some(script) => {
-                let used_at = script.used_at.as_mut().filter(|used_at| **used_at < time)?;
-                self.evictable.remove(&(std::mem::replace(used_at, time), digest));
+    /// Records a use, and adds its script if that is missing. Returns the scripts that this has evicted.
+    fn record(&mut self, ScriptUse { digest, code, generation }: ScriptUse) -> Vec<Digest> {
+        self.generation = self.generation.max(generation);
+        match self.scripts.get_mut(&digest).map(|script| &mut script.generation) {
+            Some(Some(last)) if *last < generation => {
+                let last = std::mem::replace(last, generation);
+                self.leave_generation(last, digest);
             }
-            None => {
-                self.insert(digest, code, Some(time));
-                self.added_at = self.now;
-            }
+            Some(_) => return Vec::new(),
+            None => self.insert(digest, code, Some(generation)),
         }
-        self.evictable.insert((time, digest));
-        let (_, oldest) = (self.evictable.len() > EVICTABLE_MAX).then(|| self.evictable.pop_first())??;
-        let evicted = self.scripts.remove(&oldest).expect("an evictable script is cached");
-        self.digests.remove(&evicted.code);
-        self.code_bytes -= evicted.code.len();
-        Some(oldest)
+        self.generations.entry(generation).or_default().insert(digest);
+        self.evictable_count += 1;
+        self.evict()
+    }
+
+    /// Removes the generations that have none of the [`EVICTABLE_MAX`] most recently used scripts. Returns their scripts.
+    fn evict(&mut self) -> Vec<Digest> {
+        let mut evicted = Vec::new();
+        while let Some(oldest) = self.generations.first_entry()
+            && self.evictable_count - oldest.get().len() >= EVICTABLE_MAX
+        {
+            self.evictable_count -= oldest.get().len();
+            evicted.extend(oldest.remove());
+        }
+        for digest in &evicted {
+            let script = self.scripts.remove(digest).expect("an evictable script is cached");
+            self.digests.remove(&script.code);
+            self.code_bytes -= script.code.len();
+            self.note_reach(*digest, script.reach);
+        }
+        evicted
+    }
+
+    fn leave_generation(&mut self, generation: u64, digest: Digest) {
+        let members = self.generations.get_mut(&generation).expect("an evictable script is in its generation");
+        members.remove(&digest);
+        if members.is_empty() {
+            self.generations.remove(&generation);
+        }
+        self.evictable_count -= 1;
     }
 
     /// Keeps a script until the cache is flushed.
     fn pin(&mut self, digest: Digest, code: Bytes) {
-        match self.scripts.get_mut(&digest).map(|script| script.used_at.take()) {
-            Some(Some(time)) => _ = self.evictable.remove(&(time, digest)),
+        match self.scripts.get_mut(&digest).map(|script| script.generation.take()) {
+            Some(Some(generation)) => self.leave_generation(generation, digest),
             Some(None) => {}
             None => self.insert(digest, code, None),
         }
     }
 
-    fn insert(&mut self, digest: Digest, code: Bytes, used_at: Option<u64>) {
+    fn insert(&mut self, digest: Digest, code: Bytes, generation: Option<u64>) {
         let shebang = Shebang::of_script(&code).unwrap_or_default();
         self.code_bytes += code.len();
         self.digests.insert(code.clone(), digest);
-        let reach = reach_of_code(&code, &shebang);
-        self.scripts.insert(digest, CachedScript { code, flags: shebang.flags, reach, used_at });
+        let reach = if self.roaming.contains(digest) { Reach::WholeNode } else { reach_of_code(&code, &shebang) };
+        self.scripts.insert(digest, CachedScript { code, flags: shebang.flags, reach, generation });
     }
 }
 
@@ -195,7 +264,7 @@ pub fn prepare_run(core: &mut Core, digest: Digest) -> Result<Option<FunctionFla
 
 /// Records a use by any core.
 pub fn record_use(core: &mut Core, used: ScriptUse) {
-    if let Some(evicted) = core.scripting.cache.record(used) {
+    for evicted in core.scripting.cache.record(used) {
         core.scripting.forget_compiled(evicted);
         core.stats.evicted_scripts += 1;
     }
@@ -226,9 +295,13 @@ mod tests {
     use super::*;
     use crate::base::random::Random;
 
+    fn code(number: u64) -> Bytes {
+        Bytes::from(format!("return {number}"))
+    }
+
     /// Runs the script with this number as EVAL does. Returns what the other cores are told.
     fn eval(cache: &mut ScriptCache, number: u64) -> Option<ScriptUse> {
-        let code = Bytes::from(format!("return {number}"));
+        let code = code(number);
         let digest = Digest::of(&code);
         let is_recorded = cache.get(digest).is_none_or(|script| cache.must_record_use(script));
         is_recorded.then(|| cache.new_use(digest, code)).inspect(|used| _ = cache.record(used.clone()))
@@ -237,8 +310,52 @@ mod tests {
     #[test]
     fn a_steady_set_of_scripts_costs_no_messages() {
         let mut cache = ScriptCache::default();
-        let rounds = [(); 4].map(|()| (0..300).filter_map(|number| eval(&mut cache, number)).count());
+        let rounds = [(); 4].map(|()| (0..500).filter_map(|number| eval(&mut cache, number)).count());
         assert_eq!(rounds[2..], [0, 0]);
+        assert!((0..500).all(|number| cache.holds_safely(&code(number))));
+    }
+
+    #[test]
+    fn the_most_recently_used_scripts_stay_and_the_cache_is_bounded() {
+        let mut cache = ScriptCache::default();
+        let mut random = Random::new(1);
+        let mut recent = Vec::new();
+        for round in 0..40 {
+            // Rounds of known scripts alternate with rounds that bring new ones.
+            for _ in 0..random.below(700) {
+                let known = recent.get(random.below(500) as usize).copied().filter(|_| round % 2 == 1);
+                let number = known.unwrap_or_else(|| random.below(5000));
+                eval(&mut cache, number);
+                recent.retain(|other| *other != number);
+                recent.insert(0, number);
+                recent.truncate(EVICTABLE_MAX);
+                assert!(cache.len() < 2 * EVICTABLE_MAX);
+            }
+            assert!(recent.iter().all(|number| cache.digest_of(&code(*number)).is_some()), "round {round}");
+        }
+    }
+
+    #[test]
+    fn a_script_needs_all_keys_whether_that_is_learnt_before_or_after_its_eviction() {
+        let mut cache = ScriptCache::default();
+        let [early, late] = [0, 1].map(|number| Digest::of(&code(number)));
+        eval(&mut cache, 0);
+        assert!(cache.note_reach(early, Reach::WholeNode));
+        (1..503).for_each(|number| _ = eval(&mut cache, number));
+        assert!(!cache.contains(early) && !cache.contains(late));
+        assert_eq!([(); 2].map(|()| cache.note_reach(late, Reach::WholeNode)), [true, false]);
+        let roams = |cache: &ScriptCache| [0, 1, 2].map(|n| cache.reach_of_code(&code(n)) == Some(Reach::WholeNode));
+        assert_eq!(roams(&cache), [true, true, false]);
+        (0..3).for_each(|number| _ = eval(&mut cache, number));
+        assert_eq!(roams(&cache), [true, true, false]);
+    }
+
+    #[test]
+    fn only_the_latest_digests_are_remembered() {
+        let digests: Vec<Digest> = (0..12_000).map(|number| Digest::of(&code(number))).collect();
+        let mut recent = RecentDigests::default();
+        assert!(digests.iter().all(|digest| recent.insert(*digest) && recent.len() <= 2 * ROAMING_MAX));
+        assert!(digests.iter().rev().take(ROAMING_MAX).all(|digest| recent.contains(*digest)));
     }
 
     #[test]
@@ -254,8 +371,11 @@ mod tests {
                 uses.reverse();
                 uses.iter().filter(|(from, _)| *from != core).for_each(|(_, used)| _ = cache.record(used.clone()));
             }
-            assert!(caches.iter().all(|cache| cache.evictable == caches[0].evictable));
+            assert!(caches.iter().all(|cache| cache.generations == caches[0].generations));
         }
-        assert!(caches.iter().all(|cache| (cache.len(), cache.digests.len()) == (EVICTABLE_MAX, EVICTABLE_MAX)));
+        for cache in &caches {
+            assert_eq!([cache.len(), cache.digests.len()], [cache.evictable_count; 2]);
+            assert!((EVICTABLE_MAX..2 * EVICTABLE_MAX).contains(&cache.len()));
+        }
     }
 }

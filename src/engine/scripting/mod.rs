@@ -162,13 +162,9 @@ impl Scripting {
     /// Which keys the script or function of a request may use. `None` if this core does not know it.
     pub fn reach_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<Reach> {
         let named = args.get(1)?;
-        let of_digest = |digest: Digest| self.cache.get(digest).map(|script| script.reach);
         match spec.name {
-            "evalsha" | "evalsha_ro" => of_digest(Digest::named(named)?),
-            "eval" | "eval_ro" => match self.cache.digest_of(named) {
-                Some(digest) => of_digest(digest),
-                None => Some(reach_of_code(named, &Shebang::of_script(named).ok()?)),
-            },
+            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?).map(|script| script.reach),
+            "eval" | "eval_ro" => self.cache.reach_of_code(named),
             _ => self.reach_of_function(named),
         }
     }
@@ -180,13 +176,12 @@ impl Scripting {
 
     /// Notes what a run has shown. Returns false if that is nothing new.
     pub fn note_reach(&mut self, name: &ScriptName, seen: Reach) -> bool {
-        let known = match name {
-            ScriptName::Script(digest) => self.cache.reach_mut(*digest),
-            ScriptName::Function(name) => {
-                self.reach_of_function(name).map(|reach| self.function_reach.entry(name.clone()).or_insert(reach))
-            }
-        };
-        known.filter(|known| **known < seen).map(|known| *known = seen).is_some()
+        match name {
+            ScriptName::Script(digest) => self.cache.note_reach(*digest, seen),
+            ScriptName::Function(name) => self
+                .reach_of_function(name)
+                .is_some_and(|reach| self.function_reach.entry(name.clone()).or_insert(reach).raise_to(seen)),
+        }
     }
 
     /// Forgets all scripts, and the machine with all that they have left in it.

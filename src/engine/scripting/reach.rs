@@ -32,6 +32,13 @@ pub enum Reach {
 }
 
 impl Reach {
+    /// Takes what a run has shown, if that is a later variant. Returns whether it was.
+    pub(super) fn raise_to(&mut self, seen: Reach) -> bool {
+        let is_later = *self < seen;
+        *self = seen.max(*self);
+        is_later
+    }
+
     /// Reads the source of a script, without its shebang.
     pub fn of_source(source: &[u8]) -> Reach {
         let (mut first, mut last) = (Vec::new(), [Symbol(b""); 2]);

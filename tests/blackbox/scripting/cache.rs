@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use slotcore::script::Digest;
 
+use crate::cluster_one_node::own_all_slots;
 use crate::support::{Client, Server, check};
 
 fn digest(code: &str) -> String {
@@ -43,6 +44,36 @@ fn the_least_recently_used_script_of_eval_is_evicted() {
         assert_eq!(["number_of_cached_scripts", "evicted_scripts"].map(|field| client.info_number(field)), [502, 502]);
         client.must("CONFIG RESETSTAT");
         assert_eq!(client.info_number("evicted_scripts"), 0);
+    }
+}
+
+#[test]
+fn a_script_of_a_steady_set_outlives_499_new_ones() {
+    let server = Server::slotcore(&["--cores", "1"]);
+    let client = &mut server.connect();
+    for numbers in [0..500, 0..500, 110..111, 500..999] {
+        generate(client, numbers, "");
+    }
+    assert!(exists(client, "return 110"));
+    generate(client, 999..1000, "");
+    assert_eq!(client.info_number("number_of_cached_scripts"), 500);
+}
+
+#[test]
+fn a_script_that_has_left_its_slot_gets_all_keys_after_its_eviction() {
+    const CODE: &str = "for _, key in ipairs(ARGV) do redis.call('incr', key) end return 1";
+    for appendonly in ["no", "yes"] {
+        let spread = ["--cluster-enabled", "yes", "--cores", "2", "--active-cores", "all"];
+        let server = Server::slotcore(&[&spread[..], &["--appendonly", appendonly]].concat());
+        let client = &mut server.connect();
+        own_all_slots(client);
+        let stay = format!("EVAL \"{CODE}\" 1 a a");
+        let roam = format!("{stay} b c d e f g h i j k l");
+        client.must(&stay);
+        assert!(client.line(&roam).to_string().contains("keys of another core for the first time"));
+        generate(client, 0..510, "");
+        assert!(!exists(client, CODE));
+        check(client, &[(&stay, ":1"), (&roam, ":1")]);
     }
 }
 

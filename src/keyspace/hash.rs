@@ -13,11 +13,13 @@ mod small_expiring;
 #[cfg(test)]
 mod tests;
 
+use hashbrown::HashSet;
+
 use expiring::ExpiringFields;
 pub use expiring::FIELD_EXPIRY_MAX;
 pub(super) use live::BEFORE_ALL;
 pub use live::LiveHash;
-use small_expiring::SmallExpiring;
+use small_expiring::{Record, SmallExpiring};
 
 use super::defragmentation::Mover;
 use super::listpack::{self, At, Element, Listpack, Needle};
@@ -39,6 +41,15 @@ pub struct HashLimits {
     pub entries: u64,
     /// `hash-max-listpack-value`: bytes of a field or value.
     pub value_bytes: u64,
+}
+
+impl HashLimits {
+    /// Whether a hash of `count` fields is small. `parts` are its fields and values.
+    fn admit<'a>(self, count: usize, parts: impl Iterator<Item = &'a [u8]> + Clone) -> bool {
+        count as u64 <= self.entries
+            && parts.clone().all(|part| part.len() as u64 <= self.value_bytes)
+            && parts.map(<[u8]>::len).sum::<usize>() <= LISTPACK_MAX_BYTES
+    }
 }
 
 /// A hash.
@@ -78,11 +89,7 @@ impl Hash {
         limits: HashLimits,
     ) -> Option<Hash> {
         let parts = pairs.clone().flat_map(|(field, value)| [field, value]);
-        let total: usize = parts.clone().map(<[u8]>::len).sum();
-        let fits = pairs.len() as u64 <= limits.entries
-            && parts.clone().all(|part| part.len() as u64 <= limits.value_bytes)
-            && total <= LISTPACK_MAX_BYTES;
-        if fits {
+        if limits.admit(pairs.len(), parts.clone()) {
             let mut listpack = Listpack::new();
             listpack.push_back_all(parts.map(Needle::new));
             listpack.check_unique(2).ok()?;
@@ -90,6 +97,22 @@ impl Hash {
         }
         let mut hash = Hash::large();
         pairs.into_iter().all(|(field, value)| hash.set(field, value, limits)).then_some(hash)
+    }
+
+    /// As [`Hash::from_pairs`], for fields that may have an expiry.
+    pub fn from_records(records: Vec<Record<'_>>, limits: HashLimits) -> Option<Hash> {
+        let pairs = records.iter().map(|&(field, value, _)| (field, value));
+        if records.iter().all(|(.., expiry)| expiry.is_none()) {
+            return Hash::from_pairs(pairs, limits);
+        }
+        if limits.admit(records.len(), pairs.flat_map(|(field, value)| [field, value])) {
+            let is_unique = records.iter().map(|(field, ..)| *field).collect::<HashSet<_>>().len() == records.len();
+            return is_unique.then(|| Hash { form: Form::SmallExpiring(SmallExpiring::of_records(records)) });
+        }
+        let mut hash = Hash::large();
+        let is_unique = records.into_iter().all(|(field, value, expiry)| hash.store(field, value, expiry));
+        hash.compact_if_tiny();
+        is_unique.then_some(hash)
     }
 
     /// An empty hash in the large form, for many fields.

@@ -37,6 +37,16 @@ impl SmallExpiring {
         SmallExpiring(bytes.into())
     }
 
+    /// Records whose fields all differ. The expiries are [`clamped`]. Records with the same expiry keep their order.
+    pub fn of_records(mut records: Vec<Record<'_>>) -> SmallExpiring {
+        records.iter_mut().for_each(|(.., expiry)| *expiry = expiry.map(clamped));
+        records.sort_by_key(|(.., expiry)| rank(*expiry));
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + records.iter().copied().map(record_bytes).sum::<usize>());
+        bytes.extend(header(records.len(), false));
+        records.into_iter().for_each(|record| write_record(record, &mut bytes));
+        SmallExpiring(bytes.into())
+    }
+
     /// The fields and values without their expiries.
     pub fn to_pairs(&self) -> Listpack {
         let mut pairs = Listpack::new();

@@ -1,4 +1,4 @@
-//! Hashes without expiries, in both forms.
+//! The forms of a hash, and how one is built.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +46,38 @@ fn any_text() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
+    #[test]
+    fn a_hash_that_is_built_at_once_equals_one_that_is_built_field_by_field(
+        fields in proptest::collection::vec((any_text(), any_text(), proptest::option::of(0i64..4)), 0..20),
+        entries in 0u64..24,
+        value_bytes in 5u64..9,
+    ) {
+        let limits = HashLimits { entries, value_bytes };
+        let records: Vec<Record<'_>> =
+            fields.iter().map(|(field, value, expiry)| (&field[..], &value[..], expiry.map(UnixMillis))).collect();
+        let (mut expected, mut unique) = (Hash::default(), Vec::new());
+        for &(field, value, expiry) in &records {
+            if !expected.contains(field) {
+                match expiry {
+                    Some(expiry) => expected.set_expiring(field, value, expiry, limits),
+                    None => expected.set(field, value, limits),
+                };
+                unique.push((field, value, expiry));
+            }
+        }
+        let has_duplicates = unique.len() < records.len();
+        prop_assert_eq!(Hash::from_records(records, limits).is_none(), has_duplicates);
+        let built = Hash::from_records(unique, limits).unwrap();
+        let contents = |hash: &Hash| {
+            let mut all: Vec<_> = pairs(hash).into_iter().map(|pair| (hash.expiry(&pair.0), pair)).collect();
+            if hash.encoding_name() == "hashtable" {
+                all.sort();
+            }
+            (hash.encoding_name(), hash.len(), all)
+        };
+        prop_assert_eq!(contents(&built), contents(&expected));
+    }
+
     #[test]
     fn does_what_a_map_does_in_either_form(
         steps in proptest::collection::vec((0u8..3, any_text(), any_text()), 0..60),

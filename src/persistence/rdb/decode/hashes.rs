@@ -113,9 +113,5 @@ pub(super) fn hash_of_triples(cursor: &mut Cursor<'_>, limits: &LoadLimits) -> R
 
 /// `None` if a field occurs twice.
 fn of_fields(fields: &[Field<'_>], limits: HashLimits) -> Option<Hash> {
-    if fields.iter().all(|field| field.expiry.is_none()) {
-        return Hash::from_pairs(fields.iter().map(|field| (&*field.name, &*field.value)), limits);
-    }
-    let mut hash = if fields.len() as u64 > limits.entries { Hash::large() } else { Hash::default() };
-    fields.iter().all(|field| field.add_to(&mut hash, limits)).then_some(hash)
+    Hash::from_records(fields.iter().map(|field| (&*field.name, &*field.value, field.expiry)).collect(), limits)
 }

@@ -881,6 +881,12 @@ fn check_aof_says_what_is_whole_and_trims_what_is_not() {
     }
     let redis = Command::new("redis-check-aof").arg(dir.path(MANIFEST)).output().expect("redis-check-aof");
     assert!(redis.status.success(), "{}", said(&redis));
+    // A base of a later version is judged by what it holds.
+    for (kind, expected, says) in [(0, 0, "are valid"), (99, 1, "the key 'k' is a value of the unknown type 99")] {
+        fs::write(dir.path(BASE), [&b"REDIS0015"[..], &[kind], b"\x01k\x01v\xff", &[0; 8]].concat()).expect("a file");
+        let (code, text) = check(&[MANIFEST]);
+        assert!(code == Some(expected) && text.contains(says), "{text}");
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::admin::Failure;
 use crate::admin::monitor::text::printable;
 use crate::admin::reply::Reply;
 use crate::base::words::split_words;
+use crate::config::RdbVersionCheck;
 use crate::persistence::rdb::payload;
 
 pub struct Libraries {
@@ -54,8 +55,8 @@ impl Libraries {
                 (b"DELETE", [name]) => (BTreeSet::from([name.clone()]), Vec::new()),
                 (b"FLUSH", _) => (self.copied.clone(), Vec::new()),
                 (b"RESTORE", [dump, policy @ ..]) => {
-                    let codes = payload::open(dump, true).ok().and_then(|sealed| sealed.functions().ok());
-                    let codes = codes.ok_or_else(unreadable)?;
+                    let sealed = payload::open_with(dump, true, RdbVersionCheck::Relaxed).map_err(|_| unreadable())?;
+                    let codes = sealed.functions().map_err(|_| unreadable())?;
                     // The old versions go first, since a function may have moved to another library.
                     match policy.iter().any(|word| word.eq_ignore_ascii_case(b"FLUSH")) {
                         true => (self.copied.clone(), codes),

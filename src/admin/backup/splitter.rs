@@ -1,8 +1,11 @@
 //! Cuts RDB bytes into keys and libraries, as the bytes arrive. Values are not decoded. No I/O.
+//!
+//! Later RDB versions are tried too, and fail at the first type or record that is unknown.
 
 use super::{CHUNK_BYTES, keys, reserve};
 use crate::admin::Failure;
 use crate::base::number::parse_u64;
+use crate::config::RdbVersionCheck;
 use crate::persistence::rdb::file::SLOT_IMPORT_FACT;
 use crate::persistence::rdb::{ChecksumVerdict, Format, IMPORT_REASON, KeyRecord, ReaderOptions, Record, RecordReader};
 
@@ -37,7 +40,8 @@ impl Splitter {
     pub fn new(name: String, total_bytes: Option<u64>) -> Splitter {
         Splitter {
             name,
-            reader: RecordReader::new(ReaderOptions { checksum: true, total_bytes }),
+            reader: RecordReader::new(ReaderOptions { checksum: true, total_bytes })
+                .with_version_check(RdbVersionCheck::Relaxed),
             format: Format::Redis(0),
             window: Vec::new(),
             wanted_bytes: 0,

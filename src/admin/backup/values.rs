@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::CHUNK_BYTES;
 use crate::admin::Failure;
 use crate::base::number::format_double;
-use crate::config::Config;
+use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::{Digits, LoadedValue, Object, Value};
 use crate::persistence::rdb::{Encoder, LoadLimits, payload};
 
@@ -21,7 +21,7 @@ impl Decoder {
 
     /// Returns the value in a payload of DUMP, unless it is damaged or of a type that slotcore does not have.
     pub fn decode<'a>(&self, payload: &'a [u8]) -> Option<LoadedValue<'a>> {
-        payload::open(payload, true).ok()?.value(&self.limits).ok()
+        payload::open_with(payload, true, RdbVersionCheck::Relaxed).ok()?.value(&self.limits).ok()
     }
 
     /// Whether two payloads have the same contents, whatever their encodings and the order of their elements.

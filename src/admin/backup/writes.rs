@@ -10,6 +10,7 @@ use crate::admin::Failure;
 use crate::admin::reply::Reply;
 use crate::base::number::parse_u64;
 use crate::base::slot::{Slot, SlotSet, key_slot};
+use crate::persistence::rdb::payload;
 
 /// The stream of one shard of the source.
 pub struct Origin {
@@ -78,6 +79,11 @@ impl Applier {
                         self.forward(&words, origin, &mut loader.pipeline)?;
                     }
                     _ => {
+                        if let (b"RESTORE" | b"RESTORE-ASKING", Some(dump)) = (name.as_slice(), words.get_mut(3))
+                            && let Some(known) = payload::with_known_version(dump)
+                        {
+                            *dump = known;
+                        }
                         fields::suspend_in(&name, &mut words, loader.now_ms(), &loader.decoder)
                             .map_err(|why| cannot(&words, why))?;
                         expiries::suspend_in(&name, &mut words, loader.now_ms());

@@ -181,10 +181,16 @@ fn restore(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
         }
         _ => return Err(subcommand_error(&args[1])),
     };
-    let sealed = payload::open(&args[2], cx.core.skips_checksums)
+    let sealed = payload::open_with(&args[2], cx.core.skips_checksums, cx.core.config.rdb_version_check)
         .map_err(|_| CommandError::text_static("ERR DUMP payload version or checksum are wrong"))?;
     let codes = sealed.functions().map_err(|text| CommandError::formatted(format!("ERR {text}")))?;
     libraries::restore(cx.core, &codes, policy).map_err(failed)?;
+    if !sealed.is_portable() {
+        // A replica, or this node at its next start, may refuse the version that the client has sent.
+        let mut portable = Vec::new();
+        payload::write_functions(codes.iter().map(Vec::as_slice), &mut Encoder::new(false), &mut portable);
+        cx.data().journal_with(args, &[(2, &portable)]);
+    }
     cx.core.keyspace.stats.dirty += 1;
     cx.reply.ok();
     Ok(())

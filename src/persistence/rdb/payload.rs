@@ -50,9 +50,21 @@ const COMMON_VERSION_MAX: u16 = 11;
 
 /// Returns a sound payload with an older version, if some replicas refuse its own, but all know its type.
 pub fn with_older_version(payload: &[u8]) -> Option<Vec<u8>> {
+    resealed_if(payload, |format, kind| {
+        format.version() > WRITTEN_VERSION && format.payload_version(kind) <= WRITTEN_VERSION
+    })
+}
+
+/// Returns a sound payload with a known version, if its own is later. A server then judges it by its type.
+pub fn with_known_version(payload: &[u8]) -> Option<Vec<u8>> {
+    resealed_if(payload, |format, _| format.is_later())
+}
+
+/// Returns a payload with the oldest version that has its type, if `is_wanted` for its format and type.
+fn resealed_if(payload: &[u8], is_wanted: impl FnOnce(Format, u8) -> bool) -> Option<Vec<u8>> {
     let Sealed { body, format } = open_with(payload, true, RdbVersionCheck::Relaxed).ok()?;
     let (&kind, value) = body.split_first()?;
-    (format.version() > WRITTEN_VERSION && format.payload_version(kind) <= WRITTEN_VERSION).then(|| {
+    is_wanted(format, kind).then(|| {
         let mut older = Vec::with_capacity(payload.len());
         seal(kind, value, format, &mut older);
         older
@@ -226,6 +238,11 @@ pub struct Sealed<'a> {
 }
 
 impl<'a> Sealed<'a> {
+    /// Whether all replicas accept the version of the payload.
+    pub fn is_portable(&self) -> bool {
+        self.format.version() <= WRITTEN_VERSION
+    }
+
     /// The code of each library in the payload.
     ///
     /// # Errors

@@ -61,7 +61,7 @@ impl Format {
     }
 
     /// Whether the version is newer than all that are known.
-    fn is_later(self) -> bool {
+    pub(super) fn is_later(self) -> bool {
         match self {
             Format::Redis(version) => version > REDIS_VERSION_MAX,
             Format::Valkey(version) => version > VALKEY_VERSION,
@@ -73,14 +73,17 @@ impl Format {
         kind < HASH_WITH_EXPIRIES || (kind == HASH_WITH_EXPIRIES) == matches!(self, Format::Valkey(_))
     }
 
-    /// The oldest version that has this type of value, so that as many servers as possible accept its payload.
+    /// The oldest version that has this type of value, so that as many servers as possible accept its payload. It is
+    /// never later than the known versions.
     pub(super) fn payload_version(self, kind: u8) -> u16 {
         match kind {
             ..=STREAM => 9,
             HASH_LISTPACK..=STREAM_2 => 10,
             SET_LISTPACK | STREAM_3 => 11,
             HASH_METADATA | HASH_LISTPACK_EX => FIELD_EXPIRY_SINCE,
-            _ => self.version(),
+            _ if !self.is_later() => self.version(),
+            _ if matches!(self, Format::Redis(_)) => REDIS_VERSION_MAX,
+            _ => VALKEY_VERSION,
         }
     }
 

@@ -138,7 +138,9 @@ fn files_of_newer_servers_restore_or_name_what_is_not_supported() {
     restore(&hash(b'h', -1), b"").must(0, &["Copied 1 key "]);
     restore(&hash(b'e', i64::MAX), b"").must(0, &["Copied 1 key "]);
     restore(b"REDIS0014\x00\x01x\x01y\x1c\x06events", b"").must(1, &["the key 'events' is an array"]);
-    restore(b"REDIS0015", b"").must(1, &["version 15 is not supported"]);
+    restore(b"REDIS0015\x00\x01l\x01m", b"").must(0, &["Copied 1 key "]);
+    restore(&[b"VALKEY081", &hash(b'n', i64::MAX)[9..]].concat(), b"").must(0, &["Copied 1 key "]);
+    restore(b"REDIS0015\x00\x01x\x01y\x63\x01k", b"").must(1, &["the key 'k' is a value of the unknown type 99"]);
     restore(b"REDIS0009\x00\x01x\x01y", b"*1\r\n").must(1, &["more data follows"]);
-    check(&mut target.connect(), &[("MGET a x", "['b', nil]"), ("SMEMBERS t", "['a']"), ("HGET h f", "'v'")]);
+    check(&mut target.connect(), &[("MGET a l x", "['b', 'm', nil]"), ("SMEMBERS t", "['a']"), ("HGET h f", "'v'")]);
 }

@@ -67,6 +67,25 @@ fn data_of_a_later_version_are_tried_only_with_a_relaxed_check() {
 }
 
 #[test]
+fn functions_of_a_later_version_need_a_relaxed_check_and_survive_a_strict_restart() {
+    let mut server = Server::slotcore(&["--enable-debug-command", "yes", "--appendonly", "yes"]);
+    let code = r"#!lua name=l\nredis.register_function('f',function() end)";
+    let restore = format!(r#"FUNCTION RESTORE "\xf5\x38{code}\x0f\x00checksum""#);
+    check(
+        &mut server.connect(),
+        &[
+            ("DEBUG SET-SKIP-CHECKSUM-VALIDATION 1", "+OK"),
+            (&restore, "-ERR DUMP payload version or checksum are wrong"),
+            ("CONFIG SET rdb-version-check relaxed", "+OK"),
+            (&restore, "+OK"),
+        ],
+    );
+    server.stop();
+    server.restart();
+    assert!(holds_within(Duration::from_secs(30), || server.connect().line("FCALL f 0").to_string() == "nil"));
+}
+
+#[test]
 fn arguments_are_checked_before_the_key() {
     table(
         "arguments before keys",

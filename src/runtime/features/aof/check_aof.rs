@@ -11,7 +11,7 @@ use std::path::Path;
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use crate::base::folder::reason;
-use crate::config::Config;
+use crate::config::{Config, RdbVersionCheck};
 use crate::persistence::aof::format::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units};
 use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
@@ -159,8 +159,10 @@ impl Window {
     }
 }
 
+/// Also tries later versions, which a node loads with `rdb-version-check relaxed`.
 fn check_snapshot(window: &mut Window, size: u64) -> Result<(), String> {
-    let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(size) });
+    let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(size) })
+        .with_version_check(RdbVersionCheck::Relaxed);
     let limits = LoadLimits::of(&Config::default());
     loop {
         let mut batch = reader.batch(&window.bytes);

@@ -31,6 +31,15 @@ impl Primary {
     fn is_process_of(&self, info: &Info) -> bool {
         self.info.text("run_id") == info.text("run_id")
     }
+
+    /// Whether this process has kept its role and its data since `then`. It may have been a replica in between, and have
+    /// copied a node that lacked writes. Then it has another replication id.
+    fn continues(&self, then: &Primary) -> bool {
+        // A primary also gets another id when it creates or frees its backlog. It was not promoted then, so it has no second id.
+        let was_promoted = self.info.text("master_replid") != then.info.text("master_replid")
+            && self.info.number("second_repl_offset").is_some();
+        self.info.is_replica() == then.info.is_replica() && !was_promoted
+    }
 }
 
 pub struct History {
@@ -83,7 +92,7 @@ impl History {
         let now = read_primaries(pipeline)?;
         for then in &self.primaries {
             let same = now.iter().find(|now| then.is_process_of(&now.info));
-            if let Some(same) = same.filter(|same| same.info.is_replica() == then.info.is_replica()) {
+            if let Some(same) = same.filter(|same| same.continues(then)) {
                 let [before, after] = [then, same].map(|primary| primary.info.number("evicted_keys").unwrap_or(0));
                 *self.evicted.entry(same.node.clone()).or_default() += after.saturating_sub(before);
             } else if self.doubted.is_none() && !self.has_handed_over(then, &now, pipeline) {
@@ -148,5 +157,24 @@ fn end_of_stream(info: &Info, id: &str) -> Option<u64> {
         info.number("second_repl_offset")?.checked_sub(1)
     } else {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn primary(id: &str, second_offset: i64) -> Primary {
+        let fields = format!("role:master\r\nmaster_replid:{id}\r\nsecond_repl_offset:{second_offset}");
+        let node = HostPort { host: "node".to_owned(), port: 1 };
+        Primary { node, slots: SlotSet::new(), info: Info::parse(fields.as_bytes()) }
+    }
+
+    #[test]
+    fn a_primary_that_was_a_replica_in_between_does_not_continue() {
+        let then = primary("a", 50);
+        assert!(primary("a", 50).continues(&then));
+        assert!(primary("b", -1).continues(&then), "it has got its first replica");
+        assert!(!primary("c", 90).continues(&then));
     }
 }

@@ -2,7 +2,8 @@
 //! primary whose files may lack some looks for a replica that has them (`base::leadership`).
 //!
 //! The files name no replication offset, but a write is in the kernel before its reply leaves. So they are complete
-//! unless the machine has restarted, something other than the node has shortened them, or they have a `marker`.
+//! unless the machine has restarted without a `clean_stop`, something other than the node has shortened them, or they
+//! have a `marker`.
 
 use std::fs;
 use std::path::Path;
@@ -10,8 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use nix::time::{ClockId, clock_gettime};
 
-use super::Loaded;
 use super::marker::{Gap, Marker};
+use super::{Folder, Loaded, clean_stop};
 use crate::base::leadership::Files;
 use crate::config::{AppendFsync, Config};
 
@@ -24,7 +25,7 @@ pub struct Inspection {
     increments: Vec<(u64, u64)>,
     /// No file has been written since the machine started.
     is_from_earlier_boot: bool,
-    /// Each write was on the disk before its reply left.
+    /// Each write was on the disk before its reply left, or before the node ended.
     is_synced: bool,
     marker: Option<Marker>,
 }
@@ -44,7 +45,8 @@ impl Inspection {
 
     /// Judges the files after they have been loaded. If they may lack writes, marks them, because the evidence is gone
     /// once the node has cut their ends off or written to them.
-    pub fn judge(mut self, loaded: &Loaded) -> Files {
+    pub fn judge(mut self, folder: &Folder, loaded: &Loaded) -> Files {
+        self.is_synced |= clean_stop::take(folder);
         let gap = self.marker.as_ref().and_then(Marker::gap);
         match gap {
             Some(Gap::Everything) => Files::Absent { are_expected: true },

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, channel};
 
-use super::Folder;
 use super::folder::remove;
 use super::marker::{Gap, Marker};
 use super::writer;
+use super::{Folder, clean_stop};
 use crate::base::core_id::CoreId;
 use crate::persistence::aof::files::{
     Action, Context, Facts, Files, FolderFacts, FolderJob, Made, Rewrite, RewritePlace,
@@ -90,8 +90,12 @@ impl Feature for ManagerDriver {
         files(host).have_ended()
     }
 
-    /// Keeps the lock on the folder until the process has ended, because other cores may still write.
+    /// Notes the clean stop. Keeps the lock on the folder until the process has ended, because other cores may still write.
     fn after_stop(host: &mut impl Host) {
+        let is_needed = host.core().config.cluster_enabled && files(host).are_on() && !are_pending(host);
+        if let Some(Err(error)) = open_folder(host).filter(|_| is_needed).map(clean_stop::write) {
+            tracing::warn!("Can't note that the append-only files are synced: {error}");
+        }
         std::mem::forget(state_mut(host).folder.take());
     }
 }

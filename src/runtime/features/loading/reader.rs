@@ -133,7 +133,7 @@ impl FileReader {
                 }
             }
             _ => {
-                let files = self.inspection.take().map(|inspection| inspection.judge(&self.found));
+                let files = self.inspection.take().map(|inspection| inspection.judge(&folder, &self.found));
                 self.dealer.shared.note_history(|history| history.append_only = files);
                 folder.begin(writers, &self.found).map_err(Failure::Fatal)?
             }

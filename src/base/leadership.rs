@@ -127,8 +127,9 @@ pub enum Files {
 pub enum Predecessor {
     /// It does not answer, so its data are unknown. `accepts_old_data`: the operator prefers old data to an outage.
     Down { accepts_old_data: bool },
-    /// It has just started. `has_keys`: the files had keys of its slots.
-    Restarted { files: Files, has_keys: bool },
+    /// It has just started. `has_keys`: the files had keys of its slots. `last_history`: the history that it was writing
+    /// when it went down, if it has noted that.
+    Restarted { files: Files, has_keys: bool, last_history: Option<HistoryMark> },
 }
 
 /// Why a copy must not lead. `Display` continues a sentence whose subject is the replica.
@@ -149,15 +150,19 @@ impl DataCopy {
         let needs = |least| if self.condition >= least { Ok(()) } else { Err(Objection::Unfit(self.condition)) };
         let newer_if = |is_newer: bool| if is_newer { Ok(()) } else { Err(Objection::NotNewer) };
         needs(Condition::Unsynchronised)?;
-        let (files, has_keys) = match predecessor {
+        let (files, has_keys, last_history) = match predecessor {
             Predecessor::Down { accepts_old_data: true } => return Ok(()),
             Predecessor::Down { accepts_old_data: false } => return needs(Condition::Current),
-            Predecessor::Restarted { files, has_keys } => (files, has_keys),
+            Predecessor::Restarted { files, has_keys, last_history } => (files, has_keys, last_history),
         };
         match (files, self.place) {
             (Files::Complete, _) => Err(Objection::NotNewer),
             // Within one history, the offsets are proof.
             (Files::Snapshot(Some(saved)), Some(own)) if own.history == saved.history => newer_if(!saved.covers(&own)),
+            // The snapshot is from before the primary's last history. The replica has that history, if only from a file.
+            (Files::Snapshot(saved), Some(own)) if Some(own.history) == last_history => {
+                newer_if(saved.is_none_or(|saved| own.offset > saved.offset))
+            }
             // Offsets go on counting when a node starts from a snapshot or is promoted. So a replica that has followed
             // the primary beyond the snapshot's offset has what was written after the snapshot.
             (Files::Snapshot(Some(saved)), _) => {
@@ -212,8 +217,10 @@ mod tests {
 
     #[test]
     fn each_predecessor_needs_its_least_condition() {
-        let with_keys = |files| Predecessor::Restarted { files, has_keys: true };
-        let empty = |files| Predecessor::Restarted { files, has_keys: false };
+        let with_keys = |files| Predecessor::Restarted { files, has_keys: true, last_history: None };
+        let empty = |files| Predecessor::Restarted { files, has_keys: false, last_history: None };
+        let after =
+            |last, files| Predecessor::Restarted { files, has_keys: true, last_history: Some(HistoryMark(last)) };
         let snapshot = |history, offset| Files::Snapshot(Some(place(history, offset)));
         // The least condition of a copy at offset 100 that is in step, and of one that is not.
         for (predecessor, expected) in [
@@ -226,6 +233,11 @@ mod tests {
             (empty(snapshot(2, 100)), [None; 2]),
             (with_keys(snapshot(1, 99)), [Some(Outdated), None]),
             (with_keys(snapshot(1, 100)), [None; 2]),
+            (after(2, snapshot(1, 99)), [Some(Unsynchronised); 2]),
+            (after(2, snapshot(1, 100)), [None; 2]),
+            (after(2, snapshot(2, 100)), [None; 2]),
+            (after(2, Files::Snapshot(None)), [Some(Unsynchronised); 2]),
+            (after(3, snapshot(1, 99)), [Some(Outdated), None]),
             (with_keys(Files::Snapshot(None)), [Some(Current), None]),
             (with_keys(Files::Incomplete), [Some(Current), None]),
             (empty(snapshot(1, 99)), [Some(Outdated), None]),

@@ -13,6 +13,7 @@ use super::unclaimed::Unclaimed;
 use crate::base::clock::UnixMillis;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
+use crate::base::leadership::HistoryMark;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::base::words::{is_bare, split_words};
@@ -31,12 +32,18 @@ const FIELDS_COUNT: usize = 8;
 /// The variable with the slots that their owner does not claim, each with the epoch in which it was granted.
 const UNCLAIMED: &str = "unclaimed";
 
+/// The variable with the mark of the replication history that this primary writes, in 16 hexadecimal digits.
+const LAST_HISTORY: &str = "last-history";
+
 /// The state as the file's text.
 pub fn format(state: &ClusterState) -> String {
     let mut text = describe::nodes_text(state, Form::File);
     text.push_str(&format!("vars currentEpoch {} lastVoteEpoch {}", state.current_epoch, state.last_vote_epoch));
     if !state.unclaimed.is_empty() {
         text.push_str(&format!(" {UNCLAIMED} {}", state.unclaimed.text()));
+    }
+    if let Some(HistoryMark(mark)) = state.last_history {
+        text.push_str(&format!(" {LAST_HISTORY} {mark:016x}"));
     }
     text.push('\n');
     text
@@ -107,6 +114,7 @@ struct NodesConfReader {
     importing_from: Vec<(Slot, usize)>,
     epochs: Option<(Epoch, Epoch)>,
     unclaimed: Unclaimed,
+    last_history: Option<HistoryMark>,
 }
 
 impl NodesConfReader {
@@ -122,6 +130,7 @@ impl NodesConfReader {
             importing_from: Vec::new(),
             epochs: None,
             unclaimed: Unclaimed::default(),
+            last_history: None,
         }
     }
 
@@ -158,6 +167,9 @@ impl NodesConfReader {
             } else if name.eq_ignore_ascii_case(UNCLAIMED.as_bytes()) {
                 let unclaimed = std::str::from_utf8(value).ok().and_then(Unclaimed::parse);
                 self.unclaimed = unclaimed.ok_or_else(|| format!("'{}' are no slots with epochs", shown(value)))?;
+            } else if name.eq_ignore_ascii_case(LAST_HISTORY.as_bytes()) {
+                let mark = std::str::from_utf8(value).ok().and_then(|text| u64::from_str_radix(text, 16).ok());
+                self.last_history = Some(HistoryMark(mark.ok_or_else(|| format!("'{}' is no history", shown(value)))?));
             }
         }
         self.epochs = Some(epochs);
@@ -299,6 +311,7 @@ impl NodesConfReader {
         state.migrating_to = self.migrating_to.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         state.importing_from = self.importing_from.into_iter().map(|(slot, node)| (slot, place(node))).collect();
         let own = state.myself().slots().cloned().unwrap_or_default();
+        state.last_history = self.last_history;
         state.unclaimed = self.unclaimed.clone();
         let unowned: SlotSet = self.unclaimed.slots().iter().filter(|slot| state.owner(*slot).is_none()).collect();
         unowned.iter().for_each(|slot| state.unclaimed.remove(slot));
@@ -450,6 +463,16 @@ mod tests {
         let state = read(&format!("{line}\nvars currentEpoch 9 lastVoteEpoch 2 given-away 7,16383\n")).unwrap();
         assert_eq!(state.myself().slots_count(), 6);
         assert!(format(&state).ends_with("\nvars currentEpoch 9 lastVoteEpoch 2\n"));
+    }
+
+    #[test]
+    fn the_last_history_is_kept() {
+        let vars = "vars currentEpoch 9 lastVoteEpoch 2 last-history 00c0ffee00000061";
+        let text = format!("{A} :1@2 myself,master - 0 0 9 connected 0-5\n{vars}\n");
+        let state = read(&text).unwrap();
+        assert_eq!(state.last_history, Some(HistoryMark(0x00c0_ffee_0000_0061)));
+        assert_eq!(format(&state).lines().last(), Some(vars));
+        assert!(read(&text.replace("00c0ffee", "coffee")).is_err());
     }
 
     /// Of this node's own it is not sure then whether others have them.

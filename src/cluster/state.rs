@@ -14,6 +14,7 @@ use super::settings::ClusterSettings;
 use super::unclaimed::Unclaimed;
 use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
+use crate::base::leadership::HistoryMark;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::config::EndpointType;
 
@@ -68,6 +69,8 @@ pub struct ClusterState {
     pub(super) importing_from: BTreeMap<Slot, NodeIndex>,
     /// Slots that their owner does not claim for the time being. Those of this node it has granted to others.
     pub(super) unclaimed: Unclaimed,
+    /// Of a primary with replicas: the replication history that it writes, or was writing when it went down.
+    pub(super) last_history: Option<HistoryMark>,
     /// Slots of this node that another may have taken without this one having heard of it. It does not serve them.
     pub(super) uncertain: SlotSet,
     pub(super) current_epoch: Epoch,
@@ -99,6 +102,7 @@ impl ClusterState {
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             unclaimed: Unclaimed::default(),
+            last_history: None,
             uncertain: SlotSet::new(),
             current_epoch: Epoch(0),
             last_vote_epoch: Epoch(0),
@@ -376,6 +380,7 @@ impl ClusterState {
         self.importing_from.clear();
         self.uncertain = SlotSet::new();
         self.unclaimed.clear();
+        self.last_history = None;
         self.outlook.end_doubt();
         self.nodes.truncate(1);
         let myself = self.myself_mut();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::admin::cluster;
-use crate::cluster::nodes::wait_until_loaded;
+use crate::cluster::nodes::{node, wait_until_loaded};
 use crate::streams::newer::check_state;
 use crate::support::server::fresh_dir;
 use crate::support::{Kind, Server, check};
@@ -65,6 +65,21 @@ fn the_append_only_files_of_format_4_open_whole_with_their_offset() {
         let mut client = server.connect();
         assert_eq!(client.info_number("master_repl_offset"), offset);
         check(&mut client, &[("GET foo", "'1'"), ("SELECT 3", "+OK"), ("GET bar", "'2'")]);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
+/// Format 5 adds two notes to the folder of a cluster node, and the variable `last-history` to its nodes.conf.
+#[test]
+fn the_files_of_format_5_open_whole() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let dir = dir_with("format-5");
+        fs::write(dir.join("nodes.conf"), include_str!("../fixtures/last-history/nodes.conf")).expect("a copy");
+        let server = node(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        let id = format!("'{}'", "a".repeat(40));
+        check(&mut server.connect(), &[("CLUSTER MYID", &id), ("DBSIZE", ":2")]);
         drop(server);
         fs::remove_dir_all(&dir).expect("the folder can be removed");
     }

@@ -365,3 +365,65 @@ fn check_does_not_advise_a_replica_that_elections_refuse_as_outdated() {
         assert!(advice.contains("lost its link long before its primary went down"), "{advice}");
     });
 }
+
+#[test]
+fn a_primary_that_has_stopped_cleanly_keeps_its_writes_after_a_restart_of_its_machine() {
+    on_shard(1, NEVER_SYNCED, |cluster, primary, replica| {
+        // Until then, the primary's nodes.conf on the disk may not list the replica.
+        sleep_ms(3000);
+        count(primary, 1);
+        set_cut_off(primary, replica, true);
+        count(primary, 0);
+        primary.shut_down();
+        primary.lose_power();
+        set_cut_off(primary, replica, false);
+        primary.restart();
+        expect(cluster, primary, 2);
+        // The note of the clean stop does not outlast the start.
+        count(primary, 1);
+        primary.lose_power();
+        primary.restart();
+        expect(cluster, replica, 3);
+    });
+}
+
+#[test]
+fn a_replicas_file_of_the_primarys_last_history_replaces_an_earlier_snapshot() {
+    fn crash_both(cluster: &Cluster, primary: &Node, replica: &Node) {
+        cluster.wait_until_settled();
+        count(primary, 1);
+        replica.must("SAVE");
+        cluster.nodes().iter().for_each(Node::kill);
+        cluster.nodes().iter().for_each(Node::start);
+        expect(cluster, replica, 2);
+    }
+    on_shard(1, SNAPSHOTS, |cluster, primary, replica| {
+        count(primary, 1);
+        primary.shut_down();
+        primary.restart();
+        crash_both(cluster, primary, replica);
+    });
+    on_shard(1, SNAPSHOTS, |cluster, old, new| {
+        count(old, 1);
+        new.must("SAVE");
+        new.take_over();
+        crash_both(cluster, new, old);
+    });
+}
+
+#[test]
+fn a_replicas_file_of_an_abandoned_history_does_not_replace_a_snapshot_with_a_lower_offset() {
+    on_shard(1, SNAPSHOTS, |cluster, primary, replica| {
+        count(primary, 1);
+        primary.must("SAVE");
+        (0..20).for_each(|_| count(primary, 1));
+        replica.shut_down();
+        primary.restart();
+        wait_until("the primary serves", || primary.ask("GET n") == "'1'");
+        count(primary, 0);
+        primary.shut_down();
+        replica.restart();
+        primary.restart();
+        expect(cluster, primary, 2);
+    });
+}

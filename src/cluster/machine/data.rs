@@ -46,6 +46,8 @@ pub(super) struct OwnData {
     is_halted: bool,
     /// This node has synchronised with a primary since its start.
     has_synchronised: bool,
+    /// The files from which this node has started were judged, so `last_history` may change.
+    pub(super) are_files_judged: bool,
 }
 
 impl OwnData {
@@ -82,9 +84,23 @@ impl Machine {
         if has_grown && facts.upstream.is_none() && self.state.myself().is_primary() {
             self.data.note_shard_data();
         }
+        self.note_last_history();
         // Others show a replica to clients, and reckon with it, from now on.
         self.has_news |= before == 0 && self.state.myself().is_replica() && self.standing().offset != 0;
         self.is_paused_place_reached()
+    }
+
+    /// Keeps the history that this primary writes in nodes.conf. After a crash, that shows which files of its replicas are
+    /// newer than its own snapshot.
+    pub(super) fn note_last_history(&mut self) {
+        if !self.data.are_files_judged || self.has_lost_data() {
+            return;
+        }
+        let history = self.own_place().filter(|_| self.votes()).map(|place| place.history);
+        if history != self.state.last_history {
+            let history = history.filter(|_| self.state.replicas_of(NodeIndex::MYSELF).next().is_some());
+            self.is_unsaved |= std::mem::replace(&mut self.state.last_history, history) != history;
+        }
     }
 
     /// This node has started, and has keys of these slots. If none of them belongs to its shard,

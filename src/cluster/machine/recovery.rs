@@ -32,8 +32,10 @@ impl Machine {
     /// This node has started from `files`, and `note_start` has told its keys. If it is a primary and the files may
     /// lack writes, it first finds out whether a replica has them.
     pub fn begin_recovery(&mut self, now: Now, files: Files) {
+        self.data.are_files_judged = true;
         if files != Files::Complete && self.votes() && self.own_replicas().next().is_some() {
-            let own_data = Predecessor::Restarted { files, has_keys: !self.has_started_empty() };
+            let has_keys = !self.has_started_empty();
+            let own_data = Predecessor::Restarted { files, has_keys, last_history: self.state.last_history };
             self.recovery = Some(Recovery { own_data, begun_ms: now.ms, asked: None });
             (self.state.outlook.has_lost_data, self.is_unpublished) = (true, true);
         }
@@ -118,5 +120,6 @@ impl Machine {
             (self.is_unjudged, self.is_unpublished) = (true, true);
         }
         self.state.outlook.has_lost_data = false;
+        self.note_last_history();
     }
 }

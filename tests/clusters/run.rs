@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sys::personality::{self, Persona};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -54,6 +55,8 @@ impl Simulation {
     /// Runs one seed. Several threads may call this at once.
     pub fn run(&self, seed: u64, input: &str) -> Outcome {
         let cpu = take_cpu();
+        // Some hash tables take their keys from addresses, which then show in the count of memory. Children inherit this.
+        _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
         let (mut reader, writer) = std::io::pipe().unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", &self.test, "--include-ignored", "--nocapture", "--test-threads=1"])

@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::sys::personality::{self, Persona};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -56,7 +55,8 @@ impl Simulation {
     pub fn run(&self, seed: u64, input: &str) -> Outcome {
         let cpu = take_cpu();
         // Some hash tables take their keys from addresses, which then show in the count of memory. Children inherit this.
-        _ = personality::set(Persona::ADDR_NO_RANDOMIZE);
+        // SAFETY: the call only sets a flag of this thread. If it is refused, two runs may differ in that count.
+        unsafe { libc::personality(libc::ADDR_NO_RANDOMIZE as libc::c_ulong) };
         let (mut reader, writer) = std::io::pipe().unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", &self.test, "--include-ignored", "--nocapture", "--test-threads=1"])

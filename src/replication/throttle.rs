@@ -250,7 +250,7 @@ mod tests {
                 let offset = self.read / STEP_BYTES * STEP_BYTES;
                 self.waiting_max = self.waiting_max.max(self.written - offset);
                 let acked_offset = Some(self.acked);
-                if self.now_ms.is_multiple_of(1000) {
+                if rate > 0 && self.now_ms.is_multiple_of(1000) {
                     self.acked = self.read;
                 }
                 let reading =

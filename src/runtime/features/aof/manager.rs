@@ -67,7 +67,6 @@ impl Feature for ManagerDriver {
         if !host.core().awaits_base() {
             writer::end_waits_for_base(host);
         }
-        clear_marker_if_complete(host);
         advance(host);
         step(host, Files::begin_due_rewrite);
         host.publish_refusal();
@@ -79,6 +78,7 @@ impl Feature for ManagerDriver {
         if host.core().id != CoreId::FIRST {
             return false;
         }
+        clear_marker_if_complete(host);
         let done = state_mut(host).job.as_ref().and_then(|job| job.try_recv().ok());
         let has_ended = done.map(|done| end_job(host, done)).is_some();
         let needs_attention = files(host).needs_attention(host.core().records_in_files());
@@ -288,9 +288,10 @@ fn mark_incomplete(host: &mut impl Host) {
 }
 
 /// Deletes the marker once the files have all data of this node, and these are the data of its shard.
+#[inline]
 fn clear_marker_if_complete(host: &mut impl Host) {
     let is_marked = state(host).marker.as_ref().and_then(Marker::gap).is_some();
-    if is_marked && files(host).are_on() && bus::has_data_of_shard(host) {
+    if is_marked && !host.core().disk.loading && files(host).are_on() && bus::has_data_of_shard(host) {
         state_mut(host).marker.iter_mut().for_each(Marker::clear);
     }
 }

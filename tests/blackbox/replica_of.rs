@@ -214,9 +214,9 @@ fn replicaof_answers_as_redis_does() {
         client.must("MULTI");
         client.must(&format!("REPLICAOF 127.0.0.1 {}", primary.port));
         client.must("EXEC");
+        wait_for(&mut client, "master_link_status", "up");
         let already = client.line(&format!("SLAVEOF 127.0.0.1 {}", primary.port)).to_string();
         assert_eq!(already, "+OK Already connected to specified master");
-        wait_for(&mut client, "master_link_status", "up");
         assert_eq!(client.info("role").as_deref(), Some("slave"));
         let shown = client.cmd(&["CONFIG", "GET", "replicaof"]).to_string();
         assert!(shown.contains(&format!("127.0.0.1 {}", primary.port)), "{shown}");

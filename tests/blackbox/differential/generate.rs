@@ -411,6 +411,9 @@ impl Generator {
         let whole = whole || args.iter().any(|arg| arg == b"FIELDS");
         // Ranges of members are undefined in a set whose scores differ.
         let whole = whole || template.starts_with("ZADD <lexset>");
+        // Each server finds other keys in such a request if it is malformed, and one of them would queue it.
+        let has_movable_keys = super::known::KEYS_AMONG_OPTIONS.split(' ').any(|name| name.as_bytes() == args[0]);
+        let whole = whole || self.cluster && has_movable_keys;
         if !whole && self.random.chance(6) {
             self.damage(&mut args);
         }

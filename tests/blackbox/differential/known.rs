@@ -12,7 +12,7 @@ const OF_BOTH: &[Known] = &[
     (KEYS_AMONG_OPTIONS, "-CROSSSLOT ", "-ERR ", "each server finds other keys in a malformed request"),
 ];
 
-const KEYS_AMONG_OPTIONS: &str = "MSETEX XREAD XREADGROUP GEORADIUS GEORADIUSBYMEMBER";
+pub const KEYS_AMONG_OPTIONS: &str = "MSETEX XREAD XREADGROUP GEORADIUS GEORADIUSBYMEMBER";
 
 const OF_REDIS: &[Known] = &[
     ("BITCOUNT", "-ERR syntax error", "", "only Valkey takes a start without an end"),

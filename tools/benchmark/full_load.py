@@ -9,6 +9,7 @@ import argparse
 import contextlib
 import os
 import pathlib
+import random
 import shlex
 import shutil
 import signal
@@ -22,9 +23,11 @@ from resp_client import Connection
 
 from benchmark import programs
 from benchmark.rounds import Report
-from benchmark.server import Failure, free_port, wait_until
+from benchmark.server import Failure, wait_until
 
 NODES_COUNT = 6
+# With the bus ports, 10000 higher, all are below those that outgoing connections get.
+FIRST_PORTS = range(12000, 22000)
 LOAD = "--cluster -t set -c 50 -P 32 -d 1024 -n 2000000000 -q"
 # A key in slot 0.
 COUNTER = "{06S}counter"
@@ -48,7 +51,7 @@ class Cluster:
     """Six nodes of one program. `admin` is the slotcore that forms the cluster."""
 
     def __init__(self, program: str, admin: str, folder: pathlib.Path) -> None:
-        base = free_port()
+        base = random.choice(FIRST_PORTS)
         self.ports = list(range(base, base + NODES_COUNT))
         self.variables = {
             "SLOTCORE_BIN": program,

@@ -384,10 +384,20 @@ impl Client {
     /// # Errors
     /// Those of `ask`, and a reply that makes no sense.
     pub fn view(&mut self) -> Result<View, Trouble> {
-        while_loading(|| self.view_at_once())
+        while_loading(|| self.check_loaded().and_then(|()| self.view_at_once()))
     }
 
-    /// As `view`, but a node that loads its data is not asked again.
+    /// Checks that the node is not loading its data. Meanwhile it describes the cluster, but serves no keys. After a
+    /// start, its description is only that of its nodes.conf.
+    ///
+    /// # Errors
+    /// No reply came, or the node is loading ([`Trouble::is_loading`]).
+    pub fn check_loaded(&mut self) -> Result<(), Trouble> {
+        let reply = self.raw(&[b"PING"])?;
+        self.accepted("PING", reply).err().filter(Trouble::is_loading).map_or(Ok(()), Err)
+    }
+
+    /// As `view`, but does not wait for a node that loads its data.
     ///
     /// # Errors
     /// Those of `view`.

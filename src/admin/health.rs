@@ -221,7 +221,12 @@ fn readiness(client: &mut Client) -> Result<String, String> {
             }
         }
         Reply::Error(line) => Err(not_ready(client.name(), &String::from_utf8_lossy(&line))),
-        reply => judge_cluster(reply.bytes()).map_err(|why| not_ready(client.name(), &why)),
+        reply => match client.check_loaded() {
+            Ok(()) => judge_cluster(reply.bytes()).map_err(|why| not_ready(client.name(), &why)),
+            Err(trouble) => {
+                Err(trouble.reply().map_or_else(|| trouble.to_string(), |why| not_ready(client.name(), why)))
+            }
+        },
     }
 }
 

@@ -69,10 +69,7 @@ impl ClusterState {
             }
         }
         self.uncertain.iter().for_each(|slot| view.release(slot));
-        // A replica only remembers them, for when it takes over.
-        if !self.myself().is_primary() {
-            return view;
-        }
+        view.is_replica = !self.myself().is_primary();
         for (slot, to) in &self.migrating_to {
             let to = number(&mut view, *to, *slot);
             view.open_to(*slot, to);

@@ -137,6 +137,8 @@ pub struct ClusterView {
     pub ok: bool,
     /// This primary has started from files that may lack writes, and waits for a replica that has them.
     pub has_lost_data: bool,
+    /// The open slots are those of this node's primary.
+    pub(super) is_replica: bool,
     /// The owner of each slot; `OPEN` for the few that are on their way, so that one look tells whether all is plain.
     nodes: Box<[ViewNode; SLOTS_COUNT]>,
     open: BTreeMap<Slot, OpenSlot>,
@@ -162,6 +164,7 @@ impl ClusterView {
             is_closed: false,
             ok: false,
             has_lost_data: false,
+            is_replica: false,
             nodes: Box::new([ViewNode::NOBODY; SLOTS_COUNT]),
             open: BTreeMap::new(),
             addresses: vec![address],
@@ -258,14 +261,24 @@ impl ClusterView {
         matches!(self.serving(slot), Serving::Here | Serving::Elsewhere { is_primary: true, .. })
     }
 
-    /// Whether the slot is on its way. Only its owner sends it away.
+    /// How the slot is moving from or to this node. Always `None` on a replica.
     pub fn open(&self, slot: Slot) -> Option<Open<'_>> {
+        self.open_in_shard(slot).filter(|_| !self.is_replica)
+    }
+
+    /// How the slot is moving from or to this node's primary. Always `None` on a primary.
+    pub fn open_on_primary(&self, slot: Slot) -> Option<Open<'_>> {
+        self.open_in_shard(slot).filter(|_| self.is_replica)
+    }
+
+    /// Only the shard that owns a slot can send it away.
+    fn open_in_shard(&self, slot: Slot) -> Option<Open<'_>> {
         if self.nodes[slot.index()] != ViewNode::OPEN {
             return None;
         }
         let open = &self.open[&slot];
         match open.migrating_to {
-            Some(to) if open.owner == ViewNode::MYSELF => Some(Open::MigratingTo(self.address(to))),
+            Some(to) if self.is_of_own_shard(slot) => Some(Open::MigratingTo(self.address(to))),
             _ => open.is_importing.then_some(Open::Importing),
         }
     }

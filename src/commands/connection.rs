@@ -53,7 +53,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "select",
         arity: Arity::Exactly(2),
-        flags: ANY_TIME.and(Flags::UNORDERED),
+        flags: ANY_TIME.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
         summary: "Moves the connection to another database.",
         syntax: "index",
         run: Run::OnConnection(select),

@@ -10,6 +10,7 @@ use crate::engine::core::Effect;
 use crate::engine::error::CommandError;
 use crate::engine::pubsub::subscriptions::{Kind, Subscriptions};
 use crate::engine::pubsub::{publish, publish_in_shard, write_confirmation};
+use crate::engine::routing;
 use crate::engine::spec::{Access, Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
 use crate::resp::{Args, write_request};
 
@@ -50,7 +51,11 @@ type Confirmation = (Option<Vec<u8>>, usize);
 fn subscribe(cx: &mut Context<'_>, args: &Args<'_>, kind: Kind) -> Result<Part, CommandError> {
     let client = cx.caller.client;
     let confirmations = args.iter().skip(1).map(|name| {
-        cx.core.subscriptions.add(kind, name, client);
+        // The slot may have left since the client's core did its share. That core then ends the subscription.
+        let has_left = kind == Kind::Shard && !cx.core.cluster.is_closed && !routing::hears_channel(cx.core, name);
+        if !has_left {
+            cx.core.subscriptions.add(kind, name, client);
+        }
         (Some(name.to_vec()), left(&cx.core.subscriptions, kind, client.id))
     });
     let confirmations: Vec<Confirmation> = confirmations.collect();
@@ -239,6 +244,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "sunsubscribe",
+        // The slot may have just left. A redirection would be taken for the reply to the client's next request.
+        flags: LISTENING.flags.and(Flags::ANY_NODE),
         arity: Arity::AtLeast(1),
         keys: SHARD_CHANNELS,
         since: "7.0.0",

@@ -14,12 +14,14 @@ use std::collections::{BTreeSet, VecDeque};
 use slab::Slab;
 
 use super::accounts;
-use super::client::{Caller, CloseReason};
+use super::client::Caller;
 use super::core::{Core, Effect};
 use super::error::CommandError;
 use super::execute::{self, Call};
+use super::gate::rules::{self, Asked};
 use super::keys;
-use super::routing;
+use super::routing::{self, Standing};
+use super::spec::Flags;
 use super::table::CommandId;
 use crate::base::clock::Clock;
 use crate::base::hash::HashMap;
@@ -418,9 +420,13 @@ pub fn serve(core: &mut Core) {
 /// Returns the error that sends a waiter after its keys, if they have moved to another node since it began to wait.
 /// `is_key_gone` tells of the key that has just changed.
 fn redirection(core: &Core, waiter: &Waiter, is_key_gone: bool) -> Option<CommandError> {
+    if !core.cluster.enabled {
+        // The new primary's first writes may arrive before the end of FAILOVER is published.
+        return slot_or_role_redirection(core, waiter);
+    }
     // XREADGROUP needs all its keys. The other commands can wait while any of their keys is here.
     let needs_all_keys = waiter.wait.or_removed;
-    let slot = waiter.slot.filter(|_| core.cluster.enabled && (is_key_gone || needs_all_keys))?;
+    let slot = waiter.slot.filter(|_| is_key_gone || needs_all_keys)?;
     if core.cluster.is_settled_here(slot) {
         return None;
     }
@@ -549,17 +555,26 @@ pub fn unblock(core: &mut Core, client_id: u64, with_error: bool) -> bool {
     true
 }
 
-/// Whom this node does not serve any more, as the cluster is now, waits elsewhere.
+/// Ends the waits for keys that another node serves now. Their clients get the redirection and keep their connections.
 pub fn redirect(core: &mut Core) {
+    // During FAILOVER, the other node may still be a replica. It would send the clients back.
+    if core.cluster.is_closed || !core.cluster.enabled && core.replication.holds_writes {
+        return;
+    }
     let waiters = core.blocked.waiters.iter();
-    let redirected = waiters.filter_map(|(index, waiter)| {
-        // Of one slot, all of them.
-        let key = waiter.wait.keys.first()?;
-        let judgement = routing::judge_waiter(core, &waiter.caller, waiter.command.spec(), key);
-        Some((index, judgement.err()?))
-    });
-    let redirected: Vec<(usize, CommandError)> = redirected.collect();
+    let redirected: Vec<(usize, CommandError)> =
+        waiters.filter_map(|(index, waiter)| Some((index, slot_or_role_redirection(core, waiter)?))).collect();
     redirected.into_iter().for_each(|(index, error)| refuse(core, index, &error));
+}
+
+/// Returns the error that sends a waiter to the node that serves it now: the slot's owner, or this node's primary.
+fn slot_or_role_redirection(core: &Core, waiter: &Waiter) -> Option<CommandError> {
+    let (key, spec, args) = (waiter.wait.keys.first()?, waiter.command.spec(), &waiter.args.as_args());
+    match core.cluster.enabled {
+        // All keys have the same slot.
+        true => routing::judge_waiter(core, key_slot(key), Standing::of_call(&waiter.caller, spec, args)).err(),
+        false => rules::redirection(core, Asked { spec, args, queue: &[] }, waiter.caller.routing),
+    }
 }
 
 /// Ends a wait with an error.
@@ -571,13 +586,21 @@ fn refuse(core: &mut Core, index: usize, error: &CommandError) {
     answer(core, index, reply, false);
 }
 
-/// The node is a replica from now on: what clients wait for might never come, or come from elsewhere. They are told so and go.
-pub fn role_changed(core: &mut Core) {
-    let waiting: Vec<usize> = core.blocked.waiters.iter().map(|(index, _)| index).collect();
-    waiting.into_iter().for_each(|index| refuse(core, index, &CommandError::STATE_CHANGED));
-    let own = core.clients.iter().filter(|(_, client)| client.may_be_blocked() && !client.is_replica);
-    let own: Vec<u32> = own.map(|(index, _)| index as u32).collect();
-    core.effects.extend(own.into_iter().map(|index| Effect::Close { index, reason: CloseReason::AfterReply }));
+/// The node has become a replica. Ends the waits that a replica cannot serve and that [`redirect`] will not end. Their
+/// clients get UNBLOCKED and are closed, so that they look for the primary.
+pub fn on_demotion(core: &mut Core) {
+    let can_stay = |waiter: &Waiter| match core.cluster.enabled {
+        _ if waiter.wait.keys.is_empty() => false,
+        true => !waiter.command.spec().flags.has(Flags::WRITE),
+        false => waiter.caller.routing.follows_redirects(),
+    };
+    let waiters = core.blocked.waiters.iter();
+    let dismissed: Vec<usize> = waiters.filter(|(_, waiter)| !can_stay(waiter)).map(|(index, _)| index).collect();
+    for index in dismissed {
+        // Before the reply, so that no later request of the client runs.
+        core.effects.push(Effect::Dismiss(core.blocked.waiters[index].caller.client));
+        refuse(core, index, &CommandError::STATE_CHANGED);
+    }
 }
 
 /// Whether a client waits only to learn a count of which it asks for none, as in `WAIT 0 0`. That wait ends by itself.

@@ -38,6 +38,35 @@ impl fmt::Display for Endpoint {
     }
 }
 
+/// How a client wants replicas to treat it. One byte, because each request carries a copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RoutingOptions(u8);
+
+impl RoutingOptions {
+    const READONLY: u8 = 1;
+    const FOLLOWS_REDIRECTS: u8 = 2;
+
+    /// READONLY: a replica may serve the client's reads.
+    #[inline]
+    pub fn is_readonly(self) -> bool {
+        self.0 & Self::READONLY != 0
+    }
+
+    pub fn set_readonly(&mut self, is_readonly: bool) {
+        self.0 = if is_readonly { self.0 | Self::READONLY } else { self.0 & !Self::READONLY };
+    }
+
+    /// CLIENT CAPA redirect: a replica outside of a cluster sends the client to its primary.
+    #[inline]
+    pub fn follows_redirects(self) -> bool {
+        self.0 & Self::FOLLOWS_REDIRECTS != 0
+    }
+
+    pub fn allow_redirects(&mut self) {
+        self.0 |= Self::FOLLOWS_REDIRECTS;
+    }
+}
+
 /// What a request carries of its client to the core that runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Caller {
@@ -49,8 +78,7 @@ pub struct Caller {
     pub no_touch: bool,
     /// ASKING came before this command.
     pub asking: bool,
-    /// READONLY: a replica may answer reads of its primary's slots.
-    pub readonly: bool,
+    pub routing: RoutingOptions,
     /// Whether this node answers depends on which keys of the slot are here (see `routing`).
     pub is_slot_open: bool,
     /// The peer is on this host: loopback or a Unix socket (enable-debug-command local).
@@ -89,7 +117,7 @@ impl Caller {
             resp: RespVersion::V2,
             no_touch: false,
             asking: false,
-            readonly: false,
+            routing: RoutingOptions::default(),
             is_slot_open: false,
             local: false,
             tracks: false,
@@ -210,12 +238,10 @@ pub struct Client {
     pub is_on_core_port: bool,
     pub is_tls: bool,
     pub is_ipv6: bool,
-    pub readonly: bool,
+    pub routing: RoutingOptions,
     pub asking: bool,
     pub no_evict: bool,
     pub no_touch: bool,
-    /// CLIENT CAPA redirect: a replica outside of a cluster sends it to its primary.
-    pub follows_redirects: bool,
     pub is_import_source: bool,
     pub monitor: bool,
     pub reply_mode: ReplyMode,
@@ -300,13 +326,12 @@ impl Client {
             user: UserId::DEFAULT,
             authenticated: false,
             was_authenticated: false,
-            readonly: false,
+            routing: RoutingOptions::default(),
             is_on_core_port: false,
             is_tls: false,
             asking: false,
             no_evict: false,
             no_touch: false,
-            follows_redirects: false,
             is_import_source: false,
             monitor: false,
             reply_mode: ReplyMode::On,
@@ -372,7 +397,7 @@ impl Client {
             resp: self.resp,
             no_touch: self.no_touch,
             asking: self.asking,
-            readonly: self.readonly,
+            routing: self.routing,
             is_slot_open: false,
             local: self.is_local(),
             tracks: self.tracks(),
@@ -432,11 +457,10 @@ impl Client {
 
     /// Takes over what commands of a transaction have set on a copy of this client.
     pub fn take_over(&mut self, copy: Client) {
-        let Client { name, library_name, library_version, db, resp, authenticated, readonly, .. } = copy;
+        let Client { name, library_name, library_version, db, resp, authenticated, routing, .. } = copy;
         (self.name, self.library_name, self.library_version) = (name, library_name, library_version);
-        (self.db, self.resp, self.authenticated, self.readonly) = (db, resp, authenticated, readonly);
-        self.user = copy.user;
-        (self.follows_redirects, self.is_import_source) = (copy.follows_redirects, copy.is_import_source);
+        (self.db, self.resp, self.authenticated, self.routing) = (db, resp, authenticated, routing);
+        (self.user, self.is_import_source) = (copy.user, copy.is_import_source);
         (self.no_evict, self.no_touch, self.reply_mode) = (copy.no_evict, copy.no_touch, copy.reply_mode);
     }
 
@@ -471,7 +495,7 @@ impl Client {
             (self.closing == Some(CloseReason::AfterReply), 'c'),
             (self.closing == Some(CloseReason::Killed), 'A'),
             (self.is_on_unix_socket(), 'U'),
-            (self.readonly, 'r'),
+            (self.routing.is_readonly(), 'r'),
             (self.no_evict, 'e'),
             (self.no_touch, 'T'),
             (self.is_import_source, 'I'),
@@ -488,7 +512,7 @@ impl Client {
 
     /// The capa column of CLIENT LIST.
     pub fn capabilities_text(&self) -> &'static str {
-        if self.follows_redirects { "r" } else { "" }
+        if self.routing.follows_redirects() { "r" } else { "" }
     }
 
     /// RESET: everything but the connection itself as it was after the accept.
@@ -498,7 +522,7 @@ impl Client {
         self.resp = RespVersion::V2;
         self.was_authenticated |= self.authenticated;
         (self.user, self.authenticated) = (UserId::DEFAULT, authenticated);
-        self.readonly = false;
+        self.routing.set_readonly(false);
         self.asking = false;
         self.no_evict = false;
         self.no_touch = false;

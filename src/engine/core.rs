@@ -222,6 +222,8 @@ pub enum Effect {
     },
     /// Close this client of any core. Output for it has exceeded its output limit, and was cut off or dropped.
     Overran(ClientRef),
+    /// Close this client of any core when it has the replies to the requests that have begun.
+    Dismiss(ClientRef),
     /// Send a message to clients of any core.
     Deliver {
         to: Vec<ClientRef>,
@@ -438,8 +440,11 @@ impl Core {
         if self.pause.hold_writes(view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
         }
+        if view.role.is_replica() {
+            super::blocking::redirect(self);
+        }
         if becomes_replica {
-            super::blocking::role_changed(self);
+            super::blocking::on_demotion(self);
         }
         if view.feeds != self.journal.is_fed() {
             self.set_journal(JournalReader::Log, view.feeds);

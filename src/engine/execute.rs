@@ -373,7 +373,7 @@ fn observe(core: &mut Core, call: &Call<'_>, duration_ns: u64, reply_bytes: usiz
     }
     let sent_bytes = if call.caller.wants_reply { reply_bytes as u64 } else { 0 };
     let cost = SlotCost { cpu_ns: duration_ns, received_bytes: call.args.wire_bytes() as u64, sent_bytes };
-    if let Some(slot) = call.slot {
+    if let Some(slot) = call.slot.or_else(|| core.scripting.undeclared_slot.take()) {
         core.slot_usage.add(slot, cost);
     }
     if hot_keys::is_active(core) {

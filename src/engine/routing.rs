@@ -7,10 +7,11 @@
 //! A slot that is moving to or from another node is *open*: some of its keys are on one node, some on the other. Only
 //! the core that owns the slot knows which keys are here. So the request goes there with a mark
 //! (`Caller::is_slot_open`), and `judge_keys` decides right before it runs, by that core's view of the cluster.
+//! For the reads that a replica serves, the open slots of its primary are open too.
 
 use super::arguments::is_word;
 use super::blocking;
-use super::client::{Caller, Client};
+use super::client::{Caller, Client, RoutingOptions};
 use super::core::Core;
 use super::error::CommandError;
 use super::flush;
@@ -29,14 +30,14 @@ use crate::resp::Args;
 #[derive(Clone, Copy)]
 pub struct Standing<'s> {
     asking: bool,
-    readonly: bool,
+    options: RoutingOptions,
     kind: ClientKind,
     what: What<'s>,
 }
 
 #[derive(Clone, Copy)]
 enum What<'s> {
-    Request(&'s CommandSpec),
+    Request(&'s CommandSpec, &'s Args<'s>),
     /// All queued commands of an EXEC.
     Transaction {
         writes: bool,
@@ -47,34 +48,36 @@ enum What<'s> {
 impl<'s> Standing<'s> {
     /// For a request that has just arrived.
     #[inline]
-    pub fn of_request(client: &Client, spec: &'s CommandSpec) -> Standing<'s> {
-        Standing { asking: client.asking, readonly: client.readonly, kind: client.kind(), what: What::Request(spec) }
+    pub fn of_request(client: &Client, spec: &'s CommandSpec, args: &'s Args<'s>) -> Standing<'s> {
+        let what = What::Request(spec, args);
+        Standing { asking: client.asking, options: client.routing, kind: client.kind(), what }
     }
 
     /// For a request on the core that runs it.
-    pub(super) fn of_call(caller: &Caller, spec: &'s CommandSpec) -> Standing<'s> {
-        Standing { asking: caller.asking, readonly: caller.readonly, kind: caller.kind, what: What::Request(spec) }
+    pub(super) fn of_call(caller: &Caller, spec: &'s CommandSpec, args: &'s Args<'s>) -> Standing<'s> {
+        Standing { asking: caller.asking, options: caller.routing, kind: caller.kind, what: What::Request(spec, args) }
     }
 
     /// For all queued commands of an EXEC.
     pub fn of_transaction(caller: &Caller, queue: &[Queued]) -> Standing<'static> {
-        let specs = || queue.iter().map(|queued| queued.command.spec());
+        let mut with_slots = queue.iter().filter(|queued| queued.slot.is_some());
         let what = What::Transaction {
-            writes: specs().any(|spec| spec.flags.has(Flags::WRITE)),
-            is_about_channels: specs().all(|spec| spec.group == Group::PubSub),
+            writes: queue.iter().any(|queued| queued.flags.has(Flags::WRITE)),
+            is_about_channels: with_slots.all(|queued| queued.command.spec().group == Group::PubSub),
         };
-        Standing { asking: caller.asking, readonly: caller.readonly, kind: caller.kind, what }
+        Standing { asking: caller.asking, options: caller.routing, kind: caller.kind, what }
     }
 
     /// Whether ASK has redirected the request to this node. Some commands imply this, but not for the transaction that
     /// they are queued in.
     fn asks(&self) -> bool {
-        self.asking || matches!(self.what, What::Request(spec) if spec.flags.has(Flags::ASKING))
+        self.asking || matches!(self.what, What::Request(spec, _) if spec.flags.has(Flags::ASKING))
     }
 
-    fn writes(&self) -> bool {
+    /// Whether the request may write. A function, or a script with a shebang, says so by its own flags.
+    fn writes(&self, core: &Core) -> bool {
         match self.what {
-            What::Request(spec) => spec.flags.has(Flags::WRITE),
+            What::Request(spec, args) => core.scripting.flags_of(spec, args).has(Flags::WRITE),
             What::Transaction { writes, .. } => writes,
         }
     }
@@ -82,19 +85,26 @@ impl<'s> Standing<'s> {
     /// Whether this is about shard channels instead of keys.
     fn is_about_channels(&self) -> bool {
         match self.what {
-            What::Request(spec) => spec.group == Group::PubSub,
+            What::Request(spec, _) => spec.group == Group::PubSub,
             What::Transaction { is_about_channels, .. } => is_about_channels,
         }
     }
 
     /// MIGRATE sends the keys that are here. If there are none, its handler says so.
     fn migrates(&self) -> bool {
-        matches!(self.what, What::Request(spec) if spec.name == "migrate")
+        matches!(self.what, What::Request(spec, _) if spec.name == "migrate")
     }
 
     /// Whether a replica may serve this.
-    fn reads_replica(&self) -> bool {
-        (self.readonly || self.is_about_channels()) && !self.writes()
+    fn reads_replica(&self, core: &Core) -> bool {
+        (self.options.is_readonly() || self.is_about_channels()) && !self.writes(core)
+    }
+
+    /// How the slot is moving, if that concerns the request. On a replica it concerns only reads of keys. For a write,
+    /// only the primary knows which keys have left.
+    fn open<'c>(&self, core: &'c Core, slot: Slot) -> Option<Open<'c>> {
+        let is_replica_read = || !self.is_about_channels() && self.reads_replica(core);
+        core.cluster.open(slot).or_else(|| core.cluster.open_on_primary(slot).filter(|_| is_replica_read()))
     }
 }
 
@@ -118,7 +128,7 @@ fn judge_slot(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, C
         return Err(CommandError::ClusterDownUnbound);
     }
     judge_health(core, standing)?;
-    match core.cluster.open(slot) {
+    match standing.open(core, slot) {
         Some(_) if standing.migrates() => return Ok(false),
         Some(Open::MigratingTo(_)) if !standing.is_about_channels() => return Ok(true),
         Some(Open::Importing) if standing.asks() => return Ok(!standing.is_about_channels()),
@@ -136,7 +146,7 @@ fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError>
         true if core.config.cluster_allow_pubsubshard_when_down => Ok(()),
         true => Err(CommandError::ClusterDown),
         false if !core.config.cluster_allow_reads_when_down => Err(CommandError::ClusterDown),
-        false if standing.writes() => {
+        false if standing.writes(core) => {
             Err(CommandError::text_static("CLUSTERDOWN The cluster is down and only accepts read commands"))
         }
         false => Ok(()),
@@ -147,7 +157,7 @@ fn judge_health(core: &Core, standing: Standing<'_>) -> Result<(), CommandError>
 fn judge_owner(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), CommandError> {
     match core.cluster.serving(slot) {
         Serving::Here => Ok(()),
-        Serving::Elsewhere { is_primary: true, .. } if standing.reads_replica() => Ok(()),
+        Serving::Elsewhere { is_primary: true, .. } if standing.reads_replica(core) => Ok(()),
         Serving::Elsewhere { address, .. } => {
             Err(CommandError::Moved { slot: slot.get(), address: address.for_client(standing.kind) })
         }
@@ -205,7 +215,7 @@ pub fn judge_call(
     let Some(slot) = slot.filter(|_| !matches!(spec.keys, Keys::SlotNumber(_))) else { return Ok(()) };
     let mut seen = KeysSeen::default();
     seen.add(core, caller.db, spec, args)?;
-    judge_keys(core, slot, Standing::of_call(caller, spec), &seen)
+    judge_keys(core, slot, Standing::of_call(caller, spec, args), &seen)
 }
 
 /// Like `judge_call`, for all queued commands of an EXEC.
@@ -227,7 +237,7 @@ pub fn judge_transaction(core: &Core, caller: &Caller, queue: &[Queued]) -> Resu
 /// The slot may no longer be open, because its move has ended since the gate checked it.
 fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> Result<(), CommandError> {
     const UNSTABLE: CommandError = CommandError::text_static("TRYAGAIN Multiple keys request during rehashing of slot");
-    match core.cluster.open(slot) {
+    match standing.open(core, slot) {
         Some(_) if seen.crosses_databases => Err(UNSTABLE),
         Some(Open::MigratingTo(_)) if seen.missing > 0 && seen.existing > 0 => Err(UNSTABLE),
         Some(Open::MigratingTo(address)) if seen.missing > 0 => {
@@ -274,15 +284,14 @@ fn end_dropping_of_returned(core: &mut Core) {
 ///
 /// # Errors
 /// The redirection to another node, or what is wrong with the cluster.
-pub fn judge_waiter(core: &Core, caller: &Caller, spec: &CommandSpec, key: &[u8]) -> Result<(), CommandError> {
+pub fn judge_waiter(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), CommandError> {
     if !core.cluster.ok {
         return Err(CommandError::ClusterDown);
     }
-    let slot = key_slot(key);
-    if core.cluster.open(slot) == Some(Open::Importing) && core.cluster.serving(slot) != Serving::Nobody {
+    if standing.open(core, slot) == Some(Open::Importing) && core.cluster.serving(slot) != Serving::Nobody {
         return Ok(());
     }
-    judge_owner(core, slot, Standing::of_call(caller, spec))
+    judge_owner(core, slot, standing)
 }
 
 /// Whether this node gets the messages of a shard channel. It does if it owns the channel's slot, if it is a replica of

@@ -1,8 +1,10 @@
-//! What requests to each slot have cost, on the core that owns the slot: for CLUSTER SLOT-STATS, and for whoever decides which core
-//! a slot is best on.
+//! What requests to each slot have cost on this core: for CLUSTER SLOT-STATS, and to decide which core a slot is best on.
+//! Most requests run on the core that owns their slot. Some scripts and the commands for shard channels do not.
 //!
 //! `execute` adds to it after each call; kept only while `is_wanted`, so that otherwise a call costs one look more. Counted is what
 //! clients ask: what replicas are sent is not.
+
+use std::ops::AddAssign;
 
 use crate::base::slot::{SLOTS_COUNT, Slot};
 use crate::config::Config;
@@ -16,6 +18,15 @@ pub struct SlotCost {
     pub received_bytes: u64,
     /// Of replies.
     pub sent_bytes: u64,
+}
+
+impl AddAssign for SlotCost {
+    #[inline]
+    fn add_assign(&mut self, other: SlotCost) {
+        self.cpu_ns += other.cpu_ns;
+        self.received_bytes += other.received_bytes;
+        self.sent_bytes += other.sent_bytes;
+    }
 }
 
 /// The costs of one core's slots; nothing while they are not measured.
@@ -48,10 +59,7 @@ impl SlotUsage {
     /// Adds what a request has cost.
     pub fn add(&mut self, slot: Slot, cost: SlotCost) {
         if let Some(costs) = &mut self.costs {
-            let sum = &mut costs[slot.index()];
-            sum.cpu_ns += cost.cpu_ns;
-            sum.received_bytes += cost.received_bytes;
-            sum.sent_bytes += cost.sent_bytes;
+            costs[slot.index()] += cost;
         }
     }
 

@@ -341,8 +341,8 @@ impl Flags {
     /// (CLIENT PAUSE, SCRIPT FLUSH).
     pub const AT_BARRIER: Flags = Flags(1 << 32);
 
-    /// The command only describes the cluster (CLUSTER NODES). A replica answers it while it loads a small snapshot.
-    pub const TOPOLOGY: Flags = Flags(1 << 33);
+    /// Every node serves the command, whatever slots its arguments have (SUNSUBSCRIBE).
+    pub const ANY_NODE: Flags = Flags(1 << 33);
 
     /// Commands with one of these flags may send something to replicas.
     pub const REPLICATES: Flags = Flags::WRITE.and(Flags::MAY_REPLICATE);

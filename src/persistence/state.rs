@@ -18,8 +18,6 @@ pub struct Persistence {
 pub struct DiskView {
     /// Data are being loaded: most commands are refused.
     pub loading: bool,
-    /// They are a primary's, and so few that Redis would load them between two requests.
-    pub is_load_brief: bool,
     /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
     pub replaces_files: bool,
     /// Why commands that write are refused, if they are.

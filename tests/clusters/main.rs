@@ -22,6 +22,7 @@ mod random;
 mod replication;
 mod resharding;
 mod restarts;
+mod routing;
 mod run;
 mod seeds;
 mod slow_replicas;

@@ -122,7 +122,8 @@ impl Session {
         if let Some((then, earlier)) = self.earlier.replace((asked, counters)) {
             counters.add_rates(&earlier, (asked - then).as_secs_f64(), &mut stats);
         }
-        let view = if info.is_set("cluster_enabled") { self.read_view()? } else { None };
+        // After a start, a node that loads knows only what its nodes.conf says.
+        let view = if info.is_set("cluster_enabled") && !info.is_set("loading") { self.read_view()? } else { None };
         let moves = match &view {
             Some(view) if !info.is_replica() => self.moves.read(&mut self.client, &info, view.myself())?,
             _ => NodeMoves::default(),

@@ -229,7 +229,8 @@ mod tests {
         let endpoint = |port: u16| Endpoint::Tcp(([127, 0, 0, 1], port).into());
         let mut client = Client::new(7, 0, 9, endpoint(1000), endpoint(6379), MonotonicMillis(5_000));
         (client.last_interaction, client.name, client.db) = (MonotonicMillis(10_000), b"web".to_vec(), 2);
-        (client.readonly, client.no_touch) = (true, true);
+        client.routing.set_readonly(true);
+        client.no_touch = true;
         let args = ArgsBuf::from_iter(["client"].into_iter().chain(line.split(' ')));
         let purpose = if line.starts_with("kill") { Purpose::Kill } else { Purpose::List };
         let accounts = Accounts::new(&[(b"default".to_vec(), crate::acl::User::unrestricted(b""))].into());

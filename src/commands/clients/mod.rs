@@ -21,6 +21,8 @@ use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys,
 use crate::resp::Args;
 
 const ANY_TIME: Flags = Flags::NOSCRIPT.and(Flags::LOADING).and(Flags::STALE);
+/// Client libraries send these commands when they connect. A client must get that far to kill a slow script.
+const SETUP: Flags = ANY_TIME.and(Flags::ALLOW_BUSY);
 const ADMIN: Flags = ANY_TIME.and(Flags::ADMIN);
 const CLIENT: CommandSpec = CommandSpec {
     name: "client",
@@ -42,6 +44,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CLIENT,
     CommandSpec {
         name: "client|id",
+        flags: SETUP,
         since: "5.0.0",
         summary: "Answers the connection's number, which is never given twice.",
         run: Run::OnConnection(id),
@@ -89,6 +92,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|setname",
         arity: Arity::Exactly(3),
+        flags: SETUP,
         since: "2.6.9",
         summary: "Names the connection.",
         syntax: "connection-name",
@@ -97,6 +101,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|getname",
+        flags: SETUP,
         since: "2.6.9",
         summary: "Answers the connection's name.",
         run: Run::OnConnection(get_name),
@@ -105,6 +110,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|setinfo",
         arity: Arity::Exactly(4),
+        flags: SETUP,
         since: "7.2.0",
         summary: "Says which library the client uses.",
         syntax: "<LIB-NAME libname | LIB-VER libver>",
@@ -113,7 +119,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|reply",
-        flags: SUB.flags.and(Flags::UNORDERED),
+        flags: SETUP.and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
         since: "3.2.0",
         summary: "Switches replies to this connection off and on.",
@@ -143,7 +149,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|no-evict",
         arity: Arity::Exactly(3),
-        flags: ADMIN,
+        flags: SETUP.and(Flags::ADMIN),
         since: "7.0.0",
         summary: "Spares the connection when client memory runs short.",
         syntax: "<ON | OFF>",
@@ -153,6 +159,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|no-touch",
         arity: Arity::Exactly(3),
+        flags: SETUP,
         since: "7.2.0",
         summary: "Lets the connection's commands leave the access times of keys alone.",
         syntax: "<ON | OFF>",

@@ -88,7 +88,9 @@ pub(super) fn no_touch(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// CLIENT CAPA capability [capability ...]. Unknown ones are ignored, because a client cannot know which the node has.
 pub(super) fn capabilities(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    cx.client().follows_redirects |= args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"redirect"));
+    if args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"redirect")) {
+        cx.client().routing.allow_redirects();
+    }
     cx.reply.ok();
     Ok(())
 }

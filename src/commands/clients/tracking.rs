@@ -252,7 +252,7 @@ const SUB: CommandSpec = CommandSpec {
 pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "client|caching",
-        flags: SUB.flags.and(Flags::UNORDERED),
+        flags: SUB.flags.and(Flags::ALLOW_BUSY).and(Flags::UNORDERED),
         arity: Arity::Exactly(3),
         summary: "Says whether what the next command reads is kept by the client.",
         syntax: "<YES | NO>",
@@ -261,6 +261,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "client|getredir",
+        flags: SUB.flags.and(Flags::ALLOW_BUSY),
         summary: "Answers which client is told of changes in this one's place.",
         run: Run::OnConnection(getredir),
         ..SUB

@@ -43,20 +43,20 @@ fn asking(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
 /// READONLY.
 fn readonly(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     needs_redirections(cx)?;
-    cx.client().readonly = true;
+    cx.client().routing.set_readonly(true);
     cx.reply.ok();
     Ok(())
 }
 
 /// Refuses a client that replicas never redirect: one outside of a cluster that has not said CLIENT CAPA redirect.
 fn needs_redirections(cx: &mut Context<'_>) -> CommandResult {
-    if cx.client().follows_redirects { Ok(()) } else { needs_cluster(cx) }
+    if cx.client().routing.follows_redirects() { Ok(()) } else { needs_cluster(cx) }
 }
 
 /// READWRITE.
 fn readwrite(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
     needs_redirections(cx)?;
-    cx.client().readonly = false;
+    cx.client().routing.set_readonly(false);
     cx.reply.ok();
     Ok(())
 }

@@ -41,7 +41,6 @@ const ROW: CommandSpec = CommandSpec {
     run: Run::Container,
 };
 const ADMIN: Flags = Flags::NO_ASYNC_LOADING.and(Flags::ADMIN).and(Flags::STALE);
-const TOPOLOGY: Flags = Flags::TOPOLOGY.and(Flags::STALE);
 const ANY_TIME: Flags = Flags::LOADING.and(Flags::STALE);
 
 pub const COMMANDS: &[CommandSpec] = &[
@@ -168,7 +167,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|info",
-        flags: TOPOLOGY,
+        flags: ANY_TIME,
         summary: "Shows the state of the cluster as this node sees it.",
         run: Run::OnFirstCore(topology::info),
         ..ROW
@@ -176,6 +175,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|keyslot",
         arity: Arity::Exactly(3),
+        flags: ANY_TIME,
         summary: "Computes the hash slot of a key.",
         complexity: "O(N) where N is the length of the key",
         syntax: "key",
@@ -184,7 +184,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|links",
-        flags: TOPOLOGY,
+        flags: ANY_TIME,
         since: "7.0.0",
         summary: "Lists the connections to other nodes' buses.",
         complexity: "O(N) where N is the number of nodes",
@@ -193,14 +193,14 @@ pub const COMMANDS: &[CommandSpec] = &[
     },
     CommandSpec {
         name: "cluster|myid",
-        flags: TOPOLOGY,
+        flags: ANY_TIME,
         summary: "Returns this node's id.",
         run: Run::OnFirstCore(my_id),
         ..ROW
     },
     CommandSpec {
         name: "cluster|myshardid",
-        flags: TOPOLOGY,
+        flags: ANY_TIME,
         since: "7.2.0",
         summary: "Returns the id of this node's shard.",
         run: Run::OnFirstCore(my_shard_id),
@@ -209,7 +209,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|nodes",
         arity: Arity::AtLeast(2),
-        flags: TOPOLOGY,
+        flags: ANY_TIME,
         summary: "Describes all known nodes, a line each.",
         complexity: "O(N) where N is the number of nodes",
         syntax: "[INTERNAL]",

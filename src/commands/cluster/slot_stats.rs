@@ -1,6 +1,6 @@
 //! CLUSTER SLOT-STATS (of Valkey 8): what is in each slot of this shard, and what requests to it have cost.
 //!
-//! Every core reads the arguments and says what it knows of its slots; the client's core sorts what they said.
+//! Every core reads the arguments and reports its figures. The client's core adds them up and sorts them.
 
 use super::slots::slot;
 use super::{needs_cluster, unknown_or_wrong};
@@ -143,14 +143,15 @@ fn shows_all(core: &Core) -> bool {
     core.config.cluster_slot_stats_enabled
 }
 
-/// What one core knows of its slots.
+/// One core's figures: for the slots that it owns, and for others whose requests it has run.
 pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     needs_cluster(cx)?;
     let core = &*cx.core;
     let query = Query::parse(args, shows_all(core))?;
-    let own = query.slots().filter(|slot| core.owners.owner(*slot) == core.id && core.cluster.is_of_own_shard(*slot));
+    let has_figures = |slot| core.owners.owner(slot) == core.id || core.slot_usage.of(slot) != SlotCost::default();
+    let slots = query.slots().filter(|slot| has_figures(*slot) && core.cluster.is_of_own_shard(*slot));
     let databases = core.keyspace.used_databases();
-    let stats = own.map(|slot| {
+    let stats = slots.map(|slot| {
         let keys = databases.iter().map(|db| core.keyspace.slot_len(*db, slot)).sum();
         SlotStats { slot, keys, cost: core.slot_usage.of(slot) }
     });
@@ -160,7 +161,13 @@ pub fn slot_stats_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Co
 /// CLUSTER SLOT-STATS (SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]).
 pub fn slot_stats(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandResult {
     let all = shows_all(cx.core);
-    let mut stats: Vec<SlotStats> = parts.into_iter().flat_map(Part::take::<Vec<SlotStats>>).collect();
+    let mut sums: Vec<Option<SlotStats>> = vec![None; SLOTS_COUNT];
+    for share in parts.into_iter().flat_map(Part::take::<Vec<SlotStats>>) {
+        let sum = sums[share.slot.index()].get_or_insert(SlotStats { keys: 0, cost: SlotCost::default(), ..share });
+        sum.keys += share.keys;
+        sum.cost += share.cost;
+    }
+    let mut stats: Vec<SlotStats> = sums.into_iter().flatten().collect();
     Query::parse(args, all)?.arrange(&mut stats);
     cx.reply.array(stats.len());
     stats.iter().for_each(|one| write(one, all, &mut cx.reply));

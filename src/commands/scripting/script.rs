@@ -131,7 +131,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "script|exists",
         arity: Arity::AtLeast(3),
-        flags: Flags::NOSCRIPT,
+        flags: Flags::NOSCRIPT.and(Flags::STALE),
         summary: "Says which of these scripts the node knows.",
         complexity: "O(N) in the number of scripts asked about",
         syntax: "sha1 [sha1 ...]",
@@ -152,7 +152,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "script|flush",
         // No script that a core has just learnt may be on its way to the others.
-        flags: Flags::NOSCRIPT.and(Flags::AT_BARRIER),
+        flags: Flags::NOSCRIPT.and(Flags::STALE).and(Flags::AT_BARRIER),
         summary: "Forgets all scripts.",
         complexity: "O(N) in the number of scripts",
         syntax: "[ASYNC | SYNC]",

@@ -55,7 +55,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..row(
             "memory|malloc-stats",
             Arity::Exactly(2),
-            Flags::NONE,
+            Flags::LOADING,
             "Shows what the allocator counts.",
             Run::OnConnection(malloc_stats),
         )
@@ -65,7 +65,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ..row(
             "memory|purge",
             Arity::Exactly(2),
-            Flags::NONE,
+            Flags::LOADING,
             "Gives free memory back to the system.",
             Run::OnEveryCore { part: purge_part, merge: purge_merge },
         )

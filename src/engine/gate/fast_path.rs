@@ -46,7 +46,7 @@ impl<'a> FastPath<'a> {
             && client.migration.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.asking
-            && !(client.follows_redirects && core.replication.role.is_replica())
+            && !(client.routing.follows_redirects() && core.replication.role.is_replica())
             && client.series.is_none()
             && !client.is_listening();
         let is_node_ordinary = rules::accept_data_commands(core)

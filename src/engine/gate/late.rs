@@ -8,12 +8,14 @@
 use super::rules::{self, Asked};
 
 use crate::base::slot::Slot;
+use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::execute::Call;
 use crate::engine::routing::{self, Standing};
 use crate::engine::spec::{CommandSpec, Flags, Keys};
 use crate::engine::transactions::{self, Exec};
+use crate::resp::Args;
 
 /// Whether this core may refuse what another core accepts although both have applied the same state updates.
 #[inline]
@@ -33,10 +35,11 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
         let of_role = core.replication.role.is_replica().then_some(CommandError::ReadOnly);
         return of_role.or_else(|| rules::data_refusal(core, asked)).map_or(Ok(false), Err);
     }
-    let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec))?;
+    let is_slot_open = route(core, slot_of_keys(spec, call.slot), Standing::of_call(&call.caller, spec, &call.args))?;
     // The keys of a transaction in pieces have been judged together.
     let is_piece = call.caller.must_not_wait && core.pause.is_at_barrier;
-    refusal(core, asked).map_or(Ok(is_slot_open && !is_piece), Err)
+    let refusal = redirection(core, asked, &call.caller).or_else(|| refusal(core, asked));
+    refusal.map_or(Ok(is_slot_open && !is_piece), Err)
 }
 
 /// Judges this core's share of a command of every core. Only shares that read or change keys can be refused. Others
@@ -48,10 +51,11 @@ pub fn judge_call(core: &Core, call: &Call<'_>) -> Result<bool, CommandError> {
 pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
     let has_keys = core.cluster.enabled || core.id.index() < core.owners.cores_count();
     let uses_keys = call.command.spec().flags.has_any(Flags::WRITE.and(Flags::READONLY));
-    match has_keys && uses_keys && !core.pause.is_at_barrier {
-        true => rules::data_refusal(core, asked_by(call)).map_or(Ok(()), Err),
-        false => Ok(()),
+    if !has_keys || !uses_keys || core.pause.is_at_barrier {
+        return Ok(());
     }
+    let asked = asked_by(call);
+    redirection(core, asked, &call.caller).or_else(|| rules::data_refusal(core, asked)).map_or(Ok(()), Err)
 }
 
 /// Judges a transaction, or what is left of one that `has_begun`. A slow script of another core does not stop that.
@@ -60,7 +64,10 @@ pub fn judge_share(core: &Core, call: &Call<'_>) -> Result<(), CommandError> {
 /// The error that the gate would return for EXEC now.
 pub fn judge_transaction(core: &Core, exec: &Exec, has_begun: bool) -> Result<bool, CommandError> {
     let is_slot_open = route(core, exec.slot(), Standing::of_transaction(&exec.caller, &exec.queue))?;
-    let asked = Asked { spec: exec.command.spec(), queue: &exec.queue };
+    let asked = Asked { spec: exec.command.spec(), args: &Args::from_parts(&[], &[], &[]), queue: &exec.queue };
+    if !has_begun && let Some(redirection) = redirection(core, asked, &exec.caller) {
+        return Err(redirection);
+    }
     let refusal = if has_begun { rules::data_refusal(core, asked) } else { refusal(core, asked) };
     refusal.map_or(Ok(is_slot_open), |error| Err(transactions::discarded(&error)))
 }
@@ -69,8 +76,13 @@ fn refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     rules::data_refusal(core, asked).or_else(|| rules::busy_refusal(core, asked))
 }
 
-fn asked_by(call: &Call<'_>) -> Asked<'static> {
-    Asked { spec: call.command.spec(), queue: &[] }
+/// A piece of a transaction is not redirected: its client would repeat the pieces that have run.
+fn redirection(core: &Core, asked: Asked<'_>, caller: &Caller) -> Option<CommandError> {
+    rules::redirection(core, asked, caller.routing).filter(|_| !caller.must_not_wait)
+}
+
+fn asked_by<'a>(call: &'a Call<'_>) -> Asked<'a> {
+    Asked { spec: call.command.spec(), args: &call.args, queue: &[] }
 }
 
 /// A command that names a slot by its number may ask about any slot.

@@ -217,7 +217,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    let Placed { place, slot, is_slot_open } = match place(core, spec, args, Standing::of_request(client, spec)) {
+    let Placed { place, slot, is_slot_open } = match place(core, spec, args, Standing::of_request(client, spec, args)) {
         Ok(found) => found,
         Err(error) => return Verdict::Refused { error, command: Some(command) },
     };
@@ -227,9 +227,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Refused { error: CommandError::OutOfMemory, command: Some(command) };
     }
     let client = &core.clients[index as usize];
-    let asked = Asked { spec, queue: queue_of_exec(client, spec) };
-    if client.follows_redirects
-        && let Some(error) = rules::redirection(core, asked, client.readonly)
+    let asked = Asked { spec, args, queue: queue_of_exec(client, spec) };
+    if client.routing.follows_redirects()
+        && let Some(error) = rules::redirection(core, asked, client.routing)
     {
         // During FAILOVER the other node is still a replica, and would send the client back.
         return match core.replication.holds_writes {
@@ -243,7 +243,7 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     if core.pause.until(core.clock.unix()).is_some() && is_held_by_pause(core, client, spec, args) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
-    if core.migration.may_hold_requests() && migration::is_held(core, client, spec, slot) {
+    if core.migration.may_hold_requests() && migration::is_held(core, client, spec, args, slot) {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     Verdict::Run { command, place, slot, is_slot_open }
@@ -441,7 +441,7 @@ pub(super) fn place(
             Span::AllKeys => settled(Place::AllKeys, None),
         };
     }
-    let slot = common_slot(core, spec, args)?;
+    let slot = if spec.flags.has(Flags::ANY_NODE) { None } else { common_slot(core, spec, args)? };
     let is_slot_open = slot.map_or(Ok(false), |slot| routing::serve(core, slot, standing))?;
     let place = match slot {
         _ if roams => Place::AllKeys,

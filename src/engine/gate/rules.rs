@@ -3,12 +3,14 @@
 //! These rules stand here only. The gate applies all of them when a request arrives. `late` applies those again that
 //! protect the data, if the state may have changed since. `routing` has the rules for slots.
 
+use crate::engine::client::RoutingOptions;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::engine::spec::{CommandSpec, Flags};
 use crate::engine::transactions::Queued;
 use crate::persistence::state::WriteRefusal;
 use crate::replication::state::Role;
+use crate::resp::Args;
 
 /// What a replica answers that must not serve its old data.
 pub const STALE: CommandError =
@@ -16,21 +18,22 @@ pub const STALE: CommandError =
 
 /// A request, as far as the rules concern it.
 #[derive(Clone, Copy)]
-pub(super) struct Asked<'a> {
+pub(in crate::engine) struct Asked<'a> {
     pub spec: &'a CommandSpec,
+    pub args: &'a Args<'a>,
     /// The commands that EXEC is to run. Empty for other requests.
     pub queue: &'a [Queued],
 }
 
 impl Asked<'_> {
-    /// Whether `holds` is true for the command or for one of the queued commands.
+    /// Whether `holds` is true for the flags of the request or of a queued command. A script has its own flags.
     #[cold]
-    fn any(&self, holds: impl Fn(Flags) -> bool) -> bool {
-        holds(self.spec.flags) || self.queue.iter().any(|queued| holds(queued.flags))
+    fn any(&self, core: &Core, holds: impl Fn(Flags) -> bool) -> bool {
+        holds(core.scripting.flags_of(self.spec, self.args)) || self.queue.iter().any(|queued| holds(queued.flags))
     }
 
-    fn writes(&self) -> bool {
-        self.any(|flags| flags.has(Flags::WRITE))
+    fn writes(&self, core: &Core) -> bool {
+        self.any(core, |flags| flags.has(Flags::WRITE))
     }
 }
 
@@ -52,10 +55,10 @@ pub(super) fn refusal(
         return of_client();
     }
     disk_refusal(core, asked)
-        .or_else(|| (lacks_replicas(core) && asked.writes()).then_some(CommandError::NoReplicas))
+        .or_else(|| (lacks_replicas(core) && asked.writes(core)).then_some(CommandError::NoReplicas))
         .or_else(|| role_refusal(core, asked))
         .or_else(of_client)
-        .or_else(|| (is_stale(core) && asked.any(|flags| !flags.has(Flags::STALE))).then_some(STALE))
+        .or_else(|| (is_stale(core) && asked.any(core, |flags| !flags.has(Flags::STALE))).then_some(STALE))
         .or_else(|| loading_refusal(core, asked))
         .or_else(|| busy_refusal(core, asked))
 }
@@ -63,10 +66,11 @@ pub(super) fn refusal(
 /// Sends a client that has said CLIENT CAPA redirect from a replica to its primary: for writes, and for reads unless it
 /// has said READONLY.
 #[cold]
-pub(super) fn redirection(core: &Core, asked: Asked<'_>, is_readonly: bool) -> Option<CommandError> {
-    let primary =
-        core.config.replicaof.as_ref().filter(|_| core.replication.role.is_replica() && !core.cluster.enabled)?;
-    let needs_primary = asked.writes() || !is_readonly && asked.any(|flags| flags.has(Flags::READONLY));
+pub(in crate::engine) fn redirection(core: &Core, asked: Asked<'_>, client: RoutingOptions) -> Option<CommandError> {
+    let redirects = client.follows_redirects() && core.replication.role.is_replica() && !core.cluster.enabled;
+    let primary = core.config.replicaof.as_ref().filter(|_| redirects)?;
+    let needs_primary =
+        asked.writes(core) || !client.is_readonly() && asked.any(core, |flags| flags.has(Flags::READONLY));
     needs_primary.then(|| CommandError::Redirect(format!("{}:{}", primary.host, primary.port)))
 }
 
@@ -78,22 +82,20 @@ pub(super) fn data_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError
 
 #[inline]
 fn role_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    (is_read_only(core) && asked.writes()).then_some(CommandError::ReadOnly)
+    (is_read_only(core) && asked.writes(core)).then_some(CommandError::ReadOnly)
 }
 
 /// Refuses writes that could not be saved. PING fails, too, because clients use it to check a node's health.
 #[inline]
 fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     let refusal = core.disk.refusal.as_ref()?;
-    (asked.writes() || asked.spec.name == "ping").then(|| disk_error(refusal))
+    (asked.writes(core) || asked.spec.name == "ping").then(|| disk_error(refusal))
 }
 
 /// Refuses most commands while data are loaded.
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    // Redis loads a small snapshot between two requests. Tools that ask right after CLUSTER REPLICATE count on that.
-    let passes = |flags: Flags| flags.has(Flags::LOADING) || flags.has(Flags::TOPOLOGY) && core.disk.is_load_brief;
-    (core.disk.loading && asked.any(|flags| !passes(flags))).then_some(CommandError::Loading)
+    (core.disk.loading && asked.any(core, |flags| !flags.has(Flags::LOADING))).then_some(CommandError::Loading)
 }
 
 /// Refuses nearly everything while a script of any core takes too long.

@@ -205,23 +205,21 @@ pub fn follow(core: &mut Core, view: MigrationView) {
 
 /// Whether a request has to wait: it writes to a held slot or to all slots, or it uses an open slot that is unverified.
 #[cold]
-pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, slot: Option<Slot>) -> bool {
-    const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
+pub fn is_held(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>, slot: Option<Slot>) -> bool {
     let MigrationView { held, unverified, .. } = &core.migration;
     let is_unverified =
         |slot| unverified.as_ref().is_some_and(|slots| slots.contains(slot)) && core.cluster.open(slot).is_some();
-    let is_one = |spec: &CommandSpec, slot: Option<Slot>| {
-        let is_about_data = spec.group != Group::PubSub && spec.flags.0 & WRITES != 0;
-        is_about_data && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
+    let is_one = |spec: &CommandSpec, args: &Args<'_>, slot: Option<Slot>| {
+        let writes = spec.group != Group::PubSub && core.scripting.flags_of(spec, args).has_any(Flags::REPLICATES);
+        writes && held.as_ref().is_some_and(|held| slot.is_none_or(|slot| held.contains(slot)))
             || slot.is_some_and(is_unverified)
     };
-    let slot_at = |spec: &CommandSpec, slot: Option<Slot>, args: &Args<'_>| slot.or_else(|| first_slot(spec, args));
     match spec.name {
         "exec" => client.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
-            let spec = queued.command.spec();
-            is_one(spec, slot_at(spec, queued.slot, &queued.args.as_args()))
+            let (spec, args) = (queued.command.spec(), queued.args.as_args());
+            is_one(spec, &args, queued.slot.or_else(|| first_slot(spec, &args)))
         }),
-        _ => client.transaction.is_none() && is_one(spec, slot),
+        _ => client.transaction.is_none() && is_one(spec, args, slot),
     }
 }
 

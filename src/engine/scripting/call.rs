@@ -29,6 +29,20 @@ const SLOW_COMMAND_NS: u64 = 100_000;
 
 const FOREIGN_KEY: &str = "Script attempted to access a non local key in a cluster node";
 
+/// The slots of the keys that a script has declared or used so far.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum UsedSlots {
+    None,
+    One(Slot),
+    Several,
+}
+
+impl UsedSlots {
+    fn with(self, slot: Slot) -> UsedSlots {
+        if self == UsedSlots::None || self == UsedSlots::One(slot) { UsedSlots::One(slot) } else { UsedSlots::Several }
+    }
+}
+
 /// A script under way, as its commands see it.
 pub(super) struct Run {
     caller: Caller,
@@ -36,8 +50,7 @@ pub(super) struct Run {
     account: Option<Rc<Account>>,
     /// Its client while it stands still, and the client of a transaction that it is part of while it runs.
     other_guest: Option<Box<Client>>,
-    /// The slot of all keys, once it is known.
-    slot: Option<Slot>,
+    used_slots: UsedSlots,
     /// The slot of the keys that the request names.
     named_slot: Option<Slot>,
     reads_only: bool,
@@ -72,7 +85,7 @@ impl Run {
             caller,
             account: (!core.accounts.trusts(caller.user)).then(|| core.accounts.get(caller.user).clone()),
             other_guest: Some(client),
-            slot: cx.slot,
+            used_slots: cx.slot.map_or(UsedSlots::None, UsedSlots::One),
             named_slot: cx.slot,
             reads_only: order.reads_only || has(FunctionFlags::NO_WRITES),
             is_in_transaction,
@@ -100,6 +113,9 @@ impl Run {
 
     /// The script is done, and has left. Its client is kept for the next one.
     pub fn end(self, core: &mut Core) {
+        if self.named_slot.is_none() && core.slot_usage.is_measured() {
+            core.scripting.undeclared_slot = self.slot();
+        }
         core.scripting.spare_client = self.other_guest;
     }
 
@@ -108,8 +124,12 @@ impl Run {
         self.is_demoted = true;
     }
 
+    /// The slot that the script's cost counts for: that of its declared keys, or else the only one that it has used.
     pub fn slot(&self) -> Option<Slot> {
-        self.slot
+        match self.used_slots {
+            UsedSlots::One(slot) => Some(slot),
+            UsedSlots::None | UsedSlots::Several => self.named_slot,
+        }
     }
 
     /// Whether it may not write, like EVAL_RO.
@@ -271,7 +291,7 @@ impl Run {
             return Ok(None);
         }
         // Of a slot that moves key by key, the script's own keys were looked at before it ran. It may name others, or have removed them.
-        let placed = gate::place(core, spec, args, Standing::of_request(client, spec)).and_then(|placed| {
+        let placed = gate::place(core, spec, args, Standing::of_request(client, spec, args)).and_then(|placed| {
             if placed.is_slot_open && !core.obeys() {
                 routing::judge_call(core, &Caller { db: client.db, ..self.caller }, placed.slot, spec, args)?;
             }
@@ -289,12 +309,11 @@ impl Run {
             }
             Err(_) => return Err(FOREIGN_KEY.to_owned()),
         };
-        if let Some(slot) = slot
-            && !self.allows_cross_slot
-            && *self.slot.get_or_insert(slot) != slot
-        {
+        let used_slots = slot.map_or(self.used_slots, |slot| self.used_slots.with(slot));
+        if used_slots == UsedSlots::Several && !self.allows_cross_slot {
             return Err("Script attempted to access keys that do not hash to the same slot".to_owned());
         }
+        self.used_slots = used_slots;
         if core.facts.cores_count > 1 && (slot.is_none() || slot != self.named_slot || place == Place::Every) {
             self.leave_own_slot(core, spec, place)?;
         }
@@ -369,6 +388,6 @@ fn script_client(caller: &Caller, core: &mut Core) -> Box<Client> {
         None => Box::new(new(nowhere(), nowhere())),
     };
     (client.db, client.authenticated, client.no_touch) = (caller.db, true, caller.no_touch);
-    (client.user, client.readonly, client.asking) = (caller.user, caller.readonly, caller.asking);
+    (client.user, client.routing, client.asking) = (caller.user, caller.routing, caller.asking);
     client
 }

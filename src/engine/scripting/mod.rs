@@ -30,6 +30,7 @@ use super::client::Client;
 use super::pubsub::Tally;
 use super::spec::{CommandSpec, Flags};
 use crate::base::core_id::CoreId;
+use crate::base::slot::Slot;
 use crate::resp::{Args, ArgsBuf};
 use crate::script::{Digest, FunctionFlags, Shebang};
 use reach::Reach;
@@ -59,6 +60,8 @@ pub struct Scripting {
     pub may_park: bool,
     /// What the running script has published since it began or was resumed.
     pub published: Tally,
+    /// The only slot that the last script has used, if it declared no keys. Its cost is added to that slot.
+    pub undeclared_slot: Option<Slot>,
 }
 
 fn reach_of_code(code: &[u8], shebang: &Shebang) -> Reach {
@@ -135,9 +138,10 @@ impl Scripting {
         self.said(spec, args).is_some_and(|said| said.has(FunctionFlags::NO_WRITES))
     }
 
-    /// The flags of a request: its command's, but for a script or function that says something of itself.
+    /// The flags by which a request is judged. These are its command's flags, except for a function or a script with a
+    /// shebang: its own flags say whether it writes, needs memory, and runs on a stale replica.
     pub fn flags_of(&self, spec: &CommandSpec, args: &Args<'_>) -> Flags {
-        const SAID: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::STALE);
+        const SAID: Flags = Flags::REPLICATES.and(Flags::DENYOOM).and(Flags::STALE);
         let Some(said) = spec.runs_script().then(|| self.said(spec, args)).flatten() else { return spec.flags };
         let writes = !said.has(FunctionFlags::NO_WRITES);
         let flags = [
@@ -153,8 +157,8 @@ impl Scripting {
     fn said(&self, spec: &CommandSpec, args: &Args<'_>) -> Option<FunctionFlags> {
         let named = args.get(1).unwrap_or_default();
         match spec.name {
-            "eval" => Shebang::of_script(named).ok().and_then(|shebang| shebang.flags),
-            "evalsha" => self.cache.get(Digest::named(named)?)?.flags,
+            "eval" | "eval_ro" => Shebang::of_script(named).ok().and_then(|shebang| shebang.flags),
+            "evalsha" | "evalsha_ro" => self.cache.get(Digest::named(named)?)?.flags,
             _ => self.libraries.find(named).map(|(_, facts)| facts.flags),
         }
     }

@@ -62,6 +62,7 @@ impl CoreServer {
             }
             Effect::Overran(client) if client.core == self.core.id => self.close_for_output(client),
             Effect::Overran(client) => self.mesh.send(client.core, Message::Overran(client)),
+            Effect::Dismiss(client) => self.dismiss(client),
             Effect::Gone(client) => self.on_departure(client, Departure::InputEnded),
             Effect::Answer { to, sequence, reply, has_run } => {
                 let scope = match has_run {

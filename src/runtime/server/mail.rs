@@ -76,6 +76,7 @@ impl CoreServer {
             }
             Message::Departure(client, departure) => self.on_departure(client, departure),
             Message::Abandoned(client) => self.abandon(client),
+            Message::Dismiss(client) => self.dismiss(client),
             Message::Overran(client) => self.close_for_output(client),
             Message::Unwatch { client_id } => _ = transactions::end_watches(&mut self.core, client_id),
             Message::Untrack { client, prefixes } => self.core.untrack(client, &prefixes),

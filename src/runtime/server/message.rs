@@ -95,6 +95,8 @@ pub enum Message {
     Abandoned(ClientRef),
     /// Output for this client of the receiver has exceeded its limit, and was cut off or dropped.
     Overran(ClientRef),
+    /// The receiver closes this client when it has the replies to the requests that have begun.
+    Dismiss(ClientRef),
     /// The receiver tells its tracking clients that all keys have gone, except those that the sender has told.
     InvalidateAll {
         told: Vec<u64>,

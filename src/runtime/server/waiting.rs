@@ -237,6 +237,15 @@ impl CoreServer {
         }
     }
 
+    /// Closes a client of any core when it has the replies to the requests that have begun.
+    pub(super) fn dismiss(&mut self, client: ClientRef) {
+        if client.core != self.core.id {
+            self.mesh.send(client.core, Message::Dismiss(client));
+        } else if self.core.own_client(client).is_some() {
+            self.close(client.index, CloseReason::AfterReply);
+        }
+    }
+
     /// Closes a client of any core whose blocking command was cancelled at the end of its input. It may still read the
     /// replies to its earlier requests.
     pub(super) fn abandon(&mut self, client: ClientRef) {

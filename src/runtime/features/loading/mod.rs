@@ -305,7 +305,7 @@ fn end_vain_loading(host: &mut impl Host) {
     }
     // The data stay, and so does what the files must have.
     let replaces_files = host.core_mut().node().replication.upstream.is_some() && Condition::LackedData.holds(host);
-    host.publish_disk(DiskView { loading: false, is_load_brief: false, replaces_files, ..host.core().disk.clone() });
+    host.publish_disk(DiskView { loading: false, replaces_files, ..host.core().disk.clone() });
 }
 
 /// Gives the machine an event, and carries out its actions.
@@ -400,7 +400,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
     node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
     // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
-    let view = DiskView { loading: false, is_load_brief: false, replaces_files, ..host.core().disk.clone() };
+    let view = DiskView { loading: false, replaces_files, ..host.core().disk.clone() };
     match purpose {
         LoadFor::Start => finish_start(host, &reading, slots, view),
         LoadFor::Primary => {

@@ -267,9 +267,7 @@ fn load_received(host: &mut impl Host) {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(host, |machines, cx| machines.following.announce_loading(cx));
         state_mut(host).link.lacked_data = host.core().disk.replaces_files;
-        let brief_bytes = u64::from(host.core().config.loading_process_events_interval_bytes);
-        let is_load_brief = state_mut(host).link.received.as_ref().is_some_and(|data| data.bytes < brief_bytes);
-        let view = DiskView { loading: true, is_load_brief, replaces_files: true, ..host.core().disk.clone() };
+        let view = DiskView { loading: true, replaces_files: true, ..host.core().disk.clone() };
         return host.publish_disk(view);
     }
     let is_ready = !host.is_publishing() && manager::are_closed(host);

@@ -17,12 +17,7 @@ const TYPES: [&str; 6] = ["string", "list", "hash", "set", "zset", "stream"];
 #[test]
 fn valkey_refuses_in_the_same_words() {
     if Kind::Valkey.is_there("valkey_refuses_in_the_same_words") {
-        let server = Server::start(Kind::Valkey, &[]);
-        let version = server.connect().info("valkey_version");
-        // 9.1.0 accepts the end of a migration that it does not know.
-        if version.as_deref() != Some("9.1.0") {
-            check_refusals(Kind::Valkey);
-        }
+        check_refusals(Kind::Valkey);
     }
 }
 

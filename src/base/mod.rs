@@ -20,6 +20,7 @@ pub mod leadership;
 pub mod long_double;
 pub mod number;
 pub mod random;
+pub mod repeats;
 pub mod simulated;
 pub mod slot;
 pub mod sorting;

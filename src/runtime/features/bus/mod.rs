@@ -348,6 +348,8 @@ fn tick(host: &mut impl Host) {
         return;
     }
     on_bus.sockets().retry_accepts();
+    let unreachable = on_bus.sockets().dial_waiting(core);
+    on_bus.lost.extend(unreachable);
     on_bus.lost.append(&mut on_bus.lost_at_once);
     close_overrun_links(host);
     emit(host, Event::ClusterTick);
@@ -449,10 +451,7 @@ fn writable(host: &mut impl Host, number: u32) {
     match outcome {
         None => {}
         Some(Ok(ends)) => _ = step(host, |machine, now| machine.link_up(now, id, ends)),
-        Some(Err(error)) => {
-            tracing::debug!("Connecting to a node's cluster bus: {error}");
-            link_is_lost(host, id);
-        }
+        Some(Err(_)) => link_is_lost(host, id),
     }
 }
 
@@ -541,9 +540,8 @@ pub fn act(host: &mut impl Host, actions: Vec<Action>) {
 
 fn connect_link(host: &mut impl Host, id: LinkId, ip: &str, port: u16) {
     let (core, BusDriver { on_bus: Some(on_bus), .. }) = host.split() else { return };
-    let outcome = on_bus.sockets().connect(id, ip, port, core);
-    if let Err(error) = outcome {
-        tracing::debug!("Unable to connect to Cluster Node [{ip}]:{port} -> {error}");
+    let flow = on_bus.sockets().connect(id, ip, port, core);
+    if flow == Flow::Ended {
         on_bus.lost.push(id);
     }
 }

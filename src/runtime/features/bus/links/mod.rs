@@ -9,16 +9,20 @@
 //!
 //! The backend is asked whether a socket is ready, not to move its bytes: most links are silent most of the time, and none keeps a
 //! buffer while it is. What the backend is to do is left in `orders`, which the turn loop hands over. Knows no node and judges no message:
-//! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only.
+//! that is `cluster::machine`'s, which also gives each link its number. Called by `features::bus` only. `dialer` chooses the
+//! addresses of new links, with the help of `names`, and logs those that fail.
 
+mod dialer;
 mod link;
+mod names;
 
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 
 use bytes::Bytes;
 
+use dialer::{Dialer, Next};
 use link::{BusSocket, Taken};
 
 use crate::base::hash::{HashMap, HashSet};
@@ -44,7 +48,10 @@ const READS_MAX: usize = 64;
 /// Connections accepted from one listener before other work has its turn.
 const ACCEPTS_MAX: usize = 64;
 
-/// What a read has come to.
+const CLOSED_WITHOUT_ANSWER: &str =
+    "it has closed the connection without an answer. Check that this is its bus port, and that tls-cluster is the same";
+
+/// What has become of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
     GoesOn,
@@ -59,6 +66,7 @@ pub struct Bus {
     links: HashMap<u32, BusSocket>,
     /// Accepted links on which no valid message has arrived yet, such as those of port scanners.
     silent: HashSet<u32>,
+    dialer: Dialer,
     /// In their order.
     pub orders: Vec<IoOrder>,
     /// Links with something to send.
@@ -84,6 +92,7 @@ impl Bus {
             arrivals,
             links: HashMap::default(),
             silent: HashSet::default(),
+            dialer: Dialer::default(),
             orders: Vec::new(),
             dirty: Vec::new(),
             is_stuck: false,
@@ -144,17 +153,36 @@ impl Bus {
         self.silent.insert(number_of(id));
     }
 
-    /// Begins to connect; [`Bus::writable`] tells the outcome once the backend has said that there is one.
-    ///
-    /// # Errors
-    /// When that is known already: it cannot be reached.
-    pub fn connect(&mut self, id: LinkId, ip: &str, port: u16, core: &Core) -> io::Result<()> {
-        let address = SocketAddr::new(ip.parse().map_err(|_| ErrorKind::InvalidInput)?, port);
+    /// Begins to connect to an IP address or a host name. [`Bus::writable`] tells the outcome once the backend has said
+    /// that there is one, unless the link has ended already.
+    pub fn connect(&mut self, id: LinkId, host: &str, port: u16, core: &Core) -> Flow {
+        self.dialer.begin(id, host, port);
+        self.dial(id, core)
+    }
+
+    /// Goes on with the links that wait for the address of a name. Returns those that have failed.
+    pub fn dial_waiting(&mut self, core: &Core) -> Vec<LinkId> {
+        self.dialer.tick().filter(|id| self.dial(*id, core) == Flow::Ended).collect()
+    }
+
+    fn dial(&mut self, id: LinkId, core: &Core) -> Flow {
+        let address = match self.dialer.next(id) {
+            Next::Connect(address) => address,
+            Next::Wait => return Flow::GoesOn,
+            Next::GiveUp => return Flow::Ended,
+        };
         let (source, keepalive_s) = (&core.config.bind_source_addr, core.config.tcp_keepalive);
-        let session = core.config.tls_cluster.then(|| core.credentials().connect(ip));
-        let socket = PeerSocket::dial(address, source, keepalive_s, session, polls_of(id), &mut self.orders)?;
-        self.links.insert(number_of(id), BusSocket::new(id, socket));
-        Ok(())
+        let session = core.config.tls_cluster.then(|| core.credentials().connect(self.dialer.host(id)));
+        match PeerSocket::dial(address, source, keepalive_s, session, polls_of(id), &mut self.orders) {
+            Ok(socket) => {
+                self.links.insert(number_of(id), BusSocket::new(id, socket));
+                Flow::GoesOn
+            }
+            Err(error) => {
+                self.dialer.failed(id, error);
+                Flow::Ended
+            }
+        }
     }
 
     /// The socket can be written to: of one that was connecting, what that has come to; else what waits is sent on.
@@ -164,11 +192,12 @@ impl Bus {
             self.mark_dirty(id);
             return None;
         };
-        Some(outcome.and_then(|()| Bus::ends(link.socket.stream())))
+        Some(outcome.and_then(|()| Bus::ends(link.socket.stream())).inspect_err(|error| self.dialer.failed(id, error)))
     }
 
     /// Closes a connection and forgets it.
     pub fn close(&mut self, id: LinkId) {
+        self.dialer.closed(id);
         let Some(link) = self.links.remove(&number_of(id)) else { return };
         self.silent.remove(&number_of(id));
         link.socket.close(&mut self.orders);
@@ -202,7 +231,10 @@ impl Bus {
         for id in self.dirty.drain(..) {
             let Some(link) = self.links.get_mut(&number_of(id)) else { continue };
             link.is_dirty = false;
-            if !link.is_broken && link.socket.flush(&mut self.orders).is_err() {
+            if !link.is_broken
+                && let Err(error) = link.socket.flush(&mut self.orders)
+            {
+                self.dialer.failed(id, error);
                 broken.push(id);
             }
             tell(id, link.buffers());
@@ -222,18 +254,27 @@ impl Bus {
         let reads_count = std::mem::take(&mut link.next_reads_count).clamp(READS_MIN, READS_MAX);
         for number in 1..=reads_count {
             let count = match link.socket.read(&mut self.scratch) {
-                Ok(0) => return Flow::Ended,
+                Ok(0) => {
+                    self.dialer.failed(id, CLOSED_WITHOUT_ANSWER);
+                    return Flow::Ended;
+                }
                 Ok(count) => count,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => {
                     tracing::debug!("I/O error reading from node link: {error}");
+                    self.dialer.failed(id, error);
                     return Flow::Ended;
                 }
             };
             let taken = link.take(&self.scratch[..count], is_known, into);
             if !self.silent.is_empty() && into.iter().any(Result::is_ok) {
                 self.silent.remove(&number_of(id));
+            }
+            match into.first() {
+                Some(Ok(_)) => self.dialer.answered(id),
+                Some(Err(damage)) => self.dialer.failed(id, format_args!("its answer cannot be read: {damage}")),
+                None => {}
             }
             match taken {
                 // The caller closes it.

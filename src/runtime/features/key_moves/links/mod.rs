@@ -8,6 +8,7 @@
 mod link;
 mod name;
 
+use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
@@ -16,7 +17,9 @@ use bytes::Bytes;
 use link::TargetSocket;
 use name::Search;
 
+use crate::base::clock::monotonic_us;
 use crate::base::hash::HashMap;
+use crate::base::repeats::Repeats;
 use crate::engine::key_moves::{LinkEvent, Network, Selection, Target};
 use crate::runtime::io::backend::Operation;
 use crate::runtime::io::wake::Waker;
@@ -44,6 +47,19 @@ pub struct Links {
     /// What new connections use, with `tls-cluster`.
     pub tls: Option<Credentials>,
     scratch: Box<[u8]>,
+    failures: FailureLog,
+}
+
+/// Logs why links fail. The client of MIGRATE only gets Redis's `IOERR`, which names no cause.
+#[derive(Default)]
+struct FailureLog(RefCell<Repeats>);
+
+impl FailureLog {
+    fn note(&self, target: &Target, error: &io::Error) {
+        let (host, port) = (target.host.escape_ascii(), target.port_number());
+        let line = format!("The connection to the target of MIGRATE [{host}]:{port} has failed: {error}");
+        self.0.borrow_mut().warn(monotonic_us() / 1000, &line);
+    }
 }
 
 impl Links {
@@ -61,10 +77,14 @@ impl Links {
 
     /// The backend says that a connection can be written to, or has come about, or not. `None`: it is one no more.
     pub fn writable(&mut self, number: u32) -> Option<LinkEvent> {
-        Some(match self.links.get_mut(&number)?.socket.writable(&mut self.orders) {
+        let link = self.links.get_mut(&number)?;
+        Some(match link.socket.writable(&mut self.orders) {
             None => LinkEvent::Room,
             Some(Ok(())) => LinkEvent::Open,
-            Some(Err(_)) => LinkEvent::Lost(Vec::new()),
+            Some(Err(error)) => {
+                self.failures.note(&link.target, &error);
+                LinkEvent::Lost(Vec::new())
+            }
         })
     }
 
@@ -86,7 +106,10 @@ impl Links {
                 Ok(_) => return Some(LinkEvent::Lost(lines)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Some(LinkEvent::Lost(lines)),
+                Err(error) => {
+                    self.failures.note(&link.target, &error);
+                    return Some(LinkEvent::Lost(lines));
+                }
             }
         }
         link.socket.await_input(&mut self.orders);
@@ -102,7 +125,7 @@ impl Network for Links {
     }
 
     fn found(&self, search: &Search) -> Option<Vec<SocketAddr>> {
-        search.found()
+        Some(search.found()?.inspect_err(|error| self.failures.note(&search.target, error)).unwrap_or_default())
     }
 
     fn take_kept(&mut self, target: &Target) -> Option<u32> {
@@ -128,7 +151,8 @@ impl Network for Links {
     fn connect(&mut self, target: &Target, address: SocketAddr, keepalive_s: u32) -> io::Result<u32> {
         let number = self.next_number;
         let session = self.tls.as_ref().map(|credentials| credentials.connect(&String::from_utf8_lossy(&target.host)));
-        let socket = PeerSocket::dial(address, "", keepalive_s, session, polls_of(number), &mut self.orders)?;
+        let socket = PeerSocket::dial(address, "", keepalive_s, session, polls_of(number), &mut self.orders)
+            .inspect_err(|error| self.failures.note(target, error))?;
         self.next_number = number.wrapping_add(1);
         self.links.insert(number, TargetSocket::new(target.clone(), socket));
         Ok(number)

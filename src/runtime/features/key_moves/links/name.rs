@@ -1,5 +1,6 @@
 //! The name of a target is looked up by a thread of its own, which wakes the core when it knows.
 
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
@@ -11,7 +12,10 @@ use crate::runtime::process::threads;
 const STACK_BYTES: usize = 256 << 10;
 
 /// A name that is being looked up.
-pub struct Search(Receiver<Vec<SocketAddr>>);
+pub struct Search {
+    pub target: Target,
+    reports: Receiver<io::Result<Vec<SocketAddr>>>,
+}
 
 impl Search {
     /// Begins to look the target's name up. `None` if it cannot be a name, or there is no thread.
@@ -21,17 +25,17 @@ impl Search {
         let started = threads::spawn_with_stack("name", STACK_BYTES, move || {
             let addresses = (host.as_str(), port).to_socket_addrs();
             // Nobody may wait for it any more.
-            let _ = report.send(addresses.map(Iterator::collect).unwrap_or_default());
+            let _ = report.send(addresses.map(Iterator::collect));
             waker.wake();
         });
-        started.ok().map(|_| Search(reports))
+        started.ok().map(|_| Search { target: target.clone(), reports })
     }
 
-    /// The addresses, of which there are none if the name means nothing. `None` while the search goes on.
-    pub fn found(&self) -> Option<Vec<SocketAddr>> {
-        match self.0.try_recv() {
+    /// The addresses, or the resolver's error. `None` while the search goes on.
+    pub fn found(&self) -> Option<io::Result<Vec<SocketAddr>>> {
+        match self.reports.try_recv() {
             Err(TryRecvError::Empty) => None,
-            found => Some(found.unwrap_or_default()),
+            found => Some(found.unwrap_or_else(|error| Err(io::Error::other(error)))),
         }
     }
 }

@@ -12,7 +12,7 @@ use super::state::{ClusterState, NODES_MAX};
 use super::unclaimed::Unclaimed;
 use crate::base::clock::UnixMillis;
 use crate::base::hash::HashMap;
-use crate::base::hex::HexId;
+use crate::base::hex::{HEX_ID_LEN, HexId};
 use crate::base::leadership::HistoryMark;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
@@ -70,6 +70,38 @@ pub fn own_id(text: &[u8]) -> Option<HexId> {
 /// # Errors
 /// The first line that makes no sense.
 pub fn parse(
+    text: &[u8],
+    settings: &ClusterSettings,
+    now: UnixMillis,
+    random: &mut Random,
+) -> Result<ClusterState, Damage> {
+    parse_lines(text, settings, now, random).or_else(|damage| {
+        let mended = without_own_ip(text).and_then(|text| parse_lines(&text, settings, now, random).ok());
+        mended
+            .ok_or(damage)
+            .inspect(|_| tracing::warn!("This node's address in nodes.conf is not valid, and is dropped"))
+    })
+}
+
+/// The text without the IP address in this node's line. Earlier releases have written any `cluster-announce-ip` there,
+/// even one with blanks, commas or line ends. The node knows its address from its settings, or learns it again.
+fn without_own_ip(text: &[u8]) -> Option<Vec<u8>> {
+    let before_flags = &text[..memchr::memmem::rfind(text, b" myself,")?];
+    // What follows the address has no blank, and its first field is `:port@bus-port`.
+    let word_at = memchr::memrchr(b' ', before_flags)?;
+    let bus_port_at = word_at + memchr::memrchr(b'@', &before_flags[word_at..])?;
+    let port_at = memchr::memrchr(b':', &text[..bus_port_at])?;
+    let ip_at = (0..port_at).rev().filter(|at| *at == 0 || text[at - 1] == b'\n').find_map(|line_at| {
+        let (id, rest) = text[line_at..port_at].split_at_checked(HEX_ID_LEN)?;
+        (HexId::parse(id).is_some() && rest.starts_with(b" ")).then_some(line_at + HEX_ID_LEN + 1)
+    })?;
+    // Other damage stays an error: a file that is cut off, or a line that has run into another node's.
+    let ip = &text[ip_at..port_at];
+    (memchr::memmem::find(ip, b"connected").is_none() && is_complete(text))
+        .then(|| [&text[..ip_at], &text[port_at..]].concat())
+}
+
+fn parse_lines(
     text: &[u8],
     settings: &ClusterSettings,
     now: UnixMillis,
@@ -548,6 +580,17 @@ mod tests {
             ),
         ] {
             assert_eq!(read(&text).err(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_opens_with_whatever_an_earlier_release_has_announced() {
+        for ip in ["127.0.0.1 ", "a b", "a,b", "a:1,b", "it's", "\"a", "a\nb", "a@b c"] {
+            let own = format!("{A} {ip}:7000@17000,,tls-port=0,shard-id={A} myself,master - 0 0 3 connected 0-9\n");
+            let state = read(&format!("{own}{VARS}")).unwrap();
+            let myself = state.myself();
+            assert_eq!((myself.id.as_str(), myself.address.ip.as_str(), myself.config_epoch), (A, "", Epoch(3)));
+            assert_eq!(myself.slots().map(SlotSet::count), Some(10));
         }
     }
 

@@ -148,7 +148,8 @@ impl Run {
         let is_migrating = core.migration.hidden.is_some()
             || core.node.as_ref().is_some_and(|node| node.migrations.iter().any(|job| !job.state.is_over()));
         let is_exposed = self.is_in_transaction || core.replication.role.is_replica() || is_migrating;
-        !self.has_written || !is_exposed && core.journal.can_put_unit_aside()
+        let is_loaded = core.journal.is_suspended();
+        !self.has_written || is_loaded || !is_exposed && core.journal.can_put_unit_aside()
     }
 
     /// What this run has shown about the script, if the gate may have to know it.

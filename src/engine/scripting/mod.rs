@@ -17,6 +17,7 @@ pub mod libraries;
 mod machine;
 pub mod parked;
 pub mod reach;
+pub mod replayed;
 pub mod run;
 
 use hashbrown::HashMap;

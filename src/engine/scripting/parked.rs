@@ -23,7 +23,7 @@ use crate::resp::{Reply, ReplyBuffer, RespVersion};
 use crate::script::{Outcome, Supply};
 
 /// How long the script goes on before the core looks after its clients.
-const SLICE_US: u64 = 2_000;
+pub(super) const SLICE_US: u64 = 2_000;
 
 const KILLED: &[u8] = b"Script killed by user with SCRIPT KILL...";
 const GIVEN_UP: &[u8] = b"This core gets other data";
@@ -100,6 +100,13 @@ impl Core {
     #[inline]
     pub fn has_parked_script(&self) -> bool {
         self.scripting.parked.is_some()
+    }
+
+    /// Hands the parked script to a caller that resumes it by itself. The core is no longer busy.
+    pub(super) fn take_parked_script(&mut self) -> Option<Script> {
+        let parked = self.scripting.parked.take()?;
+        self.set_time_of_keys(parked.time_of_keys);
+        Some(parked.script)
     }
 
     /// The state of this core's parked script.

@@ -13,6 +13,7 @@ use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::execute::{self, Call};
 use crate::engine::scripting::libraries;
+use crate::engine::scripting::replayed::{self, Replayed, ReplayedScript};
 use crate::keyspace::{Disposal, Key, LoadedValue, Object};
 use crate::persistence::rdb::{LoadLimits, Sliced, active_times, decode_value, form_name};
 use crate::resp::{Args, ReplyBuffer};
@@ -64,6 +65,8 @@ struct Current {
     spans_begin: usize,
     /// The value of the next key, if it is large and has been begun.
     large: Option<Box<Sliced>>,
+    /// The next command, if it is a slow script and has been begun.
+    script: Option<Box<ReplayedScript>>,
 }
 
 /// Lets a value that is decoded in steps refer to its chunk.
@@ -99,7 +102,7 @@ impl Part {
                         self.inbox.give_back(parcel);
                         return Slice::Ended;
                     }
-                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0, large: None },
+                    Some(parcel) => Current { parcel, next: 0, spans_begin: 0, large: None, script: None },
                 },
             };
             came_to = Slice::Worked;
@@ -119,7 +122,7 @@ impl Part {
     fn group(&mut self, core: &mut Core, current: &mut Current) -> u64 {
         if self.inbox.shared.has_failed.load(Ordering::Relaxed) {
             // What is given up is given back.
-            (current.next, current.large) = (usize::MAX, None);
+            (current.next, current.large, current.script) = (usize::MAX, None, None);
             return 0;
         }
         let codes = std::mem::take(&mut current.parcel.libraries);
@@ -254,10 +257,9 @@ impl Part {
     }
 
     fn commands(&mut self, core: &mut Core, current: &mut Current) -> u64 {
-        let Current { parcel, next, spans_begin, .. } = current;
+        let Current { parcel, next, spans_begin, script, .. } = current;
         let items = &parcel.commands[*next..];
         let items = &items[..items.len().min(GROUP_ITEMS)];
-        *next += items.len();
         let mut begin = *spans_begin;
         let args = |item: &super::parcel::CommandItem| {
             let spans = &parcel.spans[begin..item.spans_end];
@@ -266,12 +268,23 @@ impl Part {
         };
         let all: Vec<Args<'_>> = items.iter().map(args).collect();
         core.prefetch(items.first().map_or(0, |item| usize::from(item.db)), all.iter().copied());
-        *spans_begin = begin;
         let mut bytes = 0;
         for (item, args) in items.iter().zip(all) {
             bytes += item.place.length as u64;
             let call = Call { command: item.command, caller: nobody(item.db), slot: item.slot, args };
-            if let Err(error) = execute::replay(core, &call, &mut self.scratch) {
+            let replayed = match call.command.spec().runs_script() {
+                true => self.run_script(core, &call, script.take()),
+                false => ControlFlow::Break(execute::replay(core, &call, &mut self.scratch)),
+            };
+            let result = match replayed {
+                ControlFlow::Break(result) => result,
+                ControlFlow::Continue(suspended) => {
+                    *script = Some(suspended);
+                    break;
+                }
+            };
+            (*next, *spans_begin) = (*next + 1, item.spans_end);
+            if let Err(error) = result {
                 let (chunk, name) = (&parcel.chunk, call.command.spec().name);
                 self.failed(format!(
                     "Error reading the append only file {}, offset {}: the command '{name}' has failed: {}",
@@ -283,6 +296,15 @@ impl Part {
             }
         }
         bytes
+    }
+
+    /// Begins the script of a call, or runs its next slice.
+    #[cold]
+    fn run_script(&mut self, core: &mut Core, call: &Call<'_>, begun: Option<Box<ReplayedScript>>) -> Replayed {
+        match begun {
+            Some(script) => script.resume(core),
+            None => replayed::replay(core, call, &mut self.scratch),
+        }
     }
 }
 

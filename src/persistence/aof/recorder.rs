@@ -154,9 +154,7 @@ impl<F, R> Recorder<F, R> {
         if kind != SwitchKind::Cut {
             self.switches.last_required = number;
         }
-        if kind != SwitchKind::Flush {
-            self.switches.ends.push_back((position, number));
-        }
+        self.switches.ends.push_back((position, number));
         self.report(FileReport::Switched { kind, number });
     }
 
@@ -257,7 +255,7 @@ impl<F, R> Recorder<F, R> {
                     self.conclude(news, journal.position());
                     self.close();
                 }
-                Order::Switch { last, position } => self.writer.switch(&last, position),
+                Order::Switch { last, position } => self.writer.switch(&last, position, clock, config),
                 Order::SyncUntil(position) => self.writer.sync_until(position),
                 Order::Rebased { base_bytes } => self.writer.rebased(base_bytes),
             }

@@ -233,13 +233,19 @@ impl<F> Writer<F> {
     }
 
     /// What was gathered so far, with `last` behind, ends its file; what follows `position` belongs to the next.
-    pub fn switch(&mut self, last: &[u8], position: u64) {
+    pub fn switch(&mut self, last: &[u8], position: u64, clock: &Clock, config: &Config) {
         if self.duty == Duty::Closes {
             return; // nothing that follows is recorded
         }
         if !last.is_empty() {
-            self.backlog.gather(last.len(), position, |bytes| bytes.extend_from_slice(last));
+            let note = self.due_timestamp(clock, config);
+            self.backlog.gather(note.len() + last.len(), position, |bytes| {
+                bytes.extend_from_slice(note.as_bytes());
+                bytes.extend_from_slice(last);
+            });
         }
+        // Each file says by itself when its records were written.
+        self.timestamp_s = 0;
         self.before_bytes += self.backlog.end_offset();
         self.backlog.begin_part();
         self.sync_until(position);
@@ -347,13 +353,18 @@ impl<F> Writer<F> {
         self.advance(News::default())
     }
 
-    fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {
-        let mut note = String::new();
+    /// The annotation that must precede the next records. It is empty if the file has one for this second.
+    fn due_timestamp(&mut self, clock: &Clock, config: &Config) -> String {
         let now_s = clock.unix().seconds();
-        if config.aof_timestamp_enabled && now_s > self.timestamp_s {
-            self.timestamp_s = now_s;
-            note = format::timestamp(now_s);
+        if !config.aof_timestamp_enabled || now_s <= self.timestamp_s {
+            return String::new();
         }
+        self.timestamp_s = now_s;
+        format::timestamp(now_s)
+    }
+
+    fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {
+        let note = self.due_timestamp(clock, config);
         let position = journal.position();
         let wanted = note.len() + (position - self.backlog.gathered_position()) as usize;
         self.backlog.gather(wanted, position, |bytes| {

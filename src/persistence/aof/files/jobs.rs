@@ -9,6 +9,8 @@ use crate::persistence::aof::orders::{AppendFile, Order, SwitchKind};
 
 /// A folder may have two incremental files for each core, and so many more, before they are rewritten.
 const SPARE_FILES_COUNT: usize = 4;
+/// With `aof-timestamp-enabled` it may have so many times that: after a rewrite, nobody can go back to an earlier time.
+const TIMESTAMPS_FILES_FACTOR: usize = 8;
 
 /// Work on the folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub enum FolderJob {
     Rebase { written: PathBuf, first: u64, cores: Vec<CoreId> },
     /// Make these bytes the base, with new files for these cores, which are all. Nothing else is needed.
     Replace { base: Vec<u8>, cores: Vec<CoreId> },
+    /// Make a file with a flush at this Unix time behind all others, and behind it new files for these cores, which are all.
+    AddFlush { time_s: i64, cores: Vec<CoreId> },
     /// `aof-disable-auto-gc` has this value now: files that are no longer needed stay, or go.
     KeepHistory(bool),
     /// Delete the files that no manifest names.
@@ -74,6 +78,11 @@ impl Files {
                 self.hand_out(cx, &cores, made.files, false);
                 self.limit_files(cx, folder);
             }
+            (FolderJob::AddFlush { cores, .. }, Ok(made)) if is_recording => {
+                self.flushed_bases.pop_front();
+                self.hand_out(cx, &cores, made.files, false);
+                self.limit_files(cx, folder);
+            }
             (FolderJob::Replace { cores, .. }, Ok(made)) if is_recording => {
                 self.flushed_bases.pop_front();
                 self.base_is_named(cx, &cores, made.files, 0);
@@ -91,9 +100,10 @@ impl Files {
         self.advance(cx);
     }
 
-    /// Schedules a rewrite if relocations and restarts have left many files, unless automatic rewrites are off.
+    /// Schedules a rewrite if relocations, flushes and restarts have left many files, unless automatic rewrites are off.
     pub(super) fn limit_files<F>(&self, cx: &mut Context<'_, F>, folder: FolderFacts) {
-        let is_over_limit = folder.increments_count > SPARE_FILES_COUNT + 2 * cx.facts.writers_count;
+        let factor = if cx.config.aof_timestamp_enabled { TIMESTAMPS_FILES_FACTOR } else { 1 };
+        let is_over_limit = folder.increments_count > factor * (SPARE_FILES_COUNT + 2 * cx.facts.writers_count);
         if is_over_limit && self.rewrite.is_none() && cx.config.auto_aof_rewrite_percentage > 0 {
             tracing::info!("Starting automatic rewriting of AOF on {} incremental files", folder.increments_count);
             cx.books.schedule();
@@ -146,7 +156,12 @@ impl Files {
         }
         let flushed = self.cores_at(SwitchKind::Flush);
         if let Some(base) = self.flushed_bases.front().filter(|_| flushed.len() == fronts.len()) {
-            return Some(FolderJob::Replace { base: base.clone(), cores: flushed });
+            if !(is_named && cx.config.aof_timestamp_enabled) {
+                return Some(FolderJob::Replace { base: base.clone(), cores: flushed });
+            }
+            let switches = || fronts.iter().flatten();
+            let time_s = switches().map(|switch| switch.time_s).max()?;
+            return switches().all(|switch| switch.is_safe).then_some(FolderJob::AddFlush { time_s, cores: flushed });
         }
         if let Some(rewrite) = self.rewrite.as_ref().filter(|rewrite| rewrite.is_ready()) {
             let cores = self.cores_at(SwitchKind::Cut);

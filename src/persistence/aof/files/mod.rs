@@ -20,7 +20,8 @@
 //!   until the snapshot is the base and replaces everything before it. If the rewrite ends before the new files are
 //!   made, the cores go back to the old ones.
 //! - FLUSHALL where several cores have keys: when all have switched, a base without keys and the new files replace
-//!   everything. A rewrite under way is given up.
+//!   everything. A rewrite under way is given up. With `aof-timestamp-enabled`, the operator must be able to go back to
+//!   before the flush. So the old files stay, and a file with the flush stands between them and the new ones.
 //! - A relocation: the cores that take slots switch. They get their files when the givers' records are safe. Files are
 //!   read in the order of their numbers, so a taker's changes come behind the givers'. If that has left many files, a
 //!   rewrite begins.
@@ -132,8 +133,10 @@ enum Stage {
 struct Switch {
     kind: SwitchKind,
     number: u64,
-    /// Its earlier records are on the disk, or not needed.
+    /// Its earlier records are on the disk.
     is_safe: bool,
+    /// When core 0 learnt of it, in Unix seconds.
+    time_s: i64,
 }
 
 /// The state of the machine.
@@ -350,7 +353,7 @@ impl Files {
     fn core_switched<F>(&mut self, cx: &mut Context<'_, F>, core: CoreId, kind: SwitchKind, number: u64) {
         let is_flush = kind == SwitchKind::Flush;
         self.switched.resize_with(cx.facts.writers_count, VecDeque::new);
-        self.switched[core.index()].push_back(Switch { kind, number, is_safe: is_flush });
+        self.switched[core.index()].push_back(Switch { kind, number, is_safe: false, time_s: cx.facts.now_s });
         if is_flush && !self.is_naming() {
             if self.stage == Stage::Begins {
                 // Cores that have flushed before the cut do not report it.

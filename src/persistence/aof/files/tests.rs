@@ -103,6 +103,20 @@ fn a_taker_gets_its_file_when_the_givers_are_safe() {
 }
 
 #[test]
+fn with_timestamps_a_flush_follows_the_old_files_once_they_are_whole() {
+    let mut bench = Bench::new();
+    (bench.config.aof_timestamp_enabled, bench.facts.now_s) = (true, 77);
+    bench.files.keep_flushed_base(b"base".to_vec());
+    for core in cores() {
+        assert_eq!(bench.report(core, FileReport::Switched { kind: SwitchKind::Flush, number: 1 }), None);
+    }
+    bench.facts.now_s = 78;
+    assert_eq!(bench.report(cores()[0], FileReport::IsSafe { number: 1 }), None);
+    let job = bench.report(cores()[1], FileReport::IsSafe { number: 1 });
+    assert_eq!(job, Some(FolderJob::AddFlush { time_s: 77, cores: cores().to_vec() }));
+}
+
+#[test]
 fn a_node_that_ends_tries_once_more_to_make_a_file() {
     let mut bench = Bench::new();
     bench.files.keep_flushed_base(b"base".to_vec());

@@ -45,6 +45,16 @@ pub fn timestamp(unix_s: i64) -> String {
     format!("#TS:{unix_s}\r\n")
 }
 
+/// The Unix time in seconds that an annotation names, if it is a timestamp.
+pub fn timestamp_in(annotation: &[u8]) -> Option<i64> {
+    std::str::from_utf8(annotation).ok()?.strip_prefix("#TS:")?.trim_end().parse().ok()
+}
+
+/// An incremental file with nothing but a `FLUSHALL` at this time.
+pub fn flush_at(unix_s: i64) -> String {
+    timestamp(unix_s) + "*1\r\n$8\r\nFLUSHALL\r\n"
+}
+
 /// An annotation about an import of slots begins so. Other servers pass over it.
 const IMPORT_MARK: &str = "#slotcore-slot-import ";
 

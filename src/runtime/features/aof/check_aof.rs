@@ -3,17 +3,23 @@
 //! Says what redis-check-aof says. With `--fix` a file that does not end with a whole command or transaction is trimmed to where it
 //! was whole last, each core's last file like the only one of a stock server: a truncated file that is not the last one keeps a
 //! stock server from starting. The RDB part of a base is never trimmed. A manifest that was edited by hand gets a checksum that matches.
+//! `rewind` has `--truncate-to-timestamp`.
 
-use std::fs::{self, File, OpenOptions};
+mod rewind;
+
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use super::folder::replace_manifest;
 use super::lock::FilesLock;
 use crate::base::folder::reason;
+use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
-use crate::persistence::aof::format::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units};
+use crate::persistence::aof::format::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units, timestamp_in};
 use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
+
+pub use rewind::truncate_to_timestamp;
 
 /// Bytes read at a time.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -23,23 +29,13 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// # Errors
 /// The last line: something is not valid and was not mended.
 pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let cannot_open = |error: std::io::Error| format!("Cannot open {}: {}", path.display(), reason(&error));
-    let found = fs::metadata(path).map_err(cannot_open)?;
-    if found.is_dir() {
-        return Err(cannot_open(ErrorKind::IsADirectory.into()));
-    }
-    // A node that runs on these files goes on writing where they would be cut.
-    let lock = if fix { Some(FilesLock::take(folder, &appendfilename_of(path), Some(&found))?) } else { None };
-    if let Some(warning) = lock.as_ref().and_then(FilesLock::warning) {
-        said(warning.to_owned());
-    }
-    let is_manifest = path.extension().is_some_and(|end| end == "manifest");
-    if !is_manifest {
+    let (folder, found) = locate(path)?;
+    let _lock = fix.then(|| lock(path, folder, &found, said)).transpose()?;
+    if !is_manifest(path) {
         return check_file(path, fix, true, said);
     }
     said("Start checking Multi Part AOF".to_owned());
-    let text = fs::read(path).map_err(cannot_open)?;
+    let text = fs::read(path).map_err(|error| cannot_open(path, &error))?;
     let not_valid = |error: ManifestError| format!("AOF manifest {}, {error}", path.display());
     let (manifest, is_sealed) = match Manifest::parse(&text) {
         Err(_) if fix => (Manifest::parse_unsealed(&text).map_err(not_valid)?, false),
@@ -75,14 +71,45 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
 /// # Errors
 /// The last line: the file cannot be read, or is damaged.
 pub fn check_rdb(path: &Path, said: &mut dyn FnMut(String)) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("Cannot open {}: {}", path.display(), reason(&error));
-    let file = File::open(path).map_err(failed)?;
-    let size = file.metadata().map_err(failed)?.len();
-    let mut window = Window { file, bytes: Vec::new(), offset: 0, is_at_end: false };
-    window.fill().map_err(failed)?;
+    let (mut window, size) = Window::open(path).map_err(|error| cannot_open(path, &error))?;
     check_snapshot(&mut window, size).map_err(|reason| format!("RDB file {} is not sane: {reason}", path.display()))?;
     said(format!("RDB file {} is OK: size={size}", path.display()));
     Ok(())
+}
+
+/// Returns the folder of a file, and what the system knows of the file.
+fn locate(path: &Path) -> Result<(&Path, Metadata), String> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    match fs::metadata(path) {
+        Ok(found) if found.is_dir() => Err(cannot_open(path, &ErrorKind::IsADirectory.into())),
+        Ok(found) => Ok((folder, found)),
+        Err(error) => Err(cannot_open(path, &error)),
+    }
+}
+
+/// Fails if a node runs on these files: it would go on writing where they are cut.
+fn lock(path: &Path, folder: &Path, found: &Metadata, said: &mut dyn FnMut(String)) -> Result<FilesLock, String> {
+    let lock = FilesLock::take(folder, &appendfilename_of(path), Some(found))?;
+    if let Some(warning) = lock.warning() {
+        said(warning.to_owned());
+    }
+    Ok(lock)
+}
+
+fn is_manifest(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == "manifest")
+}
+
+fn cannot_open(path: &Path, error: &std::io::Error) -> String {
+    format!("Cannot open {}: {}", path.display(), reason(error))
+}
+
+/// Shortens a file durably.
+fn truncate(path: &Path, bytes: u64) -> Result<(), String> {
+    let file = OpenOptions::new().write(true).open(path).map_err(|error| cannot_open(path, &error))?;
+    file.set_len(bytes)
+        .and_then(|()| file.sync_all())
+        .map_err(|error| format!("Failed to truncate AOF {}: {}", path.display(), reason(&error)))
 }
 
 /// The `appendfilename` of a node that has a file of this name: `NAME`, `NAME.manifest` or `NAME.7.incr.aof`.
@@ -102,24 +129,23 @@ fn appendfilename_of(path: &Path) -> String {
 
 fn check_file(path: &Path, fix: bool, may_be_cut: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let name = path.display();
-    let failed = |error: std::io::Error| format!("Cannot open {name}: {}", reason(&error));
-    let file = File::open(path).map_err(failed)?;
-    let size = file.metadata().map_err(failed)?.len();
-    let mut window = Window { file, bytes: Vec::new(), offset: 0, is_at_end: false };
-    window.fill().map_err(failed)?;
-    if window.bytes.starts_with(b"REDIS") || window.bytes.starts_with(b"VALKEY") {
+    let failed = |error| cannot_open(path, &error);
+    let (mut window, size) = Window::open(path).map_err(failed)?;
+    if window.has_snapshot() {
         check_snapshot(&mut window, size)
             .map_err(|reason| format!("RDB part of AOF file {name} is not sane: {reason}"))?;
         said(format!("RDB preamble of AOF file {name} is OK"));
     }
-    let (whole_bytes, damage) = check_commands(&mut window).map_err(failed)?;
+    let Commands { whole_bytes, end, .. } = check_commands(&mut window, i64::MAX).map_err(failed)?;
     said(format!("AOF analyzed: filename={name}, size={size}, ok_up_to={whole_bytes}, diff={}", size - whole_bytes));
     if whole_bytes == size {
         said(format!("AOF {name} is valid"));
         return Ok(());
     }
-    if let Some(damage) = damage {
-        said(damage);
+    match end {
+        End::InTransaction => said("Reached EOF before reading EXEC for MULTI".to_owned()),
+        End::Damage(line) => said(line),
+        End::OfFile | End::LaterTimestamp => {}
     }
     if !may_be_cut {
         return Err(format!(
@@ -129,11 +155,7 @@ fn check_file(path: &Path, fix: bool, may_be_cut: bool, said: &mut dyn FnMut(Str
     if !fix {
         return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
     }
-    let opened = OpenOptions::new().write(true).open(path).map_err(failed)?;
-    opened
-        .set_len(whole_bytes)
-        .and_then(|()| opened.sync_all())
-        .map_err(|error| format!("Failed to truncate AOF {name}: {}", reason(&error)))?;
+    truncate(path, whole_bytes)?;
     said(format!("Successfully truncated AOF {name} from {size} to {whole_bytes} bytes"));
     Ok(())
 }
@@ -147,6 +169,19 @@ struct Window {
 }
 
 impl Window {
+    /// Reads the first chunk of a file. Also returns the size of the file.
+    fn open(path: &Path) -> std::io::Result<(Window, u64)> {
+        let file = File::open(path)?;
+        let size = file.metadata()?.len();
+        let mut window = Window { file, bytes: Vec::new(), offset: 0, is_at_end: false };
+        window.fill()?;
+        Ok((window, size))
+    }
+
+    fn has_snapshot(&self) -> bool {
+        self.bytes.starts_with(b"REDIS") || self.bytes.starts_with(b"VALKEY")
+    }
+
     fn fill(&mut self) -> std::io::Result<()> {
         let read = (&self.file).take(CHUNK_BYTES).read_to_end(&mut self.bytes)?;
         self.is_at_end = (read as u64) < CHUNK_BYTES;
@@ -159,8 +194,10 @@ impl Window {
     }
 }
 
-/// Also tries later versions, which a node loads with `rdb-version-check relaxed`.
-fn check_snapshot(window: &mut Window, size: u64) -> Result<(), String> {
+/// Returns when the snapshot was taken, in Unix seconds, if it says so. Also tries later versions, which a node loads
+/// with `rdb-version-check relaxed`.
+fn check_snapshot(window: &mut Window, size: u64) -> Result<Option<i64>, String> {
+    let mut created_s = None;
     let mut reader = RecordReader::new(ReaderOptions { checksum: true, total_bytes: Some(size) })
         .with_version_check(RdbVersionCheck::Relaxed);
     let limits = LoadLimits::of(&Config::default());
@@ -172,6 +209,7 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<(), String> {
                     let value = decode_value(key.kind, key.value, &limits);
                     value.map_err(|error| error.shifted(key.value_offset).to_string())?;
                 }
+                Record::Aux { name, value } if *name == *b"ctime" => created_s = parse_i64(&value),
                 Record::End(ChecksumVerdict::Differs { .. }) => return Err("RDB CRC error".to_owned()),
                 _ => {}
             }
@@ -179,7 +217,7 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<(), String> {
         let progress = batch.end();
         window.pass(progress.consumed);
         if reader.is_finished() {
-            return Ok(());
+            return Ok(created_s);
         }
         if window.is_at_end {
             return Err(reader.cut_off().to_string());
@@ -188,11 +226,35 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<(), String> {
     }
 }
 
-/// To where the commands are whole, and what is wrong there if it is no cut.
-fn check_commands(window: &mut Window) -> std::io::Result<(u64, Option<String>)> {
+/// What was found in the commands of a file.
+struct Commands {
+    /// From the start of the file to the end of the last whole command or transaction that was read.
+    whole_bytes: u64,
+    end: End,
+    /// A command precedes the first timestamp.
+    begins_without_timestamp: bool,
+    has_timestamp: bool,
+    has_command: bool,
+}
+
+/// Where reading has stopped.
+#[derive(PartialEq, Eq)]
+enum End {
+    /// At the end of the file, which may be within a command.
+    OfFile,
+    /// At the end of the file, between `MULTI` and `EXEC`.
+    InTransaction,
+    LaterTimestamp,
+    /// With a line for the operator.
+    Damage(String),
+}
+
+/// Reads commands, at most up to the first timestamp after the Unix time `until_s`.
+fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands> {
     let (mut reader, mut at) = (CommandReader::default(), 0);
     let mut units = Units { whole_bytes: window.offset, is_open: false };
-    loop {
+    let (mut begins_without_timestamp, mut has_timestamp, mut has_command) = (false, false, false);
+    let end = loop {
         let data = window.bytes.get(at..).unwrap_or_default();
         match reader.next(data) {
             Ok(Step::Command { bytes }) => {
@@ -200,14 +262,20 @@ fn check_commands(window: &mut Window) -> std::io::Result<(u64, Option<String>)>
                 reader.pass();
                 at += bytes;
                 units.command(&name, window.offset + at as u64);
+                has_command = true;
+                begins_without_timestamp |= !has_timestamp;
             }
             Ok(Step::Annotation { bytes }) => {
+                let time_s = timestamp_in(&data[..bytes]);
+                has_timestamp |= time_s.is_some();
+                if time_s.is_some_and(|time_s| time_s > until_s) {
+                    break End::LaterTimestamp;
+                }
                 at += bytes;
                 units.annotation(window.offset + at as u64);
             }
             Ok(Step::Incomplete) if window.is_at_end => {
-                let missing = units.is_open.then(|| "Reached EOF before reading EXEC for MULTI".to_owned());
-                return Ok((units.whole_bytes, missing));
+                break if units.is_open { End::InTransaction } else { End::OfFile };
             }
             Ok(Step::Incomplete) => {
                 window.pass(at);
@@ -216,10 +284,11 @@ fn check_commands(window: &mut Window) -> std::io::Result<(u64, Option<String>)>
             }
             Err(damage) => {
                 let offset = window.offset + (at + damage.at) as u64;
-                return Ok((units.whole_bytes, Some(format!("At offset {offset}: {}", damage.reason))));
+                break End::Damage(format!("At offset {offset}: {}", damage.reason));
             }
         }
-    }
+    };
+    Ok(Commands { whole_bytes: units.whole_bytes, end, begins_without_timestamp, has_timestamp, has_command })
 }
 
 #[cfg(test)]

@@ -3,42 +3,53 @@
 //! With it, the append-only files are complete even after a restart of the machine. It has a line `<name> <bytes>` for each
 //! incremental file, and counts only while these are right. The next start deletes it. Other servers do not read it.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 
 use super::Folder;
 use crate::base::folder;
+use crate::persistence::aof::format::FileEntry;
 
 /// Syncs the incremental files, and notes their sizes. What a core appends later makes the note void.
 ///
 /// # Errors
 /// A file cannot be synced or written. What is left of the note counts for nothing.
 pub fn write(files: &Folder) -> io::Result<()> {
-    let text = text_of(files)?;
-    for entry in &files.manifest().increments {
-        File::open(files.path_of(entry))?.sync_all()?;
+    write_in(files.path(), files.file_name(), &files.manifest().increments).map(drop)
+}
+
+/// Like [`write`], for a tool that has no [`Folder`]. `file_name` is `appendfilename`. Returns the note.
+pub fn write_in(path: &Path, file_name: &str, increments: &[FileEntry]) -> io::Result<File> {
+    let text = text_of(path, increments)?;
+    for entry in increments {
+        File::open(path.join(OsStr::from_bytes(&entry.name)))?.sync_all()?;
     }
-    let mut file = File::create(path_of(files))?;
+    let mut file = File::create(path_of(path, file_name))?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    folder::sync(files.path())
+    folder::sync(path)?;
+    Ok(file)
 }
 
 /// Deletes the note, and returns whether it was right. The caller must sync the folder before anything is appended.
 pub fn take(files: &Folder) -> bool {
-    let path = path_of(files);
+    let path = path_of(files.path(), files.file_name());
     let Ok(noted) = fs::read(&path) else { return false };
-    fs::remove_file(path).is_ok() && text_of(files).is_ok_and(|text| text.as_bytes() == noted)
+    fs::remove_file(path).is_ok()
+        && text_of(files.path(), &files.manifest().increments).is_ok_and(|text| text.as_bytes() == noted)
 }
 
-fn path_of(files: &Folder) -> PathBuf {
-    files.path().join(format!("{}.synced", files.file_name()))
+fn path_of(folder: &Path, file_name: &str) -> PathBuf {
+    folder.join(format!("{file_name}.synced"))
 }
 
-fn text_of(files: &Folder) -> io::Result<String> {
-    let increments = files.manifest().increments.iter();
-    increments
-        .map(|entry| Ok(format!("{} {}\n", entry.name.escape_ascii(), fs::metadata(files.path_of(entry))?.len())))
-        .collect()
+fn text_of(folder: &Path, increments: &[FileEntry]) -> io::Result<String> {
+    let line = |entry: &FileEntry| {
+        let bytes = fs::metadata(folder.join(OsStr::from_bytes(&entry.name)))?.len();
+        Ok(format!("{} {bytes}\n", entry.name.escape_ascii()))
+    };
+    increments.iter().map(line).collect()
 }

@@ -312,6 +312,7 @@ impl Folder {
                 let base = folder.write_base(base)?;
                 folder.add(cores, Some(base), folder.last_increment + 1)
             }
+            FolderJob::AddFlush { time_s, cores } => folder.add_flush(*time_s, cores),
             FolderJob::KeepHistory(keeps) => {
                 folder.keeps_history = *keeps;
                 folder.delete_history();
@@ -374,6 +375,17 @@ impl Folder {
         self.needless.extend(unnamed.into_iter().filter(|entry| entry.sequence < first));
         self.delete_history();
         Ok(files)
+    }
+
+    /// A file with a flush, and behind it new files for these cores, in the manifest.
+    fn add_flush(&mut self, time_s: i64, cores: &[CoreId]) -> io::Result<Vec<AppendFile>> {
+        self.last_increment += 1;
+        let entry = self.increment_entry(self.last_increment);
+        let mut file = File::create(self.path_of(&entry))?;
+        file.write_all(format::flush_at(time_s).as_bytes())?;
+        file.sync_all()?;
+        self.unnamed.push(entry);
+        self.add(cores, None, 0).inspect_err(|_| _ = self.unnamed.pop())
     }
 
     /// The number of the file that each core writes to, once these have new ones.

@@ -15,6 +15,11 @@ use crate::config::Config;
 const BLANK: &str = "blank\n";
 const STALE: &str = "stale\n";
 
+/// The marker's name for this `appendfilename`.
+pub fn name_of(file_name: &str) -> String {
+    format!("{file_name}.incomplete")
+}
+
 /// What the files may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
@@ -34,7 +39,7 @@ impl Marker {
     /// Reads the marker. `None` without cluster mode, where no replica can take over at a restart.
     pub fn of(config: &Config) -> Option<Marker> {
         let folder = std::path::absolute(&config.appenddirname).ok().filter(|_| config.cluster_enabled)?;
-        let name = format!("{}.incomplete", config.appendfilename);
+        let name = name_of(&config.appendfilename);
         let gap = match fs::read(folder.join(&name)) {
             Ok(text) if text == BLANK.as_bytes() => Some(Gap::Everything),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,

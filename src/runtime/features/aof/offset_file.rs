@@ -60,8 +60,13 @@ pub fn read(folder: &Folder) -> HistoryFacts {
     }
 }
 
+/// The offset file's name for this `appendfilename`.
+pub fn name_of(file_name: &str) -> String {
+    format!("{file_name}.offset")
+}
+
 fn path_of(folder: &Folder) -> PathBuf {
-    folder.path().join(format!("{}.offset", folder.file_name()))
+    folder.path().join(name_of(folder.file_name()))
 }
 
 fn parse(text: &str) -> Option<StreamOffset> {

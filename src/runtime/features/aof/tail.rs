@@ -11,13 +11,14 @@ use std::path::Path;
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Writes the last `tail_bytes` of the file again, unchanged, and syncs it. A file that is read-only, or that a full
-/// copy-on-write file system cannot overwrite, is only synced.
+/// Writes the last `tail_bytes` of the file again, unchanged, and syncs it. A file that is read-only, exceeds the
+/// limit of the file size, or that a full copy-on-write file system cannot overwrite, is only synced.
 ///
 /// # Errors
 /// The disk fails.
 pub(super) fn make_durable(path: &Path, tail_bytes: u64) -> io::Result<()> {
-    const HARMLESS: [ErrorKind; 3] = [ErrorKind::PermissionDenied, ErrorKind::StorageFull, ErrorKind::QuotaExceeded];
+    const HARMLESS: [ErrorKind; 4] =
+        [ErrorKind::FileTooLarge, ErrorKind::PermissionDenied, ErrorKind::StorageFull, ErrorKind::QuotaExceeded];
     // Opened first, so that its fsync reports every failure of the writes below.
     let file = File::open(path)?;
     let modified = file.metadata()?.modified()?;

@@ -15,6 +15,7 @@ use slotcore::config::{
 use slotcore::engine::accounts::check_rule;
 use slotcore::engine::table;
 use slotcore::runtime;
+use slotcore::runtime::process::restart::Invocation;
 use slotcore::tls::{self, Credentials};
 
 #[global_allocator]
@@ -88,10 +89,11 @@ fn main() -> ExitCode {
         _ if arguments.iter().any(|word| word == b"--sentinel") => return fail(NO_SENTINEL),
         _ => {}
     }
-    let (Loaded { mut config, users, mut warnings, .. }, file) = match read_configuration(arguments) {
+    let (Loaded { mut config, users, mut warnings, .. }, file, input) = match read_configuration(arguments) {
         Ok(read) => read,
         Err(line) => return fail(&line),
     };
+    let invocation = Invocation::new(words, input);
     let tls = match tls::is_wanted(&config).then(|| Credentials::load(&config)).transpose() {
         Ok(tls) => tls,
         Err(error) => return fail(&config.error_at(error.directive, &error.reason).to_string()),
@@ -134,7 +136,9 @@ fn main() -> ExitCode {
     }
     let discoverer = admin::Discoverer::new(&mut config);
     let companion = discoverer.map(|discoverer| Box::new(|| discoverer.run()) as runtime::Companion);
-    match runtime::start(config, users, tls, file, companion, leave_arguments) {
+    match runtime::start(config, users, tls, file, companion, leave_arguments)
+        .and_then(|()| invocation.repeat_if_requested())
+    {
         Ok(()) => runtime::process::exit(0),
         Err(line) => {
             tracing::error!("{line}");
@@ -215,8 +219,9 @@ fn fail(line: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Returns the configuration and the absolute path of its file, which is empty if there is none.
-fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String), String> {
+/// Returns the configuration, the absolute path of its file, which is empty if there is none, and what was read from
+/// standard input.
+fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String, Option<Vec<u8>>), String> {
     let arguments = Arguments::parse(arguments)?;
     let mut stdin = Vec::new();
     if arguments.stdin {
@@ -240,7 +245,7 @@ fn read_configuration(arguments: &[Vec<u8>]) -> Result<(Loaded, String), String>
     if users[DEFAULT_USER].is_open() {
         warnings.extend(check_ignored_passwords(&environment.ignored_passwords, loaded.config.protected_mode)?);
     }
-    Ok((Loaded { users, warnings, ..loaded }, file))
+    Ok((Loaded { users, warnings, ..loaded }, file, arguments.stdin.then_some(stdin)))
 }
 
 #[cfg(test)]

@@ -251,7 +251,10 @@ fn run_core(
         supervisor::ready();
     }
     match worker.run() {
-        Ok(Some(_)) => tracing::warn!("slotcore is now ready to exit, bye bye..."),
+        Ok(Some(options)) => {
+            tracing::warn!("slotcore is now ready to exit, bye bye...");
+            options.restart_after.into_iter().for_each(process::restart::request);
+        }
         Ok(None) => {}
         Err(error) => return Err(format!("Core {} could not go on: {error}", id.index())),
     }

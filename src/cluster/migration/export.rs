@@ -3,6 +3,7 @@
 use super::{Act, Event, GRANT_MS, Job, Limits, Moment, OUT_OF_TURN, Owner, SILENT, State, TargetFacts, Word};
 
 const NOT_OURS: &str = "Slots are no longer owned by myself";
+const NOT_TAKEN: &str = "Unpaused before migration completed: the target did not take the slots in time";
 const LOST: &str =
     "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information.";
 
@@ -124,7 +125,7 @@ impl Job {
             return;
         }
         if facts.answered_ms >= granted_until_ms {
-            return self.stop(now, self.undone(), "The target did not take the slots in time", acts);
+            return self.stop(now, self.undone(), NOT_TAKEN, acts);
         }
         if facts.has_failed {
             acts.push(Act::Reclaim);

@@ -1,12 +1,19 @@
 //! A job of the target, or one that it has told its replicas and files of.
 
-use super::{Act, CLAIM_WITHIN_MS, Event, Job, Limits, Moment, OUT_OF_TURN, Owner, SILENT, State, Word};
+use super::{Act, CLAIM_WITHIN_MS, Event, Job, Limits, Moment, OUT_OF_TURN, Owner, SILENT, Stalls, State, Word};
 
 const LOST: &str =
     "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information.";
 
 impl Job {
-    pub(super) fn import_event(&mut self, now: Moment, limits: &Limits, event: Event, acts: &mut Vec<Act>) {
+    pub(super) fn import_event(
+        &mut self,
+        now: Moment,
+        limits: &Limits,
+        stalls: Stalls,
+        event: Event,
+        acts: &mut Vec<Act>,
+    ) {
         match (event, self.state) {
             (_, state) if state.is_over() => {}
             (Event::Dropped, State::CleaningUp) => {
@@ -16,7 +23,7 @@ impl Job {
             (Event::Demoted, State::CleaningUp) => self.leave_to_primary(now, acts),
             (_, State::CleaningUp) => {}
             (event, State::OccurringOnPrimary) => self.known_event(now, event, acts),
-            (Event::Heard(word), _) => self.source_says(now, word, acts),
+            (Event::Heard(word), _) => self.source_says(now, word, stalls, acts),
             (Event::Data, _) => self.heard_ms = now.ms,
             (Event::Securing, _) => self.is_source_patient = true,
             (Event::Lost, _) => {
@@ -41,6 +48,7 @@ impl Job {
             }
             (Event::Flushed, _) => self.fail_import(now, "Data was flushed", acts),
             (Event::Broken(why), _) => self.fail_import(now, &why, acts),
+            (Event::Tick, State::FailoverGranted) if !stalls.before_claim => self.claim(now, acts),
             (Event::Tick, _) => {
                 if self.is_silent(now, limits) {
                     self.fail_import(now, SILENT, acts);
@@ -52,7 +60,7 @@ impl Job {
         }
     }
 
-    fn source_says(&mut self, now: Moment, word: Word, acts: &mut Vec<Act>) {
+    fn source_says(&mut self, now: Moment, word: Word, stalls: Stalls, acts: &mut Vec<Act>) {
         (self.heard_ms, self.acked_s) = (now.ms, now.unix_s);
         match (word, self.state) {
             (Word::Ack, State::WaitingForAck) => self.go_to(now, State::ReceivingSnapshot),
@@ -67,14 +75,21 @@ impl Job {
                 self.go_to(now, State::FailoverRequested);
             }
             (Word::FailoverGranted, State::FailoverRequested) => {
-                if now.ms.saturating_sub(self.asked_ms) > CLAIM_WITHIN_MS {
-                    // The source may hold the writes no longer by the time it hears of the claim.
-                    return self.fail_import(now, "The grant came too late", acts);
-                }
                 self.go_to(now, State::FailoverGranted);
-                acts.push(Act::Claim);
+                if !stalls.before_claim {
+                    self.claim(now, acts);
+                }
             }
             _ => self.fail_import(now, OUT_OF_TURN, acts),
+        }
+    }
+
+    /// Takes the slots that were granted, unless the source may hold the writes no longer by the time it hears of that.
+    fn claim(&mut self, now: Moment, acts: &mut Vec<Act>) {
+        if now.ms.saturating_sub(self.asked_ms) > CLAIM_WITHIN_MS {
+            self.fail_import(now, "The grant came too late", acts);
+        } else {
+            acts.push(Act::Claim);
         }
     }
 

@@ -47,6 +47,7 @@
 //! A target's job is known to its replicas and files by the same words (ESTABLISH, FINISH), as `occurring-on-primary`: a replica hides the
 //! slots too, and when it is promoted, or a node starts and its files have no FINISH, the keys are dropped.
 
+mod exclusion;
 mod export;
 pub mod facts;
 mod import;
@@ -273,6 +274,15 @@ pub struct Limits {
     pub pause_ms: u64,
 }
 
+/// The steps before which all jobs of a node wait (DEBUG SLOTMIGRATION).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stalls {
+    /// A source holds no writes, and stays in `WaitingToPause`. The driver then sends no `Event::Queued`.
+    pub before_pause: bool,
+    /// A target does not take the slots that it was granted, and stays in `FailoverGranted`.
+    pub before_claim: bool,
+}
+
 /// The moment of an event.
 #[derive(Clone, Copy, Debug)]
 pub struct Moment {
@@ -461,6 +471,7 @@ pub struct Jobs {
     /// See `requests`.
     requests: VecDeque<Job>,
     totals: Totals,
+    pub stalls: Stalls,
 }
 
 impl Jobs {
@@ -546,7 +557,7 @@ impl Jobs {
             let was_open = !job.state.is_over() && !job.is_only_known();
             match job.end {
                 End::Export => job.export_event(now, limits, event, &mut acts),
-                End::Import => job.import_event(now, limits, event, &mut acts),
+                End::Import => job.import_event(now, limits, self.stalls, event, &mut acts),
             }
             if was_open {
                 self.totals.count_end(job);

@@ -8,6 +8,7 @@ mod cluster;
 mod digest;
 mod disk;
 mod keys;
+mod migration;
 mod protocol;
 mod relocation;
 
@@ -26,6 +27,7 @@ use crate::engine::spec::{
     Arity, CommandResult, CommandSpec, Flags, Group, Keys, MergeHandler, Part, PartHandler, Run,
 };
 use crate::persistence::loading::Reload;
+use crate::persistence::snapshots::saving::ShutdownOptions;
 use crate::resp::Args;
 
 /// The rows of this family.
@@ -145,7 +147,13 @@ const SUBS: &[Sub] = &[
         protocol::protocol,
         ("<type>", "Answer with a value of this type of the protocol."),
     ),
-    sub("QUICKLIST-PACKED-THRESHOLD", (3, 3), packed_threshold, ok, ("<size>", "Accepted; lists will follow it.")),
+    sub(
+        "QUICKLIST-PACKED-THRESHOLD",
+        (3, 3),
+        packed_threshold,
+        ok,
+        ("<size>", "Only checked: the size from which an element has its own node is fixed."),
+    ),
     sub(
         "RELOAD",
         (2, MANY),
@@ -163,6 +171,16 @@ const SUBS: &[Sub] = &[
         reply_buffer,
         ok,
         ("PEAK-RESET-TIME|RESIZING <value>", "Accepted; reply buffers here have no fixed part to resize."),
+    ),
+    sub(
+        "RESTART",
+        (2, 3),
+        nothing,
+        restart,
+        (
+            "[<milliseconds>]",
+            "Rewrite the configuration file, end as with SHUTDOWN NOW, and start again after this time.",
+        ),
     ),
     sub(
         "SET-ACTIVE-EXPIRE",
@@ -192,6 +210,16 @@ const SUBS: &[Sub] = &[
         nothing,
         relocation::slot_core,
         ("<slot> [<core>]", "Show which core has a slot, or give it to another."),
+    ),
+    sub(
+        "SLOTMIGRATION",
+        (4, 4),
+        migration::stall_part,
+        ok,
+        (
+            "<PREVENT-PAUSE|PREVENT-FAILOVER> <0|1>",
+            "Stop migrations before this source holds writes, or before this target takes the slots; or let them go on.",
+        ),
     ),
     sub("STRINGMATCH-TEST", (2, 2), match_random, matched, ("", "Match random strings with random patterns.")),
 ];
@@ -335,14 +363,21 @@ fn matched(cx: &mut Context<'_>, _: &Args<'_>, _: Vec<Part>) -> CommandResult {
     Ok(())
 }
 
-/// Whether the answer comes only when all data are loaded again.
-pub fn loads_again(args: &Args<'_>) -> bool {
-    find(args).is_some_and(|sub| matches!(sub.name, "RELOAD" | "LOADAOF"))
+/// Whether the runtime carries the sub-command out, and answers late: it loads data, moves a slot or ends the node.
+pub fn is_order(args: &Args<'_>) -> bool {
+    find(args)
+        .is_some_and(|sub| matches!((sub.name, args.len()), ("RELOAD" | "LOADAOF" | "RESTART", _) | ("SLOT-CORE", 4)))
 }
 
-/// Whether a slot is to change its core, which the runtime answers late.
-pub fn relocates(args: &Args<'_>) -> bool {
-    args.len() == 4 && find(args).is_some_and(|sub| sub.name == "SLOT-CORE")
+/// DEBUG RESTART [milliseconds]: no reply but the end of the connection. A negative delay is none.
+fn restart(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
+    let delay_ms = args.get(2).map_or(Ok(0), integer)?;
+    if cx.caller.must_not_wait {
+        return Err(CommandError::text_static("ERR the node cannot restart within a transaction"));
+    }
+    let restart_after = Some(Duration::from_millis(u64::try_from(delay_ms).unwrap_or(0)));
+    cx.core.effects.push(Effect::Shutdown(ShutdownOptions { now: true, restart_after, ..ShutdownOptions::default() }));
+    Ok(())
 }
 
 fn reload(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {

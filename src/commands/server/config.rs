@@ -7,7 +7,7 @@ use crate::acl::DEFAULT_USER;
 use crate::config::{Change, Config, Requester, SetError};
 use crate::engine::accounts;
 use crate::engine::context::Context;
-use crate::engine::core::{Effect, StateUpdate};
+use crate::engine::core::{Core, Effect, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::host::Host;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Part, Run};
@@ -217,19 +217,19 @@ fn reason(error: &std::io::Error) -> String {
 
 /// CONFIG REWRITE.
 fn rewrite(cx: &mut Context<'_>, _: &Args<'_>) -> CommandResult {
-    rewrite_file(cx)?;
+    rewrite_file(cx.core)?;
     cx.reply.ok();
     Ok(())
 }
 
 /// Writes the settings in effect to the file that the node was started with.
-pub fn rewrite_file(cx: &mut Context<'_>) -> Result<(), CommandError> {
-    let path = cx.core.facts.config_file.clone();
+pub fn rewrite_file(core: &mut Core) -> Result<(), CommandError> {
+    let path = core.facts.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::text_static("ERR The server is running without a config file"));
     }
-    let users = cx.core.accounts.users();
-    let node = cx.core.node();
+    let users = core.accounts.users();
+    let node = core.node();
     let old = node.host.read_file(&path);
     let new = old.and_then(|old| node.config.rewrite(&old, &users).map_err(std::io::Error::other));
     let result = new.and_then(|new| node.host.replace_file(&path, &new));

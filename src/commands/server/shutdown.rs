@@ -1,5 +1,6 @@
 //! SHUTDOWN: ends the node.
 
+use super::config::rewrite_file;
 use crate::config;
 use crate::engine::arguments::is_word;
 use crate::engine::context::Context;
@@ -16,6 +17,9 @@ const FLAGS: Flags = Flags::ADMIN
     .and(Flags::NO_MULTI)
     .and(Flags::ALLOW_BUSY)
     .and(Flags::LATE);
+
+/// The reply to a shutdown that is refused or called off.
+pub const CANNOT_END: CommandError = CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.");
 
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -56,7 +60,8 @@ fn options(args: &Args<'_>) -> Result<Option<ShutdownOptions>, CommandError> {
 /// What SIGINT and SIGTERM ask for: `shutdown-on-sigint`, `shutdown-on-sigterm`.
 pub fn by_signal(options: config::ShutdownOptions) -> ShutdownOptions {
     let save = (options.save || options.nosave).then_some(options.save);
-    ShutdownOptions { now: options.now, force: options.force, safe: options.safe, failover: options.failover, save }
+    let config::ShutdownOptions { now, force, safe, failover, .. } = options;
+    ShutdownOptions { now, force, safe, failover, save, restart_after: None }
 }
 
 /// Whether the data would be in a file: with `appendonly yes` they are in none before the first rewrite has ended, nor would a start
@@ -105,10 +110,25 @@ fn shutdown(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     }
     tracing::info!("User requested shutdown...");
     if !may_end(cx.core, options) {
-        return Err(CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs."));
+        return Err(CANNOT_END);
     }
     cx.core.effects.push(Effect::Shutdown(options));
     Ok(())
+}
+
+/// Prepares DEBUG RESTART on core 0: writes the settings in effect to the configuration file, if there is one.
+///
+/// # Errors
+/// The node is ending already, or would lose data or settings.
+pub fn prepare_restart(core: &mut Core, options: ShutdownOptions) -> CommandResult {
+    if core.node().persistence.saving.is_shutting_down() {
+        return Err(CommandError::text_static("ERR A shutdown is in progress"));
+    }
+    tracing::info!("User requested restart...");
+    if !may_end(core, options) {
+        return Err(CANNOT_END);
+    }
+    if core.facts.config_file.is_empty() { Ok(()) } else { rewrite_file(core) }
 }
 
 #[cfg(test)]
@@ -130,7 +150,14 @@ mod tests {
         }
         assert_eq!(parse("shutdown ABORT"), Ok(None));
         assert_eq!(parse("shutdown"), Ok(Some(ShutdownOptions::default())));
-        let all = ShutdownOptions { now: true, force: true, safe: true, failover: true, save: Some(true) };
+        let all = ShutdownOptions {
+            now: true,
+            force: true,
+            safe: true,
+            failover: true,
+            save: Some(true),
+            restart_after: None,
+        };
         assert_eq!(parse("shutdown save save now FORCE safe Failover"), Ok(Some(all)));
     }
 }

@@ -32,6 +32,10 @@ struct Export {
     walked_in_output: usize,
     /// Core 0 knows that all walks have ended.
     has_told: bool,
+    /// By when the keys so far are due under `rdb-key-save-delay`, in monotonic microseconds.
+    due_us: u64,
+    /// The walk is ahead of that time, and waits for a tick.
+    is_delayed: bool,
 }
 
 /// One core's part in all jobs.
@@ -57,6 +61,8 @@ impl Exports {
             walked_in_chunks: VecDeque::new(),
             walked_in_output: 0,
             has_told: false,
+            due_us: core.clock.monotonic_us(),
+            is_delayed: false,
         });
     }
 
@@ -78,18 +84,23 @@ impl Exports {
     /// Whether a walk can go on.
     #[inline]
     pub fn has_work(&self) -> bool {
-        self.exports.iter().find(|export| export.walks()).is_some_and(|export| export.unsent_bytes < WINDOW_BYTES)
+        self.exports.iter().find(|export| export.walks()).is_some_and(Export::may_step)
+    }
+
+    /// Lets the walks go on that `rdb-key-save-delay` has held back long enough.
+    pub fn tick(&mut self, core: &Core) {
+        self.exports.iter_mut().for_each(|export| export.note_walked(core, 0));
     }
 
     /// Walks a little. Returns false if no walk can go on. The jobs walk one after the other, because the keyspace notes
     /// the changes of one slot at a time.
     pub fn step(&mut self, core: &mut Core) -> bool {
         let Some(export) = self.exports.iter_mut().find(|export| export.walks()) else { return false };
-        let has_room = export.unsent_bytes < WINDOW_BYTES;
-        if has_room {
+        let may_step = export.may_step();
+        if may_step {
             export.step(core);
         }
-        has_room
+        may_step
     }
 
     /// Returns what core 0 must be sent: the bytes for the targets, and the ends of walks. `B` is a buffer.
@@ -140,6 +151,18 @@ impl Export {
         self.walk.is_some() || !self.slots.is_empty()
     }
 
+    fn may_step(&self) -> bool {
+        self.unsent_bytes < WINDOW_BYTES && !self.is_delayed
+    }
+
+    /// Counts keys for the target. `rdb-key-save-delay` slows the walk as it slows a snapshot, for tests.
+    fn note_walked(&mut self, core: &Core, keys: u64) {
+        let delay_us = u64::try_from(core.config.rdb_key_save_delay).unwrap_or(0);
+        self.keys += keys;
+        self.due_us = self.due_us.saturating_add(keys.saturating_mul(delay_us));
+        self.is_delayed = delay_us > 0 && self.due_us > core.clock.monotonic_us();
+    }
+
     fn step(&mut self, core: &mut Core) {
         let Some(tap) = core.journal.tap_of(&self.job) else {
             self.slots.clear();
@@ -157,11 +180,12 @@ impl Export {
         let walked_bytes = tap.output.len_bytes().saturating_sub(before_bytes);
         self.unsent_bytes += walked_bytes;
         self.walked_in_output += walked_bytes;
-        self.keys += std::mem::take(&mut walk.keys);
+        let keys = std::mem::take(&mut walk.keys);
         if !goes_on {
             tap.slots.insert(walk.slot);
             self.walk = None;
             core.keyspace.note_touched_of(None);
         }
+        self.note_walked(core, keys);
     }
 }

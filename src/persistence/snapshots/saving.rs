@@ -2,6 +2,8 @@
 //!
 //! SAVE and BGSAVE do the same work, and the node serves its clients meanwhile. Only the client of SAVE waits for the file.
 
+use std::time::Duration;
+
 use crate::base::slot::SlotSet;
 use crate::config::{Config, SavePoint};
 
@@ -14,6 +16,8 @@ pub struct ShutdownOptions {
     pub failover: bool,
     /// `Some(true)` for SAVE, `Some(false)` for NOSAVE.
     pub save: Option<bool>,
+    /// DEBUG RESTART: the process starts again so long after the node has ended.
+    pub restart_after: Option<Duration>,
 }
 
 /// How long after a failure no save point makes the next attempt due.

@@ -8,6 +8,7 @@ pub mod open_files;
 pub mod pages;
 pub mod placement;
 pub mod priority;
+pub mod restart;
 pub mod supervisor;
 pub mod threads;
 

@@ -17,7 +17,7 @@ use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::{OwnedCall, ReplyTarget};
 use crate::runtime::features::aof::writer::{self, Unreleased};
 use crate::runtime::features::replies::ReplyScope;
-use crate::runtime::features::{loading, relocation, replication};
+use crate::runtime::features::{loading, relocation, replication, shutdown};
 use crate::runtime::process::allocator;
 
 /// A command whose shares this core gathers.
@@ -33,7 +33,7 @@ impl CoreServer {
     /// Begins a command of all cores on its client's core.
     pub(super) fn begin_gather(&mut self, call: &Call<'_>, sequence: u32) {
         let (spec, target) = (call.command.spec(), ReplyTarget { client: call.caller.client, sequence });
-        let is_order = spec.name == "debug" && (debug::loads_again(&call.args) || debug::relocates(&call.args));
+        let is_order = spec.name == "debug" && debug::is_order(&call.args);
         let scope = scope_of_call(&self.core, call);
         let own = self.run_share(call);
         if !self.core.monitors.is_empty() {
@@ -54,9 +54,10 @@ impl CoreServer {
         self.ask_for_shares(call, target, own, scope);
     }
 
-    /// If DEBUG has asked for a reload or a relocation, gives that order to its feature, which replies when it is done.
+    /// If DEBUG has asked for a reload, a relocation or a restart, gives that order to its feature, which replies.
     fn hand_to_feature(&mut self, target: ReplyTarget) -> bool {
-        let is_order = |effect: &mut Effect| matches!(effect, Effect::Reload(_) | Effect::Relocate { .. });
+        let is_order =
+            |effect: &mut Effect| matches!(effect, Effect::Reload(_) | Effect::Relocate { .. } | Effect::Shutdown(_));
         let Some(order) = self.core.effects.extract_if(.., is_order).next() else { return false };
         self.core.clients[target.client.index as usize].wait = WaitState::Blocked;
         self.report(target, Progress::Delayed);
@@ -65,6 +66,7 @@ impl CoreServer {
             Effect::Relocate { slot, home } => {
                 relocation::request(self, Relocation { homes: vec![(slot, home)], ..Relocation::default() }, target);
             }
+            Effect::Shutdown(options) => shutdown::request_restart(self, target, options),
             _ => unreachable!("only orders were extracted"),
         }
         true

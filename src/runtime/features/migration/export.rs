@@ -231,7 +231,7 @@ fn poll_connections(host: &mut impl Host) -> bool {
         host.core_mut().node().migrations.note_queued(&job, queued_bytes as u64);
         worked |= !sent.is_empty();
         sent.into_iter().for_each(|(core, _)| MigrationDriver::send(host, core, Said::Sent(job)));
-        let is_ready = job_state == State::WaitingToPause;
+        let is_ready = job_state == State::WaitingToPause && !host.core_mut().node().migrations.stalls.before_pause;
         if is_ready {
             step(host, job, Event::Queued { bytes: queued_bytes as u64 });
         }

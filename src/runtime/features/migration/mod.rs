@@ -124,6 +124,8 @@ impl Feature for MigrationDriver {
 
     fn tick(host: &mut impl Host) {
         import::report_data(host);
+        let (core, own) = host.split::<Self>();
+        own.exporting.exports.tick(core);
     }
 
     #[inline]

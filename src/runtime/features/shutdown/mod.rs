@@ -1,4 +1,5 @@
-//! The end of the node, by SHUTDOWN or a signal (core 0). It only calls the other features in turn, so it has no machine.
+//! The end of the node, by SHUTDOWN, DEBUG RESTART or a signal (core 0). It only calls the other features in turn, so it has
+//! no machine.
 //!
 //! ```text
 //! `may_end`   the node's data would not be lost with it (`commands::server::shutdown`)
@@ -19,11 +20,10 @@ mod last_offset;
 use super::aof::manager;
 use super::replies::error_reply;
 use super::snapshots::Waiting;
-use super::{Feature, Host, bus, loading, replication, snapshots};
+use super::{Driver, Feature, Host, bus, loading, replication, snapshots};
 use crate::base::core_id::CoreId;
 use crate::commands::server::shutdown;
 use crate::engine::core::Effect;
-use crate::engine::error::CommandError;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::replication::state::{Hold, HoldStage};
@@ -41,6 +41,8 @@ pub enum ShutdownMessage {
     /// The receiver sends `JournalWritten` with this replication offset when its append-only file has its journal.
     WriteJournal(u64),
     JournalWritten(u64),
+    /// A client has sent DEBUG RESTART. It gets a reply only if the node does not end.
+    Restart(ReplyTarget, ShutdownOptions),
 }
 
 /// One core's state. All but the first two fields are core 0's.
@@ -88,6 +90,10 @@ impl Feature for ShutdownDriver {
     fn receive(host: &mut impl Host, _: CoreId, message: ShutdownMessage) {
         match message {
             ShutdownMessage::CountRedirects => handover::report_redirects(host),
+            ShutdownMessage::Restart(client, options) => match shutdown::prepare_restart(host.core_mut(), options) {
+                Ok(()) => begin(host, options, Some((client, Box::new(ReplyBuffer::new())))),
+                Err(error) => host.answer(client, error_reply(&error)),
+            },
             ShutdownMessage::Redirected => state_mut(host).has_redirected = true,
             ShutdownMessage::WriteJournal(offset) => state_mut(host).offset_to_write = Some(offset),
             ShutdownMessage::JournalWritten(offset) => {
@@ -214,6 +220,11 @@ pub fn hold_reply(host: &mut impl Host, target: ReplyTarget, reply: Box<ReplyBuf
     None
 }
 
+/// Passes DEBUG RESTART of a client of any core to core 0.
+pub fn request_restart(host: &mut impl Host, client: ReplyTarget, options: ShutdownOptions) {
+    ShutdownDriver::send(host, CoreId::FIRST, ShutdownMessage::Restart(client, options));
+}
+
 /// Ends the node, once its replicas and its files have the data.
 pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Waiting>) {
     if options.save == Some(false) && host.core().is_any_script_half_done() {
@@ -223,6 +234,8 @@ pub fn begin(host: &mut impl Host, options: ShutdownOptions, waiting: Option<Wai
         own.ending.iter_mut().for_each(|ending| ending.saves = false);
     }
     if let Some(ending) = &mut state_mut(host).ending {
+        // A shutdown that joins a restart ends the node for good.
+        ending.options.restart_after = ending.options.restart_after.and(options.restart_after);
         return ending.waiting.extend(waiting);
     }
     // Replies and files wait for these, and a script may have no end.
@@ -280,7 +293,7 @@ fn set_leaving(host: &mut impl Host, is_leaving: bool) {
 
 fn answer_with_error(host: &mut impl Host, waiting: Vec<Waiting>) {
     for (client, _) in waiting {
-        host.answer(client, error_reply(&CommandError::text_static("ERR Errors trying to SHUTDOWN. Check logs.")));
+        host.answer(client, error_reply(&shutdown::CANNOT_END));
     }
 }
 
@@ -472,8 +485,10 @@ fn stop_if_files_are_done(host: &mut impl Host) {
         return cancel(host);
     }
     assert!(host.core().id == CoreId::FIRST, "core 0 ends the node");
-    // It cannot be called off any more.
-    supervisor::stopping();
+    // It cannot be called off any more. systemd would kill a process that says it stops, and then runs on.
+    if options.restart_after.is_none() {
+        supervisor::stopping();
+    }
     last_offset.save(host);
     host.core_mut().node().persistence.saving.set_shutting_down(false);
     manager::release_node(host);

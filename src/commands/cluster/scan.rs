@@ -63,11 +63,18 @@ impl<'a> Options<'a> {
 /// Reads a cursor other than `0`.
 fn parse_cursor(text: &[u8], fingerprint: &[u8]) -> Result<ScanCursor, CommandError> {
     let mut parts = text.splitn(3, |byte| *byte == b'-');
-    let (Some(origin), Some(_), Some(position)) = (parts.next(), parts.next(), parts.next().and_then(parse_u64)) else {
+    let (Some(origin), Some(_), Some(position)) = (parts.next(), parts.next(), parts.next().and_then(parse_position))
+    else {
         return Err(CommandError::text_static("ERR Invalid cursor"));
     };
     let (slot, cursor) = (key_slot(text), ScanCursor::new(position));
     Ok(if origin == fingerprint && cursor.slot_index() == slot.index() { cursor } else { ScanCursor::before(slot) })
+}
+
+/// Decimal digits, which may begin with zeros.
+fn parse_position(digits: &[u8]) -> Option<u64> {
+    let zeros_count = digits.iter().take(digits.len().saturating_sub(1)).take_while(|digit| **digit == b'0').count();
+    parse_u64(&digits[zeros_count..])
 }
 
 fn format_cursor(cursor: Option<ScanCursor>, fingerprint: &[u8]) -> Vec<u8> {
@@ -134,7 +141,9 @@ fn scan(
         }
         let slot = Slot::checked(i64::from(cursor.slot().get()) + 1)?;
         cursor = ScanCursor::before(slot);
-        if left == 0 || core.owners.owner(slot) != core.id || !core.cluster.is_of_own_shard(slot) {
+        // An empty slot costs nothing here, and would cost the client a call.
+        let is_full = left == 0 && core.keyspace.slot_len(cx.db(), slot) > 0;
+        if is_full || core.owners.owner(slot) != core.id || !core.cluster.is_of_own_shard(slot) {
             return Some(cursor);
         }
     }

@@ -1,5 +1,6 @@
 //! Slots that move while nodes fail.
 
+mod exclusion;
 mod ownership;
 
 use std::thread::sleep;

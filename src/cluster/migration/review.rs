@@ -1,6 +1,6 @@
 //! What a change in the cluster means for the jobs: their slots may have another owner, or this node another role.
 
-use super::{End, Event, Job, Jobs, Owner};
+use super::{End, Event, Job, Jobs, Owner, State};
 use crate::base::hex::HexId;
 use crate::cluster::state::ClusterState;
 
@@ -16,10 +16,20 @@ impl Jobs {
                 Some(Event::Owned(Owner::Target))
             }
             (false, true) => Some(Event::Demoted),
+            // It would never be granted the slots, and writes would be held in vain.
+            (false, false)
+                if job.end == End::Export && job.state != State::FailoverGranted && !is_target_known(state, job) =>
+            {
+                Some(Event::Broken("The target was forgotten".to_owned()))
+            }
             (false, false) => Some(Event::Owned(owner(state, job))),
         };
         self.iter().filter(|job| !job.state.is_over()).filter_map(|job| Some((job.name, event(job)?))).collect()
     }
+}
+
+fn is_target_known(state: &ClusterState, job: &Job) -> bool {
+    job.target.is_some_and(|target| state.find(&target).is_some())
 }
 
 /// Who owns the slots of a job.

@@ -1,12 +1,12 @@
 //! CLUSTER's commands about nodes: who is a member, who copies whom, who takes over.
 
-use super::slots;
 use super::{ADMIN, ROW, membership, order, unknown_or_wrong};
+use super::{migration, slots};
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::cluster::describe;
 use crate::cluster::machine::{FailoverKind, FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal};
-use crate::cluster::node::NodeIndex;
+use crate::cluster::node::{NodeFlags, NodeIndex};
 use crate::cluster::settings::BUS_PORT_OFFSET;
 use crate::commands::replication::upstream;
 use crate::config::Primary;
@@ -140,8 +140,12 @@ fn meet(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// CLUSTER FORGET node-id.
 fn forget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    membership(cx)?;
     let id = id_of(&args[2]);
+    let state = membership(cx)?.state();
+    // To forget a target that has died is a way to end the job.
+    if state.find(&id).is_some_and(|index| !state.node(index).flags.has_any(NodeFlags::PFAIL.and(NodeFlags::FAIL))) {
+        migration::refuse_beside(cx.core.node().migrations.granted_to(&id))?;
+    }
     order(cx, |machine, now| machine.forget(now, &id))?.map_err(|refusal| match refusal {
         ForgetRefusal::Unknown => unknown_node(&args[2]),
         ForgetRefusal::Myself => refused("ERR I tried hard but I can't forget myself..."),

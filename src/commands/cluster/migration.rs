@@ -98,6 +98,15 @@ fn check_node(state: &ClusterState) -> CommandResult {
     Ok(())
 }
 
+/// Refuses an order if a job is in its way (`cluster::migration::exclusion`). The texts are Valkey's.
+pub(super) fn refuse_beside(job: Option<&Job>) -> CommandResult {
+    match job.map(|job| job.end) {
+        None => Ok(()),
+        Some(End::Import) => Err(refused("ERR Slot import in progress.")),
+        Some(End::Export) => Err(refused("ERR Slot export in progress.")),
+    }
+}
+
 /// Slot ranges behind SLOTSRANGE, all of one node.
 struct Ranges {
     list: Vec<(Slot, Slot)>,

@@ -1,10 +1,12 @@
 //! CLUSTER's commands about slots: who has them, what is in them.
 
 use super::members::id_of;
+use super::migration::refuse_beside;
 use super::{membership, needs_cluster};
 use crate::base::number::parse_i64;
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::machine::{SetSlot, SetSlotRefusal};
+use crate::cluster::migration::Job;
 use crate::cluster::state::{SlotOrder, SlotRefusal};
 use crate::engine::arguments::is_word;
 use crate::engine::blocking::Timeout;
@@ -67,6 +69,7 @@ fn by_ranges(cx: &mut Context<'_>, args: &Args<'_>, order: SlotOrder) -> Command
 }
 
 fn carry_out(cx: &mut Context<'_>, order: SlotOrder, picked: &SlotSet) -> CommandResult {
+    refuse_beside(cx.core.node().migrations.moving_any_of(picked))?;
     super::order(cx, |machine, _| machine.order_slots(order, picked))?;
     cx.reply.ok();
     Ok(())
@@ -123,6 +126,8 @@ pub fn flush_slots(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     if total(parts) != 0 {
         return Err(CommandError::text_static("ERR DB must be empty to perform CLUSTER FLUSHSLOTS."));
     }
+    let own = membership(cx)?.state().myself().slots().cloned().unwrap_or_default();
+    refuse_beside(cx.core.node().migrations.moving_any_of(&own))?;
     super::order(cx, |machine, _| machine.release_own_slots())?;
     cx.reply.ok();
     Ok(())
@@ -132,7 +137,7 @@ pub fn flush_slots(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
 /// none makes a key behind its count. In Redis nothing comes between.
 pub fn close_slot(core: &mut Core, args: &Args<'_>) {
     let Some((slot, SetSlot::Node(target))) = set_slot_of(args) else { return };
-    if !core.cluster.is_settled_here(slot) {
+    if !core.cluster.is_settled_here(slot) || job_in_the_way(core, slot, SetSlot::Node(target)).is_some() {
         return;
     }
     let clock = core.clock;
@@ -165,6 +170,12 @@ pub fn open_slot(core: &mut Core, args: &Args<'_>) {
 /// The owner's number of keys in the slot that the first argument names, in all databases. Those that have expired go first: whoever moves keys is not shown
 /// them.
 pub fn count_keys_of_slot(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    // `close_slot` has left such a slot open to writes. The count would be wrong if the job ended before the merge.
+    if let Some((slot, form)) =
+        set_slot_of(args).filter(|_| cx.core.node.is_some() && !cx.core.replication.role.is_replica())
+    {
+        refuse_beside(job_in_the_way(cx.core, slot, form))?;
+    }
     let slot = parse_i64(&args[2]).and_then(Slot::checked);
     let own = slot.filter(|slot| cx.core.owners.owner(*slot) == cx.core.id);
     let Some(slot) = own else { return Ok(Part::new(0_u64)) };
@@ -194,6 +205,7 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     }
     let slot = slot(&args[2])?;
     let form = form_of(args)?;
+    refuse_beside(job_in_the_way(cx.core, slot, form))?;
     let has_keys = total(parts) != 0;
     let outcome = super::order_soon(cx, |machine, now| machine.set_slot(now, slot, form, has_keys))?;
     outcome.map_err(|refusal| set_slot_refusal(refusal, args))?;
@@ -204,6 +216,12 @@ fn set_slot_closed(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> C
     cx.core.effects.push(Effect::Migration(Order::SlotSet { slot, is_importing }));
     cx.reply.ok();
     Ok(())
+}
+
+/// The migration of whole slots that must end before this SETSLOT is carried out.
+fn job_in_the_way(core: &mut Core, slot: Slot, form: SetSlot) -> Option<&Job> {
+    let (jobs, opens) = (&core.node().migrations, matches!(form, SetSlot::Migrating(_) | SetSlot::Importing(_)));
+    jobs.moving_any_of(&[slot].into_iter().collect()).or_else(|| jobs.excluding_key_moves().filter(|_| opens))
 }
 
 /// The action of CLUSTER SETSLOT. TIMEOUT limits Valkey's wait for its replicas. This node does not wait for them, so it

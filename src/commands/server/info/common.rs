@@ -21,6 +21,8 @@ pub struct CommonFigures {
     pub shard_channels_count: usize,
     pub tracking_prefixes_count: usize,
     pub pause: Pause,
+    /// Writes to some slots wait for a migration.
+    pub holds_slots: bool,
     pub layout: Layout,
     pub active_cores_reason: &'static str,
     /// The certificates in use, each with its purpose: `server`, `client` or `ca`.
@@ -45,6 +47,7 @@ impl CommonFigures {
             shard_channels_count: core.subscriptions.names(Kind::Shard).len(),
             tracking_prefixes_count: core.tracking.prefixes_count(),
             pause: core.pause,
+            holds_slots: core.migration.held.is_some(),
             layout: core.layout(),
             active_cores_reason: core.active_cores_reason,
             certificates: certificates.collect(),

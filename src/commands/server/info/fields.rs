@@ -550,6 +550,7 @@ fn paused_reason(f: &Figures<'_>) -> &'static str {
     match f.common.pause.holds_all_writes() {
         true if f.replication.leaves_in_ms.is_some() => "shutdown_in_progress",
         true => "failover_in_progress",
+        false if f.common.holds_slots => "slot_migration_in_progress",
         false if f.common.pause.client_pause_left_ms(f.clock.unix()).is_some() => "client_pause",
         false => "none",
     }
@@ -559,6 +560,7 @@ fn paused_actions(f: &Figures<'_>) -> &'static str {
     match [false, true].map(|writes| f.common.pause.holds_late(writes, f.clock.unix())) {
         [true, _] => "all",
         [false, true] => "write",
+        [false, false] if f.common.holds_slots => "write",
         [false, false] => "none",
     }
 }

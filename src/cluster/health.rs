@@ -102,12 +102,12 @@ impl ClusterState {
 
     /// This process has started, with what nodes.conf has.
     pub(super) fn begin(&mut self, now_ms: u64) {
-        if self.myself().slots_count > 0 && self.nodes.len() > 1 {
+        if self.leads_data() && self.nodes.len() > 1 {
             self.outlook.returned = Some(Return::Coming);
         }
         // Whoever has never answered this node was no member together with it.
         let has_met = |node: &ClusterNode| !node.is_myself() && node.slots_count > 0 && node.pong_received.0 != 0;
-        if self.myself().slots_count > 0 && self.nodes.iter().any(has_met) {
+        if self.leads_data() && self.nodes.iter().any(has_met) {
             self.outlook.doubted_ms = Some(now_ms);
         }
     }
@@ -152,7 +152,7 @@ impl ClusterState {
         self.outlook.size = size;
         if reachable < size / 2 + 1 {
             health = Health::Fail;
-            if self.myself().slots_count > 0 && !self.has_just_returned(now_ms) {
+            if self.leads_data() && !self.has_just_returned(now_ms) {
                 self.outlook.cut_off_ms = Some(now_ms);
             }
         } else {

@@ -7,6 +7,7 @@ use std::fmt;
 use super::announced::{Announced, ClientKind};
 use super::core_ports::CorePorts;
 use super::machine::{LinkId, Now};
+use super::message::Header;
 use super::standing::{Lifecycle, Standing};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
@@ -182,6 +183,18 @@ pub struct ClusterNode {
     pub contact: Contact,
 }
 
+/// Whether another member knows this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Acquaintance {
+    /// It has shown that it does, or it comes from nodes.conf.
+    #[default]
+    Mutual,
+    /// This node knows it from gossip, and it has not shown that yet.
+    Heard,
+    /// This node has met it, and it has not shown that since this monotonic time in milliseconds.
+    Met { since_ms: u64 },
+}
+
 /// What this node has of another besides what is kept in nodes.conf: links, and when it was last heard. Moments are monotonic
 /// milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -221,6 +234,7 @@ pub struct Contact {
     pub gossiped_in: u64,
     /// When it was let in by order: what others were told before, to forget it, does not count.
     pub let_in_ms: Option<u64>,
+    pub acquaintance: Acquaintance,
     /// What its last packet said of its start and its end.
     pub lifecycle: Lifecycle,
     /// Its last ping or pong said that this node has the flag FAIL there.
@@ -242,6 +256,12 @@ impl Contact {
     /// Whether its pings use Valkey's numbers for extensions. Redis 8 gives the same numbers another meaning.
     pub(super) fn has_valkey_extensions(&self) -> bool {
         self.is_kin || self.is_valkey
+    }
+
+    /// Notes which kind of server a packet comes from.
+    pub(super) fn note_server(&mut self, header: &Header) {
+        (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
+        self.takes_extensions |= self.has_valkey_extensions();
     }
 
     /// This process stood still and has not looked: what the node owes it, it owes from now on.
@@ -286,6 +306,11 @@ impl ClusterNode {
         Some(port(is_tls)).filter(|port| *port != 0).unwrap_or_else(|| port(!is_tls))
     }
 
+    /// False if another node has answered at this node's address, and its new one is not known.
+    pub fn has_address(&self) -> bool {
+        !self.flags.has(NodeFlags::NO_ADDRESS)
+    }
+
     pub fn slots_count(&self) -> usize {
         self.slots_count
     }
@@ -301,6 +326,14 @@ impl ClusterNode {
         if self.contact.ping_sent_ms.is_none() {
             self.contact.ping_sent_ms = Some(now.ms);
             self.ping_sent = now.unix;
+        }
+    }
+
+    /// A link to this node is up, or has failed. In a handshake, every link begins with MEET. For a member only one does,
+    /// because a stranger may have its address later.
+    pub(super) fn end_greeting(&mut self) {
+        if !self.is_in_handshake() {
+            self.flags = self.flags.without(NodeFlags::MEET);
         }
     }
 

@@ -240,13 +240,14 @@ fn zone(node: &ClusterNode) -> Option<(&'static str, &str)> {
 
 fn shards(shown: &Shown<'_>, version: RespVersion) -> Template {
     let state = shown.state;
-    let mut shards: BTreeMap<HexId, Vec<NodeIndex>> = BTreeMap::new();
+    let mut by_id: BTreeMap<HexId, Vec<NodeIndex>> = BTreeMap::new();
     for index in state.indexes().filter(|index| !state.node(*index).is_in_handshake()) {
-        shards.entry(state.node(index).shard).or_default().push(index);
+        by_id.entry(state.node(index).shard).or_default().push(index);
     }
+    let shards: Vec<Vec<NodeIndex>> = by_id.values().flat_map(|members| split_by_owner(state, members)).collect();
     let mut buffer = ReplyBuffer::new();
     let mut holes = Vec::new();
-    let shards: Vec<_> = shards.values().flat_map(|members| by_ports(shown, members)).collect();
+    let shards: Vec<_> = shards.iter().flat_map(|members| by_ports(shown, members)).collect();
     Reply::new(&mut buffer, version).array(shards.len());
     for (members, ports, ranges) in shards {
         let mut reply = Reply::new(&mut buffer, version);
@@ -265,6 +266,20 @@ fn shards(shown: &Shown<'_>, version: RespVersion) -> Template {
     Template { bytes: buffer.to_vec(), holes }
 }
 
+/// The nodes with one shard id, as one list for each of them that has slots. Usually that is one list. But while two
+/// primaries share an id, a client must still see which of them has which slots.
+fn split_by_owner(state: &ClusterState, members: &[NodeIndex]) -> Vec<Vec<NodeIndex>> {
+    let mut owners: Vec<NodeIndex> =
+        members.iter().copied().filter(|index| state.node(*index).slots_count() > 0).collect();
+    owners.compact_sort_by_key(|owner| state.node(*owner).id);
+    let mut lists = vec![Vec::new(); owners.len().max(1)];
+    for member in members {
+        let place = owners.iter().position(|owner| state.leader_of(*member) == Some(*owner));
+        lists[place.unwrap_or(0)].push(*member);
+    }
+    lists
+}
+
 /// The nodes of a shard with the ports at which they are reached, and the slots for which that holds.
 type ShardPart<'m> = (&'m [NodeIndex], Vec<u16>, Vec<(Slot, Slot)>);
 
@@ -272,8 +287,7 @@ type ShardPart<'m> = (&'m [NodeIndex], Vec<u16>, Vec<(Slot, Slot)>);
 fn by_ports<'m>(shown: &Shown<'_>, members: &'m [NodeIndex]) -> Vec<ShardPart<'m>> {
     let state = shown.state;
     let nodes: Vec<&ClusterNode> = members.iter().map(|index| state.node(*index)).collect();
-    let leader = members.first().and_then(|first| state.leader_of(*first));
-    let slots = leader.and_then(|leader| state.node(leader).slots());
+    let slots = nodes.iter().find_map(|node| node.slots());
     let mut pieces: BTreeMap<Vec<u16>, Vec<(Slot, Slot)>> = BTreeMap::new();
     for (first, last) in slots.into_iter().flat_map(SlotSet::ranges) {
         for part in parts(shown, &nodes, first, last) {

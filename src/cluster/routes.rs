@@ -50,7 +50,7 @@ impl ClusterState {
             let node = self.node(index);
             let ports = [false, true].map(|is_tls| self.port_for(node, slot, is_tls));
             *known.entry((index, ports)).or_insert_with(|| {
-                let entry = view.add_node(address(node, ports));
+                let entry = view.add_node(if node.has_address() { address(node, ports) } else { Address::UNKNOWN });
                 if Some(index) == primary {
                     view.add_primary(entry);
                 }
@@ -169,6 +169,16 @@ mod tests {
         let announced = &mut state.nodes[1].announced;
         (announced.ipv6, announced.port, announced.tls_port) = ("::9".into(), 1, 2);
         check(&state, ["192.0.2.9:1", "192.0.2.9:2", "::9:1", "::9:2"]);
+    }
+
+    #[test]
+    fn no_client_is_sent_to_a_node_without_an_address() {
+        let mut state = state();
+        state.add(ClusterNode::new(HexId::ZEROS, HexId::ZEROS, NodeFlags::PRIMARY.and(NodeFlags::NO_ADDRESS)));
+        state.set_owner(Slot::new(1), Some(NodeIndex(1)));
+        let view = state.view();
+        let Serving::Elsewhere { address, .. } = view.serving(Slot::new(1)) else { panic!("the slot has an owner") };
+        assert_eq!(ClientKind::ALL.map(|client| address.for_client(client)), [None, None, None, None]);
     }
 
     #[test]

@@ -229,6 +229,11 @@ impl ClusterState {
         !self.importing_from.is_empty()
     }
 
+    /// Whether this node is a primary that clients can write to: it has slots, or imports one key by key.
+    pub fn leads_data(&self) -> bool {
+        self.myself().is_primary() && (self.myself().slots_count > 0 || self.has_importing())
+    }
+
     /// Whether any slot leaves this node key by key.
     pub fn has_migrating(&self) -> bool {
         !self.migrating_to.is_empty()

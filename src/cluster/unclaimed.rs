@@ -16,7 +16,11 @@ pub(super) struct Unclaimed(BTreeMap<Slot, Epoch>);
 impl Unclaimed {
     /// The owner claims these no more. Where that was known before, nothing changes.
     pub(super) fn leave_out(&mut self, slots: &SlotSet, granted_in: Epoch) {
-        slots.iter().for_each(|slot| _ = self.0.entry(slot).or_insert(granted_in));
+        slots.iter().for_each(|slot| self.leave_out_one(slot, granted_in));
+    }
+
+    pub(super) fn leave_out_one(&mut self, slot: Slot, granted_in: Epoch) {
+        self.0.entry(slot).or_insert(granted_in);
     }
 
     /// The owner claims the slot again, or another node has it.

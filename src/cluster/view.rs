@@ -77,8 +77,12 @@ impl SlotOwners {
 pub struct Address(pub [String; ClientKind::ALL.len()]);
 
 impl Address {
-    pub fn for_client(&self, client: ClientKind) -> String {
-        self.0[client.index()].clone()
+    /// The address of a node that is not known to be anywhere.
+    pub const UNKNOWN: Address = Address([const { String::new() }; ClientKind::ALL.len()]);
+
+    /// `None` if the address is not known.
+    pub fn for_client(&self, client: ClientKind) -> Option<String> {
+        Some(&self.0[client.index()]).filter(|address| !address.is_empty()).cloned()
     }
 }
 

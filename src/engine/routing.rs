@@ -159,7 +159,8 @@ fn judge_owner(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<(), Co
         Serving::Here => Ok(()),
         Serving::Elsewhere { is_primary: true, .. } if standing.reads_replica(core) => Ok(()),
         Serving::Elsewhere { address, .. } => {
-            Err(CommandError::Moved { slot: slot.get(), address: address.for_client(standing.kind) })
+            let address = address.for_client(standing.kind).ok_or(CommandError::ClusterDownUnbound)?;
+            Err(CommandError::Moved { slot: slot.get(), address })
         }
         Serving::Nobody => Err(CommandError::ClusterDownUnbound),
     }
@@ -241,7 +242,8 @@ fn judge_keys(core: &Core, slot: Slot, standing: Standing, seen: &KeysSeen) -> R
         Some(_) if seen.crosses_databases => Err(UNSTABLE),
         Some(Open::MigratingTo(_)) if seen.missing > 0 && seen.existing > 0 => Err(UNSTABLE),
         Some(Open::MigratingTo(address)) if seen.missing > 0 => {
-            Err(CommandError::Ask { slot: slot.get(), address: address.for_client(standing.kind) })
+            let address = address.for_client(standing.kind).ok_or(CommandError::ClusterDownUnbound)?;
+            Err(CommandError::Ask { slot: slot.get(), address })
         }
         Some(Open::Importing) if standing.asks() && seen.has_several && seen.missing > 0 => Err(UNSTABLE),
         Some(Open::Importing) if standing.asks() => Ok(()),

@@ -76,7 +76,7 @@ impl Move {
         // All comes before writes are held; what is said meanwhile may come too late for whoever takes over.
         let is_due = |told: &mut Told| told.at_ms <= now_ms || failover.is_some();
         for Told { primary, changes, .. } in self.told.extract_if(.., is_due).collect::<Vec<_>>() {
-            self.world.step(sibling_of(primary), |machine, _| machine.apply_slot_changes(&changes));
+            self.world.step(sibling_of(primary), |machine, now| machine.apply_slot_changes(now, &changes));
         }
         if let Some((_, replica)) = failover {
             self.world.order(replica, Order::FailOver(FailoverKind::Ordered));
@@ -159,7 +159,7 @@ impl Move {
             // After a failover the old primary connects as a replica, and is sent the whole set.
             if primary >= PLAN.primaries {
                 let whole_set = SlotChanges::whole_set(open.clone());
-                self.world.step(sibling_of(primary), |machine, _| machine.apply_slot_changes(&whole_set));
+                self.world.step(sibling_of(primary), |machine, now| machine.apply_slot_changes(now, &whole_set));
             }
             assert_eq!(self.world.open_slots(sibling_of(primary)), open, "the replica of node {primary}");
         }

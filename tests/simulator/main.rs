@@ -16,6 +16,7 @@ mod data;
 mod granted;
 mod large;
 mod loss;
+mod mending;
 mod node;
 mod stale_claims;
 mod world;

@@ -18,7 +18,7 @@ pub(super) const RECLAIM_BEYOND: u64 = 16;
 pub enum ClaimRefusal {
     /// This node is a replica.
     Replica,
-    /// They are not all the source's any more.
+    /// They are not all the source's any more, or a replica of the source is about to take them over.
     NotTheSources,
     /// This node was cut off and may have been replaced, or it has started without its data and is about to be.
     CutOff,
@@ -38,6 +38,11 @@ impl Machine {
         }
         let source = self.state.find(source);
         if source.is_none() || slots.iter().any(|slot| self.state.owner(slot) != source) {
+            return Err(ClaimRefusal::NotTheSources);
+        }
+        // That replica may have won already, and would take writes beside this node.
+        let is_backed = |replica: NodeIndex| self.state.node(replica).contact.backed_until_ms > now.ms;
+        if source.is_some_and(|source| self.state.replicas_of(source).any(is_backed)) {
             return Err(ClaimRefusal::NotTheSources);
         }
         self.take_epoch(self.state.current_epoch.next());

@@ -96,7 +96,7 @@ impl Machine {
         if !self.data.are_files_judged || self.has_lost_data() {
             return;
         }
-        let history = self.own_place().filter(|_| self.votes()).map(|place| place.history);
+        let history = self.own_place().filter(|_| self.state.leads_data()).map(|place| place.history);
         if history != self.state.last_history {
             let history = history.filter(|_| self.state.replicas_of(NodeIndex::MYSELF).next().is_some());
             self.is_unsaved |= std::mem::replace(&mut self.state.last_history, history) != history;
@@ -107,7 +107,8 @@ impl Machine {
     /// it is not elected before it has synchronised. This holds for a primary too: it may have been replaced.
     pub fn note_start(&mut self, with_keys: &SlotSet) {
         let shard_slots = self.state.leader_of(NodeIndex::MYSELF).and_then(|leader| self.state.node(leader).slots());
-        self.data.is_unfit = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys));
+        let has_imported_keys = self.state.importing_from.keys().any(|slot| with_keys.contains(*slot));
+        self.data.is_unfit = !shard_slots.is_some_and(|slots| slots.overlaps(with_keys)) && !has_imported_keys;
     }
 
     /// This replica could not apply a command of its primary. It is not elected before it has synchronised again.

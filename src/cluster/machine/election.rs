@@ -22,9 +22,11 @@ use std::cmp::Ordering;
 
 use super::super::message::{Body, Header, Message};
 use super::super::node::{Epoch, NodeFlags, NodeIndex};
-use super::{Machine, Now};
+use super::handover::is_up;
+use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::leadership::{Condition, Objection};
+use crate::base::slot::SlotSet;
 use crate::base::sorting::CompactSort;
 
 /// An election lasts so many node timeouts, and as long at least; the next one begins after twice that.
@@ -96,7 +98,7 @@ impl Machine {
         self.give_last_word();
         let leader = self.state.node(primary);
         let down_since_ms = if leader.has_failed() { Some(leader.contact.failed_ms) } else { self.displaced_ms(now) };
-        if down_since_ms.is_none() && !is_ordered || no_failover || leader.slots_count() == 0 {
+        if down_since_ms.is_none() && !is_ordered || no_failover {
             self.election.said = None;
             return;
         }
@@ -217,10 +219,12 @@ impl Machine {
 
     /// How many other shards that have lost their primary ask for votes before this one. As each is served, the next has its turn.
     fn shards_ahead(&self) -> usize {
-        let Some(own) = self.state.myself().primary.map(|primary| self.state.node(primary).id) else { return 0 };
+        // Shards without slots come last.
+        let order = |primary: NodeIndex| (self.state.node(primary).slots_count() == 0, self.state.node(primary).id);
+        let Some(own) = self.state.myself().primary.map(order) else { return 0 };
         let is_ahead = |primary: &NodeIndex| {
             let node = self.state.node(*primary);
-            node.is_unreachable() && node.is_primary() && node.slots_count() > 0 && node.id < own
+            node.is_unreachable() && node.is_primary() && order(*primary) < own
         };
         let candidates = self.state.nodes().iter().filter(|node| node.is_replica() && !node.is_unreachable());
         let mut ahead: Vec<NodeIndex> = candidates.filter_map(|node| node.primary).filter(is_ahead).collect();
@@ -334,7 +338,7 @@ impl Machine {
         self.keep_copy();
         self.note_replaced(now, primary);
         let slots = self.state.node(primary).slots.clone();
-        self.set_as_primary(NodeIndex::MYSELF);
+        self.note_new_leader(now, NodeIndex::MYSELF);
         for slot in slots.iter().flat_map(|slots| slots.iter()) {
             self.inherit(slot);
             // The primary had it by then: that it was closed may not have come by the stream.
@@ -349,13 +353,15 @@ impl Machine {
     // ---- votes of this node --------------------------------------------------------------------------------------------
 
     /// A replica asks this node for its vote.
-    pub(super) fn consider_vote(&mut self, now: Now, sender: NodeIndex, header: &Header) {
+    pub(super) fn consider_vote(&mut self, now: Now, link: LinkId, sender: NodeIndex, header: &Header) {
         if !self.votes() {
             return;
         }
         if let Err(reason) = self.may_vote(now, sender, header) {
             let node = self.state.node(sender);
-            return tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.human_name);
+            tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.human_name);
+            // If its claims are out of date, its next request has the right ones.
+            return self.correct(link, sender, header);
         }
         self.keep_copy();
         self.state.last_vote_epoch = self.state.current_epoch;
@@ -401,6 +407,14 @@ impl Machine {
         };
         if !self.state.node(primary).has_failed() && !header.is_ordered {
             return Err("its master is up".to_owned());
+        }
+        let is_claimed = |slots: &SlotSet| !slots.without(&self.state.unclaimed.slots()).is_empty();
+        if header.slots.is_empty() && self.state.node(primary).slots().is_some_and(is_claimed) {
+            return Err("it does not know its master's slots".to_owned());
+        }
+        // It may not have heard that another node has replaced its primary.
+        if self.state.indexes().any(|index| is_up(self.state.node(index)) && self.has_replaced(index, primary)) {
+            return Err("its master has been replaced".to_owned());
         }
         let left_ms = self.siblings_backed_ms(now, sender, primary);
         if left_ms > 0 {

@@ -62,9 +62,9 @@ impl Machine {
         let node = self.state.node_mut(index);
         node.flags = node.flags.and(NodeFlags::PFAIL);
         tracing::debug!("*** NODE {} possibly failing", node.id);
-        let serves = node.is_primary() && node.slots_count() > 0;
+        let is_primary = node.is_primary();
         self.changed();
-        if serves && self.votes() {
+        if is_primary && self.votes() {
             self.broadcast_pong(|machine, other| {
                 let node = machine.state.node(other);
                 node.is_replica() && node.primary == Some(index)

@@ -2,7 +2,7 @@
 
 use super::super::announced::Announced;
 use super::super::message::{Extensions, Gossip, GossipNode, Header};
-use super::super::node::{ClusterNode, NodeAddress, NodeFlags, NodeIndex};
+use super::super::node::{Acquaintance, ClusterNode, Contact, NodeAddress, NodeFlags, NodeIndex};
 use super::{Ban, Machine, Now};
 use crate::base::hex::HexId;
 
@@ -24,13 +24,15 @@ const CLOCKS_DIFFER_MAX_MS: i64 = 500;
 impl Machine {
     /// What a ping to this node says besides its header.
     pub(super) fn gossip_for(&mut self, to: NodeIndex) -> Gossip {
-        let extensions = self.extensions_for(to);
+        let extensions = self.extensions_for(&self.state.node(to).contact);
         Gossip { nodes: self.gossip_nodes(Some(to)), extensions }
     }
 
-    /// The answer to somebody of whom nothing is known.
-    pub(super) fn gossip_for_stranger(&mut self) -> Gossip {
-        Gossip { nodes: self.gossip_nodes(None), extensions: self.oldest_extensions() }
+    /// The answer to a ping from a node that is not a member. That node may still have this one as a member.
+    pub(super) fn gossip_for_stranger(&mut self, header: &Header) -> Gossip {
+        let mut contact = Contact::default();
+        contact.note_server(header);
+        Gossip { nodes: self.gossip_nodes(None), extensions: self.extensions_for(&contact) }
     }
 
     /// What Redis 7.0 knows. Valkey sends no extensions before it hears that they are known, so that is always said.
@@ -54,8 +56,10 @@ impl Machine {
             let is_passed_over = index == NodeIndex::MYSELF
                 || Some(index) == to
                 || node.contact.gossiped_in == self.pings
-                || node.flags.has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE).and(NodeFlags::NO_ADDRESS))
-                || node.contact.link.is_none() && node.slots_count() == 0;
+                || node.flags.has_any(NodeFlags::PFAIL.and(NodeFlags::HANDSHAKE))
+                // A node that has missed the FAIL message needs the reports, also of a node without an address.
+                || !node.has_address() && !node.has_failed()
+                || node.has_address() && node.contact.link.is_none() && node.slots_count() == 0;
             if !is_passed_over {
                 node.contact.gossiped_in = self.pings;
                 named.push(index);
@@ -92,9 +96,8 @@ impl Machine {
     }
 
     /// What a peer of an older version does not know it logs for each packet, so it is not sent that.
-    fn extensions_for(&self, to: NodeIndex) -> Extensions {
+    fn extensions_for(&self, contact: &Contact) -> Extensions {
         let myself = self.state.myself();
-        let contact = &self.state.node(to).contact;
         if !contact.takes_extensions {
             return self.oldest_extensions();
         }
@@ -143,7 +146,7 @@ impl Machine {
                 node.contact.pong_ms = node.contact.pong_ms.max(now.ms.saturating_sub(ago_ms.max(0) as u64));
             }
         }
-        if !node.is_unreachable() || is_bad || told.flags.has(NodeFlags::NO_ADDRESS) {
+        if !node.is_unreachable() && node.has_address() || is_bad || told.flags.has(NodeFlags::NO_ADDRESS) {
             return;
         }
         let (address, node) = (self.address_told(told), self.state.node(index));
@@ -170,6 +173,7 @@ impl Machine {
         let mut node = ClusterNode::new(told.id, HexId::random(&mut self.random), role);
         node.address = self.address_told(told);
         node.contact.begin(now.ms);
+        node.contact.acquaintance = Acquaintance::Heard;
         if self.state.add(node).is_some() {
             self.changed();
         }
@@ -193,13 +197,9 @@ impl Machine {
         NodeAddress { ip: ip.to_owned(), port, tls_port, bus_port: header.bus_port }
     }
 
-    /// What the sender says of itself beyond the header, and whom it was told to forget.
-    pub(super) fn hear_extensions(&mut self, now: Now, sender: NodeIndex, extensions: &Extensions) {
-        // A replica that has just come may not have heard yet in which shard its primary is, and made one up.
-        let leader = self.state.leader_of(sender).filter(|leader| *leader != sender);
-        let shard = leader.map(|leader| self.state.node(leader).shard).or(extensions.shard);
+    /// Takes over what the sender says of itself beyond the header.
+    pub(super) fn hear_extensions(&mut self, sender: NodeIndex, extensions: &Extensions) {
         let node = self.state.node_mut(sender);
-        let took_extensions = node.contact.takes_extensions;
         node.contact.takes_extensions = node.contact.has_valkey_extensions() || extensions.shard.is_some();
         let is_new = node.hostname != extensions.hostname || node.human_name != extensions.human_name;
         if is_new {
@@ -216,14 +216,10 @@ impl Machine {
             self.is_unpublished = true;
         }
         self.note_announced(sender, extensions);
-        // Otherwise its clients would get this node's own address until the next ping is due.
-        let is_untold = !took_extensions && self.state.node(sender).contact.has_valkey_extensions();
-        if is_untold && self.state.myself().announced != Announced::default() {
-            self.ping(now, sender);
-        }
-        if let Some(shard) = shard {
-            self.set_shard(sender, shard);
-        }
+    }
+
+    /// Forgets the nodes that the sender was told to forget. This changes the indexes of other nodes.
+    pub(super) fn hear_bans(&mut self, now: Now, extensions: &Extensions) {
         let ban_ms = self.state.settings.ban_ms;
         for (id, seconds) in &extensions.forgotten {
             let Some(index) = self.state.find(id) else { continue };
@@ -252,16 +248,5 @@ impl Machine {
             node.announced.clone_from(announced);
             self.changed();
         }
-    }
-
-    /// Says in which shard a node is. A primary's replicas are where it is.
-    pub(super) fn set_shard(&mut self, index: NodeIndex, shard: HexId) {
-        if self.state.node(index).shard == shard {
-            return;
-        }
-        self.state.node_mut(index).shard = shard;
-        let replicas: Vec<_> = self.state.replicas_of(index).collect();
-        replicas.into_iter().for_each(|replica| self.state.node_mut(replica).shard = shard);
-        self.changed();
     }
 }

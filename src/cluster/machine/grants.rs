@@ -85,7 +85,7 @@ impl Machine {
         let is_unclaimed = self.state.unclaimed.contains(slot);
         self.give_to(slot, NodeIndex::MYSELF);
         if is_unclaimed {
-            self.state.unclaimed.leave_out(&[slot].into_iter().collect(), Epoch(0));
+            self.state.unclaimed.leave_out_one(slot, Epoch(0));
             self.state.uncertain.insert(slot);
         }
     }

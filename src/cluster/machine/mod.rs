@@ -7,7 +7,7 @@
 //! ```text
 //! packet        bus link -> message::decode -> received -> the sender's header (epochs, role, slots, offset)
 //!               -> gossip -> settle
-//! every 100 ms  tick -> links, pings, suspicions -> elections, replica migration -> settle
+//! every 100 ms  tick -> meetings, links, pings, suspicions -> replica migration, abandoned slots -> settle
 //! command       meet, forget, replicate, fail_over, ... (`orders`) -> settle
 //! settle        continues elections, judges the cluster's health, checks which primary this node must follow
 //!               -> actions, and whether nodes.conf must be saved first
@@ -20,14 +20,17 @@
 //! Times are monotonic milliseconds, so that no node seems to fail when the system clock jumps. Unix time is only shown
 //! and gossiped.
 
+mod abandoned;
 mod claims;
 mod data;
 mod election;
 mod failure;
+mod faults;
 mod gossip;
 mod grants;
 mod handover;
 mod manual_failover;
+mod meetings;
 mod open_slots;
 mod orders;
 mod packets;
@@ -35,16 +38,20 @@ mod peers;
 mod presence;
 mod recovery;
 mod replica_migration;
+mod roles;
 mod settle;
+mod shards;
 mod slots;
 mod taken;
 
 pub use claims::ClaimRefusal;
 pub use data::{DataFacts, UpstreamFacts};
+pub use faults::{BusFaults, PacketFilter};
 pub use grants::Grant;
 pub use handover::Heir;
 pub use manual_failover::FailoverKind;
-pub use orders::{FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
+pub use meetings::MeetRefusal;
+pub use orders::{FailoverRefusal, ForgetRefusal, ReplicateRefusal, SetSlot, SetSlotRefusal};
 pub use peers::standstill_ms;
 
 #[cfg(test)]
@@ -64,6 +71,7 @@ use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::{Slot, SlotSet};
+use abandoned::Abandoned;
 use data::OwnData;
 use election::Election;
 use handover::Handover;
@@ -103,6 +111,8 @@ pub struct Link {
     pub node: Option<NodeIndex>,
     /// The id that the other end gave when it was not a member.
     stranger: Option<HexId>,
+    /// How many packets have arrived, at most 255.
+    packets_count: u8,
     /// Whether the other end has opened the connection.
     pub is_inbound: bool,
     /// Whether it is possible to write to the connection.
@@ -220,8 +230,7 @@ pub struct Machine {
     /// Random, so that the nodes of a cluster ping different nodes first.
     ping_phase: u64,
     stats: BusStats,
-    /// Packets of this kind are ignored. For tests only.
-    ignored_kind: Option<u16>,
+    faults: BusFaults,
     /// The primary that the runtime was told to follow. `None` on a primary.
     following: Option<Following>,
     /// Whether this node has handed over to its present primary.
@@ -238,6 +247,9 @@ pub struct Machine {
     uncertain_since_ms: Option<u64>,
     /// Slots that have come to this node recently, by CLUSTER SETSLOT or in an election.
     taken: TakenSlots,
+    abandoned: Abandoned,
+    /// Since when another primary serves slots under this primary's shard id.
+    shares_shard_since_ms: Option<u64>,
     /// Slots that this node has lost in this step, and may still have keys of.
     lost_slots: Option<Box<SlotSet>>,
     /// Slots of this replica's primary that move key by key to or from nodes which this node does not know yet.
@@ -262,6 +274,7 @@ struct Copy {
     state: ClusterState,
     following: Option<Following>,
     reported: Reported,
+    manual: Option<ManualFailover>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -296,7 +309,7 @@ impl Machine {
             pings: first_ping,
             ping_phase: first_ping,
             stats: BusStats::default(),
-            ignored_kind: None,
+            faults: BusFaults::default(),
             following: None,
             has_handed_over: false,
             holds_writes: false,
@@ -306,6 +319,8 @@ impl Machine {
             grants: Vec::new(),
             uncertain_since_ms: None,
             taken: TakenSlots::default(),
+            abandoned: Abandoned::default(),
+            shares_shard_since_ms: None,
             lost_slots: None,
             unknown_partners: BTreeMap::new(),
             reported: Reported::default(),
@@ -389,6 +404,10 @@ impl Machine {
     pub fn not_saved(&mut self) -> bool {
         let Some(copy) = self.copy.take() else { return false };
         (self.state, self.following, self.reported) = (copy.state, copy.following, copy.reported);
+        // A CLUSTER FAILOVER that is answered with an error must not go on: the primary has not been asked.
+        if self.state.myself().is_replica() {
+            self.manual = copy.manual;
+        }
         self.relink();
         self.actions.retain(|action| matches!(action, Action::Connect { .. } | Action::Close(_)));
         (self.is_unjudged, self.is_unpublished) = (true, true);
@@ -409,7 +428,7 @@ impl Machine {
     fn keep_copy(&mut self) {
         if self.copy.is_none() {
             let (state, following, reported) = (self.state.clone(), self.following.clone(), self.reported.clone());
-            self.copy = Some(Box::new(Copy { state, following, reported }));
+            self.copy = Some(Box::new(Copy { state, following, reported, manual: self.manual.clone() }));
         }
         self.is_unsaved = true;
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Action, Machine, SetSlot};
+use super::{Action, Machine, Now, SetSlot};
 use crate::base::hex::HexId;
 use crate::base::slot::Slot;
 use crate::cluster::node::NodeIndex;
@@ -88,23 +88,31 @@ impl Machine {
     // ---- on a replica ------------------------------------------------------------------------------------------------
 
     /// Applies what the primary's stream or snapshot says of its slots. Does nothing on a primary.
-    pub fn apply_slot_changes(&mut self, changes: &SlotChanges) {
+    pub fn apply_slot_changes(&mut self, now: Now, changes: &SlotChanges) {
         if self.state.myself().is_primary() {
             return;
         }
         if changes.is_whole_set {
             self.close_all_slots();
         }
-        changes.slots.iter().for_each(|(slot, form)| self.apply_slot_change(*slot, *form));
+        let shard = self.state.myself().shard;
+        for (slot, form) in &changes.slots {
+            // After this replica has followed the last slot, the rest concerns a shard that it has left.
+            if self.state.myself().shard == shard {
+                self.apply_slot_change(now, *slot, *form);
+            }
+        }
         self.changed();
     }
 
     /// The bus may be ahead of the stream: the named node may have been replaced, or may have claimed the slot already.
-    fn apply_slot_change(&mut self, slot: Slot, form: SetSlot) {
+    fn apply_slot_change(&mut self, now: Now, slot: Slot, form: SetSlot) {
         self.close_slot(slot);
         let (SetSlot::Migrating(id) | SetSlot::Importing(id) | SetSlot::Node(id)) = form else { return };
         match (form, self.state.find(&id).map(|named| self.successor_of(named))) {
-            (SetSlot::Node(_), Some(owner)) if self.state.node(owner).is_primary() => self.give_to(slot, owner),
+            (SetSlot::Node(_), Some(owner)) if self.state.node(owner).is_primary() => {
+                self.assign_by_order(now, slot, owner)
+            }
             (SetSlot::Node(_), _) => {}
             (SetSlot::Migrating(_), Some(target)) if self.state.owner(slot) == Some(target) => {}
             (_, Some(partner)) => self.open_slot(slot, form, partner),
@@ -131,7 +139,7 @@ impl Machine {
     }
 
     /// Periodic work: opens the slots whose other node was unknown when the primary reported them.
-    pub(super) fn find_partners(&mut self) {
+    pub(super) fn find_partners(&mut self, now: Now) {
         let state = &self.state;
         let is_known = |_: &Slot, form: &mut SetSlot| match form {
             SetSlot::Migrating(id) | SetSlot::Importing(id) => state.find(id).is_some(),
@@ -139,7 +147,7 @@ impl Machine {
         };
         let slots: Vec<_> = self.unknown_partners.extract_if(.., is_known).collect();
         if !slots.is_empty() {
-            self.apply_slot_changes(&SlotChanges { is_whole_set: false, slots });
+            self.apply_slot_changes(now, &SlotChanges { is_whole_set: false, slots });
         }
     }
 }
@@ -171,7 +179,7 @@ mod tests {
         (node.flags, node.contact.is_kin) = (NodeFlags::REPLICA, true);
         node.primary = Some(if primary_of_fourth == 2 { primary } else { target });
         machine.become_replica_of(NOW, primary);
-        machine.apply_slot_changes(&SlotChanges::one(SLOT, SetSlot::Migrating(id(3))));
+        machine.apply_slot_changes(NOW, &SlotChanges::one(SLOT, SetSlot::Migrating(id(3))));
         (machine, fourth)
     }
 
@@ -206,7 +214,7 @@ mod tests {
     fn the_whole_set_closes_the_slots_that_it_does_not_list() {
         let (mut machine, _) = replica(2);
         let open = vec![(Slot::new(9), SetSlot::Importing(id(3)))];
-        machine.apply_slot_changes(&SlotChanges::whole_set(open.clone()));
+        machine.apply_slot_changes(NOW, &SlotChanges::whole_set(open.clone()));
         assert_eq!(machine.open_slots(), open);
     }
 
@@ -229,7 +237,7 @@ mod tests {
                 let node = machine.state.node_mut(machine.state.find(&id(3)).unwrap());
                 (node.flags, node.primary) = (NodeFlags::REPLICA, Some(heir));
             }
-            machine.apply_slot_changes(&SlotChanges::whole_set(vec![(SLOT, SetSlot::Migrating(id(3)))]));
+            machine.apply_slot_changes(NOW, &SlotChanges::whole_set(vec![(SLOT, SetSlot::Migrating(id(3)))]));
             assert_eq!(machine.open_slots(), [(SLOT, SetSlot::Migrating(id(4)))]);
         }
     }

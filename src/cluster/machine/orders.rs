@@ -1,27 +1,16 @@
 //! What an operator, or a client that publishes, wants of this node.
 
-use std::net::IpAddr;
-
 use bytes::Bytes;
 
 use super::super::core_ports::CorePorts;
 use super::super::message::{Body, HEADER_BYTES, Message, PACKET_BYTES_MAX};
-use super::super::node::{ClusterNode, Epoch, NodeAddress, NodeFlags, NodeIndex};
+use super::super::node::{Epoch, NodeIndex};
 use super::super::settings::ClusterSettings;
 use super::super::state::{EpochRefusal, Reset, SlotOrder};
 use super::manual_failover::FailoverKind;
 use super::{Action, Ban, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
-
-/// Why CLUSTER MEET is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MeetRefusal {
-    /// Not an IP address, or not a port.
-    Address,
-    /// No more nodes fit.
-    Full,
-}
 
 /// Why CLUSTER FORGET is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +55,8 @@ pub enum SetSlotRefusal {
     AlreadyOwner,
     Unknown(HexId),
     TargetIsReplica,
+    /// A slot cannot move to or from this node itself.
+    TargetIsMyself,
     HasKeys,
     HandingOver,
     /// This node was cut off and may have been replaced.
@@ -95,33 +86,6 @@ impl Machine {
         }
     }
 
-    /// CLUSTER MEET: asks whoever is at this address to be a member, or to take this node in.
-    ///
-    /// # Errors
-    /// When the address cannot be one.
-    pub fn meet(&mut self, now: Now, ip: &str, port: i64, bus_port: i64) -> Result<(), MeetRefusal> {
-        let ip: IpAddr = ip.parse().map_err(|_| MeetRefusal::Address)?;
-        let is_port = |number: i64| u16::try_from(number).ok().filter(|port| *port != 0).ok_or(MeetRefusal::Address);
-        let (port, bus_port) = (is_port(port)?, is_port(bus_port)?);
-        let (port, tls_port) = if self.state.settings.tls_cluster { (0, port) } else { (port, 0) };
-        let address = NodeAddress { ip: ip.to_string(), port, tls_port, bus_port };
-        if self.is_shaking_hands_with(&address) {
-            return Ok(());
-        }
-        let id = HexId::random(&mut self.random);
-        let flags = NodeFlags::HANDSHAKE.and(NodeFlags::MEET);
-        let mut node = ClusterNode::new(id, HexId::random(&mut self.random), flags);
-        node.address = address;
-        node.contact.begin(now.ms);
-        let index = self.state.add(node).ok_or(MeetRefusal::Full)?;
-        self.connect_new(now, index);
-        Ok(())
-    }
-
-    pub(super) fn is_shaking_hands_with(&self, address: &NodeAddress) -> bool {
-        self.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == *address)
-    }
-
     /// CLUSTER FORGET: for `cluster-blacklist-ttl` nobody brings it back.
     ///
     /// # Errors
@@ -147,7 +111,7 @@ impl Machine {
     /// # Errors
     /// When it is no primary, or this node is one that is used.
     pub fn replicate(&mut self, now: Now, id: &HexId, has_keys: bool) -> Result<(), ReplicateRefusal> {
-        let index = self.state.find(id).ok_or(ReplicateRefusal::Unknown)?;
+        let index = self.find_member(id).ok_or(ReplicateRefusal::Unknown)?;
         if index == NodeIndex::MYSELF {
             return Err(ReplicateRefusal::Myself);
         }
@@ -229,6 +193,9 @@ impl Machine {
             SetSlot::Importing(_) if is_mine => return Err(SetSlotRefusal::AlreadyOwner),
             SetSlot::Migrating(id) | SetSlot::Importing(id) => {
                 let partner = self.slot_target(id)?;
+                if partner == NodeIndex::MYSELF {
+                    return Err(SetSlotRefusal::TargetIsMyself);
+                }
                 self.open_slot(slot, form, partner);
             }
             SetSlot::Stable => self.close_slot(slot),
@@ -258,54 +225,78 @@ impl Machine {
         self.state.myself().primary.map(|primary| self.state.node(primary).id)
     }
 
+    /// The node with this id, unless it is in handshake: such an id is made up, and is about to go.
+    fn find_member(&self, id: &HexId) -> Option<NodeIndex> {
+        self.state.find(id).filter(|index| !self.state.node(*index).is_in_handshake())
+    }
+
     fn slot_target(&self, id: HexId) -> Result<NodeIndex, SetSlotRefusal> {
-        let index = self.state.find(&id).ok_or(SetSlotRefusal::Unknown(id))?;
+        let index = self.find_member(&id).ok_or(SetSlotRefusal::Unknown(id))?;
         if self.state.node(index).is_replica() { Err(SetSlotRefusal::TargetIsReplica) } else { Ok(index) }
     }
 
+    /// SETSLOT NODE.
     fn give_slot(&mut self, now: Now, slot: Slot, target: NodeIndex, has_keys: bool) {
         let before = self.state.owner(slot);
-        let was_mine = before == Some(NodeIndex::MYSELF);
-        if target != NodeIndex::MYSELF && before != Some(target) {
-            self.note_unheard(now, slot);
-        }
         if !has_keys {
             self.state.migrating_to.remove(&slot);
         }
-        self.give_to(slot, target);
-        let has_none_left = self.state.myself().slots_count() == 0;
-        let follows = self.state.settings.allow_replica_migration && !self.has_imported();
-        if was_mine && target != NodeIndex::MYSELF && has_none_left && follows {
-            let node = self.state.node(target);
-            tracing::info!(
-                "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
-                node.id,
-                node.human_name
-            );
-            self.become_replica_of(now, target);
-        }
-        if target == NodeIndex::MYSELF
-            && let Some(source) = self.state.importing_from.remove(&slot)
-        {
-            if before.is_some_and(|before| before != source) {
-                self.note_unheard(now, slot);
+        if target != NodeIndex::MYSELF {
+            self.assign_by_order(now, slot, target);
+        } else if let Some(source) = self.state.importing_from.remove(&slot) {
+            self.take_slot(now, slot, Some(source));
+        } else {
+            self.give_to(slot, target);
+            if before != Some(target) {
+                self.note_picked(SlotOrder::Assign, &std::iter::once(slot).collect());
             }
-            // The slot has come by hand: a new epoch makes this node's claim the right one. Whoever has its vote may claim with that epoch.
-            let has_voted = self.state.last_vote_epoch >= self.state.myself().config_epoch;
-            let collides = self.state.node(source).config_epoch == self.state.myself().config_epoch;
-            if let Some(unheard) = self.unheard_epoch(slot).filter(|epoch| *epoch >= self.state.myself().config_epoch) {
-                // The source got the slot by an order whose epoch is not known here. This order must be the later one.
-                self.claim_beyond(unheard);
-            } else if has_voted || collides {
-                self.claim_beyond(Epoch(0));
-            } else if self.bump_epoch() {
-                tracing::info!("configEpoch updated after importing slot {slot}");
-            }
-            self.note_taken(now, slot, source);
-            self.has_news = true;
-        } else if target == NodeIndex::MYSELF && !was_mine {
-            self.note_picked(SlotOrder::Assign, &std::iter::once(slot).collect());
         }
+    }
+
+    /// Gives a slot to another node, as SETSLOT NODE or the primary's stream says. The order may be wrong, or may never
+    /// reach that node. So the slot counts as unclaimed until that node claims it.
+    pub(super) fn assign_by_order(&mut self, now: Now, slot: Slot, owner: NodeIndex) {
+        let before = self.state.owner(slot);
+        if before == Some(owner) {
+            return;
+        }
+        self.give_to(slot, owner);
+        if self.state.myself().primary == Some(owner) {
+            return;
+        }
+        self.note_unheard(now, slot);
+        self.state.unclaimed.leave_out_one(slot, Epoch(0));
+        let Some(leader) = self.state.leader_of(NodeIndex::MYSELF).filter(|leader| before == Some(*leader)) else {
+            return;
+        };
+        if let Some(link) = self.state.node(owner).contact.link.filter(|_| leader == NodeIndex::MYSELF) {
+            self.offer_unclaimed(link, owner);
+        }
+        if self.state.node(leader).slots_count() == 0 {
+            self.follow_last_slot(now, owner);
+        }
+    }
+
+    /// Takes a slot at the end of a key-by-key move from `source`, with an epoch that makes this node's claim the right one.
+    pub(super) fn take_slot(&mut self, now: Now, slot: Slot, source: Option<NodeIndex>) {
+        if self.state.owner(slot).is_some_and(|before| Some(before) != source) {
+            self.note_unheard(now, slot);
+        }
+        self.give_to(slot, NodeIndex::MYSELF);
+        let own_epoch = self.state.myself().config_epoch;
+        // A replica that has this node's vote may claim with that epoch.
+        let has_voted = self.state.last_vote_epoch >= own_epoch;
+        let collides = source.is_some_and(|source| self.state.node(source).config_epoch == own_epoch);
+        if let Some(unheard) = self.unheard_epoch(slot).filter(|epoch| *epoch >= own_epoch) {
+            // The source got the slot by an order whose epoch is not known here. This order must be the later one.
+            self.claim_beyond(unheard);
+        } else if has_voted || collides {
+            self.claim_beyond(Epoch(0));
+        } else if self.bump_epoch() {
+            tracing::info!("configEpoch updated after importing slot {slot}");
+        }
+        self.note_taken(now, slot, source);
+        self.has_news = true;
     }
 
     /// CLUSTER BUMPEPOCH. True when this node has a new epoch. Slots that were assigned before are to stay.
@@ -337,6 +328,12 @@ impl Machine {
     /// CLUSTER RESET: forgets all; what a replica had copied goes, too.
     pub fn reset(&mut self, _: Now, reset: Reset) {
         let was_replica = self.state.myself().is_replica();
+        // Otherwise this node would follow its former shard's primary if it met that node again.
+        if let Reset::Soft { shard } = reset
+            && self.state.indexes().skip(1).any(|index| self.is_one_shard(index, NodeIndex::MYSELF))
+        {
+            self.state.myself_mut().shard = shard;
+        }
         for index in self.state.indexes().skip(1).rev() {
             self.remove_node(index);
         }
@@ -347,31 +344,13 @@ impl Machine {
         self.banned.clear();
         self.lost_slots = None;
         self.taken.clear();
+        self.abandoned = Default::default();
         self.close_all_slots();
         self.state.reset(reset);
         if was_replica {
             self.actions.push(Action::DropKeys(Box::new(SlotSet::full())));
         }
         self.changed();
-    }
-
-    /// DEBUG CLUSTERLINK KILL: closes the connection that this node has opened to another, the one that it has opened to this node, or
-    /// both. False for a node that is not known.
-    pub fn kill_links(&mut self, id: &HexId, to: bool, from: bool) -> bool {
-        let Some(index) = self.state.find(id) else { return false };
-        let contact = &self.state.node(index).contact;
-        let links = [contact.link.filter(|_| to), contact.inbound.filter(|_| from)];
-        links.into_iter().flatten().for_each(|link| self.close(link));
-        true
-    }
-
-    /// DEBUG DROP-CLUSTER-PACKET-FILTER: packets of this kind are passed over from now on.
-    pub fn ignore_kind(&mut self, kind: Option<u16>) {
-        self.ignored_kind = kind;
-    }
-
-    pub(super) fn ignores(&self, body: &Body) -> bool {
-        self.ignored_kind.is_some() && body.kind().map(|kind| kind as u16) == self.ignored_kind
     }
 
     /// A client has published: the other nodes' subscribers are to hear it; of a sharded message, those of this shard.

@@ -4,13 +4,9 @@
 //! all else of strangers is answered, if it is a ping, and forgotten.
 
 use super::super::message::{Body, Gossip, Header, Message};
-use super::super::node::{ClusterNode, NodeFlags, NodeIndex};
+use super::super::node::{Acquaintance, NodeFlags, NodeIndex};
 use super::super::standing::Standing;
 use super::{Action, LinkId, Machine, Now};
-use crate::base::hex::HexId;
-
-/// Introductions that wait to be looked at. Each is gone after the node timeout.
-const HANDSHAKES_MAX: usize = 1024;
 
 /// The three kinds of pings.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,13 +22,14 @@ impl Machine {
         if let Some(kind) = message.body.kind() {
             self.stats.received[kind as usize] += 1;
         }
-        if !self.links.contains_key(&link) || self.ignores(&message.body) {
+        if !self.links.contains_key(&link) || self.drop_packet(link, &message.body) {
             return;
         }
         let Message { header, body } = message;
         let sender = self.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF);
+        self.links.entry(link).and_modify(|link| link.packets_count = link.packets_count.saturating_add(1));
         if let Some(sender) = sender {
-            self.know_inbound(link, sender);
+            self.note_inbound(link, sender);
             self.hear_header(now, link, sender, &header);
         } else if let Some(link) = self.links.get_mut(&link) {
             link.stranger = Some(header.sender);
@@ -53,8 +50,11 @@ impl Machine {
             (Body::PublishShard { channel, message }, _) => {
                 self.actions.push(Action::Publish { channel, message, is_sharded: true });
             }
-            (Body::VoteRequest, Some(sender)) => self.consider_vote(now, sender, &header),
+            (Body::VoteRequest, Some(sender)) => self.consider_vote(now, link, sender, &header),
             (Body::Vote, Some(sender)) => self.count_vote(sender, &header),
+            (Body::Update { node, slots, .. }, Some(sender)) if node == self.state.myself().id => {
+                self.handle_offer(now, sender, &slots);
+            }
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.hear_update(now, node, config_epoch, &slots),
             (Body::ManualFailoverStart, Some(sender)) if self.state.myself().primary == Some(sender) => {
                 self.handle_takeover_request(now, sender);
@@ -64,12 +64,17 @@ impl Machine {
         }
     }
 
-    /// Remembers who is at the other end of a connection that was opened from there.
-    fn know_inbound(&mut self, id: LinkId, sender: NodeIndex) {
-        let Some(link) = self.links.get_mut(&id).filter(|link| link.is_inbound && link.node != Some(sender)) else {
-            return;
-        };
+    /// Notes that a member is at the other end of a link, if that member has opened it.
+    pub(super) fn note_inbound(&mut self, id: LinkId, sender: NodeIndex) {
+        let Some(link) = self.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
+        // During a handshake, every kind of server sends only the link's first packet.
+        if link.packets_count > 1 {
+            self.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
+        }
         let before = link.node.replace(sender);
+        if before == Some(sender) {
+            return;
+        }
         if let Some(before) = before
             && self.state.node(before).contact.inbound == Some(id)
         {
@@ -90,8 +95,7 @@ impl Machine {
         let node = self.state.node_mut(sender);
         node.contact.data_ms = now.ms;
         node.contact.current_epoch = node.contact.current_epoch.max(header.current_epoch);
-        node.contact.is_kin = header.kin.is_some();
-        node.contact.is_valkey = header.flags.has(NodeFlags::VALKEY);
+        node.contact.note_server(header);
         node.contact.lifecycle = header.kin.unwrap_or_default().lifecycle;
         let had_data = node.contact.offset != 0;
         (node.contact.standing, node.contact.offset) = (standing, standing.shown_offset());
@@ -109,15 +113,17 @@ impl Machine {
         if kind != Contact::Pong {
             self.learn_own_address(link, kind);
             if sender.is_none() && kind == Contact::Meet {
-                self.hear_introduction(now, link, header);
+                self.handle_meet(now, link, header);
                 self.hear_gossip(now, None, &gossip.nodes);
             }
             if sender.is_none_or(|sender| sender == NodeIndex::MYSELF) {
-                self.answer(link, sender);
+                let gossip = self.gossip_for_stranger(header);
+                self.send(link, Body::Pong(gossip));
             }
         }
         // What was just told of a node may have closed the connection to it.
         let Some(is_inbound) = self.links.get(&link).map(|link| link.is_inbound) else { return };
+        let mut is_first_answer = false;
         if !is_inbound {
             match self.identify(now, link, header) {
                 Some(known) => sender = Some(known),
@@ -126,12 +132,14 @@ impl Machine {
             if kind == Contact::Pong
                 && let Some(index) = sender
             {
+                is_first_answer = self.state.node(index).contact.answered_ms == 0;
                 self.note_pong(now, index);
             }
         }
         let Some(sender) = sender.filter(|sender| *sender != NodeIndex::MYSELF) else { return };
         let is_late = self.is_late(now, sender, header);
         if !is_late {
+            self.note_failover_of_primary(now, header);
             self.note_config_epoch(sender, header);
         }
         self.note_flags(sender, header);
@@ -139,20 +147,31 @@ impl Machine {
             self.update_address(link, sender, header);
         }
         if !is_late {
+            let (former_primary, shard) = (self.state.node(sender).primary, gossip.extensions.shard);
             self.note_role(now, sender, header);
+            self.note_shard(sender, former_primary, header, shard);
             self.note_ordered(sender, &gossip.extensions);
             if kind == Contact::Pong && !is_inbound {
                 self.note_answer(sender, link, header.config_epoch, &header.slots);
             }
             self.note_claims(now, link, sender, header);
+            if shard.is_some() {
+                self.follow_successor(now, sender);
+            }
         }
         // Behind a correction of its claims: a node that comes back serves as soon as a majority has answered it.
         if kind != Contact::Pong {
-            self.answer(link, Some(sender));
+            let gossip = self.gossip_for(sender);
+            self.send(link, Body::Pong(gossip));
         }
         self.note_own_flags(sender, &gossip.nodes);
         self.hear_gossip(now, Some(sender), &gossip.nodes);
-        self.hear_extensions(now, sender, &gossip.extensions);
+        self.hear_extensions(sender, &gossip.extensions);
+        // The first ping had no extensions, and did not show the sender that it is a member here.
+        if is_first_answer {
+            self.ping(now, sender);
+        }
+        self.hear_bans(now, &gossip.extensions);
     }
 
     /// What a node said earlier may come later, by its other connection: that it is a replica, when it has taken over since. It had the epoch
@@ -193,30 +212,6 @@ impl Machine {
         }
     }
 
-    /// A stranger wants to be known: it is asked who it is, over a connection to where it says it is.
-    fn hear_introduction(&mut self, now: Now, link: LinkId, header: &Header) {
-        let address = self.address_of(header, &self.links[&link].ends.peer_ip);
-        let handshakes = self.state.nodes().iter().filter(|node| node.is_in_handshake()).count();
-        if address.ip.is_empty() || self.is_shaking_hands_with(&address) || handshakes >= HANDSHAKES_MAX {
-            return;
-        }
-        let id = HexId::random(&mut self.random);
-        let mut node = ClusterNode::new(id, HexId::random(&mut self.random), NodeFlags::HANDSHAKE);
-        node.address = address;
-        node.contact.begin(now.ms);
-        if let Some(index) = self.state.add(node) {
-            self.connect_new(now, index);
-        }
-    }
-
-    fn answer(&mut self, link: LinkId, sender: Option<NodeIndex>) {
-        let gossip = match sender {
-            Some(sender) if sender != NodeIndex::MYSELF => self.gossip_for(sender),
-            _ => self.gossip_for_stranger(),
-        };
-        self.send(link, Body::Pong(gossip));
-    }
-
     /// Who is at the other end of a connection that this node has opened. `None`: it is not who it was taken for, and the connection
     /// is gone.
     fn identify(&mut self, now: Now, link: LinkId, header: &Header) -> Option<NodeIndex> {
@@ -231,17 +226,7 @@ impl Machine {
                 self.remove_node(index);
                 return None;
             }
-            // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
-            self.keep_copy();
-            self.state.rename(index, header.sender);
-            let node = self.state.node_mut(index);
-            let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
-            node.flags = node.flags.without(NodeFlags::HANDSHAKE).and(role);
-            tracing::debug!("Handshake with node {} completed.", header.sender);
-            // Somebody has ordered that, and knows what he does.
-            node.contact.let_in_ms = Some(now.ms);
-            self.banned.remove(&header.sender);
-            self.changed();
+            self.complete_handshake(now, index, header);
             self.hear_header(now, link, index, header);
             return Some(index);
         }
@@ -250,7 +235,7 @@ impl Machine {
         }
         // Another node has that address now. Where the one that was meant is, others may know.
         let node = self.state.node_mut(index);
-        tracing::debug!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
+        tracing::info!("PONG contains mismatching sender ID. About node {}, having flags {}", node.id, node.flags);
         node.flags = node.flags.and(NodeFlags::NO_ADDRESS);
         node.address = Default::default();
         self.close(link);
@@ -293,42 +278,5 @@ impl Machine {
         node.address = address;
         node.flags = node.flags.without(NodeFlags::NO_ADDRESS);
         self.changed();
-    }
-
-    /// A node says, or another says of it, that it is a primary.
-    pub(super) fn note_new_leader(&mut self, now: Now, index: NodeIndex) {
-        if self.state.node(index).is_replica() {
-            self.state.node_mut(index).contact.leads_since_ms = Some(now.ms);
-        }
-        self.set_as_primary(index);
-    }
-
-    /// Primary or replica, and whose.
-    fn note_role(&mut self, now: Now, sender: NodeIndex, header: &Header) {
-        let Some(primary) = header.primary else {
-            self.note_new_leader(now, sender);
-            return;
-        };
-        self.note_replica(sender);
-        if self.state.node(sender).is_primary() {
-            self.state.release_slots_of(sender);
-            let node = self.state.node_mut(sender);
-            node.flags = node.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
-            self.changed();
-        }
-        let primary = self.state.find(&primary).filter(|primary| *primary != sender);
-        if let Some(primary) = primary
-            && self.state.node(sender).primary != Some(primary)
-        {
-            self.state.node_mut(sender).primary = Some(primary);
-            if self.is_one_shard(sender, primary) {
-                self.state.replace_partner(sender, primary);
-            }
-            self.note_replica_of(primary);
-            let shard = self.state.node(primary).shard;
-            self.set_shard(sender, shard);
-            self.changed();
-            self.leave_sub_replica(now);
-        }
     }
 }

@@ -7,14 +7,13 @@ use super::super::node::{NodeFlags, NodeIndex};
 use super::super::state::Health;
 use super::{Action, BusBytes, Ends, Link, LinkId, Machine, Now};
 
-/// A node whose identity is not known yet is given the node timeout to say it, this long at least.
-const HANDSHAKE_MIN_MS: u64 = 1000;
 /// One of so many nodes, drawn at random, is pinged each second: the one that was heard longest ago.
 const PING_DRAWS: usize = 5;
 /// A tick that is late by less is late, whatever the node timeout.
 const STANDSTILL_MIN_MS: u64 = 500;
 /// `tick` is called ten times a second.
 const TICKS_PER_SECOND: u64 = 10;
+const TICK_MS: u64 = 1000 / TICKS_PER_SECOND;
 
 /// Who stood still for so long may have been replaced. That takes the node timeout from a ping that was sent just before; the rest
 /// is for what this node's own clock has missed.
@@ -33,10 +32,10 @@ impl Machine {
         self.banned.retain(|_, ban| ban.until_ms > now.ms);
         self.resolve_doubts(now);
         self.forget_taken(now);
-        self.end_handshakes(now);
-        self.find_partners();
+        self.tick_meetings(now);
+        self.find_partners(now);
         self.state.indexes().skip(1).for_each(|node| self.connect_if_needed(now, node));
-        if self.ticks.is_multiple_of(TICKS_PER_SECOND) {
+        if self.ticks.is_multiple_of(TICKS_PER_SECOND) && !self.faults.is_random_ping_disabled {
             self.ping_a_quiet_one(now);
         }
         self.state.indexes().skip(1).for_each(|node| self.watch(now, node));
@@ -44,8 +43,11 @@ impl Machine {
         self.tick_recovery(now);
         self.tick_handover(now);
         self.tick_presence(now);
+        self.leave_sub_replica(now);
+        self.leave_shared_shard(now);
         self.consider_migration(now);
         self.settle_uncertain(now);
+        self.take_abandoned(now);
         self.is_unjudged |= self.state.health() == Health::Fail;
     }
 
@@ -95,32 +97,12 @@ impl Machine {
         }
     }
 
-    /// Nodes that did not say who they are.
-    fn end_handshakes(&mut self, now: Now) {
-        let patience_ms = self.timeout_ms().max(HANDSHAKE_MIN_MS);
-        let is_over = |machine: &Machine, index: NodeIndex| {
-            let node = machine.state.node(index);
-            node.is_in_handshake() && now.ms.saturating_sub(node.contact.created_ms) > patience_ms
-        };
-        // From the end on, since the last takes the place of one that goes.
-        for index in self.state.indexes().rev() {
-            if is_over(self, index) {
-                self.remove_node(index);
-            }
-        }
-    }
-
-    /// Opens the first connection to a node that has just become known.
-    pub(super) fn connect_new(&mut self, now: Now, index: NodeIndex) {
-        self.connect_if_needed(now, index);
-    }
-
     /// Opens the connection to a node that has an address and no connection.
-    fn connect_if_needed(&mut self, now: Now, index: NodeIndex) {
+    pub(super) fn connect_if_needed(&mut self, now: Now, index: NodeIndex) {
         let node = self.state.node(index);
         let address = &node.address;
         let is_known = !node.flags.has(NodeFlags::NO_ADDRESS) && !address.ip.is_empty() && address.bus_port != 0;
-        if !is_known || node.contact.link.is_some() {
+        if !is_known || node.contact.link.is_some() || self.faults.is_reconnection_disabled {
             return;
         }
         let link = self.next_link(now, Some(index), Ends::default());
@@ -136,8 +118,16 @@ impl Machine {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         let is_inbound = node.is_none();
-        let link =
-            Link { node, stranger: None, is_inbound, is_up: is_inbound, created_ms: now.ms, created: now.unix, ends };
+        let link = Link {
+            node,
+            stranger: None,
+            packets_count: 0,
+            is_inbound,
+            is_up: is_inbound,
+            created_ms: now.ms,
+            created: now.unix,
+            ends,
+        };
         self.links.insert(id, link);
         id
     }
@@ -155,7 +145,7 @@ impl Machine {
         let node = self.state.node_mut(index);
         node.is_connected = true;
         let introduces = node.flags.has(NodeFlags::MEET);
-        node.flags = node.flags.without(NodeFlags::MEET);
+        node.end_greeting();
         let gossip = self.gossip_for(index);
         self.send_to(index, if introduces { Body::Meet(gossip) } else { Body::Ping(gossip) });
     }
@@ -168,8 +158,10 @@ impl Machine {
             && !link.is_inbound
         {
             self.state.node_mut(index).note_ping(now);
-            if link.is_up {
-                // A process that has ended refuses at once; one whose connection broke is there again at once.
+            self.state.node_mut(index).end_greeting();
+            // A process that has ended refuses at once; one whose connection broke is there again at once. A peer that
+            // closes each new link gets only one with each tick.
+            if link.is_up && now.ms.saturating_sub(link.created_ms) >= TICK_MS {
                 self.connect_if_needed(now, index);
             }
         }

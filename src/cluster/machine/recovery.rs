@@ -33,7 +33,7 @@ impl Machine {
     /// lack writes, it first finds out whether a replica has them.
     pub fn begin_recovery(&mut self, now: Now, files: Files) {
         self.data.are_files_judged = true;
-        if files != Files::Complete && self.votes() && self.own_replicas().next().is_some() {
+        if files != Files::Complete && self.state.leads_data() && self.own_replicas().next().is_some() {
             let has_keys = !self.has_started_empty();
             let own_data = Predecessor::Restarted { files, has_keys, last_history: self.state.last_history };
             self.recovery = Some(Recovery { own_data, begun_ms: now.ms, asked: None });
@@ -55,7 +55,7 @@ impl Machine {
         // The state may have been restored to an earlier one, because nodes.conf could not be written.
         self.state.outlook.has_lost_data = self.has_lost_data();
         let Some(recovery) = self.recovery else { return };
-        if !self.votes() {
+        if !self.state.leads_data() {
             return self.end_recovery();
         }
         let Some((replica, asked_ms)) = recovery.asked else { return self.choose_successor(now, recovery) };

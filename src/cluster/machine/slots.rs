@@ -4,7 +4,7 @@
 //! apart by their ids: the one with the smaller id takes a new epoch.
 
 use super::super::message::{Body, Header, Message};
-use super::super::node::{Epoch, NodeFlags, NodeIndex};
+use super::super::node::{Epoch, NodeIndex};
 use super::taken::Claim;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
@@ -22,10 +22,14 @@ impl Machine {
             Some(slots) => *slots == *header.slots && !self.state.unclaimed.has_any_of(slots),
             None => header.slots.is_empty(),
         };
-        if !is_known {
-            if self.state.node(sender).is_primary() {
-                self.take_claims(now, sender, header.config_epoch, &header.slots);
-            }
+        if !is_known && leader == sender {
+            self.take_claims(now, sender, header.config_epoch, &header.slots);
+            self.offer_unclaimed(link, sender);
+        }
+        // A replica that has missed the last epoch of its primary gets no votes, and a dead primary cannot tell it.
+        let primary = self.state.node(leader);
+        let has_old_epoch = primary.is_unreachable() && header.config_epoch < primary.config_epoch;
+        if !is_known || has_old_epoch {
             self.correct(link, sender, header);
         }
         self.resolve_collision(now, sender, header.config_epoch);
@@ -42,23 +46,10 @@ impl Machine {
         {
             self.pass_claim_to_replicas(owner, epoch, claimed);
         }
-        // The slots of this shard have gone to another node, and that has no others: it has taken this shard over.
-        let takes_shard_over = claimed.count() == taken;
-        let has_none_left = taken > 0 && self.state.node(leader).slots_count() == 0;
-        let follows = self.state.settings.allow_replica_migration || takes_shard_over;
-        // Whoever has taken over from this node has its imported keys, too.
-        let keeps_keys = self.has_imported() && !self.is_one_shard(owner, leader);
-        if has_none_left && follows && !keeps_keys && owner != NodeIndex::MYSELF {
-            let node = self.state.node(owner);
-            tracing::info!(
-                "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
-                node.id,
-                node.human_name
-            );
-            self.become_replica_of(now, owner);
-        } else {
-            self.leave_sub_replica(now);
+        if taken > 0 && self.state.node(leader).slots_count() == 0 {
+            self.follow_last_slot(now, owner);
         }
+        self.leave_sub_replica(now);
     }
 
     /// Tells this node's replicas that the target of a migration has taken slots. They are about to delete the keys. One that
@@ -125,8 +116,8 @@ impl Machine {
             let left_out = slots.without(claimed);
             self.state.unclaimed.leave_out(&left_out, Epoch(0));
         }
-        if let Some(before) = replaced.filter(|before| self.state.node(*before).slots_count() == 0) {
-            self.state.replace_partner(before, owner);
+        if let Some(before) = replaced {
+            self.pass_to_successor(before, owner);
         }
         if has_changed {
             self.changed();
@@ -143,6 +134,19 @@ impl Machine {
         }
         self.ask_claimant(now, owner, &doubted);
         taken
+    }
+
+    /// `successor` has taken slots of `before`, a primary of its shard. It also gets those that `before` did not claim,
+    /// and does not claim them either. If nothing is left then, it is the other end of the open slots.
+    fn pass_to_successor(&mut self, before: NodeIndex, successor: NodeIndex) {
+        if let Some(left) = self.state.node(before).slots().filter(|_| before != NodeIndex::MYSELF) {
+            let unclaimed = self.state.unclaimed.slots().common(left);
+            unclaimed.iter().for_each(|slot| self.give_to(slot, successor));
+            self.state.unclaimed.leave_out(&unclaimed, Epoch(0));
+        }
+        if self.state.node(before).slots_count() == 0 {
+            self.state.replace_partner(before, successor);
+        }
     }
 
     /// Whatever was known of the slot's owner before, it is this one.
@@ -171,14 +175,9 @@ impl Machine {
         is_free || self.state.node(owner).config_epoch < epoch
     }
 
-    /// Whether one may have taken over from the other.
-    pub(super) fn is_one_shard(&self, one: NodeIndex, other: NodeIndex) -> bool {
-        self.state.node(one).shard == self.state.node(other).shard
-    }
-
     /// Tells a node whose claims are out of date who has the slots now: each of the new owners, once. It goes back the way that the claim
     /// has come: a connection to a node that was away for a while may take seconds to come about.
-    fn correct(&mut self, link: LinkId, sender: NodeIndex, header: &Header) {
+    pub(super) fn correct(&mut self, link: LinkId, sender: NodeIndex, header: &Header) {
         let mut told: Vec<NodeIndex> = Vec::new();
         let own = self.state.node(sender).slots.clone().unwrap_or_default();
         // Without those that others may be about to take.
@@ -238,70 +237,6 @@ impl Machine {
         self.state.myself_mut().config_epoch = epoch;
         tracing::info!("New configEpoch set to {epoch}");
         self.changed();
-    }
-
-    // ---- roles -----------------------------------------------------------------------------------------------------
-
-    /// A node that was a replica acts as a primary.
-    pub(super) fn set_as_primary(&mut self, index: NodeIndex) {
-        let node = self.state.node_mut(index);
-        node.contact.backed_until_ms = 0;
-        if node.is_primary() && node.primary.is_none() {
-            return;
-        }
-        if node.primary.take().is_some() && index != NodeIndex::MYSELF {
-            node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
-        }
-        node.flags = node.flags.without(NodeFlags::REPLICA).and(NodeFlags::PRIMARY);
-        self.changed();
-    }
-
-    /// A primary that has had replicas is one that others may migrate to when it has none left.
-    pub(super) fn note_replica_of(&mut self, primary: NodeIndex) {
-        let node = self.state.node_mut(primary);
-        node.flags = node.flags.and(NodeFlags::MIGRATE_TO);
-    }
-
-    /// This node, which serves nothing, copies another from now on.
-    pub(super) fn become_replica_of(&mut self, now: Now, primary: NodeIndex) {
-        // Open slots stay with the shard's data. But only a slotcore primary reports when they are closed.
-        if !self.is_one_shard(NodeIndex::MYSELF, primary) || !self.state.node(primary).contact.is_kin {
-            self.close_all_slots();
-        }
-        self.note_new_primary(primary);
-        self.has_handed_over = self.has_paused_for(&self.state.node(primary).id);
-        if self.state.myself().is_primary() && self.is_one_shard(NodeIndex::MYSELF, primary) {
-            self.announce_successor(now, primary);
-        }
-        let shard = self.state.node(primary).shard;
-        let myself = self.state.myself_mut();
-        if myself.is_primary() {
-            myself.flags = myself.flags.without(NodeFlags::PRIMARY.and(NodeFlags::MIGRATE_TO)).and(NodeFlags::REPLICA);
-        }
-        (myself.primary, myself.shard) = (Some(primary), shard);
-        self.lost_slots = None;
-        self.taken.clear();
-        self.note_replica_of(primary);
-        self.end_manual_failover();
-        self.forget_election();
-        self.has_news = true;
-        self.changed();
-    }
-
-    /// The primary of this node has become another's replica without this node having seen why: it follows.
-    pub(super) fn leave_sub_replica(&mut self, now: Now) {
-        let Some(primary) = self.state.myself().primary else { return };
-        let Some(above) = self.state.node(primary).primary.filter(|above| *above != NodeIndex::MYSELF) else { return };
-        let node = self.state.node(above);
-        if !node.is_primary() {
-            return;
-        }
-        tracing::info!(
-            "I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {} ({})",
-            node.id,
-            node.human_name
-        );
-        self.become_replica_of(now, above);
     }
 }
 

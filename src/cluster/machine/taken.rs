@@ -138,8 +138,9 @@ impl TakenSlots {
 
 impl Machine {
     /// A slot of another node has come by SETSLOT.
-    pub(super) fn note_taken(&mut self, now: Now, slot: Slot, source: NodeIndex) {
-        let (from_shard, epoch) = (Some(self.state.node(source).shard), self.state.myself().config_epoch);
+    pub(super) fn note_taken(&mut self, now: Now, slot: Slot, source: Option<NodeIndex>) {
+        let from_shard = source.map(|source| self.state.node(source).shard);
+        let epoch = self.state.myself().config_epoch;
         self.taken.by_order.insert(slot, Taken::new(from_shard, now, epoch));
     }
 
@@ -301,7 +302,7 @@ impl Machine {
         let unknown_since_ms = others.map(|node| node.contact.answered_ms).fold(since_ms, u64::min);
         let TakenSlots { by_order, doubts, .. } = &mut self.taken;
         by_order.retain(|slot, taken| taken.at_ms >= unknown_since_ms || doubts.contains_key(slot));
-        self.taken.unheard.retain(|_, (_, at_ms)| *at_ms >= since_ms);
+        self.taken.unheard.retain(|slot, (_, at_ms)| *at_ms >= since_ms || self.state.unclaimed.contains(*slot));
         self.taken.unheard.shrink_if_sparse();
         let assigned_since_ms = now.ms.saturating_sub(self.timeout_ms() / 2);
         self.taken.assigned_before.retain(|(at_ms, _)| *at_ms >= assigned_since_ms);

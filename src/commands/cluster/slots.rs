@@ -283,6 +283,7 @@ fn set_slot_refusal(refusal: SetSlotRefusal, args: &Args<'_>) -> CommandError {
             "ERR This node was cut off from the majority and may have been replaced. Please try again when the cluster is up.",
         ),
         SetSlotRefusal::TargetIsReplica => CommandError::text_static("ERR Target node is not a master"),
+        SetSlotRefusal::TargetIsMyself => CommandError::text_static("ERR Target node is myself"),
         SetSlotRefusal::HasKeys => CommandError::formatted(format!(
             "ERR Can't assign hashslot {} to a different node while I still hold keys for this hash slot.",
             slot()

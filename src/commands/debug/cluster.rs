@@ -2,7 +2,7 @@
 
 use super::unknown;
 use crate::base::hex::HexId;
-use crate::cluster::machine::{Machine, Now};
+use crate::cluster::machine::{BusFaults, Machine, Now, PacketFilter};
 use crate::engine::arguments::{integer, is_word};
 use crate::engine::context::Context;
 use crate::engine::error::CommandError;
@@ -45,9 +45,38 @@ pub fn kill(cx: &mut Context<'_>, args: &Args<'_>, parts: Vec<Part>) -> CommandR
     Ok(())
 }
 
+/// Changes the faults of the bus by the subcommand's integer argument.
+fn set_fault(
+    cx: &mut Context<'_>,
+    args: &Args<'_>,
+    set: impl FnOnce(&mut BusFaults, i64),
+) -> Result<Part, CommandError> {
+    let number = integer(&args[2])?;
+    on_machine(cx, |machine, _| set(machine.faults_mut(), number));
+    Ok(Part::done())
+}
+
 /// DEBUG DROP-CLUSTER-PACKET-FILTER packet-type.
 pub fn filter_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
-    let kind = u16::try_from(integer(&args[2])?).ok();
-    on_machine(cx, |machine, _| machine.ignore_kind(kind));
-    Ok(Part::done())
+    set_fault(cx, args, |faults, number| {
+        faults.dropped = match number {
+            -2 => PacketFilter::All,
+            _ => u16::try_from(number).map_or(PacketFilter::None, PacketFilter::Kind),
+        };
+    })
+}
+
+/// DEBUG CLOSE-CLUSTER-LINK-ON-PACKET-DROP 0|1.
+pub fn close_on_drop_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    set_fault(cx, args, |faults, number| faults.closes_link_on_drop = number != 0)
+}
+
+/// DEBUG DISABLE-CLUSTER-RANDOM-PING 0|1.
+pub fn random_ping_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    set_fault(cx, args, |faults, number| faults.is_random_ping_disabled = number != 0)
+}
+
+/// DEBUG DISABLE-CLUSTER-RECONNECTION 0|1.
+pub fn reconnection_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
+    set_fault(cx, args, |faults, number| faults.is_reconnection_disabled = number != 0)
 }

@@ -36,9 +36,9 @@ fn a_replica_hears_of_open_slots_before_it_knows_their_other_end() {
     let mut machine = machine(&[2]);
     machine.become_replica_of(NOW, machine.state.find(&id(2)).expect("known"));
     let (left, closed) = (Slot::new(7), Slot::new(8));
-    machine.apply_slot_changes(&SlotChanges::one(left, SetSlot::Importing(id(3))));
-    machine.apply_slot_changes(&SlotChanges::one(closed, SetSlot::Migrating(id(3))));
-    machine.apply_slot_changes(&SlotChanges::one(closed, SetSlot::Stable));
+    machine.apply_slot_changes(NOW, &SlotChanges::one(left, SetSlot::Importing(id(3))));
+    machine.apply_slot_changes(NOW, &SlotChanges::one(closed, SetSlot::Migrating(id(3))));
+    machine.apply_slot_changes(NOW, &SlotChanges::one(closed, SetSlot::Stable));
     machine.tick(NOW);
     assert_eq!(machine.open_slots(), []);
     machine.state.add(ClusterNode::new(id(3), id(103), NodeFlags::PRIMARY));
@@ -53,7 +53,7 @@ fn a_replica_that_hears_late_of_a_slot_gives_it_to_whoever_has_taken_over() {
     machine.become_replica_of(NOW, primary);
     let node = machine.state.node_mut(old);
     (node.flags, node.primary) = (NodeFlags::REPLICA, Some(new));
-    machine.apply_slot_changes(&SlotChanges::one(Slot::new(7), SetSlot::Node(id(3))));
+    machine.apply_slot_changes(NOW, &SlotChanges::one(Slot::new(7), SetSlot::Node(id(3))));
     assert_eq!(machine.state.owner(Slot::new(7)), Some(new));
 }
 
@@ -68,7 +68,7 @@ fn a_replica_that_hears_late_that_a_slot_goes_does_not_take_it_for_open_when_it_
         if is_late {
             machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
         }
-        machine.apply_slot_changes(&SlotChanges::one(slot, SetSlot::Migrating(id(3))));
+        machine.apply_slot_changes(NOW, &SlotChanges::one(slot, SetSlot::Migrating(id(3))));
         assert_eq!(machine.open_slots().is_empty(), is_late);
         machine.take_claims(NOW, target, Epoch(2), &slots(&[7]));
         assert_eq!((machine.open_slots(), machine.state.owner(slot)), (vec![], Some(target)));
@@ -85,7 +85,7 @@ fn a_slot_that_nobody_claimed_any_more_is_not_lost_to_the_primary_that_was() {
     machine.take_claims(NOW, primary, Epoch(2), &slots(&[1]));
     // The source has given it away; by the stream this replica hears to whom, and takes over.
     machine.take_claims(NOW, source, Epoch(1), &slots(&[8]));
-    machine.apply_slot_changes(&SlotChanges::one(slot, SetSlot::Node(id(2))));
+    machine.apply_slot_changes(NOW, &SlotChanges::one(slot, SetSlot::Node(id(2))));
     machine.state.myself_mut().config_epoch = Epoch(3);
     machine.replace_primary(NOW);
     machine.take_claims(NOW, primary, Epoch(2), &slots(&[1, 7]));

@@ -210,7 +210,7 @@ pub fn order<T>(host: &mut impl Host, order: impl FnOnce(&mut Machine, Now) -> T
 
 /// Applies what the primary's stream or snapshot says of its open slots.
 pub fn apply_slot_changes(host: &mut impl Host, changes: &SlotChanges) {
-    step(host, |machine, _| machine.apply_slot_changes(changes));
+    step(host, |machine, now| machine.apply_slot_changes(now, changes));
 }
 
 /// Carries out what the cluster's state machine has decided outside of a request.

@@ -1,0 +1,146 @@
+//! Slots that their owner has given up, and that the target of the move has not been told to take.
+//!
+//! If the last SETSLOT of a move reaches only the source, each of the two nodes redirects to the other. So the target
+//! takes the slot by itself:
+//!
+//! ```text
+//! source   has the slot as the target's, which does not claim it -> UPDATE about the target, to the target
+//! target   pings all primaries -> still nobody claims the slot -> takes it, as after SETSLOT NODE
+//! ```
+//!
+//! Other servers send no such UPDATE. There it is enough that this node imports the slot and the source has stopped
+//! claiming it. A slotcore source also leaves out slots that it has granted to a third node, so without its UPDATE this
+//! node waits until such a move must have ended.
+
+use std::collections::BTreeMap;
+
+use super::{LinkId, Machine, Now};
+use crate::base::slot::{Slot, SlotSet};
+use crate::cluster::message::Body;
+use crate::cluster::migration::CLAIM_WITHIN_MS;
+use crate::cluster::node::{Epoch, NodeIndex};
+
+/// A source whose grant has an unknown outcome claims the slots again within so many node timeouts after
+/// `CLAIM_WITHIN_MS`: one to find the target failed, one for a failover, and one to ask the others.
+const GRANT_TIMEOUTS_MAX: u64 = 3;
+
+/// The slots that this node may have to take.
+#[derive(Debug, Default)]
+pub(super) struct Abandoned {
+    /// When each one is due, in monotonic milliseconds.
+    due_ms: BTreeMap<Slot, u64>,
+    /// The slots that the other primaries are being asked about, and since when.
+    asked: Option<(SlotSet, u64)>,
+}
+
+impl Abandoned {
+    fn schedule(&mut self, slot: Slot, at_ms: u64) {
+        self.due_ms.entry(slot).and_modify(|due_ms| *due_ms = at_ms.min(*due_ms)).or_insert(at_ms);
+    }
+}
+
+impl Machine {
+    /// Tells a slotcore primary which slots this node has as that primary's, although it does not claim them.
+    pub(super) fn offer_unclaimed(&mut self, link: LinkId, owner: NodeIndex) {
+        let node = self.state.node(owner);
+        let Some(own) = node.slots().filter(|_| node.contact.is_kin) else { return };
+        let is_offered = |slot: &Slot| own.contains(*slot) && !self.state.is_importing(*slot);
+        let slots: SlotSet = self.state.unclaimed.slots().iter().filter(is_offered).collect();
+        if !slots.is_empty() {
+            self.send(link, Body::Update { node: node.id, config_epoch: node.config_epoch, slots: Box::new(slots) });
+        }
+    }
+
+    /// Another node says that these slots are this node's. Only the shard that owns them here can give them away.
+    pub(super) fn handle_offer(&mut self, now: Now, sender: NodeIndex, slots: &SlotSet) {
+        if !self.state.myself().is_primary() {
+            return;
+        }
+        for slot in slots.iter() {
+            let source = self.state.importing_from.get(&slot).copied();
+            let owner = self.state.owner(slot);
+            let is_entitled =
+                |giver: NodeIndex| giver == sender || giver != NodeIndex::MYSELF && self.is_one_shard(giver, sender);
+            if !owner.or(source).is_some_and(is_entitled) || source.is_none() && self.unheard_epoch(slot).is_some() {
+                continue;
+            }
+            // The successor of a failed source speaks for it.
+            let speaks_for = |owner: NodeIndex| {
+                source.is_some() && self.state.node(owner).has_failed() && self.state.node(sender).is_primary()
+            };
+            if owner.is_some_and(|owner| owner == sender || speaks_for(owner)) {
+                self.state.unclaimed.leave_out_one(slot, Epoch(0));
+            }
+            // After a restart, neither node may know which of them has given the slot to the other. Then the one with
+            // the smaller id goes first.
+            let is_first = source.is_some() || self.state.myself().id < self.state.node(sender).id;
+            self.abandoned.schedule(slot, now.ms + if is_first { 0 } else { self.timeout_ms() });
+        }
+    }
+
+    /// Periodic work: takes the slots that are due, once the other primaries have shown that they do not claim them.
+    pub(super) fn take_abandoned(&mut self, now: Now) {
+        if !self.state.myself().is_primary() {
+            self.abandoned = Abandoned::default();
+            return;
+        }
+        self.schedule_imports(now);
+        if self.abandoned.due_ms.is_empty() || self.may_lack_keys(now) || self.is_handing_over() {
+            self.abandoned.asked = None;
+            return;
+        }
+        let (slots, since_ms) = self.abandoned.asked.take().unwrap_or_else(|| {
+            let due = self.abandoned.due_ms.iter().filter(|(_, due_ms)| **due_ms <= now.ms);
+            (due.map(|(slot, _)| *slot).collect(), now.ms)
+        });
+        if slots.is_empty() {
+            return;
+        }
+        if !self.have_others_answered(now, since_ms) {
+            self.abandoned.asked = Some((slots, since_ms));
+            return;
+        }
+        for slot in slots.iter() {
+            // An owner that does not answer may claim the slot again. Later rounds ask it until it has failed.
+            let is_confirmed = |owner: NodeIndex| {
+                self.state.node(owner).contact.answered_ms >= since_ms || self.state.node(owner).has_failed()
+            };
+            if self.state.owner(slot).is_none_or(is_confirmed) && self.abandoned.due_ms.remove(&slot).is_some() {
+                self.take_abandoned_slot(now, slot);
+            }
+        }
+    }
+
+    /// Schedules the imported slots that their source has given up, and drops the slots that are claimed again.
+    fn schedule_imports(&mut self, now: Now) {
+        let Machine { state, abandoned, .. } = self;
+        let is_unclaimed = |slot: Slot| match state.owner(slot) {
+            Some(owner) => owner != NodeIndex::MYSELF && state.unclaimed.contains(slot),
+            None => true,
+        };
+        abandoned.due_ms.retain(|slot, _| is_unclaimed(*slot));
+        let grant_ms = CLAIM_WITHIN_MS + state.settings.node_timeout_ms * GRANT_TIMEOUTS_MAX;
+        for (slot, source) in state.importing_from.iter().filter(|(slot, _)| is_unclaimed(**slot)) {
+            let source = state.node(*source);
+            let is_given_up = match state.owner(*slot) {
+                Some(owner) => state.node(owner).shard == source.shard,
+                // A source that has given its last slot away has become a replica.
+                None => source.primary == Some(NodeIndex::MYSELF),
+            };
+            // A source that has not been heard since this node's start may be a slotcore node.
+            let is_other_server = !source.contact.is_kin && source.contact.answered_ms > 0;
+            if is_given_up {
+                abandoned.schedule(*slot, now.ms + if is_other_server { 0 } else { grant_ms });
+            }
+        }
+    }
+
+    fn take_abandoned_slot(&mut self, now: Now, slot: Slot) {
+        tracing::info!("Slot {slot} has been given to this node, and nobody else claims it: taking it");
+        self.keep_copy();
+        let source = self.state.importing_from.remove(&slot).or(self.state.owner(slot));
+        self.take_slot(now, slot, source);
+        self.reported.assign(slot, self.state.myself().id);
+        self.changed();
+    }
+}

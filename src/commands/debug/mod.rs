@@ -71,6 +71,13 @@ const fn sub(
 const SUBS: &[Sub] = &[
     sub("CHANGE-REPL-ID", (2, 2), change_repl_id, ok, ("", "Give the node's history another replication id.")),
     sub(
+        "CLOSE-CLUSTER-LINK-ON-PACKET-DROP",
+        (3, 3),
+        cluster::close_on_drop_part,
+        ok,
+        ("<0|1>", "Close the link of each packet that DROP-CLUSTER-PACKET-FILTER drops."),
+    ),
+    sub(
         "CLUSTERLINK",
         (5, 5),
         cluster::kill_part,
@@ -93,6 +100,14 @@ const SUBS: &[Sub] = &[
         ("<key> [<key> ...]", "Show a digest of each value."),
     ),
     sub(
+        "DISABLE-CLUSTER-RANDOM-PING",
+        (3, 3),
+        cluster::random_ping_part,
+        ok,
+        ("<0|1>", "Do not ping a random node each second."),
+    ),
+    sub("DISABLE-CLUSTER-RECONNECTION", (3, 3), cluster::reconnection_part, ok, ("<0|1>", "Open no links of the bus.")),
+    sub(
         "DISK-FAULT",
         (4, 5),
         disk::fault_part,
@@ -107,7 +122,7 @@ const SUBS: &[Sub] = &[
         (3, 3),
         cluster::filter_part,
         ok,
-        ("<packet-type>", "Pass over packets of this type that come over the bus; -1 for none."),
+        ("<packet-type>", "Drop incoming packets of this type; -1 for none, -2 for all."),
     ),
     sub("ERROR", (3, 3), nothing, error, ("<string>", "Answer with this error.")),
     sub(

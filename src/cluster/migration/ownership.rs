@@ -46,7 +46,10 @@ impl SlotRoles {
     pub fn of(state: &ClusterState, hidden: &SlotSet) -> SlotRoles {
         let leader = state.leader_of(NodeIndex::MYSELF).map(|leader| state.node(leader));
         let own = leader.and_then(|leader| leader.slots()).cloned().unwrap_or_default();
-        let others = Slot::all().filter(|slot| state.owner(*slot).is_some()).collect::<SlotSet>().without(&own);
+        // Word by word, since this runs after every change of the topology.
+        let owned = state.nodes().iter().filter_map(ClusterNode::slots);
+        let unowned = owned.fold(SlotSet::full(), |rest, slots| rest.without(slots));
+        let others = SlotSet::full().without(&unowned).without(&own);
         let mut roles = SlotRoles { shard: Some(state.myself().shard), own, others, ..SlotRoles::default() };
         roles.importing = state.importing_from.keys().copied().collect();
         roles.migrating = state.migrating_to.keys().copied().collect();

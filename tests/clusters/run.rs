@@ -27,7 +27,8 @@ static BUSY_CPUS: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
 /// The simulation of the current test.
 pub struct Simulation {
-    test: String,
+    /// The full name of the test.
+    pub test: String,
 }
 
 /// The result of one run.

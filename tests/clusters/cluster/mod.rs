@@ -17,7 +17,9 @@ mod node;
 #[path = "../../blackbox/support/reply.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
 mod reply;
+mod routes;
 pub mod script;
+mod survey;
 mod view;
 
 use std::sync::Mutex;
@@ -27,7 +29,9 @@ use std::time::Duration;
 pub use client::{Client, words};
 pub use node::{Node, PORT};
 pub use reply::Value;
+pub use routes::{Routes, check_service};
 use slotcore::base::slot::{SLOTS_COUNT, key_slot};
+pub use survey::{Report, Survey};
 pub use view::Member;
 
 use crate::linux::{self, Exit, Host, Process};

@@ -40,15 +40,15 @@ impl Node {
         Node { index, host, state: Arc::new(Mutex::new(state)) }
     }
 
-    /// The index of the node that has, or once had, this address.
+    /// The index of the node that has this address, or else of the one that had it before it changed its address.
     pub fn index_at(address: SocketAddr) -> usize {
         let SocketAddr::V4(address) = address else { panic!("{address} is no node's") };
-        usize::from(address.ip().octets()[3]) - 1
+        Host::at(*address.ip()).and_then(Node::index_on).unwrap_or_else(|| usize::from(address.ip().octets()[3]) - 1)
     }
 
     /// The index of the node on `host`, if that is a node's.
     pub fn index_on(host: Host) -> Option<usize> {
-        (host.ip().octets()[2] > 0).then(|| Node::index_at(SocketAddr::from((host.ip(), PORT))))
+        host.name().strip_prefix("node-")?.parse().ok()
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -60,6 +60,14 @@ impl Node {
         let [first, second, third, last] = self.host.ip().octets();
         self.host.set_ip(Ipv4Addr::new(first, second, third + 1, last));
         linux::note(format_args!("{self} has the address {} now", self.address()));
+    }
+
+    /// Gives each of the two hosts the other's address.
+    pub fn swap_addresses(&self, other: &Node) {
+        let own = self.host.ip();
+        self.host.set_ip(other.host.ip());
+        other.host.set_ip(own);
+        linux::note(format_args!("{self} has the address {} now, and {other} {}", self.address(), other.address()));
     }
 
     /// Starts the process, with the files that the host has. Does not wait for it.
@@ -106,8 +114,13 @@ impl Node {
 
     /// Ends the node for good: its cluster no longer counts it.
     pub fn retire(&self) {
-        self.state.lock().unwrap().is_retired = true;
+        self.dismiss();
         self.kill();
+    }
+
+    /// As [`retire`](Self::retire), but the process goes on.
+    pub fn dismiss(&self) {
+        self.state.lock().unwrap().is_retired = true;
     }
 
     pub fn is_retired(&self) -> bool {
@@ -130,6 +143,13 @@ impl Node {
     /// As [`ask`](Self::ask), but gives up after 200 ms.
     pub fn try_ask(&self, command: &str) -> io::Result<Value> {
         Client::connect(self.address(), GLANCE_LIMIT)?.try_ask(command)
+    }
+
+    /// As [`try_ask`](Self::try_ask), for a pipeline.
+    pub fn try_ask_all(&self, commands: &[&str]) -> io::Result<Vec<Value>> {
+        let mut client = Client::connect(self.address(), GLANCE_LIMIT)?;
+        client.send(commands)?;
+        commands.iter().map(|_| client.receive()).collect()
     }
 
     /// The value of the line `name:value` in the reply to a command such as `INFO`. `None` without such a reply or line.

@@ -1,5 +1,6 @@
 //! Short forms for scripted tests.
 
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use slotcore::base::slot::SLOTS_COUNT;
@@ -34,11 +35,19 @@ impl Cluster {
 
     /// The last nodes become replicas of those that `followed` names. The others share the slots, in their order.
     pub fn join(&self, followed: &[usize]) {
+        let count = self.nodes().len() - followed.len();
+        let share = |index: usize| Some(index * SLOTS_COUNT / count..=(index + 1) * SLOTS_COUNT / count - 1);
+        self.join_with(&(0..count).map(share).collect::<Vec<_>>(), followed);
+    }
+
+    /// As [`join`](Self::join), with the slots of each primary.
+    pub fn join_with(&self, ranges: &[Option<RangeInclusive<usize>>], followed: &[usize]) {
         let nodes = self.nodes();
-        let (primaries, replicas) = nodes.split_at(nodes.len() - followed.len());
-        for node in primaries {
-            let [first, end] = [node.index, node.index + 1].map(|index| index * SLOTS_COUNT / primaries.len());
-            node.must(&format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1));
+        let (primaries, replicas) = nodes.split_at(ranges.len());
+        for (node, range) in primaries.iter().zip(ranges) {
+            if let Some(range) = range {
+                node.must(&format!("CLUSTER ADDSLOTSRANGE {} {}", range.start(), range.end()));
+            }
             node.must(&format!("CLUSTER SET-CONFIG-EPOCH {}", node.index + 1));
         }
         for node in &nodes[1..] {

@@ -6,11 +6,17 @@ use std::ops::RangeInclusive;
 #[derive(Clone, Debug)]
 pub struct Member {
     pub id: String,
+    /// `ip:port`.
+    pub address: String,
     pub primary_id: Option<String>,
     pub config_epoch: u64,
     pub slots: Vec<RangeInclusive<u16>>,
     /// Slots that move key by key, to or from this member. Only a node's own line has them.
     pub open_slots: Vec<u16>,
+    /// The open slots that leave, each with the id of its target.
+    pub migrating: Vec<(u16, String)>,
+    /// The open slots that arrive, each with the id of its source.
+    importing: Vec<(u16, String)>,
     flags: Vec<String>,
     line: String,
 }
@@ -27,12 +33,19 @@ impl Member {
                 None => slots.push(number(first)..=number(last)),
             }
         }
+        let moves = |arrow: &str| {
+            let halves = fields[8..].iter().filter_map(|field| field.trim_matches(['[', ']']).split_once(arrow));
+            halves.map(|(slot, id)| (number(slot), id.to_owned())).collect()
+        };
         Member {
             id: fields[0].to_owned(),
+            address: fields[1].split('@').next().unwrap_or_default().to_owned(),
             primary_id: (fields[3] != "-").then(|| fields[3].to_owned()),
             config_epoch: fields[6].parse().expect("an epoch"),
             slots,
             open_slots,
+            migrating: moves("->-"),
+            importing: moves("-<-"),
             flags: fields[2].split(',').map(str::to_owned).collect(),
             line: line.to_owned(),
         }
@@ -52,6 +65,11 @@ impl Member {
 
     pub fn has_slot(&self, slot: u16) -> bool {
         self.slots.iter().any(|range| range.contains(&slot))
+    }
+
+    /// The id of the node from which this member imports `slot`.
+    pub fn source_of(&self, slot: u16) -> Option<&str> {
+        self.importing.iter().find(|(own, _)| *own == slot).map(|(_, id)| id.as_str())
     }
 
     pub fn slots_count(&self) -> usize {

@@ -59,6 +59,15 @@ impl Host {
         Host(kernel::with(|kernel| kernel.process().host))
     }
 
+    /// The host that has this address now.
+    pub fn at(ip: Ipv4Addr) -> Option<Host> {
+        kernel::with(|kernel| kernel.hosts.iter().position(|host| host.ip == ip)).map(Host)
+    }
+
+    pub fn name(self) -> String {
+        self.with(|host| host.name.clone())
+    }
+
     pub fn ip(self) -> Ipv4Addr {
         self.with(|host| host.ip)
     }

@@ -48,7 +48,7 @@ pub const OPERATIONS: &[Action] = &[
 type Role = (Node, Member);
 
 /// Sends a command, and logs it with its reply. `None` if that is an error, or does not come.
-fn order(node: &Node, command: &str) -> Option<Value> {
+pub fn order(node: &Node, command: &str) -> Option<Value> {
     linux::note(format_args!("to {node}: {command}"));
     let reply = Client::connect(node.address(), REPLY_LIMIT).and_then(|mut client| client.try_ask(command));
     match &reply {
@@ -59,13 +59,13 @@ fn order(node: &Node, command: &str) -> Option<Value> {
 }
 
 /// Runs `slotcore cluster`, where a fault can kill it.
-fn run_tool(stage: &Stage, command: &str) -> Result<String, String> {
+pub fn run_tool(stage: &Stage, command: &str) -> Result<String, String> {
     let process = start_tool(command);
     stage.state().tool = Some(process);
     finish_tool(process)
 }
 
-fn pick(roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Option<Role> {
+pub fn pick(roles: &[Role], random: &mut Random, fits: impl Fn(&Role) -> bool) -> Option<Role> {
     let fitting: Vec<&Role> = roles.iter().filter(|role| fits(role)).collect();
     (!fitting.is_empty()).then(|| fitting[random.index(fitting.len())].clone())
 }
@@ -133,7 +133,7 @@ fn replicate(stage: &Stage, node: &Node, random: &mut Random) {
 // ---- slots ----------------------------------------------------------------------------------------------------------
 
 /// Runs `step` after the one that moves slots or changes the members now. It gives up after half a second.
-fn rearrange(stage: &Stage, random: &mut Random, step: fn(&Stage, &mut Random) -> Option<()>) {
+pub fn rearrange(stage: &Stage, random: &mut Random, step: fn(&Stage, &mut Random) -> Option<()>) {
     let deadline = linux::now() + 500 * MILLISECOND;
     while stage.state().is_rearranging && linux::now() < deadline {
         sleep(20 * MILLISECOND);

@@ -11,14 +11,13 @@ use super::faults::FAULTS;
 use super::history::IncidentKind;
 use super::plan::spread;
 use super::stage::{BURST_MARGIN, Stage};
+use super::topology;
 use crate::cluster::Node;
 use crate::linux::{self, OutputLine};
 use crate::random::Random;
 
-/// Timed events begin within this time.
-const SPAN_MS: u64 = 5000;
-/// Reactions are possible for so long, which includes the failovers after the last timed events.
-const REACTIONS_SPAN: Duration = Duration::from_millis(SPAN_MS + 2500);
+/// Reactions are possible for so much longer than timed events, which includes the failovers after the last of these.
+const REACTIONS_MARGIN_MS: u64 = 2500;
 /// How often one reaction runs. It may cause its own cue.
 const REACTIONS_MAX: usize = 2;
 
@@ -71,6 +70,38 @@ pub struct Action {
     pub run: fn(&Stage, &Node, &mut Random),
 }
 
+/// What the events of one kind of life are drawn from.
+pub struct Repertoire {
+    /// Timed events begin within this time.
+    pub span_ms: u64,
+    pub faults: Vec<&'static Action>,
+    pub operations: Vec<&'static Action>,
+    /// As [`CUES`], [`REACTIONS`] and [`HASTY_REACTIONS`].
+    pub cues: &'static [&'static str],
+    pub reactions: &'static [&'static str],
+    pub hasty_reactions: &'static [(&'static str, &'static str)],
+}
+
+impl Repertoire {
+    pub fn of_data_lives() -> Repertoire {
+        Repertoire {
+            span_ms: 5000,
+            faults: FAULTS.iter().collect(),
+            operations: OPERATIONS.iter().collect(),
+            cues: CUES,
+            reactions: REACTIONS,
+            hasty_reactions: HASTY_REACTIONS,
+        }
+    }
+}
+
+/// # Panics
+/// No action has this name.
+pub fn named(name: &str) -> &'static Action {
+    let mut all = FAULTS.iter().chain(OPERATIONS).chain(topology::ACTIONS);
+    all.find(|action| action.name == name).unwrap_or_else(|| panic!("{name} is no action"))
+}
+
 pub struct Event {
     /// Such as `kill-3`.
     pub name: String,
@@ -83,33 +114,34 @@ enum Trigger {
     Time(Duration),
     /// The first reply to a client after this time. The event concerns the node that has sent it.
     Reply(Duration),
-    /// A node logs one of these cues. The event concerns that node, or another one of its shard.
-    Cues(Vec<&'static str>),
+    /// A node logs one of these cues before this time. The event concerns that node, or another one of its shard.
+    Cues(Vec<&'static str>, Duration),
 }
 
 /// Timed events of a few kinds, and then the reactions.
-pub fn draw(random: &mut Random) -> Vec<Event> {
+pub fn draw(repertoire: &Repertoire, random: &mut Random) -> Vec<Event> {
     let mut kinds = Vec::new();
-    for table in [FAULTS, OPERATIONS] {
+    for table in [&repertoire.faults, &repertoire.operations] {
         for _ in 0..1 + random.below(4) {
-            kinds.push(&table[random.index(table.len())]);
+            kinds.push(table[random.index(table.len())]);
         }
     }
     let (mut drawn, mut at) = (Vec::new(), Duration::ZERO);
     for _ in 0..3 + random.below(10) {
         at = match !at.is_zero() && random.chance(60) {
             true => at + spread(random, Duration::from_micros(300), Duration::from_millis(500)),
-            false => Duration::from_millis(300 + random.below(SPAN_MS)),
+            false => Duration::from_millis(300 + random.below(repertoire.span_ms)),
         };
         let trigger = if random.chance(40) { Trigger::Reply(at) } else { Trigger::Time(at) };
         drawn.push((kinds[random.index(kinds.len())], trigger));
     }
-    let named = |name: &str| FAULTS.iter().chain(OPERATIONS).find(|action| action.name == name).expect("an action");
+    let until = Duration::from_millis(repertoire.span_ms + REACTIONS_MARGIN_MS);
     for _ in 0..random.below(4) {
-        drawn.push((named(random.pick(REACTIONS)), Trigger::Cues((0..3).map(|_| random.pick(CUES)).collect())));
+        let action = named(random.pick(repertoire.reactions));
+        drawn.push((action, Trigger::Cues((0..3).map(|_| random.pick(repertoire.cues)).collect(), until)));
     }
-    for (cue, name) in HASTY_REACTIONS.iter().filter(|_| random.chance(25)) {
-        drawn.push((named(name), Trigger::Cues(vec![cue])));
+    for (cue, name) in repertoire.hasty_reactions.iter().filter(|_| random.chance(25)) {
+        drawn.push((named(name), Trigger::Cues(vec![cue], until)));
     }
     let event = |(number, (action, trigger)): (usize, (&'static Action, Trigger))| Event {
         name: format!("{}-{number}", action.name),
@@ -131,9 +163,9 @@ impl Event {
                 let replier = if let Trigger::Reply(_) = self.trigger { stage.wait_for_reply() } else { None };
                 self.run(stage, &replier.unwrap_or_else(|| stage.pick_node(random)), random);
             }
-            Trigger::Cues(cues) => {
+            Trigger::Cues(cues, until) => {
                 for _ in 0..REACTIONS_MAX {
-                    let Some(node) = wait_for_cue(stage, cues, random) else { return };
+                    let Some(node) = wait_for_cue(stage, cues, *until, random) else { return };
                     self.run(stage, &node, random);
                 }
             }
@@ -155,10 +187,10 @@ impl Event {
 
 /// Returns a moment after a node has logged one of `cues`, with that node or another one of its shard. `None` when the
 /// time for reactions is over.
-fn wait_for_cue(stage: &Stage, cues: &[&str], random: &mut Random) -> Option<Node> {
+fn wait_for_cue(stage: &Stage, cues: &[&str], until: Duration, random: &mut Random) -> Option<Node> {
     let is_cue =
         |line: &OutputLine| cues.iter().any(|cue| line.text.contains(cue)) && Node::index_on(line.host).is_some();
-    let line = linux::wait_for_line(stage.time_until(REACTIONS_SPAN), is_cue)?;
+    let line = linux::wait_for_line(stage.time_until(until), is_cue)?;
     let node = stage.cluster.node(Node::index_on(line.host)?);
     stage.hurry();
     sleep(spread(random, Duration::from_micros(20), Duration::from_millis(200)));

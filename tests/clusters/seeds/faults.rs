@@ -40,7 +40,7 @@ pub const FAULTS: &[Action] = &[
 ];
 
 /// How long a fault lasts: too short for a failover, or mostly long enough.
-fn duration(stage: &Stage, random: &mut Random) -> Duration {
+pub fn duration(stage: &Stage, random: &mut Random) -> Duration {
     let timeout = stage.plan.node_timeout();
     let (brief, long) = (spread(random, 5 * MILLISECOND, timeout / 2), spread(random, timeout * 3 / 4, timeout * 4));
     if random.chance(40) || stage.plan.has("brief-faults") { brief } else { long }
@@ -85,7 +85,7 @@ fn new_address(stage: &Stage, node: &Node, random: &mut Random) {
 }
 
 /// Ends a node and starts it again, unless it is down already.
-fn restart(stage: &Stage, node: &Node, mut ending: Ending, meanwhile: impl FnOnce()) {
+pub fn restart(stage: &Stage, node: &Node, mut ending: Ending, meanwhile: impl FnOnce()) {
     if !node.is_running() || !stage.state().down.insert(node.index) {
         return;
     }
@@ -181,11 +181,16 @@ fn reversed(pairs: &[(Host, Host)]) -> Vec<(Host, Host)> {
 }
 
 fn spoil_links(stage: &Stage, pairs: &[(Host, Host)], link: &Link, duration: Duration) {
+    with_spoiled_links(stage, pairs, link, || sleep(duration));
+}
+
+/// Gives the way from the first to the second host of each pair this quality while `meanwhile` runs.
+pub fn with_spoiled_links(stage: &Stage, pairs: &[(Host, Host)], link: &Link, meanwhile: impl FnOnce()) {
     linux::note(format_args!("{link:?}"));
     let began = linux::now();
     stage.state().link_faults.insert(began, (pairs.to_vec(), link.clone()));
     update_links(stage, pairs);
-    sleep(duration);
+    meanwhile();
     stage.state().link_faults.remove(&began);
     update_links(stage, pairs);
 }

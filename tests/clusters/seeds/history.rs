@@ -76,6 +76,13 @@ pub enum IncidentKind {
     Restart(usize, Ending),
     /// The replica was given to the primary of another shard.
     Reassigned(usize),
+    /// The node has gone for good, or was reset or forgotten. Only topology lives have this.
+    Departure(usize),
+    /// An operator has given an order that may lose the keys or the owner of this slot, or of any. Only topology lives
+    /// have this.
+    Mistake {
+        slot: Option<u16>,
+    },
     /// All other shards know that this node has taken over at the beginning of the incident.
     KnownTakeover(usize),
     SlowDisk(usize),

@@ -1,8 +1,8 @@
-//! Random lives of a cluster of 3+3 nodes: clients, an administrator and faults, and then the checks. See
-//! docs/simulation.md.
+//! Random lives of a cluster: faults and operations, and then the checks. See docs/simulation.md. The test `random` has
+//! the data lives, and `random_topology` the [`topology`] lives.
 //!
 //! ```text
-//! cargo test --test clusters seeds::random                                the fixed seeds
+//! cargo test --test clusters seeds::random -- --exact                     the fixed seeds
 //! SLOTCORE_SIM_FIRST=5000 SLOTCORE_SIM_SEEDS=1000 cargo test ...          other seeds
 //! SLOTCORE_SIM_SEED=17 SLOTCORE_SIM_DROP=kill-2,streams cargo test ...    one seed without some parts, and its log
 //! SLOTCORE_SIM_SEED=17 SLOTCORE_SIM_SHRINK=1 cargo test ...               finds the parts that can be dropped
@@ -18,37 +18,43 @@ mod plan;
 mod roles;
 mod shrink;
 mod stage;
+mod topology;
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use plan::Plan;
+use plan::{Life, Plan};
 use stage::{Phase, Stage};
 
+use crate::cluster::Cluster;
 use crate::linux::{self, Disk};
 use crate::run::{Outcome, Simulation};
 
-/// `tools/test` runs the seeds from 0 below this.
-const FIXED_SEEDS_COUNT: u64 = 60;
+/// `tools/test` runs the seeds from 0 below these.
+const DATA_SEEDS_COUNT: u64 = 60;
+const TOPOLOGY_SEEDS_COUNT: u64 = 100;
 /// How long the clients go on after the last event.
 const AFTERMATH: Duration = Duration::from_millis(300);
 
 /// One life. `dropped` has the names of the parts of the plan that are left out, with commas between them.
-fn live(seed: u64, dropped: &str) {
-    let plan = Plan::draw(seed, dropped);
+fn live(life: Life, seed: u64, dropped: &str) {
+    let plan = Plan::draw(life, seed, dropped);
     linux::note(format_args!("the plan: {}", plan.part_names().join(" ")));
-    let stage = Arc::new(Stage::new(plan));
+    match life {
+        Life::Data => live_with_clients(plan),
+        Life::Topology => topology::live(plan),
+    }
+}
+
+fn live_with_clients(plan: Plan) {
+    let stage = Arc::new(Stage::new(Cluster::create(3, 1, &plan.options()), plan));
     let baseline = checks::Baseline::measure(&stage);
     let clients: Vec<_> = stage.plan.clients.iter().map(|name| clients::start(&stage, name)).collect();
     let watched = Arc::clone(&stage);
     thread::spawn(move || administrator::watch_takeovers(&watched));
-    thread::scope(|scope| {
-        for event in &stage.plan.events {
-            thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || event.play(&stage)).unwrap();
-        }
-    });
+    stage.play_events();
     thread::sleep(AFTERMATH);
     stage.cluster.nodes().iter().for_each(|node| node.host.set_disk(Disk::default()));
     stage.enter(Phase::Recovery);
@@ -64,9 +70,9 @@ fn number_from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
 }
 
-fn replay_command(seed: u64, dropped: &str) -> String {
+fn replay_command(simulation: &Simulation, seed: u64, dropped: &str) -> String {
     let drop = if dropped.is_empty() { String::new() } else { format!(" SLOTCORE_SIM_DROP={dropped}") };
-    format!("SLOTCORE_SIM_SEED={seed}{drop} cargo test --test clusters seeds::random -- --nocapture")
+    format!("SLOTCORE_SIM_SEED={seed}{drop} cargo test --test clusters {} -- --exact --nocapture", simulation.test)
 }
 
 /// The first line of the message with which a run has failed.
@@ -86,7 +92,7 @@ fn run_seeds(simulation: &Simulation, seeds: Range<u64>) -> Vec<String> {
         for seed in std::iter::from_fn(|| seeds.lock().unwrap().next()) {
             let outcome = simulation.run(seed, "");
             if !outcome.is_passed {
-                let line = format!("{}  # {:.200}", replay_command(seed, ""), reason(&outcome));
+                let line = format!("{}  # {:.200}", replay_command(simulation, seed, ""), reason(&outcome));
                 println!("{line}");
                 failures.lock().unwrap().push(line);
             }
@@ -100,33 +106,43 @@ fn run_seeds(simulation: &Simulation, seeds: Range<u64>) -> Vec<String> {
     failures.into_inner().unwrap()
 }
 
-#[test]
-fn random() {
-    let simulation = Simulation::new(live);
+/// Runs the seeds that the variables name, or else those from 0 below `fixed_count`.
+fn run_lives(life: Life, fixed_count: u64) {
+    let simulation = &Simulation::new(move |seed, dropped| live(life, seed, dropped));
     if let Some(seed) = number_from_env("SLOTCORE_SIM_SEED") {
         let mut dropped = std::env::var("SLOTCORE_SIM_DROP").unwrap_or_default();
-        let parts = Plan::draw(seed, "").part_names();
+        let parts = Plan::draw(life, seed, "").part_names();
         for name in dropped.split(',').filter(|name| !name.is_empty()) {
             assert!(parts.iter().any(|part| part == name), "{name} is not in the plan: {}", parts.join(" "));
         }
         if std::env::var_os("SLOTCORE_SIM_SHRINK").is_some() {
-            dropped = shrink::shrink(&simulation, seed, &dropped);
+            dropped = shrink::shrink(simulation, life, seed, &dropped);
         }
         let outcome = simulation.run(seed, &dropped);
         println!("{}", outcome.log);
-        assert!(outcome.is_passed, "{}\n{}", reason(&outcome), replay_command(seed, &dropped));
+        assert!(outcome.is_passed, "{}\n{}", reason(&outcome), replay_command(simulation, seed, &dropped));
         return;
     }
     let first = number_from_env("SLOTCORE_SIM_FIRST").unwrap_or(0);
-    let count = number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(FIXED_SEEDS_COUNT);
-    let failures = run_seeds(&simulation, first..first + count);
+    let count = number_from_env("SLOTCORE_SIM_SEEDS").unwrap_or(fixed_count);
+    let failures = run_seeds(simulation, first..first + count);
     assert!(failures.is_empty(), "{} of {count} seeds have failed:\n{}", failures.len(), failures.join("\n"));
 }
 
 #[test]
+fn random() {
+    run_lives(Life::Data, DATA_SEEDS_COUNT);
+}
+
+#[test]
+fn random_topology() {
+    run_lives(Life::Topology, TOPOLOGY_SEEDS_COUNT);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_log() {
-    let simulation = Simulation::new(live);
-    let cores_count = |seed: &u64| Plan::draw(*seed, "").cores_count();
+    let simulation = Simulation::new(|seed, dropped| live(Life::Data, seed, dropped));
+    let cores_count = |seed: &u64| Plan::draw(Life::Data, *seed, "").cores_count();
     for cores in [1, 2, 4] {
         let seed = (0..).find(|seed| cores_count(seed) == cores).expect("some seed has so many cores");
         let (first, second) = (simulation.run(seed, "").log, simulation.run(seed, "").log);

@@ -6,13 +6,17 @@
 use std::time::Duration;
 
 use super::clients::{SLOTS, family_names};
-use super::events::{self, Event};
+use super::events::{self, Event, Repertoire};
 use super::history::Ending;
+use super::topology;
 use crate::linux::{Disk, Link};
 use crate::random::Random;
 
 /// Rows of settings that exclude each other: the chance in percent that one of a row is taken, then names and options.
-const SETTINGS: &[(u64, &[(&str, &str)])] = &[
+pub type Settings = [(u64, &'static [(&'static str, &'static str)])];
+
+/// Those of data lives.
+const SETTINGS: &Settings = &[
     (67, &[("2-cores", "--cores 2"), ("4-cores", "--cores 4")]),
     (
         80,
@@ -63,6 +67,15 @@ const SETTINGS: &[(u64, &[(&str, &str)])] = &[
 const COMMON_OPTIONS: &str = "--repl-timeout 4 --repl-ping-replica-period 1 --shutdown-timeout 2 \
     --cluster-manual-failover-timeout 2000 --cluster-slot-migration-write-pause-timeout 2000 --rdb-del-sync-files yes";
 
+/// The kinds of random lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Life {
+    /// Clients write during faults and correct operations. The checks account for every write.
+    Data,
+    /// See [`topology`].
+    Topology,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
     None,
@@ -88,6 +101,7 @@ impl Persistence {
 }
 
 pub struct Plan {
+    life: Life,
     seed: u64,
     /// Names and options.
     settings: Vec<(&'static str, &'static str)>,
@@ -98,19 +112,26 @@ pub struct Plan {
 
 impl Plan {
     /// The plan of `seed`, without the parts that `dropped` names with commas between them.
-    pub fn draw(seed: u64, dropped: &str) -> Plan {
+    pub fn draw(life: Life, seed: u64, dropped: &str) -> Plan {
         let is_kept = |name: &str| dropped.split(',').all(|other| other != name);
         let draw_setting = |(percent, row): &(u64, &[(&'static str, &'static str)])| {
             let mut random = stream(seed, row[0].0);
             random.chance(*percent).then(|| row[random.index(row.len())])
         };
-        let clients_count = 2 + stream(seed, "clients").below(4);
+        let rows = if life == Life::Data { SETTINGS } else { topology::SETTINGS };
+        let settings: Vec<_> = rows.iter().filter_map(draw_setting).collect();
+        let (repertoire, clients_count) = match life {
+            Life::Data => (Repertoire::of_data_lives(), 2 + stream(seed, "clients").below(4)),
+            Life::Topology => (topology::repertoire(settings.iter().any(|(name, _)| *name == "lasting-cut")), 0),
+        };
+        let families = family_names().filter(|_| clients_count > 0);
         Plan {
+            life,
             seed,
-            settings: SETTINGS.iter().filter_map(draw_setting).filter(|(name, _)| is_kept(name)).collect(),
-            families: family_names().filter(|name| stream(seed, name).chance(50) && is_kept(name)).collect(),
+            settings: settings.into_iter().filter(|(name, _)| is_kept(name)).collect(),
+            families: families.filter(|name| stream(seed, name).chance(50) && is_kept(name)).collect(),
             clients: (0..clients_count).map(|number| format!("client-{number}")).filter(|name| is_kept(name)).collect(),
-            events: events::draw(&mut stream(seed, "events"))
+            events: events::draw(&repertoire, &mut stream(seed, "events"))
                 .into_iter()
                 .filter(|event| is_kept(&event.name))
                 .collect(),
@@ -159,7 +180,8 @@ impl Plan {
 
     /// The command line of each node.
     pub fn options(&self) -> String {
-        self.settings.iter().fold(COMMON_OPTIONS.to_owned(), |all, (_, options)| format!("{all} {options}"))
+        let own = if self.life == Life::Topology { topology::OPTIONS } else { "" };
+        self.settings.iter().fold(format!("{COMMON_OPTIONS} {own}"), |all, (_, options)| format!("{all} {options}"))
     }
 
     pub fn cores_count(&self) -> u64 {

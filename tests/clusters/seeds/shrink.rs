@@ -3,7 +3,7 @@
 //! A run without some part also has another order of threads, which can hide the fault. So the result fails, but it is
 //! not always the smallest plan that could.
 
-use super::plan::Plan;
+use super::plan::{Life, Plan};
 use super::reason;
 use crate::run::{Outcome, Simulation};
 
@@ -11,9 +11,9 @@ use crate::run::{Outcome, Simulation};
 ///
 /// # Panics
 /// The seed passes.
-pub fn shrink(simulation: &Simulation, seed: u64, dropped: &str) -> String {
+pub fn shrink(simulation: &Simulation, life: Life, seed: u64, dropped: &str) -> String {
     let kind = kind_of_failure(&simulation.run(seed, dropped)).expect("only a seed that fails can be shrunk");
-    drop_while_failing(Plan::draw(seed, dropped).part_names(), dropped, |dropped| {
+    drop_while_failing(Plan::draw(life, seed, dropped).part_names(), dropped, |dropped| {
         kind_of_failure(&simulation.run(seed, dropped)).as_ref() == Some(&kind)
     })
 }

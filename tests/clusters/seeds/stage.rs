@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard};
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::Duration;
 
 use super::history::{History, Incident, IncidentKind};
 use super::plan::Plan;
 use super::roles::Roles;
+use super::topology::Notes;
 use crate::cluster::{Cluster, Node};
 use crate::linux::{self, Host, Link, Process};
 use crate::random::Random;
@@ -45,6 +46,7 @@ pub struct State {
     pub tool: Option<Process>,
     /// The administrator is moving slots or changing the members. That is done one step after the other.
     pub is_rearranging: bool,
+    pub notes: Notes,
     /// The index of the node that has served the last request.
     last_replier: Option<usize>,
     phase: Phase,
@@ -62,8 +64,7 @@ pub enum Phase {
 }
 
 impl Stage {
-    pub fn new(plan: Plan) -> Stage {
-        let cluster = Cluster::create(3, 1, &plan.options());
+    pub fn new(cluster: Cluster, plan: Plan) -> Stage {
         let clients_host = Host::new("clients", Ipv4Addr::new(10, 0, 0, 2));
         let (history, roles, state, burst_begins, reply_arrives) = Default::default();
         let stage = Stage {
@@ -83,6 +84,15 @@ impl Stage {
             stage.slow_down_core(&node);
         }
         stage
+    }
+
+    /// Runs each event of the plan in its own thread, and returns when all are over.
+    pub fn play_events(&self) {
+        thread::scope(|scope| {
+            for event in &self.plan.events {
+                thread::Builder::new().name(event.name.clone()).spawn_scoped(scope, || event.play(self)).unwrap();
+            }
+        });
     }
 
     /// In seeds with a slow core: makes one core of the node's present process slow.

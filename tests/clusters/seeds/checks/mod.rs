@@ -11,7 +11,7 @@ mod replicas;
 use std::collections::BTreeMap;
 
 pub use memory::Baseline;
-pub use recovery::recover;
+pub use recovery::{assert_running, recover, recovery_bound};
 
 use super::clients::{Call, Ledger, Meaning, Request, SLOTS, element};
 use super::history::{Answer, Exchange, Incident, IncidentKind};

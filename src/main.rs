@@ -26,7 +26,7 @@ Usage: slotcore [/path/to/redis.conf] [options] [-]
        slotcore - (read config from stdin)
        slotcore -v or --version
        slotcore -h or --help
-       slotcore check-aof [--fix] <manifest|file>
+       slotcore check-aof [--fix | --truncate-to-timestamp <unix-seconds>] <manifest|file>
        slotcore check-rdb <file>
        slotcore cluster <subcommand> (form and administer a cluster; slotcore cluster help)
        slotcore dashboard [--listen <ip:port>] [--allow-changes] <host:port> (serves a web page about a cluster)
@@ -59,6 +59,7 @@ const NO_SENTINEL: &str = "slotcore has no Sentinel mode. Use redis-sentinel of 
 static BEFORE_MAIN: extern "C" fn() = slotcore::runtime::postpone_huge_pages;
 
 fn main() -> ExitCode {
+    runtime::process::survive_file_size_limit();
     let words: Vec<Vec<u8>> = std::env::args_os().map(OsStringExt::into_vec).collect();
     let arguments = match meant(&words) {
         Ok(arguments) => arguments,
@@ -188,14 +189,20 @@ fn meant(words: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
     Ok(tool.into_iter().chain(rest.iter().cloned()).collect())
 }
 
-/// Checks whether append-only files are complete. With `--fix`, cuts off an incomplete end.
+/// Checks whether append-only files are complete. With `--fix`, cuts off an incomplete end. With
+/// `--truncate-to-timestamp`, cuts off what was written later.
 fn check_aof(arguments: &[Vec<u8>]) -> ExitCode {
-    let (fix, path) = match admin::check_aof(arguments) {
+    let admin::CheckAof { path, fix, truncate_to_s } = match admin::check_aof(arguments) {
         Ok(Some(asked)) => asked,
         Ok(None) => return ExitCode::SUCCESS,
         Err(line) => return fail(&line),
     };
-    match runtime::check_aof::check(&path, fix, &mut |line| println!("{line}")) {
+    let print = &mut |line| println!("{line}");
+    let outcome = match truncate_to_s {
+        Some(time_s) => runtime::check_aof::truncate_to_timestamp(&path, time_s, print),
+        None => runtime::check_aof::check(&path, fix, print),
+    };
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(line) => fail(&line),
     }

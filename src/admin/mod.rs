@@ -190,13 +190,25 @@ pub fn completion(words: &[Vec<u8>]) -> u8 {
     EXIT_OK
 }
 
-/// Reads the words behind `slotcore check-aof`: whether to mend, and which file. `None` when help was asked for and shown.
+/// The arguments of `slotcore check-aof`.
+pub struct CheckAof {
+    /// A manifest, or a single file.
+    pub path: PathBuf,
+    pub fix: bool,
+    /// `--truncate-to-timestamp`, in Unix seconds.
+    pub truncate_to_s: Option<i64>,
+}
+
+/// Reads the words behind `slotcore check-aof`. `None` when help was asked for and shown.
 ///
 /// # Errors
 /// One line with the word that is wrong.
-pub fn check_aof(words: &[Vec<u8>]) -> Result<Option<(bool, PathBuf)>, String> {
+pub fn check_aof(words: &[Vec<u8>]) -> Result<Option<CheckAof>, String> {
     let given = given_or_helped(grammar::check_aof(), words)?;
-    Ok(given.and_then(|given| Some((given.get_flag("fix"), path_in(&given)?))))
+    Ok(given.and_then(|given| {
+        let truncate_to_s = given.get_one("truncate-to-timestamp").copied();
+        Some(CheckAof { path: path_in(&given)?, fix: given.get_flag("fix"), truncate_to_s })
+    }))
 }
 
 /// Reads the words behind `slotcore check-rdb`: which file. `None` when help was asked for and shown.

@@ -225,6 +225,14 @@ pub fn announce() -> Command {
 pub fn check_aof() -> Command {
     program("check-aof", "Are append-only files whole, and to where? Exit code 1 if not")
         .arg(plain_flag("fix", "Cut off what is not whole at their end"))
+        .arg(
+            Arg::new("truncate-to-timestamp")
+                .long("truncate-to-timestamp")
+                .value_name("unix-seconds")
+                .help("Cut off what was written after this second (needs aof-timestamp-enabled)")
+                .value_parser(value_parser!(i64).range(1..))
+                .conflicts_with("fix"),
+        )
         .arg(Arg::new("path").value_name("manifest|file").required(true).value_parser(value_parser!(OsString)))
 }
 

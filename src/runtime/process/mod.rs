@@ -18,6 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::daemon;
 
@@ -112,6 +113,12 @@ fn cut(text: &str, length_max: usize) -> &str {
     }
     let end = text.rmatch_indices(' ').map(|(at, _)| at).find(|at| *at <= length_max);
     &text[..end.unwrap_or(0)]
+}
+
+/// Makes a write beyond the limit of the file size (`ulimit -f`) fail with `EFBIG`, like a write to a full disk. By
+/// default, `SIGXFSZ` would end the process. Must be called before the first thread starts, which inherits the mask.
+pub fn survive_file_size_limit() {
+    SigSet::from(Signal::SIGXFSZ).thread_block().expect("a valid signal can be blocked");
 }
 
 /// From now on nobody but the node's own user can write to the files that it makes, whatever umask it was started with.

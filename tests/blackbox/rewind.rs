@@ -1,0 +1,96 @@
+//! `check-aof --truncate-to-timestamp`, on files with chosen timestamps and on those of a node with a file for each core.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::append_only::{LONG, read_by_redis, server};
+use crate::cluster_one_node::own_all_slots;
+use crate::support::server::fresh_dir;
+use crate::support::{Kind, Server, check, holds_within};
+
+const SET: &str = "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n";
+
+/// Returns the tool's error, if it has failed.
+fn rewind(folder: &Path, time_s: u64) -> Result<(), String> {
+    let line = Kind::Slotcore.command_line();
+    let mut command = Command::new(&line[0]);
+    command.args(&line[1..]).args(["check-aof", "--truncate-to-timestamp", &time_s.to_string()]);
+    let output = command.arg(folder.join("appendonly.aof.manifest")).output().expect("the program runs");
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into_owned()) }
+}
+
+fn increment(folder: &Path, number: usize) -> PathBuf {
+    folder.join(format!("appendonly.aof.{number}.incr.aof"))
+}
+
+fn now_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs()
+}
+
+#[test]
+fn every_file_is_cut_or_none() {
+    let at = |time_s: u64| format!("#TS:{time_s}\r\n{SET}");
+    let open = "*1\r\n$5\r\nMULTI\r\n";
+    for (files, expected) in [
+        ([at(4) + &at(5) + &at(6), at(7)], Ok([at(4) + &at(5), String::new()])),
+        ([at(4), at(5) + open + &at(6)], Ok([at(4), at(5)])),
+        ([at(4), at(5) + "*3\r\n$3"], Ok([at(4), at(5)])),
+        ([at(4) + &at(6) + "damage", at(7)], Ok([at(4), String::new()])),
+        ([at(4) + "damage" + &at(6), at(7)], Err("Use the --fix option")),
+        ([at(6), at(7)], Err("has nothing before timestamp 5")),
+        ([at(4) + &at(6), SET.to_owned()], Err("it is not the last file")),
+        ([SET.to_owned(), SET.to_owned()], Err("has no timestamps")),
+    ] {
+        let folder = fresh_dir();
+        let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\nfile appendonly.aof.2.incr.aof seq 2 type i\n";
+        fs::write(folder.join("appendonly.aof.manifest"), manifest).expect("a manifest");
+        files.iter().zip(1..).for_each(|(text, number)| fs::write(increment(&folder, number), text).expect("a file"));
+        let outcome = rewind(&folder, 5);
+        let after = [1, 2].map(|number| fs::read_to_string(increment(&folder, number)).expect("a file"));
+        match expected {
+            Ok(expected) => assert_eq!((outcome, after), (Ok(()), expected)),
+            Err(words) => assert!(outcome.is_err_and(|said| said.contains(words)) && after == files, "{words}"),
+        }
+        fs::remove_dir_all(folder).expect("the folder");
+    }
+}
+
+#[test]
+fn a_cluster_node_goes_back_to_before_a_flush() {
+    let mut server = server("everysec", &["--cluster-enabled", "yes", "--aof-timestamp-enabled", "yes"]);
+    let folder = server.dir.join("appendonlydir");
+    let client = &mut server.connect();
+    own_all_slots(client);
+    let set_all = |value: &str| (0..40).map(|key| format!("SET {key} {value}")).collect::<Vec<_>>();
+    client.pipeline(&set_all("good"));
+    let good_s = now_s();
+    assert!(holds_within(LONG, || now_s() > good_s));
+    client.pipeline(&set_all("bad"));
+    check(client, &[("FLUSHALL", "+OK"), ("SET 1 later", "+OK"), ("FLUSHALL ASYNC", "+OK"), ("SET 2 later", "+OK")]);
+    assert!(rewind(&folder, good_s).is_err_and(|said| said.contains("already used")));
+    check(&mut read_by_redis(&server).connect(), &[("DBSIZE", ":1")]);
+    let restart = |server: &mut Server| {
+        server.restart();
+        let mut client = server.connect();
+        assert!(holds_within(LONG, || !client.line("GET 2").is_error()));
+        client
+    };
+    check(&mut restart(&mut server), &[("DBSIZE", ":1"), ("GET 2", "'later'")]);
+    server.stop();
+
+    let marker = folder.join("appendonly.aof.incomplete");
+    fs::write(&marker, "stale\n").expect("a marker");
+    assert_eq!(rewind(&folder, good_s), Ok(()));
+    assert!(!marker.exists(), "a replica would take over, and bring the mistake back");
+    check(&mut restart(&mut server), &[("DBSIZE", ":40"), ("GET 2", "'good'"), ("SET 2 new", "+OK")]);
+    let client = &mut restart(&mut server);
+    check(client, &[("DBSIZE", ":40"), ("GET 1", "'good'"), ("GET 2", "'new'")]);
+
+    client.must("BGREWRITEAOF");
+    assert!(holds_within(LONG, || client.info_number("aof_rewrites") == 1
+        && client.info_number("aof_rewrite_in_progress") == 0));
+    server.stop();
+    assert!(rewind(&folder, good_s).is_err_and(|said| said.contains("it is a snapshot of timestamp")));
+}

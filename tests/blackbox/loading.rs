@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::cluster_one_node::own_all_slots;
+use crate::support::client::encode;
 use crate::support::ports::free_port;
 use crate::support::random::Random;
 use crate::support::server::fresh_dir;
@@ -726,6 +727,29 @@ fn what_is_no_command_is_refused_with_its_place() {
     fs::write(dir.path(INCREMENT), [&whole, &tail[..]].concat()).expect("a file");
     let server = start_in(Kind::Slotcore, &dir, &["--appendonly", "yes"]);
     assert_eq!(server.connect().must("MGET a b").to_string(), "['1', '2']");
+}
+
+#[test]
+fn clients_are_answered_while_a_script_of_a_file_runs() {
+    let dir = Dir::new();
+    let args = ["--appendonly", "yes", "--busy-reply-threshold", "1"];
+    drop(start_in(Kind::Slotcore, &dir, &args));
+    let write = |script: &str| {
+        let commands = [encode(&["EVAL", script, "1", "a"]), encode(&["APPEND", "a", "3"])];
+        fs::write(dir.path(INCREMENT), commands.concat()).expect("a file");
+    };
+    let slow = "redis.call('SET', KEYS[1], 1) local last = os.clock() + 0.05 while os.clock() < last do end";
+    write(&format!("{slow} redis.call('APPEND', KEYS[1], 2)"));
+    assert_eq!(start_in(Kind::Slotcore, &dir, &args).connect().must("GET a").to_string(), "'123'");
+    write(&format!("{slow} redis.call('LPUSH', KEYS[1], 2)"));
+    assert!(refused(Kind::Slotcore, &dir, &args).contains("'eval' has failed: WRONGTYPE"));
+    write("redis.call('SET', KEYS[1], 1) while true do end");
+    let mut server = Server::slotcore(&all_args(&dir, &args));
+    assert!(holds_within(LIMIT, || server.log().contains("Slow script detected")));
+    let mut client = server.connect();
+    assert!(client.line("GET a").to_string().starts_with("-LOADING"));
+    assert_eq!(client.info_number("loading"), 1);
+    assert!(server.stop().success());
 }
 
 #[test]

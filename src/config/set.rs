@@ -215,8 +215,9 @@ mod tests {
     #[test]
     fn loading_refuses_only_what_it_must() {
         let loading = Requester { local: false, loading: true };
-        let appendonly = Config::default().set(&[(b"appendonly", b"yes")], loading);
-        assert_eq!(appendonly.unwrap_err(), SetError::Loading);
+        let way = Config::default().set(&[(b"repl-diskless-load", b"swapdb")], loading);
+        assert_eq!(way.unwrap_err(), SetError::Loading);
+        assert!(Config::default().set(&[(b"appendonly", b"yes")], loading).is_ok());
         assert!(Config::default().set(&[(b"maxclients", b"5")], loading).is_ok());
     }
 }

@@ -291,7 +291,7 @@ directives! {
     key_load_delay: i32 = 0; "key-load-delay", integer(i32::MIN as i128, INT), [HIDDEN], Now;
     loading_process_events_interval_bytes: u32 = 2 << 20; "loading-process-events-interval-bytes", integer(1024, INT), [HIDDEN], Now;
     stop_writes_on_bgsave_error: bool = true; "stop-writes-on-bgsave-error", YesNo, [], Now;
-    appendonly: bool = false; "appendonly", YesNo, [DENY_LOADING], Now;
+    appendonly: bool = false; "appendonly", YesNo, [], Now;
     appendfilename: String = "appendonly.aof".to_owned(); "appendfilename", text_or_empty().checked(aof_file_name), [IMMUTABLE], Now;
     appenddirname: String = "appendonlydir".to_owned(); "appenddirname", text_or_empty().checked(aof_dir_name), [IMMUTABLE], Now;
     appendfsync: AppendFsync = AppendFsync::EverySecond; "appendfsync", choice(), [], Now;

@@ -302,6 +302,8 @@ pub struct Traffic {
     pub output_bytes: usize,
     /// Memory that those replies take.
     pub output_memory_bytes: usize,
+    /// Of a replica: what waits for it outside of its connection. Replicas share that memory.
+    pub shared_output_bytes: usize,
     /// Largest `query_buffer_bytes` and output in the last seconds.
     pub largest_query_buffer_bytes: usize,
     pub largest_output_bytes: usize,

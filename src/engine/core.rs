@@ -451,6 +451,13 @@ impl Core {
         }
     }
 
+    /// Whether data are being loaded, and clients must not use the keyspace meanwhile. A primary never serves data that
+    /// are about to be replaced, because it would lose the writes to them.
+    #[inline]
+    pub fn hides_data(&self) -> bool {
+        self.disk.loading && !(self.disk.serves_old_data && self.replication.role.is_replica())
+    }
+
     /// Whether append-only files must contain what changes.
     pub fn records_in_files(&self) -> bool {
         self.config.appendonly && !self.disk.replaces_files

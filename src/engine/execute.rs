@@ -157,7 +157,7 @@ fn run_import(core: &mut Core, call: &Call<'_>, output: &mut ReplyBuffer) {
     let failed_before = core.stats.commands[call.command.index()].failed;
     core.keyspace.expires_nothing = true;
     timed(core, call, 0, output, |cx| handle(cx, call));
-    core.keyspace.expires_nothing = core.disk.loading;
+    core.keyspace.expires_nothing = core.hides_data();
     if core.stats.commands[call.command.index()].failed != failed_before {
         end_import(core, call);
     }

@@ -103,7 +103,7 @@ pub fn check(core: &Core, node: &Node) -> Result<(), ProbeFailure> {
     if node.persistence.saving.is_shutting_down() || node.replication.leaves_by.is_some() {
         return Err(ProbeFailure::ShuttingDown);
     }
-    if core.disk.loading {
+    if core.hides_data() {
         return Err(ProbeFailure::Loading);
     }
     let machine = machine_of(node);

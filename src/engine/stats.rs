@@ -117,6 +117,8 @@ pub struct CoreStats {
     pub fsyncs: Buckets,
     /// How often CONFIG RESETSTAT has reset these counters.
     pub resets_count: u64,
+    /// `AppendFigures::syncs_delayed` at the last of them.
+    pub syncs_delayed_before_reset: u64,
     rates: Rates,
     errors: HashMap<Box<[u8]>, u64>,
 }

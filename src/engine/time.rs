@@ -51,7 +51,7 @@ impl Core {
     pub fn set_clock(&mut self, clock: Clock) {
         self.clock = clock;
         self.set_time_of_keys(clock.unix());
-        self.keyspace.expires_nothing = self.disk.loading;
+        self.keyspace.expires_nothing = self.hides_data();
         self.keyspace.is_dumping = self.key_moves.is_active();
     }
 

@@ -22,6 +22,7 @@
 //! Each collection is an `Object`: `list`, `hash`, `set`, `sorted_set` or `stream`. Most of them use a `listpack` while
 //! they are small. `garbage` decides whether a value is freed in the background. `dropped` has the keys of slots that
 //! have left this node. `attention` and `readers` know who must hear of changes. `borrowed` leads to the keys of other cores.
+//! `staging` takes a snapshot in beside the keys that are served.
 
 mod access;
 mod attention;
@@ -53,6 +54,7 @@ pub mod set;
 mod sharing;
 mod snapshot;
 pub mod sorted_set;
+mod staging;
 pub mod stream;
 mod table;
 mod value;

@@ -18,10 +18,19 @@ pub struct Persistence {
 pub struct DiskView {
     /// Data are being loaded: most commands are refused.
     pub loading: bool,
+    /// They are loaded beside the old data, which clients go on using (`repl-diskless-load swapdb`).
+    pub serves_old_data: bool,
     /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
     pub replaces_files: bool,
     /// Why commands that write are refused, if they are.
     pub refusal: Option<WriteRefusal>,
+}
+
+impl DiskView {
+    /// This view once no data are loaded any more.
+    pub fn after_loading(&self, replaces_files: bool) -> DiskView {
+        DiskView { replaces_files, refusal: self.refusal.clone(), ..DiskView::default() }
+    }
 }
 
 /// Why nothing may be changed: it could not be kept.

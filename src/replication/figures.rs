@@ -29,6 +29,8 @@ pub struct ReplicationFigures {
     pub log_begin: Option<u64>,
     pub log_bytes: u64,
     pub log_memory_bytes: usize,
+    /// The part of it that exceeds `repl-backlog-size` because replicas have not been sent it.
+    pub held_for_replicas_bytes: u64,
     pub write_limit: WriteLimit,
     pub syncs_full: u64,
     pub syncs_partial: u64,
@@ -60,11 +62,22 @@ impl ReplicationFigures {
             log_begin: log.is_kept().then(|| log.begin()),
             log_bytes: log.kept_bytes(),
             log_memory_bytes: log.memory_bytes(),
+            held_for_replicas_bytes: match replicas.least_place() {
+                Some(place) if log.end().saturating_sub(place) > config.repl_backlog_size => {
+                    (log.memory_bytes() as u64).saturating_sub(config.repl_backlog_size)
+                }
+                _ => 0,
+            },
             write_limit: replicas.write_limit,
             syncs_full: replicas.syncs_full,
             syncs_partial: replicas.syncs_partial,
             syncs_partial_refused: replicas.syncs_partial_refused,
         }
+    }
+
+    /// `mem_replication_backlog`.
+    pub fn backlog_memory_bytes(&self) -> u64 {
+        self.log_memory_bytes as u64 - self.held_for_replicas_bytes
     }
 
     /// `repl_backlog_first_byte_offset`: counted from 1, 0 without a log.
@@ -87,6 +100,7 @@ impl Default for ReplicationFigures {
             log_begin: None,
             log_bytes: 0,
             log_memory_bytes: 0,
+            held_for_replicas_bytes: 0,
             write_limit: WriteLimit::default(),
             syncs_full: 0,
             syncs_partial: 0,

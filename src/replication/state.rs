@@ -177,6 +177,13 @@ impl Replication {
         self.holds[hold as usize] = stage;
     }
 
+    /// Sets the counters of INFO to zero (CONFIG RESETSTAT).
+    pub fn reset_stats(&mut self) {
+        let replicas = &mut self.replicas;
+        (replicas.syncs_full, replicas.syncs_partial, replicas.syncs_partial_refused) = (0, 0, 0);
+        replicas.write_limit.limited_ms = 0;
+    }
+
     /// What this node is.
     pub fn role(&self) -> Role {
         match &self.upstream {

@@ -1,7 +1,7 @@
 //! The primary that this node copies, and the state of the link to it. Core 0 keeps this.
 
 use crate::base::clock::MonotonicMillis;
-use crate::config::Primary;
+use crate::config::{Config, DisklessLoad, Primary};
 
 /// The primary, and how far the link to it is.
 #[derive(Clone, Debug)]
@@ -68,8 +68,10 @@ impl Halt {
 pub enum LinkState {
     /// To be made.
     Down,
-    /// Being made, up to the answer to PSYNC.
+    /// The socket is being connected.
     Connecting,
+    /// From PING to the answer to PSYNC.
+    Handshake,
     /// The primary's data are coming, or being loaded.
     Syncing,
     /// The primary's stream is being applied.
@@ -84,6 +86,8 @@ pub struct Transfer {
     pub read_bytes: u64,
     /// All has come and is being loaded.
     pub is_loading: bool,
+    /// This node's own data are an earlier state of the same history.
+    pub is_same_history: bool,
 }
 
 /// What the runtime is to do about the primary.
@@ -151,6 +155,12 @@ impl UpstreamFigures {
 }
 
 impl Transfer {
+    /// Whether the node serves its old data until the new ones are loaded (`async_loading`). Data of another history may
+    /// have nothing to do with the new ones.
+    pub fn is_async(&self, config: &Config) -> bool {
+        self.is_same_history && config.repl_diskless_load == DisklessLoad::SwapDb
+    }
+
     /// Bytes to come; 0 when that is not known.
     pub fn left_bytes(&self) -> i64 {
         self.total_bytes.cast_signed() - self.read_bytes.cast_signed()
@@ -220,6 +230,7 @@ impl LinkState {
         match self {
             LinkState::Down => "connect",
             LinkState::Connecting => "connecting",
+            LinkState::Handshake => "handshake",
             LinkState::Syncing => "sync",
             LinkState::Up => "connected",
         }

@@ -1,10 +1,11 @@
-//! A primary and a replica without a cluster: full synchronisations that go wrong, and restarts.
+//! A primary and a replica, mostly without a cluster: full synchronisations that go wrong, and restarts.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::time::{Duration, Instant};
 
 use crate::cluster::load::MixedLoad;
-use crate::cluster::script::{DURABLE, with_cores};
+use crate::cluster::script::{DURABLE, PATIENT, with_cores};
 use crate::cluster::{Cluster, Node, PORT, wait_until};
 use crate::linux::Host;
 use crate::run::simulate;
@@ -146,6 +147,249 @@ fn a_damaged_file_leaves_a_replica_that_keeps_its_data_and_asks_again() {
         for obstacle in ["version 9999", "were being imported", "an invalid expiry", "duplicated key", "nosuch"] {
             replica.wait_for_log(obstacle);
         }
+    });
+}
+
+#[test]
+fn a_transfer_that_breaks_off_is_tried_again_within_a_second_each_time() {
+    on_two_nodes(["", ""], |_, replica| {
+        let listener = TcpListener::bind((Host::current().ip(), PORT)).unwrap();
+        follow(replica, Host::current());
+        let (mut link, own_history) = accept_psync(&listener);
+        for _ in 0..4 {
+            assert!(replica.ask("ROLE").to_string().contains("'handshake'"));
+            link.write_all(format!("+FULLRESYNC {HISTORY} 10\r\n$100\r\nREDIS0010").as_bytes()).unwrap();
+            drop(link);
+            let (broken, asked) = (Instant::now(), accept_psync(&listener));
+            assert!(broken.elapsed() < Duration::from_secs(1), "{:?}", broken.elapsed());
+            assert_eq!(asked.1, own_history);
+            link = asked.0;
+        }
+        // The attempt has begun with the default of a minute.
+        replica.must("CONFIG SET repl-timeout 2");
+        replica.wait_for_log("Timeout connecting to the MASTER");
+    });
+}
+
+fn load_function(node: &Node, reply: &str) {
+    let code = format!(
+        "#!lua name=l\nredis.register_function{{function_name='f',callback=function() return '{reply}' end,\
+         flags={{'no-writes'}}}}"
+    );
+    let mut link = TcpStream::connect(node.address()).unwrap();
+    write!(link, "*4\r\n$8\r\nFUNCTION\r\n$4\r\nLOAD\r\n$7\r\nREPLACE\r\n${}\r\n{code}\r\n", code.len()).unwrap();
+    assert_eq!(BufReader::new(link).lines().next().unwrap().unwrap(), "$1");
+}
+
+/// In a cluster and without one, on 1, 2 and 4 cores.
+#[test]
+fn swapdb_serves_the_old_data_of_the_same_history_until_all_new_ones_are_there() {
+    simulate(6, |seed| {
+        let options = "--repl-diskless-load swapdb --repl-backlog-size 16384 --rdbcompression no --appendonly yes";
+        let options =
+            with_cores(seed, &format!("{PATIENT} {options} --cluster-enabled {}", ["yes", "no"][seed as usize % 2]));
+        let cluster = Cluster::unjoined(2, &options);
+        let [primary, replica] = cluster.first();
+        let mut reader = replica.client();
+        if seed % 2 == 0 {
+            cluster.join(&[0]);
+            reader.ask("READONLY");
+        } else {
+            follow(&replica, primary.host);
+        }
+        let keys = ["a", "b", "c", "d"];
+        let set_all = |value| keys.iter().for_each(|key| _ = primary.must(&format!("SET {key} {value}")));
+        set_all("old");
+        load_function(&primary, "old");
+        settle(&primary, &replica);
+        primary.client().ask_all(&["DEBUG SET-ACTIVE-EXPIRE 0", "SET expired v PX 1", "WAIT 1 0"]);
+
+        replica.must("CONFIG SET key-load-delay 50000 masteruser nobody masterauth wrong");
+        primary.must("CLIENT KILL TYPE replica");
+        set_all("new");
+        load_function(&primary, "new");
+        (0..40).for_each(|number| _ = primary.must(&format!("SETRANGE fill:{number} 9999 {}", "x".repeat(9999))));
+        replica.must("CONFIG SET masterauth \"\"");
+        wait_until("the load begins", || !replica.info("loading_total_bytes").is_empty());
+        assert_eq!([replica.info("loading"), replica.info("async_loading")], ["0", "1"]);
+        reader.check(&[("GET expired", "nil"), ("FCALL_RO f 0", "'old'"), ("DBSIZE", ":5")]);
+        assert!(replica.refuses("BGSAVE", "LOADING") && replica.refuses("REPLICAOF NO ONE", "LOADING"));
+        let mut seen = Vec::new();
+        wait_until("the new data are there", || {
+            seen.extend(keys.map(|key| reader.ask(&format!("GET {key}")).to_string()));
+            seen.dedup();
+            replica.info("async_loading") == "0" && seen.len() > 1
+        });
+        assert_eq!(seen, ["'old'", "'new'"]);
+        assert_eq!(reader.ask("FCALL_RO f 0"), "'new'");
+        replica.wait_for_data_of(&primary);
+
+        // The append-only files have the new data.
+        let digest = replica.must("DEBUG DIGEST");
+        replica.must("CONFIG SET key-load-delay 0");
+        primary.kill();
+        replica.restart();
+        assert_eq!(replica.ask("DEBUG DIGEST"), digest);
+    });
+}
+
+#[test]
+fn swapdb_hides_the_data_of_another_history_while_it_loads() {
+    on_two_nodes(["", "--repl-diskless-load swapdb --key-load-delay 50000"], |primary, replica| {
+        primary.must("DEBUG POPULATE 20");
+        replica.must("SET own data");
+        follow(replica, primary.host);
+        wait_until("the load begins", || replica.info("loading") == "1");
+        assert!(replica.refuses("GET own", "LOADING") && replica.info("async_loading") == "0");
+        settle(primary, replica);
+        assert_eq!(replica.ask("MGET own key:0"), "[nil, 'value:0']");
+    });
+}
+
+/// An attempt checks the snapshot by the settings with which it has begun. So this one fails only when it is loaded.
+#[test]
+fn swapdb_keeps_keys_functions_and_offset_if_the_load_fails() {
+    on_two_nodes(["", "--repl-diskless-load swapdb --rdb-version-check relaxed --appendonly yes"], |_, replica| {
+        let listener = TcpListener::bind((Host::current().ip(), PORT)).unwrap();
+        replica.must("MSET a 1 b 2 c 3");
+        load_function(replica, "old");
+        follow(replica, Host::current());
+        let (mut link, own_history) = accept_psync(&listener);
+        replica.must("CONFIG SET rdb-version-check strict");
+        let mut newer = file(b"\x00\x01k\x01v");
+        newer[5..9].copy_from_slice(b"0060");
+        link.write_all(format!("+FULLRESYNC {HISTORY} 10\r\n").as_bytes()).unwrap();
+        link.write_all(&with_length(newer.len(), &newer)).unwrap();
+        replica.wait_for_log("The old data have been kept");
+        assert_eq!(accept_psync(&listener).1, own_history);
+        let expected = [("MGET a b c k", "['1', '2', '3', nil]"), ("FCALL_RO f 0", "'old'")];
+        replica.client().check(&expected);
+        replica.must("REPLICAOF NO ONE");
+        assert_eq!(replica.client().ask_all(&["SET d 4", "WAITAOF 1 0 0"])[1], "[:1, :0]");
+        replica.restart();
+        replica.client().check(&expected);
+    });
+}
+
+/// Each of the three kinds of load, with each change.
+#[test]
+fn appendonly_can_be_set_during_a_load_and_takes_effect_after_it() {
+    simulate(6, |seed| {
+        let (before, after) = if seed % 2 == 0 { ("no", "yes") } else { ("yes", "no") };
+        let cluster = Cluster::unjoined(1, &with_cores(seed, "--cluster-enabled no"));
+        let node = cluster.start_node_with(&format!("--appendonly {before} --key-load-delay 50000"));
+        let fill: Vec<String> = (0..20).map(|number| format!("SET key:{number} v")).collect();
+        [&cluster.node(0), &node].iter().for_each(|node| _ = node.client().ask_all(&fill));
+        node.must("SAVE");
+        let mut client = node.client();
+        match seed / 2 {
+            0 => follow(&node, cluster.node(0).host),
+            1 => client.send(&["DEBUG RELOAD"]).unwrap(),
+            _ => {
+                node.shut_down();
+                node.start();
+            }
+        }
+        wait_until("the load begins", || node.field("INFO", "loading").as_deref() == Some("1"));
+        node.must(&format!("CONFIG SET appendonly {after}"));
+        wait_until("the load ends", || node.ask("REPLICAOF NO ONE") == "+OK");
+        node.must("SET last v");
+        if after == "yes" {
+            assert_eq!(node.ask("WAITAOF 1 0 0"), "[:1, :0]");
+            node.must("DEBUG LOADAOF");
+            assert_eq!(node.ask("DBSIZE"), ":21");
+        } else {
+            node.restart();
+            assert_eq!(node.client().ask_all(&["DBSIZE", "GET last"]), [":20", "nil"]);
+        }
+    });
+}
+
+#[test]
+fn replicas_share_a_snapshot_that_is_given_up_when_the_last_has_gone() {
+    simulate(3, |seed| {
+        let cluster = Cluster::unjoined(3, &with_cores(seed, "--cluster-enabled no --repl-diskless-sync no"));
+        let [primary, first, second] = cluster.first();
+        primary.must("DEBUG POPULATE 1000");
+        let is_syncing = |replica: &Node| replica.info("master_sync_in_progress") == "1";
+        let follow_in_turn = || {
+            for replica in [&first, &second] {
+                follow(replica, primary.host);
+                wait_until("the replica has a snapshot", || is_syncing(replica));
+                primary.must("INCR meanwhile");
+            }
+        };
+        primary.must("CONFIG SET rdb-key-save-delay 1000000");
+        for diskless in ["no", "yes repl-diskless-sync-delay 0"] {
+            primary.must(&format!("CONFIG SET repl-diskless-sync {diskless}"));
+            follow(&first, primary.host);
+            wait_until("the snapshot begins", || is_syncing(&first));
+            first.must("REPLICAOF NO ONE");
+            wait_until("the snapshot ends", || primary.info("rdb_bgsave_in_progress") == "0");
+            assert!(primary.host.run(|| std::fs::metadata("/data/dump.rdb").is_err()));
+        }
+        primary.must("CONFIG SET repl-diskless-sync no rdb-key-save-delay 10000");
+        primary.must("CONFIG RESETSTAT");
+        follow_in_turn();
+        first.must("REPLICAOF NO ONE");
+        settle(&primary, &second);
+        second.wait_for_data_of(&primary);
+        assert_eq!([primary.info("sync_full"), primary.info("rdb_saves")], ["2", "1"]);
+    });
+}
+
+#[test]
+fn the_link_of_a_replica_carries_nothing_but_the_stream() {
+    on_two_nodes(["", ""], |primary, _| {
+        for request in ["PING", "SET k v", "NOSUCH", "SUBSCRIBE other", "REPLCONF"] {
+            let mut link = TcpStream::connect(primary.address()).unwrap();
+            link.write_all(b"HELLO 3\r\nSUBSCRIBE channel\r\nSYNC\r\n").unwrap();
+            wait_until("it reads the stream", || primary.info("slave0").contains("state=online"));
+            let mut lines = BufReader::new(&link).split(b'\n').map(Result::unwrap);
+            primary.client().ask_all(&["PUBLISH channel text", "SET mark v"]);
+            assert!(!lines.by_ref().take_while(|line| line != b"mark\r").any(|line| line == b"message\r"));
+            write!(&link, "REPLCONF capa eof\r\nREPLCONF nosuch 1\r\n{request}\r\nPING\r\n").unwrap();
+            let mut rest = String::new();
+            (&link).read_to_string(&mut rest).unwrap();
+            assert!(!rest.contains(['+', '-', '>']), "{request}: {rest}");
+            wait_until("it has gone", || primary.info("connected_slaves") == "0");
+        }
+        assert_eq!(primary.ask("GET k"), "nil");
+    });
+}
+
+#[test]
+fn what_waits_for_a_stalled_replica_counts_as_its_memory() {
+    on_two_nodes(["--repl-backlog-size 65536 --repl-throttle-writes no", ""], |primary, _| {
+        let mut link = TcpStream::connect(primary.address()).unwrap();
+        link.write_all(b"SYNC\r\n").unwrap();
+        wait_until("it is online", || primary.info("slave0").contains("state=online"));
+        let write = format!("SET k {}", "x".repeat(1 << 20));
+        (0..12).for_each(|_| _ = primary.must(&write));
+        let number = |name| primary.info(name).parse::<u64>().unwrap();
+        wait_until("the log has the writes", || number("master_repl_offset") > 12 << 20);
+        let line = primary.must("CLIENT LIST TYPE replica").text();
+        let omem = line.split(' ').find_map(|field| field.strip_prefix("omem=")?.parse::<u64>().ok()).unwrap();
+        assert!(omem > 4 << 20 && number("mem_clients_slaves") > 4 << 20, "{line}");
+        assert_eq!(number("mem_replication_backlog"), 65536);
+        assert!(number("used_memory_overhead") > number("mem_total_replication_buffers"));
+    });
+}
+
+#[test]
+fn resetstat_resets_the_counters_of_replication_and_files() {
+    simulate(3, |seed| {
+        let cluster = Cluster::joined(1, &[0], &with_cores(seed, PATIENT));
+        let [primary, replica] = cluster.first();
+        primary.must("CLIENT KILL TYPE replica");
+        wait_until("the replica is back", || primary.info("sync_partial_ok") == "1");
+        primary.must("BGREWRITEAOF");
+        wait_until("the rewrite ends", || primary.info("aof_rewrite_in_progress") == "0");
+        replica.kill();
+        let counters = ["sync_full", "sync_partial_ok", "sync_partial_err", "rdb_saves", "aof_rewrites"];
+        assert!(counters.iter().all(|name| primary.info(name) != "0"));
+        primary.must("CONFIG RESETSTAT");
+        assert_eq!(counters.map(|name| primary.info(name)), ["0"; 5]);
     });
 }
 

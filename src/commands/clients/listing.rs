@@ -103,8 +103,8 @@ pub fn describe(
     field("capa", client.capabilities_text().as_bytes());
     let traffic = &client.traffic;
     for (name, value) in [
-        ("omem-shared", 0),
-        ("omem-unshared", figures.output_list as u64),
+        ("omem-shared", traffic.shared_output_bytes as u64),
+        ("omem-unshared", (figures.output_list - traffic.shared_output_bytes) as u64),
         ("io-thread", core.index() as u64),
         ("tot-net-in", traffic.received_bytes),
         ("tot-net-out", traffic.sent_bytes),
@@ -143,6 +143,7 @@ impl Figures {
         };
         let reported = traffic.query_buffer_bytes + traffic.query_buffer_free_bytes;
         let arguments = request.map_or(0, |args| args.total_bytes());
+        let shared = traffic.shared_output_bytes;
         let is_large = traffic.output_bytes > OWN_OUTPUT_BYTES;
         Figures {
             query_buffer,
@@ -152,8 +153,8 @@ impl Figures {
             output_peak: traffic.largest_output_bytes.min(OWN_OUTPUT_BYTES),
             output_own: traffic.output_bytes.min(OWN_OUTPUT_BYTES),
             replies_count: traffic.output_bytes.saturating_sub(OWN_OUTPUT_BYTES).div_ceil(OWN_OUTPUT_BYTES),
-            output_list: if is_large { traffic.output_memory_bytes } else { 0 },
-            total: client.memory_bytes() - reported + query_buffer + query_buffer_free + arguments,
+            output_list: shared + if is_large { traffic.output_memory_bytes } else { 0 },
+            total: client.memory_bytes() - reported + query_buffer + query_buffer_free + arguments + shared,
             is_sending: traffic.output_bytes > 0,
         }
     }

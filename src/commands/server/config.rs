@@ -245,7 +245,13 @@ pub fn rewrite_file(core: &mut Core) -> Result<(), CommandError> {
 /// CONFIG RESETSTAT, one core's share.
 fn reset_part(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {
     cx.core.stats.reset();
+    cx.core.stats.syncs_delayed_before_reset = cx.core.append_figures.syncs_delayed;
     cx.core.slot_usage.reset();
+    if let Some(node) = &mut cx.core.node {
+        node.replication.reset_stats();
+        node.persistence.saving.reset_stats();
+        node.persistence.append_only.reset_stats();
+    }
     let stats = &mut cx.core.keyspace.stats;
     *stats = crate::keyspace::KeyspaceStats { dirty: stats.dirty, ..Default::default() };
     Ok(Part::done())

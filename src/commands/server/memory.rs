@@ -160,18 +160,17 @@ fn stats(cx: &mut Context<'_>, _: &Args<'_>, parts: Vec<Part>) -> CommandResult 
 
 type Stats = Vec<(&'static str, Stat)>;
 
-/// The values before and behind those of the databases. What is 0 here waits for replication, the bus, the AOF and
-/// scripts.
+/// The values before and behind those of the databases.
 fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
     let before = vec![
         ("peak.allocated", Stat::Bytes(figures.peak_bytes())),
         ("total.allocated", Stat::Bytes(figures.used_bytes())),
         ("startup.allocated", Stat::Bytes(figures.startup_bytes())),
-        ("replication.backlog", Stat::Bytes(0)),
-        ("clients.slaves", Stat::Bytes(0)),
+        ("replication.backlog", Stat::Bytes(figures.replication.backlog_memory_bytes())),
+        ("clients.slaves", Stat::Bytes(figures.replicas_bytes())),
         ("clients.normal", Stat::Bytes(figures.clients.memory_bytes)),
         ("cluster.links", Stat::Bytes(figures.bus.links_bytes)),
-        ("aof.buffer", Stat::Bytes(0)),
+        ("aof.buffer", Stat::Bytes(figures.append.buffer_bytes)),
         ("lua.caches", Stat::Bytes(figures.scripts.scripts_bytes)),
         ("functions.caches", Stat::Bytes(figures.common.libraries_bytes)),
     ];

@@ -201,6 +201,9 @@ fn is_watch(spec: &CommandSpec) -> bool {
 }
 
 fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    if core.clients[index as usize].is_replica && !may_replica_send(args) {
+        return end_replica(core, index, args);
+    }
     let command = match find(args) {
         Ok(command) => command,
         Err(_) if is_http(args) => return end_http(core, index),
@@ -247,6 +250,21 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
         return Verdict::Wait(Awaited::EndOfPause);
     }
     Verdict::Run { command, place, slot, is_slot_open }
+}
+
+/// Whether a replica may send this over its link. The link carries the stream, so no request on it gets a reply.
+#[cold]
+fn may_replica_send(args: &Args<'_>) -> bool {
+    find(args).is_ok_and(|command| matches!(command.spec().name, "replconf" | "psync" | "sync"))
+}
+
+/// Closes the link of a replica that would wait for a reply. Its request does not run.
+#[cold]
+fn end_replica(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
+    let (name, peer) = (find(args).map_or("?", |command| command.spec().name), &core.clients[index as usize].peer);
+    tracing::warn!("Replica generated a reply to command '{name}', disconnecting it: addr={peer}");
+    core.effects.push(Effect::Close { index, reason: CloseReason::Killed });
+    Verdict::Dropped
 }
 
 /// Whether this is a line of an HTTP request. A web page can make a browser send one to this node, with commands in its

@@ -92,10 +92,13 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     (asked.writes(core) || asked.spec.name == "ping").then(|| disk_error(refusal))
 }
 
-/// Refuses most commands while data are loaded.
+/// Refuses most commands while data are loaded. If the old data are served meanwhile, refuses only administration.
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
-    (core.disk.loading && asked.any(core, |flags| !flags.has(Flags::LOADING))).then_some(CommandError::Loading)
+    let is_refused = |flags: Flags| {
+        !flags.has(Flags::LOADING) && (core.hides_data() || flags.has_any(Flags::ADMIN.and(Flags::NO_ASYNC_LOADING)))
+    };
+    (core.disk.loading && asked.any(core, is_refused)).then_some(CommandError::Loading)
 }
 
 /// Refuses nearly everything while a script of any core takes too long.

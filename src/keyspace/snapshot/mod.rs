@@ -191,6 +191,11 @@ impl Snapshot {
         }
     }
 
+    /// The state for an empty keyspace whose tables this one can adopt without a change.
+    pub fn without_walk(&self) -> Snapshot {
+        Snapshot { parity: self.parity, walk: None }
+    }
+
     /// Gives all entries of a table from another keyspace the parity of this one. They have one parity there, too.
     pub fn adopt(&self, table: &mut SlotTable) {
         let first = table.buckets().iter().flat_map(|bucket| bucket.entries()).next();

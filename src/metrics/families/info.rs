@@ -147,6 +147,7 @@ pub(super) const FAMILIES: &[Family] = &[
     counter("tick_seconds_total", microseconds("eventloop_duration_cron_sum"), "Time of the periodic work."),
     // Persistence.
     gauge("loading", field("loading"), "Whether data are being loaded."),
+    gauge("async_loading", field("async_loading"), "Whether a replica serves its old data while it loads new ones."),
     gauge("loading_size_bytes", field("loading_total_bytes"), "Size of the files that are being loaded."),
     gauge("loading_loaded_bytes", field("loading_loaded_bytes"), "Bytes that have been loaded so far."),
     gauge("last_load_keys", field("rdb_last_load_keys_loaded"), "Keys that the last load has added."),

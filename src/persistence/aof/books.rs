@@ -94,7 +94,7 @@ pub struct RewriteFigures {
     /// -1 when there is none under way.
     pub current_duration_s: i64,
     pub has_failed: bool,
-    /// Begun since the start.
+    /// Begun since the start or the last CONFIG RESETSTAT.
     pub count: u64,
     pub failures_in_a_row: u64,
 }
@@ -125,6 +125,11 @@ impl AppendOnly {
             count: self.count,
             failures_in_a_row: self.failures_in_a_row,
         }
+    }
+
+    /// Sets the counters of INFO to zero (CONFIG RESETSTAT).
+    pub fn reset_stats(&mut self) {
+        (self.count, self.failures_in_a_row) = (0, 0);
     }
 
     /// `appendonly yes`: whoever asks from now on whether a rewrite is under way, as tools do until there are files, is told so.

@@ -68,7 +68,9 @@ pub struct Saving {
     failed: bool,
     failures_in_a_row: u64,
     last_duration_s: Option<i64>,
+    /// The number of the last snapshot that has begun, and what it was at the last CONFIG RESETSTAT.
     saves: u64,
+    saves_before_reset: u64,
     /// The sum of the cores' changes that the last file has.
     saved_changes: u64,
     /// SHUTDOWN has begun and waits for its snapshot.
@@ -341,6 +343,11 @@ impl Saving {
         reached.is_some()
     }
 
+    /// Sets the counters of INFO to zero (CONFIG RESETSTAT).
+    pub fn reset_stats(&mut self) {
+        (self.saves_before_reset, self.failures_in_a_row) = (self.saves, 0);
+    }
+
     pub fn figures(&self) -> SavingFigures {
         let current = self.current.as_ref();
         SavingFigures {
@@ -350,7 +357,7 @@ impl Saving {
             failures_in_a_row: self.failures_in_a_row,
             last_duration_s: self.last_duration_s,
             begun_s: current.map(|current| current.begun_s),
-            saves: self.saves,
+            saves: self.saves - self.saves_before_reset,
             saved_changes: self.saved_changes,
             keys_processed: current.map_or(0, |current| current.keys_processed),
             keys_total: current.map_or(0, |current| current.keys_total),

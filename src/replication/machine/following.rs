@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! Down        an attempt begins at once after REPLICAOF or a loss, and a second after one that has failed
-//! Connecting  the `handshake`
+//! Connecting  the socket is being connected
+//! Handshake   the `handshake`
 //! Syncing     the primary's data are received and surveyed. Then all cores load them, in place of what they had
 //! Up          the stream is applied, and acknowledged
 //! Halted      a command of the stream could not be applied. There is no link and no attempt until the next order
@@ -10,6 +11,7 @@
 //!
 //! When the link is lost, the history and the place in it stay, and the primary is asked for what follows. If it sends
 //! all data instead, the old data and their place stay until the loading begins: the transfer may break off.
+//! With `repl-diskless-load swapdb` they stay until it has succeeded.
 
 use super::applying::Applying;
 use super::{Action, Closing, Context, hand_over};
@@ -22,7 +24,9 @@ use crate::resp::write_request;
 
 /// After an attempt that has failed, the next one waits so long.
 const RETRY_AFTER_MS: u64 = 1000;
-/// The pause is doubled each time that a full synchronisation fails for the same reason, up to this.
+/// The pause after a transfer that has broken off. Without one, a primary that fails at once would be asked in a loop.
+const RETRY_TRANSFER_AFTER_MS: u64 = 250;
+/// The pause is doubled each time that a snapshot cannot be stored or loaded for the same reason, up to this.
 const RETRY_AFTER_MAX_MS: u64 = 30_000;
 /// The primary hears at least so often how far this node is.
 const ACKNOWLEDGE_AFTER_MS: u64 = 1000;
@@ -129,6 +133,11 @@ impl Following {
         cx.actions.push(Action::Connect { known: upstream.resumes.then_some((id, place)) });
     }
 
+    /// The socket of the attempt is connected.
+    pub fn connected(&mut self, cx: &mut Context<'_>) {
+        cx.books.upstream.iter_mut().for_each(|upstream| upstream.link = LinkState::Handshake);
+    }
+
     /// The attempt has failed, or its socket. This is a line for the log.
     pub fn failed(&mut self, cx: &mut Context<'_>, line: &str) {
         tracing::warn!("{line}");
@@ -157,15 +166,22 @@ impl Following {
 
     // ---- full synchronisation ----------------------------------------------------------------------------------------
 
-    /// All data will come. This node keeps its own, and their place, until the loading begins.
-    pub fn full_sync_begins(&mut self, cx: &mut Context<'_>) {
+    /// All data of the history `id` will come. This node keeps its own, and their place, until the loading begins.
+    pub fn full_sync_begins(&mut self, cx: &mut Context<'_>, id: HexId) {
         hand_over::accepted(cx);
         let Some(upstream) = &mut cx.books.upstream else { return };
         upstream.link = LinkState::Syncing;
+        upstream.transfer.is_same_history = id == cx.books.history.id && !upstream.is_diverged;
         cx.actions.push(Action::CutStreamOff);
     }
 
-    /// The primary's data have not come whole, or cannot be loaded. This node's own data stay. The line for the log must be
+    /// The link has ended before all data have come. This is a line for the log.
+    pub fn transfer_broke(&mut self, cx: &mut Context<'_>, line: &str) {
+        tracing::warn!("{line}");
+        self.link_is_down(cx, cx.now_ms() + RETRY_TRANSFER_AFTER_MS);
+    }
+
+    /// The primary's data cannot be stored or loaded. This node's own data stay. The line for the log must be
     /// the same for the same obstacle.
     pub fn not_received(&mut self, cx: &mut Context<'_>, line: &str) {
         tracing::warn!("{line}");
@@ -203,12 +219,15 @@ impl Following {
         cx.close_replicas();
     }
 
-    /// The cores begin to load the data, so this node's place in its history is of no use any more.
-    pub fn begin_loading(&mut self, cx: &mut Context<'_>) {
+    /// The cores begin to load the data, and this node's place in its history goes with its old data.
+    pub fn begin_loading(&mut self, cx: &mut Context<'_>, keeps_old_data: bool) {
         self.is_loading = true;
+        if !keeps_old_data {
+            tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
+        }
         if let Some(upstream) = &mut cx.books.upstream {
             upstream.transfer.is_loading = true;
-            if std::mem::take(&mut upstream.resumes) {
+            if !keeps_old_data && std::mem::take(&mut upstream.resumes) {
                 tracing::info!("Discarding previously cached master state.");
             }
         }
@@ -478,7 +497,7 @@ mod tests {
         as_replica(|following, cx| {
             let id = HexId::random(cx.random);
             following.received(FullSync { id, place: 1000 });
-            following.begin_loading(cx);
+            following.begin_loading(cx, false);
             assert!(following.loaded(cx, HistoryFacts::default()));
             following.failed(cx, "reset");
             assert!(cx.books.history.knows(&id, 1000) && cx.books.log.reaches_back_to(1000));

@@ -2,6 +2,7 @@
 //!
 //! A replica that misses no more than the log has gets `+CONTINUE`, and reads on at once. The others wait for a snapshot.
 //! They wait for `repl-diskless-sync-delay`, so that several share one. From its cut on, the log is kept for them.
+//! A snapshot that goes to the file also serves those that come while it is written.
 
 use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
@@ -36,6 +37,8 @@ pub struct Serving {
     confirmed: HashSet<u64>,
     /// The snapshot is in its file. It is sent when nothing else is on its way to those who wait for it.
     is_file_ready: bool,
+    /// The history of the last snapshot that has gone to the file.
+    file_history: Option<HexId>,
     /// When the replicas that wait last got an empty line, in seconds.
     comforted_s: i64,
     /// When the log last got a PING, in monotonic milliseconds.
@@ -75,8 +78,9 @@ impl Serving {
             replicas.syncs_full += 1;
             let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
             replicas.syncs_partial_refused += u64::from(is_refused);
-            replicas.add(replica);
-            return cx.actions.push(answer(""));
+            let line = self.join_file(cx.books, &mut replica);
+            cx.books.replicas.add(replica);
+            return cx.actions.push(answer(&line));
         };
         let id = if replica.facts.psync2 { format!(" {}", cx.books.history.id) } else { String::new() };
         (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, Some(place));
@@ -85,6 +89,17 @@ impl Serving {
         cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));
         replicas_changed(cx);
         cx.actions.push(Action::TellOpenSlots);
+    }
+
+    /// Lets a replica wait for the file that is being written for another of its kind, if there is one. Returns the answer
+    /// to its request, which is empty until it has a snapshot.
+    fn join_file(&self, books: &Replication, replica: &mut Replica) -> String {
+        let needs = |one: &Replica| (one.facts.kind, one.facts.dialect, one.facts.lacks_databases);
+        let other = books.replicas.in_state(ReplicaState::WaitsForFile).find(|other| needs(other) == needs(replica));
+        let Some(other) = other.filter(|_| self.file_history == Some(books.history.id)) else { return String::new() };
+        tracing::info!("Waiting for end of BGSAVE for SYNC");
+        (replica.state, replica.place, replica.acked) = (other.state, other.place, replica.is_old.then_some(0));
+        if replica.is_old { String::new() } else { full_resync_line(books, other.place) }
     }
 
     /// A replica has acknowledged a place, which the books have already. `has_snapshot` is true if it has waited for the
@@ -165,7 +180,10 @@ impl Serving {
 
     /// The cut of the snapshot is at `place`. Returns what a stream must begin with.
     pub fn cut(&mut self, cx: &mut Context<'_>, delivery: Delivery, place: u64) -> Option<Vec<u8>> {
-        let line = format!("+FULLRESYNC {} {place}\r\n", cx.books.history.id);
+        let line = full_resync_line(cx.books, place);
+        if delivery == Delivery::File {
+            self.file_history = Some(cx.books.history.id);
+        }
         let (mut is_old, dialect) = (false, cx.books.replicas.snapshot_dialect);
         for replica in &mut cx.books.replicas.list {
             let can_load = replica.facts.snapshot_dialect() == dialect;
@@ -182,13 +200,20 @@ impl Serving {
         Some(format!("{}$EOF:{mark}\r\n", if is_old { "" } else { &line }).into())
     }
 
+    /// Whether the snapshot under way, whose cut is placed, is still of use. A node with save points needs the file anyway.
+    pub fn is_snapshot_needed(cx: &Context<'_>, delivery: Delivery) -> bool {
+        let is_awaited = cx.books.replicas.in_state(state_during(delivery)).next().is_some();
+        is_awaited || delivery == Delivery::File && !cx.config.save.is_empty()
+    }
+
     /// The snapshot has been streamed, or is in its file, or never will be.
     pub fn saved(&mut self, cx: &mut Context<'_>, delivery: Delivery, is_saved: bool) {
         match delivery {
             _ if !is_saved => {
-                tracing::warn!("BGSAVE for replication failed");
-                let failed = cx.books.replicas.in_state(state_during(delivery));
-                cx.actions.extend(failed.map(|replica| Action::Close(replica.client, Closing::Failed)));
+                for replica in cx.books.replicas.in_state(state_during(delivery)) {
+                    tracing::warn!("BGSAVE for replication failed. Disconnecting replica {}.", replica.name());
+                    cx.actions.push(Action::Close(replica.client, Closing::Failed));
+                }
             }
             Delivery::Stream => self.stream_is_sent(cx),
             Delivery::File => self.is_file_ready = true,
@@ -350,6 +375,11 @@ fn next_group(books: &Replication) -> impl Iterator<Item = &Replica> {
     let needs = |replica: &Replica| (replica.is_old, replica.facts.snapshot_dialect());
     let first = waiting().next().map(needs);
     waiting().filter(move |replica| Some(needs(replica)) == first)
+}
+
+/// The answer to PSYNC for a snapshot whose cut is at `place`.
+fn full_resync_line(books: &Replication, place: u64) -> String {
+    format!("+FULLRESYNC {} {place}\r\n", books.history.id)
 }
 
 /// The state of replicas while their snapshot is being made.

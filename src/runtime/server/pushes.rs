@@ -9,6 +9,7 @@ use super::connections::Connections;
 use super::message::Message;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::engine::client::Client;
 use crate::engine::core::Core;
 use crate::engine::pubsub::{Delivery, Tally};
 use crate::engine::tracking::{self, Told};
@@ -119,17 +120,22 @@ impl Pushes<'_> {
         for client in to.iter().filter(|client| client.core == me) {
             if delivery.is_about_copies() {
                 self.invalidate(*client, delivery);
-            } else if let Some(version) = self.core.own_client(*client).map(|client| client.resp) {
+            } else if let Some(version) = self.receiver(*client).map(|client| client.resp) {
                 let encoded = if version == RespVersion::V2 { &mut resp2 } else { &mut resp3 };
                 self.push_here(*client, encoded.get_or_insert_with(|| delivery.encoded(version)));
             }
         }
     }
 
+    /// A client of this core that may get messages. The link of a replica carries nothing but the stream.
+    fn receiver(&mut self, client: ClientRef) -> Option<&mut Client> {
+        self.core.own_client(client).filter(|client| !client.is_replica)
+    }
+
     /// Tells a tracking client of this core of a change, in the way that its options ask for.
     fn invalidate(&mut self, to: ClientRef, delivery: &Delivery) {
         let awaits_replies = self.connections.get(to.index).is_some_and(|connection| !connection.pending.is_empty());
-        let client = self.core.own_client(to).filter(|client| client.closing.is_none());
+        let client = self.receiver(to).filter(|client| client.closing.is_none());
         let told = match (client, delivery) {
             (Some(client), Delivery::Redirected { .. }) => tracking::redirected(client, delivery),
             (None, Delivery::Redirected { from, .. }) => {

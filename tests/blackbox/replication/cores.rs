@@ -119,7 +119,7 @@ fn commands_of_all_sizes_reach_the_cores_of_a_replica_and_its_own_replica() {
     assert_same(&primary, &replica);
     assert_same(&primary, &last);
     for server in [&primary, &replica] {
-        let memory_bytes = || Info::of(server).number("mem_replication_backlog");
+        let memory_bytes = || Info::of(server).number("mem_total_replication_buffers");
         let is_trimmed = || (BACKLOG_BYTES..2 * BACKLOG_BYTES).contains(&memory_bytes());
         assert!(holds_within(SYNC_LIMIT, is_trimmed), "{}", memory_bytes());
         assert_eq!(Info::of(server).number("sync_full"), 1);

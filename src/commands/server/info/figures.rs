@@ -239,7 +239,10 @@ impl Share {
             tracked_items: core.keyspace.readers().pairs_count(),
             own_expiries: core.own_expiries.len(),
             migrate_sockets: core.key_moves.sockets_count,
-            append: core.append_figures,
+            append: AppendFigures {
+                syncs_delayed: core.append_figures.syncs_delayed.saturating_sub(core.stats.syncs_delayed_before_reset),
+                ..core.append_figures
+            },
             scripts: core.scripting.figures(),
             databases: (0..core.keyspace.databases())
                 .map(|db| DatabaseFigures::of(&core.keyspace, db, wanted.tables))
@@ -469,6 +472,11 @@ impl<'a> Figures<'a> {
         self.saving.begun_s.map(|begun_s| (self.clock.unix().seconds() - begun_s).max(0))
     }
 
+    /// Whether the node serves its old data while it receives or loads those of its primary.
+    pub fn is_loading_async(&self) -> bool {
+        self.replication.upstream.as_ref().is_some_and(|upstream| upstream.transfer.is_async(self.config))
+    }
+
     pub fn uptime_s(&self) -> i64 {
         (self.clock.unix().seconds() - self.facts.started_unix_s).max(0)
     }
@@ -501,11 +509,17 @@ impl<'a> Figures<'a> {
         self.databases.iter().map(|database| database.keys).sum()
     }
 
-    /// Bytes that hold no data: what was there at the start, clients, tables. Tables are counted where they were
+    /// Bytes that the node holds for its replicas: their connections, and the log beyond the backlog.
+    pub fn replicas_bytes(&self) -> u64 {
+        self.clients.replicas_memory_bytes + self.replication.held_for_replicas_bytes
+    }
+
+    /// Bytes that hold no data: what was there at the start, clients, buffers, tables. Tables are counted where they were
     /// asked for, else estimated from the number of keys.
     pub fn overhead_bytes(&self) -> u64 {
         let tables: u64 = self.databases.iter().map(DatabaseFigures::tables_bytes).sum();
-        self.startup_bytes() + self.clients.memory_bytes + tables
+        let buffers = self.replication.backlog_memory_bytes() + self.replicas_bytes() + self.append.buffer_bytes;
+        self.startup_bytes() + self.clients.memory_bytes + buffers + self.bus.links_bytes + tables
     }
 
     pub fn dataset_bytes(&self) -> u64 {

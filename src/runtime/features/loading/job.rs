@@ -14,6 +14,7 @@ use crate::base::clock::UnixMillis;
 use crate::cluster::view::SlotOwners;
 use crate::config::Config;
 use crate::engine::replay::Routes;
+use crate::keyspace::Disposal;
 use crate::persistence::loading::Progress;
 use crate::runtime::features::aof::completeness::Inspection;
 use crate::runtime::features::aof::{Folder, Loaded};
@@ -52,6 +53,7 @@ impl Prepared {
             checksum: config.rdbchecksum,
             version_check: config.rdb_version_check,
             takes_truncated: config.aof_load_truncated,
+            defers_libraries: false,
         };
         let source = plan.source;
         let files = plan.files.iter().filter_map(|file| Some((file.location.path()?, file.sequence)));
@@ -72,6 +74,11 @@ impl Prepared {
             active_times: None,
         };
         Prepared { inboxes, shared, rules, source, reader }
+    }
+
+    /// Leaves the node's libraries as they are. See [`Shared::take_deferred_libraries`].
+    pub fn defer_libraries(&mut self) {
+        self.reader.settings.defers_libraries = true;
     }
 
     /// What each core begins with, in their order.
@@ -140,8 +147,16 @@ impl Reading {
 pub struct LoadOrder {
     pub inbox: Inbox,
     pub rules: KeyRules,
-    /// Its keys go first.
-    pub empties: bool,
-    /// They are the data of a primary.
-    pub is_primarys: bool,
+    pub old_data: OldData,
+}
+
+/// What becomes of the keys and libraries that the node has when a load begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OldData {
+    /// The new ones are added to them.
+    Merged,
+    /// They are deleted first.
+    Flushed(Disposal),
+    /// They stay until all new ones are loaded beside them, and also if that fails.
+    Swapped,
 }

@@ -4,6 +4,9 @@
 //! `plan` lists the files. A `job` starts the `reader`, a thread that finds the records in them through a `window`. The
 //! records go in `parcel`s to the cores that own the keys. Each core decodes and inserts, or runs, its `part` a slice
 //! at a time. Until everything is there, clients get `-LOADING`.
+//!
+//! With `repl-diskless-load swapdb`, the cores load a primary's data beside their own, and swap the two when all have
+//! succeeded. Clients may use the old data meanwhile (`DiskView::serves_old_data`).
 
 mod job;
 mod parcel;
@@ -23,12 +26,14 @@ use super::replies::{error_reply, ok_reply};
 use super::{Driver, Feature, Host, bus, snapshots};
 use crate::base::core_id::CoreId;
 use crate::base::slot::SlotSet;
+use crate::base::user_data;
 use crate::cluster::slot_changes::SlotChanges;
+use crate::config::{Config, DisklessLoad};
 use crate::engine::core::{Core, StateUpdate};
 use crate::engine::error::CommandError;
 use crate::engine::scripting::libraries;
 use crate::engine::tracking;
-use crate::keyspace::Disposal;
+use crate::keyspace::{Disposal, Keyspace};
 use crate::persistence::loading::Reload;
 use crate::persistence::loading::machine::{Action, Facts, LoadFor, Loader, ReloadRefusal};
 use crate::persistence::snapshots::saving::SaveFor;
@@ -36,7 +41,7 @@ use crate::persistence::state::DiskView;
 use crate::resp::ReplyBuffer;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::process::{self, log, supervisor};
-use job::LoadOrder;
+use job::{LoadOrder, OldData};
 use part::{Part, Slice};
 use plan::Source;
 
@@ -62,8 +67,10 @@ pub enum LoadingMessage {
     Load(LoadOrder),
     /// The sender has loaded its part. In cluster mode, these slots have keys.
     Loaded(Option<Box<SlotSet>>),
-    /// The receiver must delete all its keys, because the data were damaged on some core.
-    Empty,
+    /// The receiver must replace its keys with those that it has loaded beside them.
+    Swap,
+    /// The receiver must delete the keys that it has loaded, because the data were damaged on some core.
+    Discard,
 }
 
 /// The thread that reads, and what each core needs to load its part.
@@ -73,6 +80,8 @@ type Started = (Reading, Vec<(Inbox, KeyRules)>);
 #[derive(Default)]
 pub struct LoadingDriver {
     part: Option<Box<Part>>,
+    /// With `OldData::Swapped`: the keys that are loaded, until core 0 knows whether all cores have theirs.
+    staging: Option<Box<Keyspace>>,
     /// Core 0 waits to hear that this core's journal is written, for the reload of this number.
     awaits_journal: Option<u64>,
     /// Core 0 only.
@@ -92,11 +101,8 @@ impl Feature for LoadingDriver {
             }
             LoadingMessage::Load(order) => take_order(host, order),
             LoadingMessage::Loaded(slots) => step(host, |loader| loader.part_loaded(slots.as_deref())),
-            LoadingMessage::Empty => {
-                tracking::flushed(host.core_mut(), false);
-                host.core_mut().keyspace.flush(None, Disposal::Background);
-                host.core_mut().settle();
-            }
+            LoadingMessage::Swap => swap(host),
+            LoadingMessage::Discard => discard(host),
         }
     }
 
@@ -163,32 +169,69 @@ pub fn request_reload(host: &mut impl Host, client: ReplyTarget, order: Reload) 
 }
 
 fn take_order(host: &mut impl Host, order: LoadOrder) {
-    if order.empties {
+    if let OldData::Flushed(_) = order.old_data {
         host.abort_script();
     }
     host.run_deferred();
     let core = host.core_mut();
     let dirty = core.keyspace.stats.dirty;
-    if order.empties {
+    if let OldData::Flushed(disposal) = order.old_data {
         tracking::flushed(core, false);
         if core.id == CoreId::FIRST {
             libraries::forget_all(core);
         }
-        let in_background = order.is_primarys && core.config.replica_lazy_flush;
-        core.keyspace.flush(None, if in_background { Disposal::Background } else { Disposal::Now });
+        core.keyspace.flush(None, disposal);
     }
     core.settle();
     emit(host, Event::JournalBoundary);
     // What is loaded is in a file already.
     host.core_mut().suspend_journal(true);
     host.core_mut().keyspace.stats.dirty = dirty;
-    state_mut(host).part = Some(Box::new(Part::new(order.inbox, order.rules, host.core())));
+    let (core, own) = host.split::<LoadingDriver>();
+    own.part = Some(Box::new(Part::new(order.inbox, order.rules, core)));
+    own.staging = (order.old_data == OldData::Swapped).then(|| Box::new(core.keyspace.new_staging()));
+}
+
+/// Core 0 publishes the end of the load right behind this order. So a client that has seen new data on one core finds no
+/// old ones on another.
+fn swap(host: &mut impl Host) {
+    let Some(staging) = state_mut(host).staging.take() else { return };
+    host.abort_script();
+    host.run_deferred();
+    let core = host.core_mut();
+    tracking::flushed(core, false);
+    core.keyspace.swap_in(*staging, disposal_on_replica(&core.config));
+    core.settle();
+}
+
+fn discard(host: &mut impl Host) {
+    let (core, own) = host.split::<LoadingDriver>();
+    if let Some(staging) = own.staging.take() {
+        return core.keyspace.discard_staging(*staging);
+    }
+    tracking::flushed(core, false);
+    core.keyspace.flush(None, Disposal::Background);
+    core.settle();
+}
+
+/// How a replica frees the data that its primary's replace.
+fn disposal_on_replica(config: &Config) -> Disposal {
+    if config.replica_lazy_flush { Disposal::Background } else { Disposal::Now }
 }
 
 /// Returns true if there was something to load.
 fn load_slice(host: &mut impl Host, mut part: Box<Part>) -> bool {
     let dirty = host.core().keyspace.stats.dirty;
-    let came_to = part.slice(host.core_mut());
+    let came_to = match host.split() {
+        (core, LoadingDriver { staging: Some(staging), .. }) => {
+            staging.set_clock(core.keyspace.now(), false);
+            std::mem::swap(&mut core.keyspace, staging);
+            let came_to = part.slice(core);
+            std::mem::swap(&mut core.keyspace, staging);
+            came_to
+        }
+        (core, _) => part.slice(core),
+    };
     // What was loaded is no change.
     host.core_mut().keyspace.stats.dirty = dirty;
     note_progress(host);
@@ -269,14 +312,17 @@ pub fn load_primarys(host: &mut impl Host, plan: Plan) -> Result<(), String> {
     let replaces = !host.core().config.replica_read_only;
     let opened = host.core().config.appendonly.then(|| Folder::open(&host.core().config));
     let folder = opened.and_then(|opened| opened.inspect_err(|line| tracing::warn!("{line}")).ok());
-    let prepared = prepare(host, plan, folder, replaces)?;
-    begin(host, prepared, LoadFor::Primary, true);
+    let config = &host.core().config;
+    let old_data =
+        if keeps_old_data(config) { OldData::Swapped } else { OldData::Flushed(disposal_on_replica(config)) };
+    let prepared = prepare(host, plan, folder, replaces, old_data)?;
+    begin(host, prepared, LoadFor::Primary, old_data);
     Ok(())
 }
 
-/// Has all cores delete their keys.
-pub fn empty_all(host: &mut impl Host) {
-    LoadingDriver::send_to_all(host, || LoadingMessage::Empty);
+/// Whether a replica keeps its data until its primary's are loaded. The setting cannot change during a load.
+pub fn keeps_old_data(config: &Config) -> bool {
+    config.repl_diskless_load == DisklessLoad::SwapDb
 }
 
 /// Whether a client wants a reload, and nothing is in its way. A rewrite ends first, because both make snapshots.
@@ -305,7 +351,7 @@ fn end_vain_loading(host: &mut impl Host) {
     }
     // The data stay, and so does what the files must have.
     let replaces_files = host.core_mut().node().replication.upstream.is_some() && Condition::LackedData.holds(host);
-    host.publish_disk(DiskView { loading: false, replaces_files, ..host.core().disk.clone() });
+    host.publish_disk(host.core().disk.after_loading(replaces_files));
 }
 
 /// Gives the machine an event, and carries out its actions.
@@ -323,7 +369,8 @@ fn step(host: &mut impl Host, event: impl FnOnce(&mut Loader<ReplyTarget>) -> Ve
 }
 
 fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
-    let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, None, order.replaces));
+    let old_data = if order.empties { OldData::Flushed(Disposal::Now) } else { OldData::Merged };
+    let prepared = plan_of(host, order).and_then(|plan| prepare(host, plan, None, order.replaces, old_data));
     let Ok(prepared) = prepared.inspect_err(|line| tracing::error!("{line}")) else {
         return step(host, |_| Loader::give_up(client, ReloadRefusal::NotLoaded));
     };
@@ -331,7 +378,7 @@ fn reload(host: &mut impl Host, client: ReplyTarget, order: Reload) {
     if !are_the_same {
         emit(host, Event::DataDiverges);
     }
-    begin(host, prepared, LoadFor::Command(client), order.empties);
+    begin(host, prepared, LoadFor::Command(client), old_data);
 }
 
 fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
@@ -347,23 +394,31 @@ fn plan_of(host: &impl Host, order: Reload) -> Result<Plan, String> {
 
 /// Starts the thread that reads, and returns it with each core's part. With `replaces`, a key that is there already is
 /// replaced. The error is a line for the log.
-fn prepare(host: &impl Host, plan: Plan, folder: Option<Folder>, replaces: bool) -> Result<Started, String> {
+fn prepare(
+    host: &impl Host,
+    plan: Plan,
+    folder: Option<Folder>,
+    replaces: bool,
+    old_data: OldData,
+) -> Result<Started, String> {
     let (core, wakers) = (host.core(), host.wakers());
     let folder = folder.map(|folder| (folder, core.writers_count()));
     let mut prepared = Prepared::new(plan, folder, &core.config, core.owners.clone(), wakers, core.facts.cores_count);
     prepared.rules.replaces = replaces;
+    if old_data == OldData::Swapped {
+        prepared.defer_libraries();
+    }
     let started = (prepared.reading(), prepared.take_parts());
     prepared.begin(false).map_err(|error| format!("Can't start a thread to load data: {error}"))?;
     Ok(started)
 }
 
-/// Has all cores load. With `empties` their keys go first.
-fn begin(host: &mut impl Host, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, empties: bool) {
-    let is_primarys = matches!(purpose, LoadFor::Primary);
+/// Has all cores load.
+fn begin(host: &mut impl Host, (reading, parts): Started, purpose: LoadFor<ReplyTarget>, old_data: OldData) {
     state_mut(host).loader.begin(purpose, parts.len());
     state_mut(host).reading = Some(reading);
     for (index, (inbox, rules)) in parts.into_iter().enumerate() {
-        let order = LoadOrder { inbox, rules, empties, is_primarys };
+        let order = LoadOrder { inbox, rules, old_data };
         LoadingDriver::send(host, CoreId::new(index), LoadingMessage::Load(order));
     }
     note_progress(host);
@@ -391,27 +446,39 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
     let Some(reading) = state_mut(host).reading.take() else { return };
     let (shared, is_primarys) = (&reading.shared, matches!(purpose, LoadFor::Primary));
     let failure = shared.failure();
+    host.core_mut().node().persistence.loading.progress = None;
+    if state(host).staging.is_some()
+        && let Err(line) = failure.clone().map_or_else(|| swap_all(host, &shared.take_deferred_libraries()), Err)
+    {
+        // Nothing has changed, so `end_vain_loading` follows.
+        LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
+        return emit(host, Event::FullSyncLoaded(Err(line)));
+    }
     emit(host, Event::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
     let node = host.core_mut().node();
     let loading = &mut node.persistence.loading;
-    loading.progress = None;
     loading.last_keys_loaded = shared.keys_loaded.load(Ordering::Relaxed);
     loading.last_keys_expired = shared.keys_expired.load(Ordering::Relaxed);
     node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
     // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
-    let view = DiskView { loading: false, replaces_files, ..host.core().disk.clone() };
+    let view = host.core().disk.after_loading(replaces_files);
     match purpose {
         LoadFor::Start => finish_start(host, &reading, slots, view),
         LoadFor::Primary => {
             if let Some((folder, files)) = shared.take_folder() {
                 manager::start(host, folder, files);
                 // The base is in the primary's format, and may be the same file as `dbfilename`.
-                host.core_mut().node().persistence.append_only.schedule();
+                if host.core().config.appendonly {
+                    host.core_mut().node().persistence.append_only.schedule();
+                }
             }
             if failure.is_none() {
                 let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
                 bus::apply_slot_changes(host, &open);
+            } else {
+                // Clients must not see half of the data.
+                LoadingDriver::send_to_all(host, || LoadingMessage::Discard);
             }
             host.publish_disk(view);
             emit(host, Event::FullSyncLoaded(failure.map_or(Ok(shared.history()), Err)));
@@ -421,6 +488,19 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
             host.publish(vec![StateUpdate::Disk(view)], Some((client, reply)));
         }
     }
+}
+
+/// Replaces the libraries and the keys of all cores with those that were loaded beside them.
+///
+/// # Errors
+/// A line for the log. The old data are untouched.
+fn swap_all(host: &mut impl Host, codes: &[Vec<u8>]) -> Result<(), String> {
+    host.abort_script();
+    libraries::restore(host.core_mut(), codes, libraries::RestorePolicy::Flush)
+        .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))?;
+    LoadingDriver::send_to_all(host, || LoadingMessage::Swap);
+    host.publish_effects();
+    Ok(())
 }
 
 fn finish_start(host: &mut impl Host, reading: &Reading, slots: &SlotSet, view: DiskView) {

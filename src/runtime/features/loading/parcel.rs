@@ -49,6 +49,8 @@ pub struct Shared {
     folder: Mutex<Option<(Folder, Vec<AppendFile>)>>,
     /// What the files say of imports of slots (`cluster::migration::facts`).
     imports: Mutex<Vec<String>>,
+    /// The code of the libraries, if core 0 must not take them over before the load has succeeded.
+    libraries: Mutex<Vec<Vec<u8>>>,
     /// What the snapshot says of the history that it belongs to, left for core 0.
     history: Mutex<HistoryFacts>,
     /// The slots that were open when the snapshot was made, if there were any.
@@ -70,6 +72,7 @@ impl Shared {
             failure: Mutex::new(None),
             folder: Mutex::new(None),
             imports: Mutex::new(Vec::new()),
+            libraries: Mutex::new(Vec::new()),
             history: Mutex::new(HistoryFacts::default()),
             open_slots: OnceLock::new(),
             reader: OnceLock::new(),
@@ -97,6 +100,14 @@ impl Shared {
 
     pub fn take_imports(&self) -> Vec<String> {
         std::mem::take(&mut *self.imports.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
+    }
+
+    pub fn defer_library(&self, code: Vec<u8>) {
+        self.libraries.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(code);
+    }
+
+    pub fn take_deferred_libraries(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut *self.libraries.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 
     /// Enters what was found of the history.

@@ -36,6 +36,8 @@ pub struct ReaderSettings {
     pub version_check: RdbVersionCheck,
     /// `aof-load-truncated`.
     pub takes_truncated: bool,
+    /// The libraries of a snapshot are left in `Shared`, and not given to core 0 with the keys.
+    pub defers_libraries: bool,
 }
 
 /// Why loading ends early.
@@ -265,6 +267,9 @@ impl FileReader {
                 self.delay();
             }
             Record::Aux { name, value } => self.fact(&name, &value),
+            Record::Function(source) if self.settings.defers_libraries => {
+                self.dealer.shared.defer_library(source.into_owned());
+            }
             Record::Function(source) => self.dealer.parcel(CoreId::FIRST).libraries.push(source.into_owned()),
             Record::End(ChecksumVerdict::Differs { stored, computed }) => {
                 let reason = format!("RDB CRC error: the checksum should be {computed:x} and is {stored:x}");

@@ -228,7 +228,7 @@ pub(super) fn call(
             line
         }
     };
-    host.core_mut().keyspace.expires_nothing = host.core().disk.loading;
+    host.core_mut().keyspace.expires_nothing = host.core().hides_data();
     if let Some(scope) = scope {
         writer::end_request(host, scope);
     }

@@ -196,6 +196,8 @@ impl<C: ClientOutputs> Outputs for ReplicaOutputs<'_, C> {
         // If the node is killed between two sends, clients then have no reply to a write that the replica lacks.
         self.connections.send_first(index);
         let bytes = bytes + if replica.state == ReplicaState::Receives { ahead_bytes } else { 0 };
+        let own_bytes = self.connections.unsent_bytes(index).unwrap_or(0);
+        self.clients[index as usize].traffic.shared_output_bytes = (bytes as usize).saturating_sub(own_bytes);
         // While writers are slowed down for the replica, what waits for it shrinks.
         let soft_bytes = if replica.drain.is_catching_up(self.now) { 0 } else { self.limit.soft_bytes };
         let limit = OutputLimit { soft_bytes, ..self.limit };

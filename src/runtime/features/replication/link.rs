@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -36,8 +36,14 @@ use crate::tls::Credentials;
 const STACK_BYTES: usize = 256 << 10;
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;
+/// A read that waits checks so often whether `repl-timeout`, which may change, has passed.
+const READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// The disk is this far behind at most.
 const SYNC_STEP_BYTES: u64 = 8 << 20;
+
+const HANDSHAKE_TIMED_OUT: &str = "Timeout connecting to the MASTER...";
+const TRANSFER_TIMED_OUT: &str = "Timeout receiving bulk data from MASTER... If the problem persists try to set the \
+                                  'repl-timeout' parameter in redis.conf to a larger value.";
 
 /// Attempts of this process, so that each has a temporary file of its own.
 static ATTEMPTS: AtomicU64 = AtomicU64::new(0);
@@ -48,8 +54,8 @@ pub struct LinkSettings {
     pub port: u16,
     /// `bind-source-addr`; empty when the system chooses.
     pub source: String,
-    /// `repl-timeout`: longest silence.
-    pub patience: Duration,
+    /// `repl-timeout` when the attempt begins.
+    pub timeout_s: u32,
     pub keepalive_s: u32,
     /// With `tls-replication`.
     pub tls: Option<Credentials>,
@@ -71,14 +77,18 @@ pub struct LinkSettings {
 
 /// What the thread reports.
 pub enum Report {
-    /// All data will come: what this node had of a history is of no use any more.
-    Full,
+    /// The socket is connected, and the handshake begins.
+    Connected,
+    /// All data of this history will come.
+    Full(HexId),
     /// They are in a file, and the stream follows.
     Received(Box<Received>),
     /// The stream goes on where this node is.
     Continues { id: Option<HexId>, link: Made },
-    /// They have not come whole, or this node could not load them: a line for the log.
-    NotReceived(String),
+    /// The link has ended before they were whole: a line for the log.
+    Broken(String),
+    /// This node cannot store or load them: a line for the log.
+    Unusable(String),
     /// No way on: a line for the log.
     Failed(String),
     /// The primary does not want this node now: a line for the log.
@@ -113,6 +123,8 @@ struct Shared {
     read_bytes: AtomicU64,
     /// Monotonic time in milliseconds of the last bytes that came.
     heard_ms: AtomicU64,
+    /// `repl-timeout`: the longest silence.
+    timeout_s: AtomicU32,
     is_cancelled: AtomicBool,
     /// The socket, once there is one, for who cancels.
     socket: Mutex<Option<TcpStream>>,
@@ -124,6 +136,12 @@ pub struct PrimaryAttempt {
     reports: Receiver<Report>,
     temporary: PathBuf,
     thread: JoinHandle<MemoryFigures>,
+}
+
+impl Shared {
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_s.load(Ordering::Relaxed).into())
+    }
 }
 
 impl Received {
@@ -141,7 +159,7 @@ impl PrimaryAttempt {
     /// # Errors
     /// A line for the log, when a thread cannot be had.
     pub fn begin(settings: LinkSettings, waker: Waker) -> Result<PrimaryAttempt, String> {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(Shared { timeout_s: settings.timeout_s.into(), ..Shared::default() });
         let (report, reports) = channel();
         // One that was called off may still be there when the next one begins.
         let number = ATTEMPTS.fetch_add(1, Ordering::Relaxed);
@@ -171,6 +189,11 @@ impl PrimaryAttempt {
     /// Monotonic time in milliseconds at which something came last; 0 when nothing did.
     pub fn heard_ms(&self) -> u64 {
         self.shared.heard_ms.load(Ordering::Relaxed)
+    }
+
+    /// Takes over the present value of `repl-timeout`.
+    pub fn set_timeout_s(&self, timeout_s: u32) {
+        self.shared.timeout_s.store(timeout_s, Ordering::Relaxed);
     }
 
     /// Nobody wants it any more.
@@ -219,9 +242,18 @@ impl Attempt {
     fn make(&self) -> Result<Report, String> {
         let session = self.settings.tls.as_ref().map(|credentials| credentials.connect(&self.settings.host));
         let mut socket = Transport::new(self.connect()?, session);
-        socket.handshake().map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
+        let ready = socket.handshake().and_then(|()| socket.socket().set_read_timeout(Some(READ_TIMEOUT)));
+        ready.map_err(|error| format!("Error condition on socket for SYNC: {}", reason(&error)))?;
+        self.say(Report::Connected);
         tracing::info!("Non blocking connect for SYNC fired the event.");
-        let mut peer = Peer { socket, shared: &self.shared, buffer: vec![0; READ_BYTES], begin: 0, end: 0 };
+        let mut peer = Peer {
+            socket,
+            shared: &self.shared,
+            timeout_line: HANDSHAKE_TIMED_OUT,
+            buffer: vec![0; READ_BYTES],
+            begin: 0,
+            end: 0,
+        };
         let mut handshake = Handshake::new(self.settings.introduction.clone());
         peer.send(&handshake.begin())?;
         loop {
@@ -232,13 +264,14 @@ impl Attempt {
                 Next::Refused(line) => return Ok(Report::Refused(line)),
                 Next::Continue { id } => return peer.into_made().map(|link| Report::Continues { id, link }),
                 Next::Full { id, place } => {
-                    self.say(Report::Full);
+                    self.say(Report::Full(id));
+                    peer.timeout_line = TRANSFER_TIMED_OUT;
                     let target = self.target()?;
                     let (target, by_mark, libraries) = match self.receive(&mut peer, target) {
                         Ok(received) => received,
-                        Err(line) => {
+                        Err(report) => {
                             let _ = fs::remove_file(&self.temporary);
-                            return Ok(Report::NotReceived(line));
+                            return Ok(report);
                         }
                     };
                     let (bytes, link) = (target.bytes, peer.into_made()?);
@@ -271,9 +304,9 @@ impl Attempt {
         let addresses = addresses.map_err(|error| format!("Unable to connect to MASTER: {}", reason(&error)))?;
         let mut failed = "Unable to connect to MASTER: the name has no address".to_owned();
         for address in addresses {
-            match tcp::connect(address, &settings.source, settings.patience) {
+            match tcp::connect(address, &settings.source, self.shared.timeout()) {
                 Ok(socket) => return self.prepare(socket).map_err(|error| reason(&error)),
-                Err(error) if is_timeout(&error) => failed = "Timeout connecting to the MASTER...".to_owned(),
+                Err(error) if is_timeout(&error) => failed = HANDSHAKE_TIMED_OUT.to_owned(),
                 Err(error) => failed = format!("Error condition on socket for SYNC: {}", reason(&error)),
             }
         }
@@ -283,8 +316,8 @@ impl Attempt {
     fn prepare(&self, socket: TcpStream) -> io::Result<TcpStream> {
         let settings = &self.settings;
         tcp::set_options(&socket, settings.keepalive_s)?;
-        socket.set_read_timeout(Some(settings.patience))?;
-        socket.set_write_timeout(Some(settings.patience))?;
+        socket.set_read_timeout(Some(self.shared.timeout()))?;
+        socket.set_write_timeout(Some(self.shared.timeout()))?;
         let clone = socket.try_clone()?;
         *self.shared.socket.lock().unwrap_or_else(PoisonError::into_inner) = Some(clone);
         if self.shared.is_cancelled.load(Ordering::Acquire) {
@@ -307,14 +340,14 @@ impl Attempt {
     }
 
     /// Receives the data into the file; returns it, whether a mark stood behind them, and their libraries. It stops at
-    /// the first thing that could not be loaded.
+    /// the first thing that could not be loaded. The error is `Broken` or `Unusable`.
     fn receive<'a>(
         &self,
         peer: &mut Peer<'_>,
         mut target: Target<'a>,
-    ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), String> {
+    ) -> Result<(Target<'a>, bool, Vec<Vec<u8>>), Report> {
         let form = loop {
-            if let Some(form) = Form::parse(&peer.line()?)? {
+            if let Some(form) = peer.line().and_then(|line| Form::parse(&line)).map_err(Report::Broken)? {
                 break form;
             }
         };
@@ -334,20 +367,21 @@ impl Attempt {
         let reader = RecordReader::new(options).with_version_check(self.settings.version_check);
         let mut survey = Survey::new(reader, self.settings.databases, self.settings.limits);
         while !payload.is_empty() {
-            let chunk = peer.chunk(payload.wanted_max())?;
+            let chunk = peer.chunk(payload.wanted_max()).map_err(Report::Broken)?;
             let taken = payload.take(chunk, |bytes| {
                 survey.take(bytes).map_err(unreadable)?;
                 target.write(bytes)
-            })?;
+            });
+            let taken = taken.map_err(Report::Unusable)?;
             self.shared.read_bytes.store(target.bytes, Ordering::Relaxed);
             if let Taken::End { rest } = taken {
                 peer.give_back(rest);
                 break;
             }
         }
-        let libraries = survey.finish().map_err(unreadable)?;
+        let libraries = survey.finish().map_err(unreadable).map_err(Report::Unusable)?;
         if !target.in_memory {
-            target.file.sync_all().map_err(|error| target.failed(&error))?;
+            target.file.sync_all().map_err(|error| Report::Unusable(target.failed(&error)))?;
         }
         Ok((target, matches!(form, Form::Mark(_)), libraries))
     }
@@ -386,6 +420,8 @@ impl Target<'_> {
 struct Peer<'a> {
     socket: Transport,
     shared: &'a Shared,
+    /// What the log says if the primary is silent now.
+    timeout_line: &'static str,
     buffer: Vec<u8>,
     /// What was read and not used.
     begin: usize,
@@ -423,17 +459,7 @@ impl Peer<'_> {
     /// What has come, waiting for it if need be; `wanted` bytes at most.
     fn chunk(&mut self, wanted: u64) -> Result<&[u8], String> {
         if self.begin == self.end {
-            let count = self.socket.read(&mut self.buffer).map_err(|error| match is_timeout(&error) {
-                true => {
-                    "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' \
-                         parameter in redis.conf to a larger value."
-                        .to_owned()
-                }
-                false => format!("I/O error trying to sync with MASTER: {}", reason(&error)),
-            })?;
-            if count == 0 {
-                return Err("I/O error trying to sync with MASTER: connection lost".to_owned());
-            }
+            let count = self.read()?;
             self.shared.heard_ms.store(monotonic_us() / 1000, Ordering::Relaxed);
             (self.begin, self.end) = (0, count);
         }
@@ -441,6 +467,25 @@ impl Peer<'_> {
         let begin = self.begin;
         self.begin += count;
         Ok(self.buffer.get(begin..self.begin).unwrap_or_default())
+    }
+
+    /// Fills the buffer with at least one byte, and returns their number.
+    fn read(&mut self) -> Result<usize, String> {
+        let begun_us = monotonic_us();
+        loop {
+            match self.socket.read(&mut self.buffer) {
+                Ok(0) => return Err("I/O error trying to sync with MASTER: connection lost".to_owned()),
+                Ok(count) => return Ok(count),
+                // A read with a timeout ends like this when the process is stopped and continued.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if is_timeout(&error) => {
+                    if Duration::from_micros(monotonic_us().saturating_sub(begun_us)) >= self.shared.timeout() {
+                        return Err(self.timeout_line.to_owned());
+                    }
+                }
+                Err(error) => return Err(format!("I/O error trying to sync with MASTER: {}", reason(&error))),
+            }
+        }
     }
 
     /// So many of the bytes that came last are for somebody else.

@@ -2,7 +2,6 @@
 //! becomes a connection of this core, whose input is the `stream`.
 
 use std::io::Write;
-use std::time::Duration;
 
 use super::link::{LinkSettings, Made, PrimaryAttempt, Received, Report};
 use super::{state, state_mut, step, stream};
@@ -10,6 +9,7 @@ use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
 use crate::base::user_data;
 use crate::config::DisklessLoad;
+use crate::engine::core::Core;
 use crate::engine::scripting::libraries;
 use crate::persistence::rdb::LoadLimits;
 use crate::persistence::snapshots::machine::Outcome;
@@ -114,6 +114,9 @@ fn poll_now(host: &mut impl Host) -> bool {
 
 pub(super) fn tick(host: &mut impl Host) {
     note_transfer(host);
+    if let Some(attempt) = &state(host).link.attempt {
+        attempt.set_timeout_s(host.core().config.repl_timeout);
+    }
     let now = host.core().clock.monotonic();
     let link = &mut state_mut(host).link;
     // A primary that hears nothing for long takes its replica for gone.
@@ -146,7 +149,7 @@ pub(super) fn connect(host: &mut impl Host, known: Option<(HexId, u64)>) {
         host: upstream.host.clone(),
         port: upstream.port,
         source: config.bind_source_addr.clone(),
-        patience: Duration::from_secs(u64::from(config.repl_timeout)),
+        timeout_s: config.repl_timeout,
         keepalive_s: config.tcp_keepalive,
         tls: config.tls_replication.then(|| host.core().credentials().clone()),
         introduction: Introduction {
@@ -179,13 +182,14 @@ pub(super) fn cancel_attempt(host: &mut impl Host) {
 }
 
 fn reported(host: &mut impl Host, report: Report) {
-    if !matches!(report, Report::Full) {
+    if !matches!(report, Report::Connected | Report::Full(_)) {
         note_transfer(host);
         let attempt = state_mut(host).link.attempt.take();
         retired::join_later(host, attempt.map(PrimaryAttempt::retire));
     }
     match report {
-        Report::Full => step(host, |machines, cx| machines.following.full_sync_begins(cx)),
+        Report::Connected => step(host, |machines, cx| machines.following.connected(cx)),
+        Report::Full(id) => step(host, |machines, cx| machines.following.full_sync_begins(cx, id)),
         Report::Received(received) => {
             let own = state_mut(host);
             own.machines.following.received(FullSync { id: received.id, place: received.place });
@@ -195,7 +199,8 @@ fn reported(host: &mut impl Host, report: Report) {
             step(host, |machines, cx| machines.following.continues(cx, id));
             take_link_up(host, link, false);
         }
-        Report::NotReceived(line) => step(host, |machines, cx| machines.following.not_received(cx, &line)),
+        Report::Broken(line) => step(host, |machines, cx| machines.following.transfer_broke(cx, &line)),
+        Report::Unusable(line) => step(host, |machines, cx| machines.following.not_received(cx, &line)),
         Report::Failed(line) => failed(host, &line),
         Report::Refused(line) => step(host, |machines, cx| machines.following.refused(cx, &line)),
     }
@@ -267,18 +272,24 @@ fn load_received(host: &mut impl Host) {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(host, |machines, cx| machines.following.announce_loading(cx));
         state_mut(host).link.lacked_data = host.core().disk.replaces_files;
-        let view = DiskView { loading: true, replaces_files: true, ..host.core().disk.clone() };
+        let serves_old_data = is_loading_async(host.core());
+        let view = DiskView { loading: true, serves_old_data, replaces_files: true, ..host.core().disk.clone() };
         return host.publish_disk(view);
     }
     let is_ready = !host.is_publishing() && manager::are_closed(host);
     let Some(received) = state(host).link.received.as_ref().filter(|_| is_ready) else { return };
     let plan = Plan::received(received.location.clone(), received.bytes, &host.core().config);
-    step(host, |machines, cx| machines.following.begin_loading(cx));
-    tracing::info!("MASTER <-> REPLICA sync: Flushing old data");
+    let keeps_old_data = loading::keeps_old_data(&host.core().config);
+    step(host, |machines, cx| machines.following.begin_loading(cx, keeps_old_data));
     match loading::load_primarys(host, plan) {
         Ok(()) => tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory"),
         Err(line) => step(host, |machines, cx| machines.following.refuse_data(cx, &line)),
     }
+}
+
+fn is_loading_async(core: &Core) -> bool {
+    let upstream = core.node.as_ref().and_then(|node| node.replication.upstream.as_ref());
+    upstream.is_some_and(|upstream| upstream.transfer.is_async(&core.config))
 }
 
 /// Compiles the libraries of the snapshot once, while this node still has its own data. The error is a line for the log.
@@ -293,8 +304,7 @@ fn check_libraries(host: &mut impl Host) -> Result<(), String> {
         .map_err(|text| format!("Failed creating the library: {}", user_data::command_error(&text)))
 }
 
-/// Begins to read the stream once the primary's data are loaded. If they are damaged, deletes them. The error is a line
-/// for the log.
+/// Begins to read the stream once the primary's data are loaded. The error is a line for the log.
 pub fn on_loaded(host: &mut impl Host, outcome: Result<HistoryFacts, String>) {
     let Some(received) = state_mut(host).link.received.take() else { return };
     match outcome {
@@ -306,8 +316,9 @@ pub fn on_loaded(host: &mut impl Host, outcome: Result<HistoryFacts, String>) {
             tracing::error!("{line}");
             tracing::warn!("Failed trying to load the MASTER synchronization DB from disk, check server logs.");
             received.discard();
-            // Clients must not see half of them.
-            loading::empty_all(host);
+            if loading::keeps_old_data(&host.core().config) {
+                return step(host, |machines, cx| machines.following.refuse_data(cx, "The old data have been kept."));
+            }
             let changes = host.core().ledger.changes();
             host.core_mut().node().persistence.saving.forget_changes(changes);
             step(host, |machines, cx| machines.following.not_loaded(cx));

@@ -11,12 +11,13 @@ use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::config::RdbDialect;
 use crate::engine::blocking;
-use crate::engine::client::CloseReason;
+use crate::engine::client::{CloseReason, ReplyMode};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::persistence::rdb::Dialect;
+use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::replication::machine::{Delivery, LogMark, hand_over};
+use crate::replication::machine::{Delivery, LogMark, Serving, hand_over};
 use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
@@ -105,7 +106,8 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
 
 pub(super) fn adopt(host: &mut impl Host, replica: ClientRef) {
     if let Some(client) = host.core_mut().own_client(replica) {
-        client.is_replica = true;
+        // A reply would stand between the commands of the stream.
+        (client.is_replica, client.reply_mode) = (true, ReplyMode::Off);
     }
     let delays = host.core().config.repl_disable_tcp_nodelay;
     if let Some(connection) = host.connection_mut(replica.index) {
@@ -140,6 +142,7 @@ pub(super) fn tick(host: &mut impl Host) {
         let lacks_fields = |replica: &Replica| replica.facts.dialect.is_none();
         step(host, |machines, cx| machines.serving.close_unfit(cx, NEEDS_FIELD_EXPIRY, lacks_fields));
     }
+    cancel_snapshot_if_needless(host);
     begin_snapshot_if_due(host);
     let Core { node: Some(node), clients, clock, config, .. } = host.core() else { return };
     let heard = |replica: &Replica| {
@@ -171,6 +174,20 @@ fn begin_snapshot_if_due(host: &mut impl Host) {
     step(host, |machines, cx| machines.serving.begin_snapshot(cx, delivery));
     let purpose = if delivery == Delivery::Stream { SaveFor::Replicas } else { SaveFor::ReplicasFile };
     snapshots::register_and_ask(host, purpose);
+}
+
+/// Gives up a snapshot whose replicas have all gone. It costs time and memory, and delays the next one.
+fn cancel_snapshot_if_needless(host: &mut impl Host) {
+    let delivery = match snapshots::current(host) {
+        Some(SaveFor::Replicas) => Delivery::Stream,
+        Some(SaveFor::ReplicasFile) => Delivery::File,
+        _ => return,
+    };
+    let is_walking = !snapshots::is_cut_beginning(host) && !snapshots::is_stream_at_end(host);
+    if is_walking && !step(host, |_, cx| Serving::is_snapshot_needed(cx, delivery)) {
+        tracing::info!("Giving up the snapshot for replicas: none waits for it any more");
+        snapshots::cancel(host, Outcome::GivenUp);
+    }
 }
 
 /// Begins the snapshot that is streamed to the waiting replicas.

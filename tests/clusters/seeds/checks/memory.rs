@@ -31,7 +31,7 @@ fn number(node: &Node, name: &str) -> u64 {
 fn used_bytes(node: &Node) -> u64 {
     node.client().ask_all(&["CONFIG RESETSTAT", "SCRIPT FLUSH SYNC"]);
     let [used, backlog, files] =
-        ["used_memory", "mem_replication_backlog", "mem_aof_buffer"].map(|name| number(node, name));
+        ["used_memory", "mem_total_replication_buffers", "mem_aof_buffer"].map(|name| number(node, name));
     used.saturating_sub(backlog + files)
 }
 

@@ -436,6 +436,23 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_shows_the_slots_of_each_of_its_primaries() {
+        let mut state = state();
+        let shards =
+            |state: &ClusterState| text(RespVersion::V2, |reply| Replies::default().shards(&shown(state), reply));
+        let range = |slot: u16| format!("slots\r\n*2\r\n:{slot}\r\n:{slot}\r\n");
+        // The replica has taken over from a primary that is down, and stands behind it in the list.
+        let successor = state.node_mut(NodeIndex(2));
+        (successor.flags, successor.primary) = (NodeFlags::PRIMARY, None);
+        state.set_owner(Slot::new(3), Some(NodeIndex(2)));
+        let replaced = shards(&state);
+        assert!(replaced.starts_with("*2\r\n") && replaced.contains(&range(3)), "{replaced}");
+        state.set_owner(Slot::new(5), Some(NodeIndex(1)));
+        let both = shards(&state);
+        assert!(both.starts_with("*3\r\n") && both.contains(&range(3)) && both.contains(&range(5)), "{both}");
+    }
+
+    #[test]
     fn ranges_are_cut_where_cores_end() {
         let mut state = state();
         (60..70).for_each(|slot| state.set_owner(Slot::new(slot), Some(NodeIndex(1))));

@@ -389,10 +389,7 @@ impl Client {
 
     /// Checks that the node is not loading its data. Meanwhile it describes the cluster, but serves no keys. After a
     /// start, its description is only that of its nodes.conf.
-    ///
-    /// # Errors
-    /// No reply came, or the node is loading ([`Trouble::is_loading`]).
-    pub fn check_loaded(&mut self) -> Result<(), Trouble> {
+    fn check_loaded(&mut self) -> Result<(), Trouble> {
         let reply = self.raw(&[b"PING"])?;
         self.accepted("PING", reply).err().filter(Trouble::is_loading).map_or(Ok(()), Err)
     }

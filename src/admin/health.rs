@@ -221,12 +221,14 @@ fn readiness(client: &mut Client) -> Result<String, String> {
             }
         }
         Reply::Error(line) => Err(not_ready(client.name(), &String::from_utf8_lossy(&line))),
-        reply => match client.check_loaded() {
-            Ok(()) => judge_cluster(reply.bytes()).map_err(|why| not_ready(client.name(), &why)),
-            Err(trouble) => {
-                Err(trouble.reply().map_or_else(|| trouble.to_string(), |why| not_ready(client.name(), why)))
+        reply => {
+            let verdict = judge_cluster(reply.bytes()).map_err(|why| not_ready(client.name(), &why))?;
+            // The cluster is ok also while a replica loads its primary's snapshot.
+            match field(client.raw(&[b"INFO", b"persistence"]).map_err(text)?.bytes(), "loading") {
+                Some("1") => Err(not_ready(client.name(), "it loads its data")),
+                _ => Ok(verdict),
             }
-        },
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! CLUSTER's commands about nodes: who is a member, who copies whom, who takes over.
 
-use super::{ADMIN, ROW, membership, order, unknown_or_wrong};
+use super::{ADMIN, ANY_TIME, ROW, membership, order, unknown_or_wrong};
 use super::{migration, slots};
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
@@ -21,7 +21,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|count-failure-reports",
         arity: Arity::Exactly(3),
-        flags: Flags::ADMIN.and(Flags::STALE),
+        flags: Flags::ADMIN.and(ANY_TIME),
         summary: "Counts the nodes that have lately said that a node does not answer.",
         complexity: "O(N) where N is the number of failure reports",
         syntax: "node-id",
@@ -58,7 +58,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|replicas",
         arity: Arity::Exactly(3),
-        flags: Flags::ADMIN.and(Flags::STALE),
+        flags: Flags::ADMIN.and(ANY_TIME),
         since: "5.0.0",
         summary: "Describes the replicas of a primary, a line each.",
         complexity: "O(N) where N is the number of replicas.",
@@ -84,7 +84,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     CommandSpec {
         name: "cluster|slaves",
         arity: Arity::Exactly(3),
-        flags: Flags::ADMIN.and(Flags::STALE),
+        flags: Flags::ADMIN.and(ANY_TIME),
         summary: "Describes the replicas of a primary, a line each.",
         complexity: "O(N) where N is the number of replicas.",
         syntax: "node-id",

@@ -326,22 +326,24 @@ fn links_and_debug_name_their_node() {
     known::on_both(HALF, &["--enable-debug-command", "yes"], &[], test);
 }
 
-/// Probes of readiness count on LOADING, and tools that have just sent CLUSTER REPLICATE on an answer.
 #[test]
-fn a_replica_describes_the_cluster_while_it_loads_only_if_the_snapshot_is_small() {
-    for (brief_bytes, is_answered) in [("2097152", true), ("1024", false)] {
-        let slow = ["--key-load-delay", "100000", "--loading-process-events-interval-bytes", brief_bytes];
-        let (primary, replica) = (patient_node(&[]), patient_node(&slow));
-        join(&[&primary]);
-        meet(&primary, &[&replica]);
-        wait_until_agreed(&[&primary, &replica], |lines| lines.len() == 2);
-        primary.connect().must("DEBUG POPULATE 10000");
-        let mut client = replica.connect();
-        client.must(&format!("CLUSTER REPLICATE {}", id_of(&primary)));
-        assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
-        for (line, is_answered) in [("CLUSTER NODES", is_answered), ("CLUSTER INFO", is_answered), ("DBSIZE", false)] {
-            assert_eq!(client.line(line).to_string().starts_with("-LOADING"), !is_answered, "{line}");
-        }
-        client.must("CONFIG SET key-load-delay 0");
-    }
+fn a_replica_that_loads_describes_the_cluster_but_is_not_ready() {
+    let slow = ["--key-load-delay", "100000", "--loading-process-events-interval-bytes", "1024"];
+    let (primary, replica) = (patient_node(&[]), patient_node(&slow));
+    join(&[&primary]);
+    meet(&primary, &[&replica]);
+    wait_until_agreed(&[&primary, &replica], |lines| lines.len() == 2);
+    primary.connect().must("DEBUG POPULATE 10000");
+    let (id, mut client) = (id_of(&primary), replica.connect());
+    client.must(&format!("CLUSTER REPLICATE {id}"));
+    assert!(holds_within(LIMIT, || client.info_number("loading") == 1));
+    let about_primary = ["REPLICAS", "SLAVES", "COUNT-FAILURE-REPORTS"].map(|name| format!("{name} {id}"));
+    let others = ["NODES", "INFO", "MYID", "MYSHARDID", "LINKS", "SLOTS", "SHARDS", "KEYSLOT a"].map(str::to_owned);
+    about_primary.iter().chain(&others).for_each(|line| _ = client.must(&format!("CLUSTER {line}")));
+    check(&mut client, &[("DBSIZE", "-LOADING...")]);
+    let mut health = std::process::Command::new(env!("CARGO_BIN_EXE_slotcore"));
+    let output = health.args(["health", &replica.address()]).output().expect("the program runs");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(!output.status.success() && said.contains("it loads its data"), "{said}");
+    client.must("CONFIG SET key-load-delay 0");
 }

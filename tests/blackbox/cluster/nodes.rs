@@ -50,10 +50,16 @@ pub struct Line {
     pub is_connected: bool,
 }
 
+/// The text of a reply. It is empty after an error, and while the node is loading.
+fn text_once_loaded(client: &mut Client, command: &str) -> String {
+    let is_loading = client.line("PING").to_string().starts_with("-LOADING");
+    let reply = client.line(command);
+    if is_loading || reply.is_error() { String::new() } else { reply.text() }
+}
+
 /// What a node knows of all; nothing while it is loading.
 pub fn lines(client: &mut Client) -> Vec<Line> {
-    let reply = client.line("CLUSTER NODES");
-    let text = if reply.is_error() { String::new() } else { reply.text() };
+    let text = text_once_loaded(client, "CLUSTER NODES");
     let mut lines: Vec<Line> = text.lines().map(line).collect();
     lines.sort();
     lines
@@ -74,8 +80,7 @@ fn line(text: &str) -> Line {
 
 /// `cluster_state` of a node; nothing while it is loading.
 pub fn state(client: &mut Client) -> String {
-    let reply = client.line("CLUSTER INFO");
-    let info = if reply.is_error() { String::new() } else { reply.text() };
+    let info = text_once_loaded(client, "CLUSTER INFO");
     info.lines().find_map(|line| line.strip_prefix("cluster_state:")).unwrap_or_default().to_owned()
 }
 

@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use crate::support::{Client, Kind, Server, Value, number_from_env, on_both};
+use crate::support::{Client, Kind, Server, Value, holds_within, number_from_env, on_both};
 
 const EXCEPTIONS: &str = "tests/blackbox/command_exceptions.txt";
 const PAGE: &str = "docs/commands.md";
@@ -53,30 +54,34 @@ impl Exceptions {
     }
 
     /// Why a fact of a command differs, if the file says so.
-    fn reason(&mut self, peers: &str, fact: &str, name: &str) -> Option<String> {
+    fn reason(&mut self, peer: &str, fact: &str, name: &str) -> Option<String> {
         let found = self.0.iter_mut().find(|exception| {
             let Exception { command, .. } = &**exception;
             let is_named = command.strip_suffix('*').map_or(command == name, |prefix| name.starts_with(prefix));
-            is_named && exception.fact == fact && (exception.peers == peers || fact == "missing")
+            let is_for_peer =
+                exception.peers.trim_end_matches('?') == peer || exception.peers == "newer" && peer != "7.0";
+            is_named && exception.fact == fact && (is_for_peer || fact == "missing")
         })?;
         found.is_used = true;
         Some(found.reason.clone())
     }
 
-    /// What differs from all of `theirs` and has no exception, each as the beginning of a line for the file.
-    fn findings(&mut self, peers: &str, ours: &Table, theirs: &[&Table]) -> Vec<String> {
+    /// What differs from a peer's table and has no exception, each as the beginning of a line for the file.
+    fn findings(&mut self, peer: &str, ours: &Table, theirs: &Table) -> Vec<String> {
         let mut findings = Vec::new();
-        for name in theirs.iter().flat_map(|table| table.keys()).collect::<BTreeSet<_>>() {
+        for (name, their_facts) in theirs {
             let Some(facts) = ours.get(name) else {
-                if self.reason(peers, "missing", name).is_none() {
+                if self.reason(peer, "missing", name).is_none() {
                     findings.push(format!("newer ; missing ; {name} ;"));
                 }
                 continue;
             };
             for (fact, our) in facts {
-                let their: Vec<&String> = theirs.iter().filter_map(|table| Some(&table.get(name)?[fact])).collect();
-                if !their.contains(&our) && self.reason(peers, fact, name).is_none() {
-                    findings.push(format!("{peers} ; {fact} ; {name} ;\n  slotcore: {our}\n  peers: {their:?}"));
+                let their = &their_facts[fact];
+                for difference in differences(fact, our, their) {
+                    if self.reason(peer, &difference, name).is_none() {
+                        findings.push(format!("{peer} ; {difference} ; {name} ;\n  slotcore: {our}\n  peer: {their}"));
+                    }
                 }
             }
         }
@@ -87,6 +92,15 @@ impl Exceptions {
         let unused = self.0.iter().filter(move |exception| exception.peers == peers && !exception.is_used);
         unused.map(|Exception { peers, fact, command, .. }| format!("no longer needed: {peers} ; {fact} ; {command}"))
     }
+}
+
+/// The names of the differences in one fact. Each flag is one, so that an exception for it hides no other.
+fn differences(fact: &str, our: &str, their: &str) -> Vec<String> {
+    if fact != "flags" {
+        return (our != their).then(|| fact.to_owned()).into_iter().collect();
+    }
+    let [our, their] = [our, their].map(|flags| flags.split_whitespace().collect::<BTreeSet<_>>());
+    our.symmetric_difference(&their).map(|flag| format!("flag {flag}")).collect()
 }
 
 fn assert_none(findings: &[String]) {
@@ -102,7 +116,7 @@ fn command_table_is_that_of_redis() {
     // Many tips are newer than this server.
     let mut our_facts = all_facts(&mut ours);
     our_facts.values_mut().for_each(|facts| facts.retain(|fact, _| *fact != "tips"));
-    let mut findings = exceptions.findings("7.0", &our_facts, &[&all_facts(&mut theirs)]);
+    let mut findings = exceptions.findings("7.0", &our_facts, &all_facts(&mut theirs));
     if theirs.info("redis_version").expect("a version").starts_with("7.0.") {
         findings.extend(exceptions.unused("7.0"));
     }
@@ -122,13 +136,14 @@ fn newer_tables(test: &str) -> Option<[Table; 3]> {
 fn command_table_is_that_of_the_newer_peers() {
     let Some([ours, redis, valkey]) = newer_tables("command_table_is_that_of_the_newer_peers") else { return };
     let mut exceptions = Exceptions::read();
-    let mut findings = exceptions.findings("newer", &ours, &[&redis, &valkey]);
+    let mut findings = exceptions.findings("redis", &ours, &redis);
+    findings.extend(exceptions.findings("valkey", &ours, &valkey));
     for name in ours.keys().filter(|name| !redis.contains_key(*name) && !valkey.contains_key(*name)) {
         if exceptions.reason("newer", "only here", name).is_none() {
             findings.push(format!("newer ; only here ; {name} ;"));
         }
     }
-    findings.extend(exceptions.unused("newer"));
+    findings.extend(["newer", "redis", "valkey"].into_iter().flat_map(|peers| exceptions.unused(peers)));
     assert_none(&findings);
 }
 
@@ -191,6 +206,60 @@ fn list_and_count_agree_with_the_table() {
         let top_level = facts.keys().filter(|name| !name.contains('|')).count();
         assert_eq!(client.must("COMMAND COUNT").integer(), i64::try_from(top_level).expect("a count"));
     });
+}
+
+/// Asserts that the node refuses with `code` exactly those commands that lack `flag`. A transaction only queues the others.
+fn assert_refusals_follow(flag: &str, code: &str, client: &mut Client, table: &Table) {
+    let runs_at_once = ["multi", "exec", "discard", "watch", "quit", "reset"];
+    let commands: Vec<_> = table.iter().filter(|(name, _)| !runs_at_once.contains(&name.as_str())).collect();
+    let mut lines = vec!["MULTI".to_owned()];
+    for (name, facts) in &commands {
+        let mut request: Vec<&str> = name.split('|').collect();
+        request.resize(facts["arity"].trim_start_matches([':', '-']).parse().expect("an arity"), "1");
+        lines.push(request.join(" "));
+    }
+    lines.push("DISCARD".to_owned());
+    let mut queued_count = 0;
+    for ((name, facts), reply) in commands.iter().zip(&client.pipeline(&lines)[1..]) {
+        let reply = reply.to_string();
+        // Containers, and commands that no transaction may have, are refused earlier.
+        if !reply.starts_with("-ERR") {
+            let expected = if facts["flags"].split(' ').any(|own| own == flag) { "+QUEUED" } else { code };
+            assert!(reply.starts_with(expected), "{name}: {reply}");
+            queued_count += usize::from(reply == "+QUEUED");
+        }
+    }
+    assert!(queued_count >= 10, "only {queued_count} commands have the flag {flag}");
+}
+
+#[test]
+fn the_flags_say_which_commands_a_loading_stale_or_busy_node_refuses() {
+    // With one core, the state of the node is that of the client's core.
+    let server = Server::slotcore(&["--cores", "1", "--enable-debug-command", "yes", "--busy-reply-threshold", "1"]);
+    let (client, other) = (&mut server.connect(), &mut server.connect());
+    let table = all_facts(client);
+    let mut check_while = |flag, code: &str| {
+        assert!(holds_within(Duration::from_secs(30), || client.line("GET a").to_string().starts_with(code)), "{code}");
+        assert_refusals_follow(flag, code, client, &table);
+    };
+
+    other.send(b"EVAL \"while true do end\" 0\r\n");
+    check_while("allow_busy", "-BUSY");
+    server.connect().must("SCRIPT KILL");
+    assert!(other.read().is_error());
+
+    // This primary never answers.
+    let primary = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    other.must("CONFIG SET replica-serve-stale-data no replica-read-only no");
+    other.must(&format!("REPLICAOF 127.0.0.1 {}", primary.local_addr().expect("an address").port()));
+    check_while("stale", "-MASTERDOWN");
+    other.must("REPLICAOF NO ONE");
+
+    other.must("DEBUG POPULATE 10000");
+    other.must("CONFIG SET key-load-delay 10000 loading-process-events-interval-bytes 1024");
+    other.send(b"DEBUG RELOAD\r\n");
+    check_while("loading", "-LOADING");
+    client.must("CONFIG SET key-load-delay 0");
 }
 
 fn all_facts(client: &mut Client) -> Table {

@@ -89,8 +89,7 @@ impl<'a> Args<'a> {
 
     /// Bytes of the request as the protocol has it: an array of bulk strings.
     pub fn wire_bytes(&self) -> usize {
-        let framed = |length: usize| 3 + length.checked_ilog10().map_or(1, |power| power as usize + 1);
-        framed(self.len()) + self.iter().map(|argument| framed(argument.len()) + argument.len() + 2).sum::<usize>()
+        wire_bytes(self.len(), self.iter().map(<[u8]>::len))
     }
 
     /// Like [`Args::copy_into`], for arguments that lie in their order, as a parser finds them. It copies the bytes
@@ -191,6 +190,13 @@ impl<B: AsRef<[u8]>> FromIterator<B> for ArgsBuf {
         arguments.into_iter().for_each(|argument| args.push(argument.as_ref()));
         args
     }
+}
+
+/// The size in RESP of an array of `count` bulk strings with these lengths.
+#[inline]
+pub fn wire_bytes(count: usize, lengths: impl Iterator<Item = usize>) -> usize {
+    let framed = |length: usize| 3 + length.checked_ilog10().map_or(1, |power| power as usize + 1);
+    framed(count) + lengths.map(|length| framed(length) + length + 2).sum::<usize>()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ mod reply;
 mod request;
 mod write;
 
-pub use args::{Args, ArgsBuf, Span};
+pub use args::{Args, ArgsBuf, Span, wire_bytes};
 pub use buffer::{Mark, ReplyBuffer, SHARED_BYTES_MIN};
 pub use lookahead::{LOOKAHEAD_MAX, Lookahead, Stopped, small_number};
 pub use reply::{Deferred, Reply, RespVersion};

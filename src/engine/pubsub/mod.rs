@@ -10,8 +10,10 @@ pub use tally::Tally;
 
 use super::core::{Core, Effect};
 use super::routing;
+use super::slot_usage::SlotCost;
 use crate::base::client_ref::ClientRef;
-use crate::resp::{Reply, ReplyBuffer};
+use crate::base::slot::key_slot;
+use crate::resp::{Reply, ReplyBuffer, wire_bytes};
 
 /// Delivers a message to whoever has subscribed; how many receivers there are.
 pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
@@ -28,6 +30,11 @@ pub fn publish(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
 pub fn publish_in_shard(core: &mut Core, channel: &[u8], payload: &[u8]) -> usize {
     let delivery = core.subscriptions.shard_delivery(channel, payload);
     let receivers = delivery.as_ref().map_or(0, |(to, _)| to.len());
+    if core.slot_usage.is_measured() {
+        let message_bytes = wire_bytes(3, [b"smessage".len(), channel.len(), payload.len()].into_iter());
+        let sent_bytes = (receivers * message_bytes) as u64;
+        core.slot_usage.add(key_slot(channel), SlotCost { sent_bytes, ..SlotCost::default() });
+    }
     delivery.into_iter().for_each(|(to, delivery)| deliver(core, to, delivery));
     receivers
 }

@@ -214,6 +214,21 @@ fn check_waiting(kind: Kind) {
     assert_eq!([received, sent], [pushed[0] + popped[0], pushed[1] + popped[1]]);
 }
 
+#[test]
+fn messages_count_for_the_slot_of_their_shard_channel() {
+    check_messages(Kind::Slotcore);
+}
+
+fn check_messages(kind: Kind) {
+    let server = one_node_of(kind, &["--cluster-slot-stats-enabled", "yes"]);
+    let (client, mut subscribers) = (&mut server.connect(), [server.connect(), server.connect()]);
+    subscribers.iter_mut().for_each(|subscriber| _ = subscriber.must("SSUBSCRIBE foo"));
+    client.must("SPUBLISH foo hello");
+    let (confirmation, reply, message) = (34, 4, 38);
+    let [.., sent] = stats_of(client, 12182).expect("the slot is here");
+    assert_eq!(sent, 2 * confirmation + reply + 2 * message);
+}
+
 /// Valkey counts MULTI and EXEC for the slot as well.
 #[test]
 fn the_commands_of_a_transaction_count_for_their_slot() {
@@ -256,6 +271,7 @@ fn valkey_tells_the_same_of_its_slots() {
         check_arguments(Kind::Valkey);
         check_counting(Kind::Valkey);
         check_waiting(Kind::Valkey);
+        check_messages(Kind::Valkey);
         check_ownership(Kind::Valkey);
     }
 }

@@ -18,6 +18,7 @@ use super::{Action, Closing, Context, hand_over};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::hex::HexId;
+use crate::base::repeats::Repeats;
 use crate::replication::history::{History, HistoryFacts};
 use crate::replication::upstream::{FollowOrder, Halt, LinkState, Transfer};
 use crate::resp::write_request;
@@ -75,6 +76,8 @@ pub struct Following {
     is_loading: bool,
     /// Why the last full synchronisation has failed, and the pause that followed.
     obstacle: Option<(String, u64)>,
+    /// Why the primary could not be reached. `None` unless the last attempt has failed before it was connected.
+    unreachable: Option<Repeats>,
     pub applying: Applying,
     acks: Acks,
 }
@@ -85,7 +88,7 @@ impl Following {
     /// The node has another primary, or none any more.
     pub fn follow(&mut self, cx: &mut Context<'_>, order: FollowOrder) {
         self.drop_link(cx);
-        self.obstacle = None;
+        (self.obstacle, self.unreachable) = (None, None);
         match order {
             FollowOrder::Begin => self.stage = Stage::Due(0),
             FollowOrder::End => cx.close_replicas(),
@@ -128,19 +131,26 @@ impl Following {
         (upstream.link, upstream.transfer) = (LinkState::Connecting, Transfer::default());
         upstream.history.attempts += 1;
         upstream.history.total_attempts += 1;
-        tracing::info!("Connecting to MASTER {}:{}", upstream.host, upstream.port);
-        tracing::info!("MASTER <-> REPLICA sync started");
+        if self.unreachable.is_none() {
+            tracing::info!("Connecting to MASTER {}:{}", upstream.host, upstream.port);
+            tracing::info!("MASTER <-> REPLICA sync started");
+        }
         cx.actions.push(Action::Connect { known: upstream.resumes.then_some((id, place)) });
     }
 
     /// The socket of the attempt is connected.
     pub fn connected(&mut self, cx: &mut Context<'_>) {
+        self.unreachable = None;
         cx.books.upstream.iter_mut().for_each(|upstream| upstream.link = LinkState::Handshake);
     }
 
-    /// The attempt has failed, or its socket. This is a line for the log.
+    /// The attempt has failed, or its socket. This is a line for the log. While the primary cannot be reached, each
+    /// cause is logged once a minute.
     pub fn failed(&mut self, cx: &mut Context<'_>, line: &str) {
-        tracing::warn!("{line}");
+        match cx.books.upstream.as_ref().is_some_and(|upstream| upstream.link == LinkState::Connecting) {
+            true => _ = self.unreachable.get_or_insert_default().warn(cx.now_ms(), line),
+            false => tracing::warn!("{line}"),
+        }
         self.link_is_down(cx, cx.now_ms() + RETRY_AFTER_MS);
     }
 

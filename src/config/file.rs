@@ -221,6 +221,7 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
             *count = DATABASES_MAX;
         }
     }
+    warnings.extend(super::announced_ip::correct(&mut config.cluster_announce_ip));
     config.keep_hz_in_range();
     Ok(warnings)
 }

@@ -12,6 +12,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use super::announced_ip::AnnouncedIp;
 use super::choice::*;
 use super::discovery;
 use super::notify::{NotifyFlags, NotifyKind};
@@ -370,7 +371,7 @@ directives! {
     /// Of Valkey 8: CLUSTER SLOT-STATS tells more than the number of keys.
     cluster_slot_stats_enabled: bool = false; "cluster-slot-stats-enabled", SlotStatsKind, [MULTI], Now;
     cluster_link_sendbuf_limit: u64 = 0; "cluster-link-sendbuf-limit", memory(0, u64::MAX as i128), [], Now;
-    cluster_announce_ip: String = String::new(); "cluster-announce-ip", text_or_unset(), [], Now;
+    cluster_announce_ip: String = String::new(); "cluster-announce-ip", AnnouncedIp, [], Now;
     cluster_announce_port: u16 = 0; "cluster-announce-port", integer(0, 65535), [], Now;
     cluster_announce_tls_port: u16 = 0; "cluster-announce-tls-port", integer(0, 65535), [], Now;
     cluster_announce_bus_port: u16 = 0; "cluster-announce-bus-port", integer(0, 65535), [], Now;

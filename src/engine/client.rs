@@ -255,6 +255,8 @@ pub struct Client {
     /// Channels, patterns and shard channels that it listens to.
     pub subscriptions: [usize; 3],
     pub wait: WaitState,
+    /// The last request that a pause has held, as the `Traffic::requests_count` before it.
+    pub paused_request: Option<u64>,
     /// The order of its last request, if only others of that kind may follow while it runs.
     pub series: Option<Order>,
     /// It has sent a command that writes, or a script that may.
@@ -343,6 +345,7 @@ impl Client {
             watched_keys: WatchedKeys::default(),
             subscriptions: [0; 3],
             wait: WaitState::None,
+            paused_request: None,
             series: None,
             has_written: false,
             replica_facts: None,

@@ -60,6 +60,12 @@ impl Pause {
         self.until.filter(|end| *end > now).map(|end| end.since(now))
     }
 
+    /// Whether CLIENT PAUSE is in force. In either mode the data must not change.
+    #[inline]
+    pub fn is_by_client(&self, now: UnixMillis) -> bool {
+        self.until.is_some_and(|end| end > now)
+    }
+
     /// Whether the node holds writes by itself.
     pub fn is_of_node(&self) -> bool {
         self.holds_writes || self.is_cut_off
@@ -73,6 +79,6 @@ impl Pause {
 
     /// The same for what has passed the gate before: a core that is cut off ends what it has begun.
     pub fn holds_late(&self, writes: bool, now: UnixMillis) -> bool {
-        self.holds_writes && writes || self.until.is_some_and(|end| end > now) && (self.everything || writes)
+        self.holds_writes && writes || self.is_by_client(now) && (self.everything || writes)
     }
 }

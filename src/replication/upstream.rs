@@ -27,6 +27,8 @@ pub struct Upstream {
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
     pub applied: u64,
+    /// How much has come over the link, and waits to be applied.
+    pub aside_bytes: u64,
     pub history: LinkHistory,
 }
 
@@ -187,6 +189,7 @@ impl Upstream {
             last_io: now,
             transfer: Transfer::default(),
             applied: 0,
+            aside_bytes: 0,
             history: LinkHistory::default(),
         }
     }
@@ -216,7 +219,7 @@ impl Upstream {
             last_io: self.last_io,
             transfer: self.transfer,
             halt: self.halt.clone(),
-            received: known(place),
+            received: known(place + if self.is_linked() { self.aside_bytes } else { 0 }),
             applied: known(self.applied),
             history: self.history,
             now,

@@ -93,6 +93,10 @@ pub fn check(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     }
     let client = &mut core.clients[index as usize];
     match &verdict {
+        Verdict::Wait(Awaited::EndOfPause) => {
+            client.paused_request = Some(client.traffic.requests_count);
+            verdict
+        }
         Verdict::Refused { .. } => {
             match &mut client.transaction {
                 Some(transaction) => transaction.failed = true,
@@ -174,6 +178,14 @@ fn queues(spec: &CommandSpec) -> bool {
     !matches!(spec.name, "exec" | "discard" | "multi" | "watch" | "quit" | "reset")
 }
 
+/// Whether this request has been held before, and CLIENT PAUSE still holds it. It gets no reply until that pause ends,
+/// even if the node would refuse it now. Sentinel relies on this, to close the client of a demoted primary first.
+#[cold]
+fn stays_paused(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    client.paused_request == Some(client.traffic.requests_count) && is_held_by_pause(core, client, spec, args)
+}
+
+/// Replicas are never held: their acknowledgements show that they live.
 #[cold]
 fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Args<'_>) -> bool {
     const WRITES: u64 = Flags::WRITE.0 | Flags::MAY_REPLICATE.0;
@@ -182,7 +194,7 @@ fn is_held_by_pause(core: &Core, client: &Client, spec: &CommandSpec, args: &Arg
     };
     let mut queue = queue_of_exec(client, spec).iter();
     let executes_writes = queue.any(|queued| writes(queued.command.spec(), &queued.args.as_args()));
-    core.pause.holds(writes(spec, args) || executes_writes, core.clock.unix()) && !client.monitor
+    core.pause.holds(writes(spec, args) || executes_writes, core.clock.unix()) && !client.monitor && !client.is_replica
 }
 
 /// The commands that this request is to run, if it is EXEC.
@@ -211,6 +223,9 @@ fn judge(core: &mut Core, index: u32, args: &Args<'_>) -> Verdict {
     };
     let spec = command.spec();
     let client = &core.clients[index as usize];
+    if core.pause.is_by_client(core.clock.unix()) && stays_paused(core, client, spec, args) {
+        return Verdict::Wait(Awaited::EndOfPause);
+    }
     if let Some(error) = refusal(core, client, spec) {
         return Verdict::Refused { error, command: Some(command) };
     }

@@ -178,6 +178,19 @@ impl Work {
         (changes_script || sees_half) && !spec.flags.has(Flags::ALLOW_BUSY)
     }
 
+    /// Whether a pause holds work that has waited. A pause begins when all work between the cores has run, but does not
+    /// wait for such work.
+    fn is_paused(&self, core: &Core) -> bool {
+        let writes = |spec: &CommandSpec, args: &ArgsBuf| {
+            spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args.as_args()))
+        };
+        let writes = match self {
+            Work::Call { call, .. } | Work::Share { call, .. } => writes(call.command.spec(), &call.args),
+            Work::Exec { exec, .. } => exec.queue.iter().any(|queued| writes(queued.command.spec(), &queued.args)),
+        };
+        core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some()
+    }
+
     /// What else the work must wait for, if the gate's rules accept it.
     fn obstacle(&self, core: &Core, has_waited: bool) -> Option<Until> {
         let is_locked = match self {
@@ -185,18 +198,8 @@ impl Work {
             Work::Exec { exec, .. } => core.active_key_moves().any(|moves| moves.holds_transaction(exec)),
             Work::Share { .. } => return None,
         };
-        // A pause begins when all work between the cores has run, but does not wait for work that waits.
-        let writes = |spec: &CommandSpec, args: &ArgsBuf| {
-            spec.may_write() && !(spec.runs_script() && core.scripting.only_reads(spec, &args.as_args()))
-        };
-        let writes = has_waited
-            && match self {
-                Work::Call { call, .. } | Work::Share { call, .. } => writes(call.command.spec(), &call.args),
-                Work::Exec { exec, .. } => exec.queue.iter().any(|queued| writes(queued.command.spec(), &queued.args)),
-            };
-        let is_paused = core.pause.holds_late(writes, core.clock.unix()) || writes && core.migration.held.is_some();
         match () {
-            () if has_waited && is_paused => Some(Until::PauseEnds),
+            () if has_waited && self.is_paused(core) => Some(Until::PauseEnds),
             // Another core does not tell this one when it unlocks keys.
             () if is_locked && core.is_borrowing() => Some(Until::NextTick),
             () if is_locked => Some(Until::KeysAreUnlocked),
@@ -280,6 +283,11 @@ impl CoreServer {
         }
         if self.core.is_busy() && work.follows_script(&self.core, has_waited && !self.core.is_borrowing()) {
             return self.hold(work, Until::ScriptEnds);
+        }
+        // As at the gate, not even a refusal ends the wait for CLIENT PAUSE.
+        let is_by_client = has_waited && self.core.pause.is_by_client(self.core.clock.unix());
+        if is_by_client && work.target().is_some() && work.is_paused(&self.core) {
+            return self.hold(work, Until::PauseEnds);
         }
         let verdict = work.judge(&self.core);
         if let Some(until) = verdict.as_ref().ok().and_then(|_| work.obstacle(&self.core, has_waited)) {

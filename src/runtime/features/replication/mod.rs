@@ -250,7 +250,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
 
 /// Makes this node a primary, with everything that it has received.
 fn lead(host: &mut impl Host) {
-    stream::apply_now(host);
+    stream::apply_before_leading(host);
     upstream::lead(host.core_mut());
     host.publish_effects();
 }

@@ -259,6 +259,9 @@ fn load_received(host: &mut impl Host) {
     if loading::is_preparing(host) || loading::is_under_way(host) || Condition::ShuttingDown.holds(host) {
         return;
     }
+    if stream::is_paused_by_client(host) && !host.core().disk.loading {
+        return;
+    }
     if let Err(line) = check_libraries(host) {
         return step(host, |machines, cx| machines.following.refuse_data(cx, &line));
     }

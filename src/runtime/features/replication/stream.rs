@@ -46,7 +46,7 @@ pub(super) struct Dealer {
     origin: Origin,
     gathered: Gathered,
     /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
-    /// node's own files, for a slow script of core 0, or for the barrier.
+    /// node's own files, for a slow script of core 0, for the end of CLIENT PAUSE, or for the barrier.
     aside_bytes: usize,
     /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
     awaits_barrier: bool,
@@ -139,6 +139,7 @@ pub(super) fn begin(host: &mut impl Host) {
     dealer.origin.term = core.node().replication.term;
     dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
     (dealer.aside_bytes, dealer.takeover_offset) = (0, None);
+    core.node().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
 
 /// The link to the primary is lost. Begins a forced failover if the stream has ended with the order for that. An order
@@ -182,6 +183,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
         if !may_deal {
             // Receiving goes on, because what has been received is there if the primary fails.
             let aside_bytes = dealer(host).aside_bytes;
+            note_offsets(host);
             if host.core().disk.loading || primary::following(host).applying.is_full(aside_bytes) {
                 primary::pause(host);
             }
@@ -195,7 +197,7 @@ pub fn input(host: &mut impl Host, index: u32, chunk: &[u8]) {
 pub(super) fn batch_applied(host: &mut impl Host, batch: ApplyBatch) {
     state_mut(host).machines.following.applying.applied(batch.ticket);
     primary::resume_if_caught_up(host);
-    note_applied(host);
+    note_offsets(host);
 }
 
 /// A command of this stream has failed on some core. Only the first failure of a stream counts.
@@ -236,8 +238,17 @@ pub fn apply_held_units(host: &mut impl Host) {
 }
 
 /// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
-/// to lead or to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
+/// to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
+///
+/// During CLIENT PAUSE nothing is applied. It has not been acknowledged either, and comes again over the next link.
 pub fn apply_now(host: &mut impl Host) {
+    if !is_paused_by_client(host) {
+        apply_before_leading(host);
+    }
+}
+
+/// Like [`apply_now`], also during CLIENT PAUSE. This node takes over in a failover, so the writes would not come again.
+pub(super) fn apply_before_leading(host: &mut impl Host) {
     if !host.core().disk.loading {
         deal_put_aside(host, MayAwait::Nothing);
     }
@@ -268,6 +279,7 @@ pub fn outlasts_link(host: &impl Host, index: u32) -> bool {
         && !core.cluster.enabled
         && core.are_slots_spread()
         && !core.disk.loading
+        && !is_paused_by_client(host)
 }
 
 /// Asks core 0 to take all slots, so that one file gets a unit of several cores. Returns whether the unit waits for that.
@@ -288,6 +300,13 @@ fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     !(core.disk.loading || core.has_parked_script() || core.is_borrowing() && core.cluster.enabled)
+        && !is_paused_by_client(host)
+}
+
+/// Whether CLIENT PAUSE keeps the data of this replica as they are.
+#[inline]
+pub(super) fn is_paused_by_client(host: &impl Host) -> bool {
+    host.core().pause.is_by_client(host.core().clock.unix())
 }
 
 fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
@@ -369,7 +388,7 @@ fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
     if primary::following(host).applying.is_full(0) || primary::has_full_buffer(host) {
         primary::pause(host);
     }
-    note_applied(host);
+    note_offsets(host);
     host.carry_out_effects();
     goes_on
 }
@@ -508,9 +527,11 @@ fn send_batches(host: &mut impl Host, client: ClientRef, block: &Block, begin: u
 }
 
 /// Brings the books up to date.
-fn note_applied(host: &mut impl Host) {
+fn note_offsets(host: &mut impl Host) {
     let (core, own) = host.split::<ReplicationDriver>();
     let books = &mut core.node().replication;
     let place = own.machines.following.applying.place(books.place_of_all());
-    books.upstream.iter_mut().for_each(|upstream| upstream.applied = place);
+    if let Some(upstream) = &mut books.upstream {
+        (upstream.applied, upstream.aside_bytes) = (place, own.dealer.aside_bytes as u64);
+    }
 }

@@ -21,6 +21,8 @@ pub struct ReplicationFigures {
     pub failover_state: &'static str,
     /// `shutdown_in_milliseconds`, while the node waits for its replicas to end.
     pub leaves_in_ms: Option<i64>,
+    /// See [`Replication::hold_left_ms`].
+    pub hold_left_ms: i64,
     pub id: HexId,
     pub second: (HexId, i64),
     /// `master_repl_offset`.
@@ -56,6 +58,7 @@ impl ReplicationFigures {
             good_replicas: replicas.good_count(config, now),
             failover_state: replication.failover.as_ref().map_or(NO_FAILOVER, |failover| failover.stage.name()),
             leaves_in_ms: replication.leaves_by.map(|by| by.since(now)),
+            hold_left_ms: replication.hold_left_ms(now),
             id: replication.history.id,
             second: replication.history.second(),
             place: log.end(),
@@ -94,6 +97,7 @@ impl Default for ReplicationFigures {
             good_replicas: 0,
             failover_state: NO_FAILOVER,
             leaves_in_ms: None,
+            hold_left_ms: 0,
             id: HexId::ZEROS,
             second: (HexId::ZEROS, -1),
             place: 0,

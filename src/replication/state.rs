@@ -27,6 +27,8 @@ pub struct Replication {
     pub term: u64,
     /// What holds commands that write, and how far it is.
     holds: [Option<HoldStage>; Hold::COUNT],
+    /// The hold for the cluster ends at this time at the latest, in monotonic milliseconds.
+    pub(super) cluster_hold_until_ms: Option<u64>,
     /// The node ends: until when it waits for replicas to have everything.
     pub leaves_by: Option<MonotonicMillis>,
     /// The primary that this node copies; none while it is one itself.
@@ -109,6 +111,7 @@ impl Replication {
             own_end: 0,
             term: 0,
             holds: [None; Hold::COUNT],
+            cluster_hold_until_ms: None,
             leaves_by: None,
             stream_db: 0,
             selected: None,
@@ -166,6 +169,20 @@ impl Replication {
     /// Whether commands that write wait for this.
     pub fn are_writes_held_for(&self, hold: Hold) -> bool {
         self.hold(hold) == Some(HoldStage::HoldsWrites)
+    }
+
+    /// The longest time for which writes are still held, in milliseconds. Holds without a time limit do not count.
+    pub fn hold_left_ms(&self, now: MonotonicMillis) -> i64 {
+        let end = |hold: Hold| {
+            let at = |until_ms: u64| MonotonicMillis(i64::try_from(until_ms).unwrap_or(i64::MAX));
+            match hold {
+                Hold::HandOver => self.failover.as_ref()?.deadline_ms.map(at),
+                Hold::Cluster => self.cluster_hold_until_ms.map(at),
+                Hold::Leaving => self.leaves_by,
+            }
+        };
+        let ends = Hold::ALL.into_iter().filter(|hold| self.are_writes_held_for(*hold)).filter_map(end);
+        ends.map(|end| end.since(now)).fold(0, i64::max)
     }
 
     /// How far this hold is, if there is one.

@@ -70,8 +70,6 @@ pub struct Holds {
     last_number: u64,
     /// The number of the latest hold of each kind, until all cores stand still or it is over.
     awaited: [Option<u64>; Hold::ALL.len()],
-    /// The hold for the cluster ends at this time at the latest, in monotonic milliseconds.
-    cluster_until_ms: Option<u64>,
 }
 
 impl Holds {
@@ -89,7 +87,7 @@ impl Holds {
 
     /// Lets writes wait for a replica that takes over in the cluster, for so long from now on at most.
     pub fn begin_for_cluster(&mut self, cx: &mut Context<'_>, for_ms: u64) {
-        self.cluster_until_ms = Some(cx.now_ms().saturating_add(for_ms));
+        cx.books.cluster_hold_until_ms = Some(cx.now_ms().saturating_add(for_ms));
         if cx.books.hold(Hold::Cluster).is_none() {
             self.begin(cx, Hold::Cluster);
         }
@@ -129,13 +127,13 @@ impl Holds {
     /// Lets writes go on, unless another hold keeps them.
     pub fn release(&mut self, cx: &mut Context<'_>, hold: Hold) {
         self.awaited[hold as usize] = None;
-        self.cluster_until_ms.take_if(|_| hold == Hold::Cluster);
+        cx.books.cluster_hold_until_ms.take_if(|_| hold == Hold::Cluster);
         set_stage(cx, hold, None);
     }
 
     /// Ends the hold for the cluster if its time is over.
     pub fn release_if_late(&mut self, cx: &mut Context<'_>) {
-        if self.cluster_until_ms.is_some_and(|until_ms| cx.now_ms() >= until_ms) {
+        if cx.books.cluster_hold_until_ms.is_some_and(|until_ms| cx.now_ms() >= until_ms) {
             tracing::warn!("Writes were held back for a failover that did not come about: they go on");
             self.release(cx, Hold::Cluster);
         }

@@ -233,7 +233,7 @@ pub const FIELDS: &[Field] = &[
     is(Clients, "paused_reason", |f| paused_reason(f).to_owned()),
     is(Clients, "paused_actions", |f| paused_actions(f).to_owned()),
     is(Clients, "paused_timeout_milliseconds", |f| {
-        f.common.pause.client_pause_left_ms(f.clock.unix()).unwrap_or(0).to_string()
+        f.common.pause.client_pause_left_ms(f.clock.unix()).unwrap_or(0).max(f.replication.hold_left_ms).to_string()
     }),
     //
     is(Memory, "used_memory", |f| f.used_bytes().to_string()),

@@ -6,6 +6,7 @@
 pub mod assertions;
 pub mod bits;
 pub mod block_size;
+pub mod checkpoints;
 pub mod client_ref;
 pub mod clock;
 pub mod core_id;
@@ -25,6 +26,7 @@ pub mod simulated;
 pub mod slot;
 pub mod sorting;
 pub mod sparse;
+pub mod stamp;
 pub mod system_memory;
 pub mod tally;
 pub mod text;

@@ -93,6 +93,7 @@ pub const FAMILIES: &[&[CommandSpec]] = &[
     debug::COMMANDS,
     persistence::append_only::COMMANDS,
     replication::peers::COMMANDS,
+    replication::waits::COMMANDS,
     replication::failover::COMMANDS,
     replication::upstream::COMMANDS,
     scripting::eval::COMMANDS,

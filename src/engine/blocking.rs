@@ -22,6 +22,7 @@ use super::gate::rules::{self, Asked};
 use super::keys;
 use super::routing::{self, Standing};
 use super::spec::Flags;
+use super::stamps::Copies;
 use super::table::CommandId;
 use crate::base::clock::Clock;
 use crate::base::hash::HashMap;
@@ -30,6 +31,7 @@ use crate::base::number::{parse_f64, parse_i64};
 use crate::base::slot::{Slot, SlotSet, key_slot};
 use crate::base::sorting::CompactSort;
 use crate::base::sparse::Sparse;
+use crate::base::stamp::Stamp;
 use crate::keyspace::{Key, Keyspace, ValueKind};
 use crate::resp::{ArgsBuf, Reply, ReplyBuffer};
 
@@ -55,18 +57,54 @@ pub struct Wait {
 pub enum Nothing {
     Null,
     NullArray,
-    /// Of WAIT: how many replicas have it.
-    Replicas {
-        count: usize,
-        wanted: usize,
-    },
-    /// Of WAITAOF: how many disks have it, here and of replicas.
-    Safe {
-        local: usize,
-        replicas: usize,
-        local_wanted: usize,
-        replicas_wanted: usize,
-    },
+    /// Of WAIT and WAITAOF: the counts so far.
+    Copies(CopiesWait),
+}
+
+/// How many copies of its writes a client asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// WAIT.
+    Applied { replicas: usize },
+    /// WAITAOF. With `here`, this node must have fsynced them too.
+    Synced { here: bool, replicas: usize },
+}
+
+/// The wait of WAIT or WAITAOF for the writes up to `stamp`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CopiesWait {
+    pub stamp: Stamp,
+    pub wanted: Wanted,
+    pub copies: Copies,
+}
+
+impl CopiesWait {
+    pub fn lacks_replicas(&self) -> bool {
+        match self.wanted {
+            Wanted::Applied { replicas } => self.copies.applied < replicas,
+            Wanted::Synced { replicas, .. } => self.copies.synced < replicas,
+        }
+    }
+
+    pub fn lacks_file(&self) -> bool {
+        matches!(self.wanted, Wanted::Synced { here: true, .. }) && !self.copies.is_synced_here
+    }
+
+    pub fn is_over(&self) -> bool {
+        !self.lacks_replicas() && !self.lacks_file()
+    }
+
+    /// Writes the reply with the counts so far.
+    pub fn write(&self, reply: &mut Reply<'_>) {
+        match self.wanted {
+            Wanted::Applied { .. } => reply.integer(self.copies.applied as i64),
+            Wanted::Synced { .. } => {
+                reply.array(2);
+                reply.integer(i64::from(self.copies.is_synced_here));
+                reply.integer(self.copies.synced as i64);
+            }
+        }
+    }
 }
 
 /// Redis refuses a timeout whose end, as a Unix time in milliseconds, overflows 63 bits. From this one on, it has done
@@ -120,23 +158,7 @@ impl Nothing {
         match self {
             Nothing::Null => reply.null(),
             Nothing::NullArray => reply.null_array(),
-            Nothing::Replicas { count, .. } => reply.integer(count as i64),
-            Nothing::Safe { local, replicas, .. } => {
-                reply.array(2);
-                reply.integer(local as i64);
-                reply.integer(replicas as i64);
-            }
-        }
-    }
-
-    /// Whether what is counted is enough.
-    fn suffices(self) -> bool {
-        match self {
-            Nothing::Null | Nothing::NullArray => false,
-            Nothing::Replicas { count, wanted } => count >= wanted,
-            Nothing::Safe { local, replicas, local_wanted, replicas_wanted } => {
-                local >= local_wanted && replicas >= replicas_wanted
-            }
+            Nothing::Copies(wait) => wait.write(reply),
         }
     }
 }
@@ -178,6 +200,8 @@ pub struct Blocked {
     by_client: HashMap<u64, usize>,
     deadlines: BTreeSet<(u64, usize)>,
     retries: BTreeSet<(u64, usize)>,
+    /// The waiters of WAIT and WAITAOF.
+    for_copies: BTreeSet<usize>,
     /// Keys that have changed since the waiters were last looked at.
     ready: VecDeque<KeyInDb>,
     /// Keys that were ready while MIGRATE or RESTORE held one of their waiters.
@@ -225,12 +249,6 @@ impl Blocked {
 
     pub fn is_empty(&self) -> bool {
         self.waiters.is_empty()
-    }
-
-    /// The wait of a client: a number that no other wait on this core ever has, and until when it lasts, in monotonic milliseconds.
-    pub fn wait_of(&self, client_id: u64) -> Option<(u64, Option<u64>)> {
-        let waiter = &self.waiters[*self.by_client.get(&client_id)?];
-        Some((waiter.arrival, waiter.deadline_ms))
     }
 
     /// Whether keys that somebody waits for have changed.
@@ -336,6 +354,7 @@ impl Blocked {
             self.deadlines.insert((deadline_ms, index));
         }
         self.retries.extend(waiter.retry_at_ms.map(|at_ms| (at_ms, index)));
+        self.for_copies.extend(matches!(waiter.wait.nothing, Nothing::Copies(_)).then_some(index));
         self.by_client.insert(client, index);
         self.waiters.insert(waiter);
     }
@@ -365,6 +384,7 @@ impl Blocked {
         if let Some(at_ms) = waiter.retry_at_ms {
             self.retries.remove(&(at_ms, index));
         }
+        self.for_copies.remove(&index);
         self.by_client.remove(&waiter.caller.client.id);
         self.by_key.shrink_if_sparse();
         self.by_client.shrink_if_sparse();
@@ -502,6 +522,7 @@ pub fn time_out(core: &mut Core) {
 }
 
 fn nothing_came(core: &mut Core, index: usize) {
+    count_copies(core, index);
     let waiter = &core.blocked.waiters[index];
     let mut reply = Box::new(ReplyBuffer::new());
     let nothing = match waiter.wait.nothing {
@@ -514,33 +535,39 @@ fn nothing_came(core: &mut Core, index: usize) {
     answer(core, index, reply, false);
 }
 
-/// What a client of WAITAOF has written is on this node's disk, or never will be, because there are no more append-only files.
+/// All that the cores had recorded when a client began WAITAOF is on this node's disk. Without `has_files` it never will be.
 pub fn is_safe(core: &mut Core, client_id: u64, has_files: bool) {
     let Some(index) = core.blocked.by_client.get(&client_id).copied() else { return };
-    let waiter = &mut core.blocked.waiters[index];
-    let Nothing::Safe { local, .. } = &mut waiter.wait.nothing else { return };
-    if !has_files {
-        return refuse(core, index, &super::blocking::no_files());
+    let Nothing::Copies(wait) = &mut core.blocked.waiters[index].wait.nothing else { return };
+    if !wait.lacks_file() {
+        return;
     }
-    *local = 1;
-    if waiter.wait.nothing.suffices() {
+    if !has_files {
+        return refuse(core, index, &no_files());
+    }
+    wait.copies.is_synced_here = true;
+    if count_copies(core, index) {
         nothing_came(core, index);
     }
 }
 
-/// So many replicas have what a client of WAIT or WAITAOF has written, as of its wait of this number: it may wait anew by now.
-pub fn replicas_have(core: &mut Core, client_id: u64, wait: u64, now_count: usize) {
-    let index = core.blocked.by_client.get(&client_id).copied();
-    let Some(index) = index.filter(|index| core.blocked.waiters[*index].arrival == wait) else { return };
-    let nothing = &mut core.blocked.waiters[index].wait.nothing;
-    match nothing {
-        Nothing::Replicas { count, .. } => *count = now_count,
-        Nothing::Safe { replicas, .. } => *replicas = now_count,
-        Nothing::Null | Nothing::NullArray => return,
+/// Ends the waits of WAIT and WAITAOF for which there are enough copies now.
+pub fn recount_copies(core: &mut Core) {
+    for index in core.blocked.for_copies.iter().copied().collect::<Vec<_>>() {
+        if count_copies(core, index) {
+            nothing_came(core, index);
+        }
     }
-    if nothing.suffices() {
-        nothing_came(core, index);
-    }
+}
+
+/// Updates the counts of a waiter of WAIT or WAITAOF. Returns true if they suffice.
+fn count_copies(core: &mut Core, index: usize) -> bool {
+    let Nothing::Copies(mut wait) = core.blocked.waiters[index].wait.nothing else { return false };
+    let copies = core.copies_of(wait.stamp);
+    let stays_synced = wait.copies.is_synced_here && core.records_in_files();
+    wait.copies = Copies { is_synced_here: copies.is_synced_here || stays_synced, ..copies };
+    core.blocked.waiters[index].wait.nothing = Nothing::Copies(wait);
+    wait.is_over()
 }
 
 /// CLIENT UNBLOCK: ends the wait of a client as if its time were over, or with an error. False when it does not wait here.
@@ -601,11 +628,6 @@ pub fn on_demotion(core: &mut Core) {
         core.effects.push(Effect::Dismiss(core.blocked.waiters[index].caller.client));
         refuse(core, index, &CommandError::STATE_CHANGED);
     }
-}
-
-/// Whether a client waits only to learn a count of which it asks for none, as in `WAIT 0 0`. That wait ends by itself.
-pub fn is_satisfied(core: &Core, client_id: u64) -> bool {
-    core.blocked.by_client.get(&client_id).is_some_and(|index| core.blocked.waiters[*index].wait.nothing.suffices())
 }
 
 /// The client has gone: nobody waits for the answer. True when it was waiting here.

@@ -8,6 +8,7 @@ use super::error::CommandError;
 use super::gate::order::Order;
 use super::relocation::clients::Affinity;
 use super::spec::{CommandSpec, Keys};
+use super::stamps::Writes;
 use super::tracking::Tracking;
 use super::transactions::Transaction;
 use super::watch::WatchedKeys;
@@ -16,6 +17,7 @@ use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
+use crate::base::stamp::Stamp;
 use crate::cluster::announced::ClientKind;
 use crate::replication::replicas::PeerFacts;
 use crate::resp::RespVersion;
@@ -105,6 +107,8 @@ pub struct Caller {
     pub needs_all_keys: bool,
     /// The client's descriptor, by which the runtime finds out whether the client is still there. `NO_DESCRIPTOR` where there is no client.
     pub descriptor: i32,
+    /// Covers the earlier writes of the client, for WAIT and WAITAOF. The fast path leaves it unknown.
+    pub stamp: Stamp,
 }
 
 impl Caller {
@@ -131,6 +135,7 @@ impl Caller {
             is_muted: false,
             needs_all_keys: false,
             descriptor: NO_DESCRIPTOR,
+            stamp: Stamp::UNKNOWN,
         }
     }
 }
@@ -259,8 +264,7 @@ pub struct Client {
     pub paused_request: Option<u64>,
     /// The order of its last request, if only others of that kind may follow while it runs.
     pub series: Option<Order>,
-    /// It has sent a command that writes, or a script that may.
-    pub has_written: bool,
+    pub writes: Writes,
     /// What it has said with REPLCONF.
     pub replica_facts: Option<Box<PeerFacts>>,
     /// It is the primary that this node copies.
@@ -347,7 +351,7 @@ impl Client {
             wait: WaitState::None,
             paused_request: None,
             series: None,
-            has_written: false,
+            writes: Writes::default(),
             replica_facts: None,
             is_upstream: false,
             migration: None,
@@ -416,6 +420,7 @@ impl Client {
             is_muted: false,
             needs_all_keys: false,
             descriptor: self.descriptor,
+            stamp: Stamp::UNKNOWN,
         }
     }
 

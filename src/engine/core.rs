@@ -33,6 +33,7 @@ use super::scripting::cache::ScriptUse;
 use super::scripting::libraries::LibraryChange;
 use super::scripting::reach::Reach;
 use super::slot_usage::SlotUsage;
+use super::stamps::{self, Stamps};
 use super::stats::CoreStats;
 use super::tracking::{Prefixes, Redirect, Redirects};
 use super::watch::Watches;
@@ -43,6 +44,7 @@ use crate::base::hash::HashMap;
 use crate::base::hex::HexId;
 use crate::base::random::Random;
 use crate::base::slot::Slot;
+use crate::base::stamp::Stamp;
 use crate::cluster::core_ports::CorePorts;
 use crate::cluster::machine::Action;
 use crate::cluster::membership::Step;
@@ -54,7 +56,7 @@ use crate::persistence::aof::fault::DiskFault;
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::{SaveFor, ShutdownOptions};
 use crate::persistence::state::DiskView;
-use crate::replication::replicas::{ReplicaQuestion, SyncRequest};
+use crate::replication::replicas::SyncRequest;
 use crate::replication::state::ReplicationView;
 use crate::replication::upstream::FollowOrder;
 use crate::resp::{Args, LOOKAHEAD_MAX, ReplyBuffer};
@@ -125,6 +127,8 @@ pub struct Core {
     pub unread_bytes: u64,
     /// What this core has changed, for the append-only file and for replicas.
     pub journal: Journal,
+    /// Which clients have written to the journal, and how far replicas and files have their writes.
+    pub stamps: Stamps,
     /// The time of the running request (see `time`), and where it comes from.
     pub clock: Clock,
     pub core_clock: CoreClock,
@@ -302,8 +306,8 @@ pub enum Effect {
         client: ClientRef,
         has_snapshot: bool,
     },
-    /// A client of this core waits until replicas have what it has written (WAIT, WAITAOF).
-    AskReplicas(ReplicaQuestion),
+    /// A client of this core waits until replicas have the writes up to this stamp (WAIT, WAITAOF).
+    AskReplicas(Stamp),
     /// FAILOVER: hand over to the replica that `failover` has registered. `CallFailoverOff` cancels this (core 0 only).
     HandOver,
     CallFailoverOff,
@@ -414,11 +418,17 @@ impl Core {
             StateUpdate::Config(config) => {
                 self.config = config;
                 self.settings_changed();
+                self.note_end_of_files();
             }
             StateUpdate::Cluster(view) => super::routing::follow(self, *view),
             StateUpdate::Disk(view) => {
                 let has_loaded = self.disk.loading && !view.loading;
+                if view.replaces_files && !self.disk.replaces_files {
+                    // A primary's data take the place of this node's.
+                    stamps::forget_writes(self);
+                }
                 self.disk = view;
+                self.note_end_of_files();
                 if has_loaded {
                     super::blocking::look_again(self);
                 }
@@ -436,6 +446,10 @@ impl Core {
     /// Takes over the node's role and the rest of the view of replication.
     fn follow_role(&mut self, view: ReplicationView) {
         let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
+        if self.replication.role.is_replica() && !view.role.is_replica() && !self.config.replica_read_only {
+            // What clients write to a replica is in no stream.
+            stamps::forget_writes(self);
+        }
         self.replication = view;
         if self.pause.hold_writes(view.holds_writes) {
             self.effects.push(Effect::PauseChanged);
@@ -574,9 +588,6 @@ impl Core {
 
     /// Forgets everything about a client of any core that has gone.
     pub fn client_left(&mut self, client: ClientRef) {
-        if let Some(node) = &mut self.node {
-            node.replication.replicas.stop_waiting(client.id);
-        }
         super::blocking::forget(self, client.id);
         self.watches.end(&mut self.keyspace, client.id);
         self.subscriptions.remove_client(client.id);

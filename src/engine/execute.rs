@@ -187,6 +187,10 @@ pub fn run_part(core: &mut Core, call: &Call<'_>) -> Share {
     if core.keyspace.has_notes() && !call.command.spec().flags.has(Flags::TOUCHES_ARBITRARY_KEYS) {
         attention::settle(core);
     }
+    // A flush of several cores is in no journal.
+    if core.journal.has_open_unit() || call.command.spec().flags.has(Flags::WRITE) {
+        core.note_writer(call.caller.client);
+    }
     core.settle();
     core.journal.close_unit();
     let ended_ns = core.nanos.now_ns();
@@ -302,7 +306,10 @@ fn timed(
         if !is_recorded && core.keyspace.stats.dirty != dirty_before {
             core.journal.record_of_call(&call.caller, call.args.iter());
         }
-        core.journal.close_unit();
+        if core.journal.has_open_unit() {
+            core.note_writer(call.caller.client);
+            core.journal.close_unit();
+        }
     }
     if call.caller.tracks {
         tracking::remember(core, call);

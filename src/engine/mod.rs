@@ -45,6 +45,7 @@ pub mod scripting;
 pub mod settings;
 pub mod slot_usage;
 pub mod spec;
+pub mod stamps;
 pub mod stats;
 pub mod table;
 mod time;

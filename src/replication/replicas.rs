@@ -174,30 +174,13 @@ impl Replica {
     }
 }
 
-/// What a client of WAIT or WAITAOF waits for.
+/// How a replica has a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Having {
-    /// Replicas that have applied what it has written.
+    /// It has applied it.
     Applied,
-    /// Replicas that have it on their disks.
+    /// It has it on its disk.
     Durable,
-}
-
-/// Somebody who waits for replicas to have what was written.
-#[derive(Clone, Copy, Debug)]
-pub struct ReplicaWait {
-    pub client: ClientRef,
-    /// The number of its wait on its core.
-    pub number: u64,
-    /// Until when it waits, in monotonic milliseconds.
-    pub deadline_ms: Option<u64>,
-    pub having: Having,
-    /// How many replicas are wanted.
-    pub wanted: usize,
-    /// Up to where they must have the log. `None` if the client has never written.
-    pub place: Option<u64>,
-    /// How many the client knows of.
-    pub told: Option<usize>,
 }
 
 /// The last command of the log at which a replica of some kind was disconnected, because it could not apply it.
@@ -220,7 +203,8 @@ pub struct Replicas {
     /// The dialect of the last snapshot for replicas.
     pub snapshot_dialect: Dialect,
     pub list: Vec<Replica>,
-    waits: Vec<ReplicaWait>,
+    /// The last batch of writes that a client waits for, until a question stands behind it in the log.
+    pub awaited_batch: Option<u64>,
     /// They must be asked what they have, at the end of the turn or as soon as the log may grow.
     pub must_be_asked: bool,
     /// A migration to this node waits for their acknowledgements.
@@ -307,39 +291,19 @@ impl Replicas {
         self.list.iter().filter(|replica| replica.is_good(config, now)).count()
     }
 
-    /// Adds somebody who waits, in place of what the same client waited for before.
-    pub fn wait(&mut self, wait: ReplicaWait) {
-        self.stop_waiting(wait.client.id);
-        self.waits.push(wait);
-    }
-
-    pub fn stop_waiting(&mut self, client_id: u64) {
-        self.waits.retain(|wait| wait.client.id != client_id);
+    /// A client waits for the batches of writes up to this number, so the replicas must be asked what they have.
+    pub fn await_batch(&mut self, number: u64) {
+        (self.awaited_batch, self.must_be_asked) = (self.awaited_batch.max(Some(number)), true);
     }
 
     /// Whether somebody waits: replicas are to be asked what they have.
     pub fn is_awaited(&self) -> bool {
-        !self.waits.is_empty() || self.is_awaited_by_import
+        self.awaited_batch.is_some() || self.is_awaited_by_import
     }
 
     /// How many replicas have all up to `place`.
     pub fn count_having(&self, having: Having, place: Option<u64>) -> usize {
         self.list.iter().filter(|replica| replica.has(having, place)).count()
-    }
-
-    /// Those who wait and have to be told how many replicas there are for them now (`told`). Who has as many as it wants waits no more.
-    pub fn news(&mut self, now_ms: u64) -> Vec<ReplicaWait> {
-        let (mut waits, mut news) = (std::mem::take(&mut self.waits), Vec::new());
-        waits.retain_mut(|wait| {
-            let count = self.count_having(wait.having, wait.place);
-            if wait.told != Some(count) {
-                wait.told = Some(count);
-                news.push(*wait);
-            }
-            count < wait.wanted && wait.deadline_ms.is_none_or(|deadline_ms| now_ms <= deadline_ms)
-        });
-        self.waits = waits;
-        news
     }
 
     /// ROLE's list: address, port and acknowledged place of those that read the log.
@@ -371,16 +335,6 @@ pub enum SyncRequest {
     },
 }
 
-/// Somebody asks (WAIT, WAITAOF) how many replicas have what its client has written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaQuestion {
-    pub client: ClientRef,
-    pub having: Having,
-    pub wanted: usize,
-    /// The client has never written: whatever replicas have will do.
-    pub of_nothing: bool,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -396,15 +350,6 @@ mod tests {
         Replica { state, ..Replica::waiting(PeerFacts::default(), "127.0.0.1".to_owned(), at(id), NOW) }
     }
 
-    /// Client 9 waits.
-    fn wait(having: Having, wanted: usize, place: u64) -> ReplicaWait {
-        ReplicaWait { client: at(9), number: 1, deadline_ms: None, having, wanted, place: Some(place), told: None }
-    }
-
-    fn news(replicas: &mut Replicas, now_ms: u64) -> Vec<(u64, usize)> {
-        replicas.news(now_ms).into_iter().map(|wait| (wait.client.id, wait.told.unwrap())).collect()
-    }
-
     #[test]
     fn a_replica_that_loads_for_long_is_not_late_as_long_as_it_says_something() {
         let later = |seconds: i64| MonotonicMillis(NOW.0 + seconds * 1000);
@@ -417,25 +362,6 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_told_of_every_change_and_no_more_once_it_has_enough() {
-        let mut replicas = Replicas::default();
-        replicas.add(replica(1, ReplicaState::Online));
-        replicas.add(replica(2, ReplicaState::Online));
-        replicas.add(replica(3, ReplicaState::Receives));
-        replicas.wait(wait(Having::Applied, 2, 100));
-        assert_eq!(news(&mut replicas, 0), [(9, 0)]);
-        assert_eq!(news(&mut replicas, 0), []);
-        replicas.acked(1, 99, None, NOW);
-        replicas.acked(3, 1000, None, NOW);
-        assert_eq!(news(&mut replicas, 0), []);
-        replicas.acked(1, 100, Some(5), NOW);
-        assert_eq!(news(&mut replicas, 0), [(9, 1)]);
-        replicas.acked(2, 200, None, NOW);
-        assert_eq!(news(&mut replicas, 0), [(9, 2)]);
-        assert!(!replicas.is_awaited());
-    }
-
-    #[test]
     fn a_replica_has_place_zero_only_when_it_says_so() {
         let mut replicas = Replicas::default();
         replicas.add(replica(1, ReplicaState::HasSnapshot));
@@ -443,27 +369,6 @@ mod tests {
         assert_eq!(replicas.behind(0).count(), 1);
         replicas.acked(1, 0, None, NOW);
         assert_eq!([Having::Applied, Having::Durable].map(|having| replicas.count_having(having, Some(0))), [1, 0]);
-    }
-
-    #[test]
-    fn a_disk_that_has_it_is_another_matter() {
-        let mut replicas = Replicas::default();
-        replicas.add(replica(1, ReplicaState::Online));
-        replicas.wait(wait(Having::Durable, 1, 100));
-        replicas.acked(1, 500, Some(99), NOW);
-        assert_eq!(news(&mut replicas, 0), [(9, 0)]);
-        replicas.acked(1, 500, Some(100), NOW);
-        assert_eq!(news(&mut replicas, 0), [(9, 1)]);
-    }
-
-    #[test]
-    fn who_has_waited_long_enough_is_forgotten() {
-        let mut replicas = Replicas::default();
-        replicas.wait(ReplicaWait { deadline_ms: Some(500), ..wait(Having::Applied, 1, 100) });
-        assert_eq!(news(&mut replicas, 500), [(9, 0)]);
-        assert!(replicas.is_awaited());
-        assert_eq!(news(&mut replicas, 501), []);
-        assert!(!replicas.is_awaited());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use slab::Slab;
 use super::cores::census::Census;
 use super::cores::ledger::CoreLedger;
 use super::cores::mesh::Mesh;
+use super::cores::stamps::CoreStamps;
 use super::features::aof::{Folder, manager};
 use super::features::bus::links::Bus;
 use super::features::loading::{Inbox, KeyRules, Reading};
@@ -39,6 +40,7 @@ use crate::engine::node::Node;
 use crate::engine::pause::Pause;
 use crate::engine::relocation::Layout;
 use crate::engine::slot_usage::SlotUsage;
+use crate::engine::stamps::Stamps;
 use crate::engine::stats::CoreStats;
 use crate::keyspace::{Keyspace, KeyspaceOptions};
 use crate::persistence::aof::orders::AppendFile;
@@ -250,6 +252,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         append_figures: Default::default(),
         unread_bytes: 0,
         journal: Default::default(),
+        stamps: Stamps::new(Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
         clock: Clock::read(),
         core_clock: CoreClock::read(),
         nanos: NanoClock::new(),

@@ -16,6 +16,7 @@ mod large;
 mod linux;
 mod moves;
 mod partitions;
+mod pauses;
 mod program;
 #[path = "../blackbox/support/random.rs"]
 #[allow(dead_code, reason = "the black-box tests use the rest")]
@@ -30,3 +31,4 @@ mod slow_replicas;
 mod slow_scripts;
 mod standalone;
 mod units;
+mod waits;

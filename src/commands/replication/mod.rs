@@ -3,3 +3,4 @@
 pub mod failover;
 pub mod peers;
 pub mod upstream;
+pub mod waits;

@@ -1,11 +1,10 @@
-//! What replicas say: REPLCONF, PSYNC and SYNC. And WAIT, which asks what they have.
+//! What replicas say: REPLCONF, PSYNC and SYNC.
 
 use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::base::version::REDIS_VERSION;
 use crate::base::words::split_words;
 use crate::engine::arguments::{integer, is_word};
-use crate::engine::blocking::{Nothing, Timeout, waits};
 use crate::engine::client::CloseReason;
 use crate::engine::context::Context;
 use crate::engine::core::Effect;
@@ -13,7 +12,7 @@ use crate::engine::error::CommandError;
 use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
 use crate::persistence::rdb::file::{self, FileFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
-use crate::replication::replicas::{Having, ReplicaQuestion, SnapshotFilter, SyncRequest};
+use crate::replication::replicas::{SnapshotFilter, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::resp::Args;
 
@@ -56,18 +55,6 @@ pub const COMMANDS: &[CommandSpec] = &[
         complexity: "O(1)",
         syntax: "",
         run: Run::OnConnection(replconf),
-    },
-    CommandSpec {
-        name: "wait",
-        arity: Arity::Exactly(3),
-        flags: Flags::BLOCKING.and(Flags::CONNECTION),
-        keys: Keys::None,
-        group: Group::Generic,
-        since: "3.0.0",
-        summary: "Waits until this many replicas have what the connection has written.",
-        complexity: "O(1)",
-        syntax: "numreplicas timeout",
-        run: Run::OnConnection(wait),
     },
 ];
 
@@ -222,41 +209,5 @@ fn acked(cx: &mut Context<'_>, args: &Args<'_>) {
     if let Some(node) = cx.core.node.as_mut() {
         let has_snapshot = node.replication.replicas.acked(id, applied, durable, now);
         cx.core.effects.push(Effect::ReplicaAcked { client: cx.caller.client, has_snapshot });
-    }
-}
-
-/// WAIT numreplicas timeout.
-fn wait(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
-    if cx.core.replication.role.is_replica() {
-        return Err(CommandError::text_static(
-            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
-             configured to be writable (which is not the default) writes to replicas are just local and are not \
-             propagated.",
-        ));
-    }
-    let wanted = integer(&args[1])?;
-    let timeout = Timeout::milliseconds(&args[2])?;
-    let wanted = usize::try_from(wanted).unwrap_or(0);
-    if cx.caller.must_not_wait {
-        let count = count_at_once(cx);
-        cx.reply.integer(count as i64);
-        return Ok(());
-    }
-    let of_nothing = !cx.client().has_written;
-    let client = cx.caller.client;
-    cx.core.effects.push(Effect::AskReplicas(ReplicaQuestion { client, having: Having::Applied, wanted, of_nothing }));
-    cx.data().wait(waits(timeout, Nothing::Replicas { wanted, count: 0 }))
-}
-
-/// How many replicas are known to have what the client has written before its transaction.
-fn count_at_once(cx: &mut Context<'_>) -> usize {
-    let has_written = cx.client().has_written;
-    // What other cores have recorded may be on its way to the log.
-    let is_unknown = cx.core.journal.has_unfed() || cx.core.are_slots_spread();
-    let Some(replication) = cx.core.node.as_ref().map(|node| &node.replication) else { return 0 };
-    match has_written {
-        true if is_unknown => 0,
-        true => replication.replicas.count_having(Having::Applied, Some(replication.place_of_data())),
-        false => replication.replicas.count_having(Having::Applied, None),
     }
 }

@@ -317,6 +317,11 @@ impl Journal {
         self.unit.commands > 0
     }
 
+    /// Like [`Journal::has_open_unit`], also if the unit has been put aside.
+    pub fn has_unfinished_unit(&self) -> bool {
+        self.has_open_unit() || self.aside.is_some()
+    }
+
     /// Whether there is something to take.
     #[inline]
     pub fn is_empty(&self) -> bool {

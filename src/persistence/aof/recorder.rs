@@ -310,6 +310,16 @@ impl<F, R> Recorder<F, R> {
         self.durable_position
     }
 
+    /// Like [`Recorder::durable_position`], but `None` while a start would not find the records up to there.
+    pub fn recoverable_position(&self) -> Option<u64> {
+        (self.begun_at.is_some() && !self.requires_next_file()).then_some(self.durable_position)
+    }
+
+    /// Whether the core records for a file, and has not been told to end.
+    pub fn is_recording(&self) -> bool {
+        self.begun_at.is_some()
+    }
+
     /// The system's reason why nothing can be written.
     pub fn failure(&self) -> Option<&str> {
         self.writer.failure()

@@ -1,7 +1,7 @@
 //! Replication as state machines of core 0: events in, actions out.
 //!
 //! - `serving`: this node's replicas, from PSYNC to the log. `feeding`: the log to their connections
-//! - `waits`: clients that wait for them
+//! - `waits`: which writes of clients they have
 //! - `following`: the link to this node's primary. `applying`: how far the cores have applied its stream
 //! - `holds`: how writes come to a stop on all cores. `hand_over`: FAILOVER
 //!
@@ -20,7 +20,7 @@ pub use feeding::{Outputs, feed, output_limit};
 pub use following::{Following, FullSync};
 pub use holds::{CoreHolds, HoldMessage, Holds};
 pub use serving::{Delivery, Serving};
-pub use waits::{LogMark, Waits};
+pub use waits::{Receipt, Waits};
 
 use super::state::{Hold, Replication};
 use crate::base::client_ref::ClientRef;
@@ -60,8 +60,8 @@ pub enum Action {
     ReplicasChanged,
     /// A replica reads the log from now on. Tell it which slots are open.
     TellOpenSlots,
-    /// So many replicas have what this client had written when its wait of this number began.
-    TellCount { client: ClientRef, wait: u64, count: usize },
+    /// Call [`Waits::new_receipts`] in this turn.
+    RenewReceipts,
 
     /// Begin an attempt to connect with the primary. `known` is the history and the place that this node has.
     Connect { known: Option<(HexId, u64)> },
@@ -116,9 +116,6 @@ impl Context<'_> {
 
     /// Tells the clients that wait how many replicas have their writes, if that has changed.
     fn tell_counts(&mut self) {
-        for wait in self.books.replicas.news(self.now_ms()) {
-            let count = wait.told.unwrap_or(0);
-            self.actions.push(Action::TellCount { client: wait.client, wait: wait.number, count });
-        }
+        self.actions.push(Action::RenewReceipts);
     }
 }

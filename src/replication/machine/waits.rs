@@ -1,40 +1,181 @@
-//! Clients that wait for replicas: WAIT and WAITAOF.
+//! What replicas have of the writes of clients, for WAIT and WAITAOF.
 //!
-//! The client's core asks all cores to send core 0 what they have recorded, and a mark behind it. When core 0 has all
-//! marks, the end of the log covers everything that the client has written. Replicas that acknowledge that place are
-//! counted. Each change of the count goes to the client's core, where the request waits.
+//! Each batch of writes comes to the log with a number (`engine::stamps`). When all batches up to a number are in the log,
+//! its end is a checkpoint for that number. So the offset that a replica acknowledges says which batches it has.
 
-use super::Context;
-use crate::base::tally::Tally;
-use crate::replication::replicas::{ReplicaQuestion, ReplicaWait};
+use std::collections::BTreeSet;
 
-/// What a core sends behind everything that it has recorded.
-#[derive(Clone, Copy, Debug)]
-pub struct LogMark {
-    pub question: ReplicaQuestion,
-    /// The number of the client's wait. No earlier wait has had it.
-    pub wait: u64,
-    /// Until when the client waits, in monotonic milliseconds.
-    pub deadline_ms: Option<u64>,
+use crate::base::checkpoints::Checkpoints;
+use crate::base::stamp::Stamp;
+use crate::replication::replicas::Replica;
+use crate::replication::state::Replication;
+
+/// The numbers up to which an online replica has all batches. They are 0 until it has acknowledged anything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Receipt {
+    client_id: u64,
+    pub applied: u64,
+    /// In its append-only files.
+    pub synced: u64,
 }
 
-/// The marks that have come, by client and wait.
-#[derive(Default)]
-pub struct Waits(Tally<(u64, u64)>);
+/// The state of the machine.
+pub struct Waits {
+    /// All batches up to this number have come.
+    arrived: u64,
+    /// The later ones that have come before their predecessors.
+    early: BTreeSet<u64>,
+    /// The number of the last checkpoint.
+    placed: u64,
+    checkpoints: Checkpoints,
+    /// What the cores were last told.
+    receipts: Vec<Receipt>,
+    /// Whether [`Waits::new_receipts`] must be called.
+    pub are_receipts_stale: bool,
+}
+
+impl Default for Waits {
+    fn default() -> Waits {
+        Waits {
+            arrived: Stamp::UNRECORDED,
+            early: BTreeSet::new(),
+            placed: Stamp::UNRECORDED,
+            checkpoints: Checkpoints::default(),
+            receipts: Vec::new(),
+            are_receipts_stale: false,
+        }
+    }
+}
 
 impl Waits {
-    /// A core's mark has come. For a client that has never written, only one comes.
-    pub fn marked(&mut self, cx: &mut Context<'_>, mark: LogMark) {
-        let LogMark { question: ReplicaQuestion { client, having, wanted, of_nothing }, wait, deadline_ms } = mark;
-        let mut place = None;
-        if !of_nothing {
-            if !self.0.is_last((client.id, wait), cx.cores_count) {
-                return;
-            }
-            place = Some(cx.books.place_of_data());
-            cx.books.replicas.must_be_asked = true;
+    /// The batch with this number has come whole.
+    pub fn batch_arrived(&mut self, number: u64) {
+        if number != self.arrived + 1 {
+            self.early.insert(number);
+            return;
         }
-        cx.books.replicas.wait(ReplicaWait { client, number: wait, deadline_ms, having, wanted, place, told: None });
-        cx.tell_counts();
+        self.arrived = number;
+        while self.early.remove(&(self.arrived + 1)) {
+            self.arrived += 1;
+        }
+    }
+
+    /// Makes a checkpoint for the batches that have come. Call this before the replicas are given the log.
+    #[inline]
+    pub fn end_turn(&mut self, books: &mut Replication) {
+        if !books.replicas.must_be_asked {
+            books.replicas.awaited_batch.take_if(|awaited| *awaited <= self.placed);
+        }
+        if self.arrived > self.placed {
+            self.place_batches(books);
+        }
+    }
+
+    fn place_batches(&mut self, books: &mut Replication) {
+        // During a cut or a flush, bytes that come later can still enter the log before these.
+        if books.intake.last_ended_cut().is_none() {
+            return;
+        }
+        let offset = books.place_of_data();
+        self.checkpoints.push(self.arrived, offset);
+        // An earlier question stands before these batches.
+        books.replicas.must_be_asked |= books.replicas.awaited_batch.is_some();
+        self.placed = self.arrived;
+        let replicas = &books.replicas.list;
+        self.are_receipts_stale |= replicas.iter().any(|replica| replica.acked >= Some(offset));
+        if replicas.is_empty() {
+            self.checkpoints.forget_before(offset);
+        }
+    }
+
+    /// Returns the receipts of the online replicas, if they have changed. All cores must be told.
+    pub fn new_receipts(&mut self, books: &Replication) -> Option<Vec<Receipt>> {
+        self.are_receipts_stale = false;
+        let online = || books.replicas.list.iter().filter(|replica| replica.state.is_online());
+        let receipts: Vec<Receipt> = online().map(|replica| self.receipt_of(replica)).collect();
+        let least = online().filter_map(|replica| replica.acked_durable.or(replica.acked)).min();
+        self.checkpoints.forget_before(least.unwrap_or(0));
+        (receipts != self.receipts).then(|| {
+            self.receipts.clone_from(&receipts);
+            receipts
+        })
+    }
+
+    fn receipt_of(&self, replica: &Replica) -> Receipt {
+        let client_id = replica.client.id;
+        // The checkpoint at which a replica has stopped may have been thinned out since.
+        let before = self.receipts.iter().find(|receipt| receipt.client_id == client_id).copied().unwrap_or_default();
+        let number_at = |offset| self.checkpoints.number_at(offset).max(Stamp::UNRECORDED);
+        Receipt {
+            client_id,
+            applied: replica.acked.map_or(0, number_at).max(before.applied),
+            synced: replica.acked_durable.map_or(0, number_at).max(before.synced),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::client_ref::ClientRef;
+    use crate::base::clock::MonotonicMillis;
+    use crate::base::random::Random;
+    use crate::replication::replicas::{PeerFacts, ReplicaState};
+
+    const NOW: MonotonicMillis = MonotonicMillis(0);
+
+    /// A node with two cores and one online replica.
+    fn node() -> (Waits, Replication) {
+        let mut books = Replication::new(&mut Random::new(1), 2);
+        books.log.keep();
+        let replica = Replica::waiting(PeerFacts::default(), String::new(), ClientRef::default(), NOW);
+        books.replicas.add(Replica { state: ReplicaState::Online, ..replica });
+        (Waits::default(), books)
+    }
+
+    /// A batch of ten bytes comes, and the turn ends.
+    fn feed(waits: &mut Waits, books: &mut Replication, core: usize, number: u64) {
+        books.intake.put(&mut books.log, core, &[0u8; 10][..]);
+        waits.batch_arrived(number);
+        waits.end_turn(books);
+    }
+
+    fn applied_at(waits: &mut Waits, books: &mut Replication, offset: u64) -> u64 {
+        books.replicas.acked(ClientRef::default().id, offset, None, NOW);
+        waits.new_receipts(books);
+        waits.receipts[0].applied
+    }
+
+    #[test]
+    fn a_batch_counts_only_with_all_earlier_ones() {
+        let (waits, books) = &mut node();
+        books.replicas.await_batch(3);
+        feed(waits, books, 0, 3);
+        assert_eq!(applied_at(waits, books, 10), Stamp::UNRECORDED);
+        books.replicas.must_be_asked = false;
+        feed(waits, books, 1, 2);
+        assert!(books.replicas.must_be_asked);
+        assert_eq!([19, 20].map(|offset| applied_at(waits, books, offset)), [Stamp::UNRECORDED, 3]);
+    }
+
+    #[test]
+    fn a_batch_behind_a_cut_gets_its_offset_when_the_cut_has_ended() {
+        let (waits, books) = &mut node();
+        books.intake.begin_cut();
+        books.intake.pass_cut(0);
+        feed(waits, books, 0, 2);
+        feed(waits, books, 1, 3);
+        books.intake.end_cut(&mut books.log);
+        waits.end_turn(books);
+        assert_eq!([10, 20].map(|offset| applied_at(waits, books, offset)), [Stamp::UNRECORDED, 3]);
+    }
+
+    #[test]
+    fn a_replica_that_stalls_keeps_its_receipt() {
+        let (waits, books) = &mut node();
+        (2..100).for_each(|number| feed(waits, books, 0, number));
+        assert_eq!(applied_at(waits, books, 500), 51);
+        (100..10_000).for_each(|number| feed(waits, books, 0, number));
+        assert_eq!(applied_at(waits, books, 500), 51);
     }
 }

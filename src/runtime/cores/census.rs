@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use super::ledger::NodeLedger;
+use super::stamps::NodeStamps;
 use crate::base::core_id::CoreId;
 
 /// Counters that cores share: who has how many clients, and the next client's number. And what they share about memory.
 pub struct Census {
     pub ledger: Arc<NodeLedger>,
+    pub stamps: Arc<NodeStamps>,
     connected: Vec<AtomicU32>,
     next_client_id: AtomicU64,
     links_count: AtomicU32,
@@ -20,6 +22,7 @@ impl Census {
         Arc::new(Census {
             connected: (0..cores_count).map(|_| AtomicU32::new(0)).collect(),
             ledger: Arc::new(NodeLedger::new(cores_count)),
+            stamps: Arc::new(NodeStamps::new(cores_count)),
             next_client_id: AtomicU64::new(1),
             links_count: AtomicU32::new(0),
             first_tick_ms: AtomicU64::new(0),

@@ -7,3 +7,4 @@ pub mod heartbeat;
 pub mod ledger;
 pub mod loans;
 pub mod mesh;
+pub mod stamps;

@@ -178,7 +178,7 @@ impl CoreServer {
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
         relay::flush(self);
-        self.meet(has_served || self.mesh.has_outgoing())
+        self.meet(has_served || self.mesh.has_outgoing() || !self.core.stamps.unsent.is_empty())
     }
 
     /// Sends this core's messages, and arrives at the next meeting.
@@ -191,7 +191,7 @@ impl CoreServer {
             wanted_by: (wants_loan || self.has_request_for_barrier()).then_some(self.core.id),
             is_mid_request: self.at_barrier.amid.is_some(),
         };
-        self.mesh.flush();
+        self.send_envelopes();
         // The messages may have contained a slow command.
         self.core.read_clock();
         self.mesh.barrier.arrive(report, self.core.clock.monotonic_us());

@@ -9,6 +9,7 @@ use super::{CoreServer, PREFETCH_MIN, tick};
 use crate::base::assertions::test_assert;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
+use crate::base::stamp::Stamp;
 use crate::engine::blocking;
 use crate::engine::client::{Caller, CloseReason, Endpoint, ReplyMode, WaitState};
 use crate::engine::execute::{self, Call};
@@ -59,7 +60,7 @@ impl CoreServer {
                     note_begun(&mut self.begun_requests, run.client);
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
                     client.last_command = Some(spec);
-                    client.has_written |= spec.flags.has_any(Flags::REPLICATES);
+                    client.writes.may_exist |= spec.flags.has_any(Flags::REPLICATES);
                     if place == first {
                         client.affinity.note(owner);
                     }
@@ -153,13 +154,22 @@ impl CoreServer {
             Verdict::Run { command, place, slot, is_slot_open } => {
                 // The confirmation of a subscription is a message, not a reply, so CLIENT REPLY does not suppress it.
                 let wants_reply = is_wanted || command.spec().is_subscription();
-                let joins =
-                    order::joins_series(own, command.spec()) && self.connections.at(index).pending.has_running();
+                let has_running = self.connections.at(index).pending.has_running();
+                let joins = has_running && order::joins_series(own, command.spec());
+                // The stamp of a request comes with its reply.
+                let stamp = if has_running { Stamp::UNKNOWN } else { own.writes.stamp() };
                 self.core.stats.requests_for_all_keys += u64::from(place == Place::AllKeys);
                 let place = if joins { Place::AllKeys } else { place };
                 let needs_all_keys = place == Place::AllKeys;
-                let caller =
-                    Caller { wants_reply, is_slot_open, needs_all_keys, is_import, must_not_wait: is_import, ..caller };
+                let caller = Caller {
+                    wants_reply,
+                    is_slot_open,
+                    needs_all_keys,
+                    is_import,
+                    must_not_wait: is_import,
+                    stamp,
+                    ..caller
+                };
                 self.begin(&Call { command, caller, slot, args: *args }, place);
             }
             Verdict::Refused { error, command } if is_wanted => {
@@ -198,7 +208,7 @@ impl CoreServer {
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
-        own.has_written |= spec.flags.has_any(Flags::REPLICATES);
+        own.writes.may_exist |= spec.flags.has_any(Flags::REPLICATES);
         if order != Order::Unordered {
             let has_joined = order == Order::ByKeys && call.caller.needs_all_keys;
             own.series = if has_joined { own.series } else { order.series() };

@@ -102,7 +102,7 @@ impl CoreServer {
                 replication::arrivals::asks(self, ReplyTarget { client, sequence }, request);
             }
             Effect::ReplicaAcked { client, has_snapshot } => replication::replicas::acked(self, client, has_snapshot),
-            Effect::AskReplicas(question) => replication::replicas::ask(self, question),
+            Effect::AskReplicas(stamp) => replication::waits::ask(self, stamp),
             Effect::HandOver => replication::holds::begin(self, Hold::HandOver),
             Effect::CallFailoverOff => replication::holds::cancel_failover(self),
             Effect::ForReplicas(bytes) => match &mut self.at_barrier.after_unit {

@@ -52,7 +52,8 @@ impl CoreServer {
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
         let mut watch_cores = std::mem::take(&mut client.watch_cores);
         client.watched_keys.clear();
-        client.has_written |= transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
+        client.writes.may_exist |=
+            transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
         let needs_all_keys = transactions::needs_all_keys(core, &transaction.queue);
@@ -191,6 +192,7 @@ impl CoreServer {
         self.core.journal.end_transaction();
         if !for_replicas.is_empty() {
             replication::feed::append(self, for_replicas);
+            self.core.note_writer(target.client);
         }
         self.finish(ReplyScope { start_position: 0, keys: KeyScope::Write(None) }, target, reply);
     }
@@ -206,7 +208,8 @@ impl CoreServer {
                 connection.output.clear();
                 self.close_for_output(client);
             }
-            let now = self.core.clients[client.index as usize].caller(self.core.id);
+            let own = &self.core.clients[client.index as usize];
+            let now = Caller { stamp: own.writes.stamp(), ..own.caller(self.core.id) };
             let (place, sequence) = (place_of(&self.core, &pieces.exec, &queued), pieces.sequence);
             let needs_all_keys = place == Place::AllKeys;
             let caller = Caller { must_not_wait: true, needs_all_keys, asking, lacks_memory, wants_reply, ..now };

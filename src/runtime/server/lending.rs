@@ -189,7 +189,7 @@ impl CoreServer {
         self.send_collected_invalidations();
         replication::feed::flush_journal(self);
         // Before the lenders go on, so that their messages about the same keys come later.
-        self.mesh.flush();
+        self.send_envelopes();
         self.send_back(&mut lent, CoreSet::default());
     }
 

@@ -26,6 +26,15 @@ impl CoreServer {
         self.mesh.has_envelopes() && self.open_envelopes()
     }
 
+    /// Sends the collected envelopes. The stamps of writes go with them, so that no reply arrives before its stamp.
+    #[inline]
+    pub(super) fn send_envelopes(&mut self) {
+        if !self.core.stamps.unsent.is_empty() {
+            self.core.stamps.unsent.drain(..).for_each(|(client, stamp)| self.mesh.send_stamp(client, stamp));
+        }
+        self.mesh.flush();
+    }
+
     fn open_envelopes(&mut self) -> bool {
         let mut worked = replication::stream::apply_if_due(self);
         self.mesh.collect();
@@ -50,7 +59,8 @@ impl CoreServer {
         if envelope.confirms_envelopes() {
             self.tallies[from.index()].clear();
         }
-        let Envelope { replies, requests, messages, checked_version, .. } = envelope;
+        let Envelope { stamps, replies, requests, messages, checked_version, .. } = envelope;
+        stamps.iter().for_each(|(client, stamp)| self.core.add_stamp(*client, *stamp));
         replies.drain(|heads, buffer| self.on_replies(heads, buffer));
         let mut begin = 0;
         for (end, message) in messages.drain(..) {

@@ -200,8 +200,7 @@ impl CoreServer {
     /// Cancels what a client of any core, which is leaving, waits for on this core.
     pub(super) fn on_departure(&mut self, client: ClientRef, departure: Departure) {
         self.lending.on_departure(client, departure);
-        let gets_reply = departure == Departure::InputEnded && blocking::is_satisfied(&self.core, client.id);
-        let mut has_cancelled = !gets_reply && blocking::forget(&mut self.core, client.id);
+        let mut has_cancelled = blocking::forget(&mut self.core, client.id);
         if let Some(wait) = self.waits.get_mut(client.id) {
             let (until, count) = (wait.until, wait.work.len());
             if departure == Departure::InputEnded && (until == Until::ValuesAreSaved || until.is_backpressure()) {

@@ -220,7 +220,7 @@ impl<B: Backend> Worker<B> {
         if worked {
             self.server.core.stats.turn_ends();
         }
-        self.server.mesh.flush();
+        self.server.send_envelopes();
         !self.completions.is_empty() || self.starved.is_active() || self.server.has_more_to_do()
     }
 
@@ -565,7 +565,7 @@ impl<B: Backend> Worker<B> {
         self.read_budgets.turn_begins();
         self.flush_connections();
         self.backend.submit(0)?;
-        self.server.mesh.flush();
+        self.server.send_envelopes();
         Ok(Step::Stopped(options))
     }
 }

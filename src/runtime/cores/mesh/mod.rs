@@ -34,8 +34,10 @@ use super::barrier::Barrier;
 use super::batch::{ReplyTarget, RequestBatch};
 use super::heartbeat::Heartbeat;
 use super::loans::LoanLink;
+use crate::base::client_ref::ClientRef;
 use crate::base::clock::monotonic_ns;
 use crate::base::core_id::{CoreId, CoreSet};
+use crate::base::stamp::Stamp;
 use crate::engine::execute::Call;
 use crate::persistence::snapshots::cut::Cut;
 use crate::resp::ReplyBuffer;
@@ -285,6 +287,12 @@ impl<M: Mail> Mesh<M> {
         self.hops_count += 1;
         let bytes = self.envelope(core).replies.push(target, write);
         self.count(core, bytes)
+    }
+
+    /// Tells a client of another core the stamp of its writes.
+    #[inline]
+    pub fn send_stamp(&mut self, client: ClientRef, stamp: Stamp) {
+        self.envelope(client.core).stamps.push((client, stamp));
     }
 
     /// Whether messages for `core` have been collected in this turn.

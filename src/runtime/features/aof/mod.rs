@@ -18,6 +18,7 @@ pub mod manager;
 pub mod marker;
 pub mod offset_file;
 mod owner;
+mod receipts;
 pub mod relay;
 mod tail;
 pub mod writer;

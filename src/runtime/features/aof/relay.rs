@@ -11,6 +11,8 @@
 //! No record is in flight while keys are lent or slots move, so each key's changes stay in order. The cut of a rewrite
 //! begins during a loan for the same reason (`snapshots::wants_loan`).
 
+use std::ops::RangeInclusive;
+
 use super::writer::{self, Unreleased};
 use crate::base::core_id::CoreId;
 use crate::engine::journal::{Databases, JournalReader};
@@ -22,8 +24,8 @@ use crate::runtime::process::allocator::Uncounted;
 
 /// What a relaying core and core 0 tell each other. Positions are those of the relaying core's journal.
 pub enum RelayMessage {
-    /// What the sender has recorded up to `position`.
-    Records { units: Uncounted, databases: Databases, position: u64 },
+    /// What the sender has recorded up to `position`, and the numbers of the batches of writes that end in it.
+    Records { units: Uncounted, databases: Databases, position: u64, batches: Option<RangeInclusive<u64>> },
     /// Replies that wait for `position` may leave.
     Confirmed { position: u64, has_file: bool },
 }
@@ -41,7 +43,10 @@ impl Feature for RelayDriver {
 
     fn receive(host: &mut impl Host, from: CoreId, message: RelayMessage) {
         match message {
-            RelayMessage::Records { units, databases, position } => append(host, from, &units, databases, position),
+            RelayMessage::Records { units, databases, position, batches } => {
+                append(host, from, &units, databases, position);
+                batches.into_iter().for_each(|numbers| writer::add_batches(host, from, numbers));
+            }
             RelayMessage::Confirmed { position, has_file } => {
                 host.split::<Self>().1.has_file_ended = !has_file && !host.core().config.appendonly;
                 writer::release_relayed(host, position);
@@ -83,10 +88,11 @@ fn send_records(host: &mut impl Host) {
     let awaited_position = writer::recorder(host).last_awaited_position();
     let (core, own) = host.split::<RelayDriver>();
     // A reply can wait for changes that core 0 has made to this core's keys.
-    if !core.journal.is_empty() || awaited_position > own.sent_position {
+    let batches = core.stamps.for_file.take();
+    if !core.journal.is_empty() || awaited_position > own.sent_position || batches.is_some() {
         own.sent_position = core.journal.position();
         let (units, databases) = core.journal.take_relayed();
-        let message = RelayMessage::Records { units: units.into(), databases, position: own.sent_position };
+        let message = RelayMessage::Records { units: units.into(), databases, position: own.sent_position, batches };
         RelayDriver::send(host, CoreId::FIRST, message);
     }
 }

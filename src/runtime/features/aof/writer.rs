@@ -4,7 +4,9 @@
 //! The recorder decides which replies wait for the disk.
 
 use std::fs::File;
+use std::ops::RangeInclusive;
 
+use super::receipts::FileReceipts;
 use crate::base::core_id::CoreId;
 use crate::config::AppendFsync;
 use crate::engine::blocking;
@@ -58,6 +60,7 @@ pub struct WriterDriver {
     /// What core 0 was last told of the size of this core's file.
     told_bytes: (u64, u64),
     waits: DurableWaits,
+    receipts: FileReceipts,
     /// This core's answers to itself: the ticket, and whether there are files.
     own_answers: Vec<(u32, bool)>,
     /// Who is answered when there is a base, and whether the fsync for that is urgent (core 0 only).
@@ -81,6 +84,9 @@ impl Feature for WriterDriver {
 
     /// Tells core 0 how large this core's file is, if that has changed. Core 0 reads its own size itself.
     fn tick(host: &mut impl Host) {
+        // WAITAOF need not wait for a core whose disk holds up only the writes of other clients.
+        blocking::recount_copies(host.core_mut());
+        host.carry_out_effects();
         let figures = host.core().append_figures;
         let (size_bytes, base_bytes) = (figures.size_bytes, figures.base_bytes);
         let has_changed = figures.is_open && state_mut(host).told_bytes != (size_bytes, base_bytes);
@@ -336,6 +342,28 @@ fn record_turn(host: &mut impl Host) {
     let (core, WriterDriver { recorder, .. }) = host.split();
     let node = Conditions { spares_disk, writers_count: core.writers_count() };
     recorder.turn_ends(&mut core.journal, &core.clock, &core.config, node);
+    if let Some(numbers) = core.stamps.for_file.take() {
+        let source = core.id;
+        add_batches(host, source, numbers);
+    }
+}
+
+/// The journal has all records of these batches of `source` now.
+pub(super) fn add_batches(host: &mut impl Host, source: CoreId, numbers: RangeInclusive<u64>) {
+    let (core, own) = host.split::<WriterDriver>();
+    own.receipts.add(source, numbers, core.journal.position());
+}
+
+/// Lets all cores know which writes of clients this core's file has on the disk.
+fn enter_receipts(host: &mut impl Host) {
+    let (core, WriterDriver { recorder, receipts, .. }) = host.split();
+    if let Some(position) = recorder.recoverable_position() {
+        receipts.enter(&*core.stamps.board, position);
+    }
+    if core.id == CoreId::FIRST {
+        let has_base = core.records_in_files() && !core.disk.loading && !core.awaits_base();
+        core.stamps.board.enter_has_files(has_base && recorder.is_recording());
+    }
 }
 
 /// Starts the recorder's writes and fsyncs, and then carries out its other actions.
@@ -353,6 +381,7 @@ fn use_disk(host: &mut impl Host, backend: &mut dyn Backend) {
             on_ended(host, ended, blocked_ns);
         }
     }
+    enter_receipts(host);
     act(host);
     host.carry_out_effects();
     host.core_mut().append_figures = recorder(host).figures();

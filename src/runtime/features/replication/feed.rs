@@ -6,7 +6,7 @@
 
 use slab::Slab;
 
-use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle};
+use super::{ReplicationDriver, ReplicationMessage, step, stream, throttle, waits};
 use crate::base::client_ref::ClientRef;
 use crate::base::clock::MonotonicMillis;
 use crate::base::core_id::CoreId;
@@ -24,11 +24,14 @@ use crate::runtime::features::host::ClientOutputs;
 use crate::runtime::features::{Driver, Host, snapshots};
 use crate::runtime::process::allocator::Uncounted;
 
-/// Gives the log what this core has recorded since the last time.
+/// Gives the log what this core has recorded since the last time. This ends its batch of writes.
 #[inline]
 pub fn flush_journal(host: &mut impl Host) {
     if host.core().journal.has_unfed() {
         flush_journal_now(host);
+    }
+    if host.core().stamps.has_open_batch() {
+        waits::end_batch(host);
     }
 }
 

@@ -1,7 +1,8 @@
 //! The driver of replication (`replication::machine`).
 //!
 //! - `feed`: from the journals of the cores to the log, and from the log to the connections of replicas
-//! - `replicas`: PSYNC, the snapshots for replicas, and WAIT. `arrivals`: a replica's connection moves to core 0
+//! - `replicas`: PSYNC, and the snapshots for replicas. `arrivals`: a replica's connection moves to core 0
+//! - `waits`: what the replicas have of the writes of clients
 //! - `primary`: the link to this node's primary. `stream`: what comes over it. `apply`: how a core runs that
 //! - `holds`: writes that stop for a failover or the end of the node. `throttle`: writes that a slow replica limits
 //! - `cluster`: what the cluster decides about this node's role
@@ -16,6 +17,7 @@ pub mod primary;
 pub mod replicas;
 pub mod stream;
 pub mod throttle;
+pub mod waits;
 
 use bytes::Bytes;
 
@@ -28,7 +30,7 @@ use crate::engine::core::{Core, StateUpdate};
 use crate::persistence::aof::waits::Waiter;
 use crate::replication::history::HistoryFacts;
 use crate::replication::machine::{
-    Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, LogMark, Serving, Waits,
+    Action, Closing, Context, CoreHolds, Following, HoldMessage, Holds, Receipt, Serving, Waits,
 };
 use crate::replication::selection::Selection;
 use crate::replication::upstream::Halt;
@@ -46,11 +48,12 @@ pub enum ReplicationMessage {
         db: Option<u16>,
         term: u64,
     },
-    /// The receiver sends what it has recorded, and then `LogMarked`.
-    MarkLog(LogMark),
-    LogMarked(LogMark),
-    /// So many replicas have what a client of the receiver had written when it began to wait.
-    Count(replicas::Count),
+    /// The sender has sent all of the batch of writes with this number.
+    BatchFed(u64),
+    /// A client of the sender waits until replicas have the batches up to this number.
+    BatchAwaited(u64),
+    /// What the online replicas have now.
+    Receipts(Vec<Receipt>),
     /// A client of the sender wants to become a replica, and moves to the receiver.
     Arrival(Box<arrivals::Arrival>),
     /// Commands from the primary's stream. The receiver applies them and sends `Applied`.
@@ -99,19 +102,20 @@ impl Feature for ReplicationDriver {
     }
 
     fn counted_bytes(message: &ReplicationMessage) -> i64 {
-        if let ReplicationMessage::Feed(blocks, _) = message { counted_list(blocks) } else { 0 }
+        match message {
+            ReplicationMessage::Feed(blocks, _) => counted_list(blocks),
+            ReplicationMessage::Receipts(receipts) => counted_list(receipts),
+            _ => 0,
+        }
     }
 
     fn receive(host: &mut impl Host, from: CoreId, message: ReplicationMessage) {
         match message {
             ReplicationMessage::Feed(blocks, selection) => feed::fed(host, from, blocks, selection),
             ReplicationMessage::FlushPassed { term, db } => feed::flush_passed(host, from, term, db),
-            ReplicationMessage::MarkLog(mark) => {
-                feed::flush_journal(host);
-                Self::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark));
-            }
-            ReplicationMessage::LogMarked(mark) => step(host, |machines, cx| machines.waits.marked(cx, mark)),
-            ReplicationMessage::Count(count) => count.tell(host.core_mut()),
+            ReplicationMessage::BatchFed(number) => state_mut(host).machines.waits.batch_arrived(number),
+            ReplicationMessage::BatchAwaited(number) => waits::on_awaited(host, number),
+            ReplicationMessage::Receipts(receipts) => waits::on_receipts(host, receipts),
             ReplicationMessage::Arrival(arrival) => arrivals::arrive(host, *arrival),
             ReplicationMessage::Apply(batch) => apply::batch_or_put_off(host, batch),
             ReplicationMessage::Applied(batch) => stream::batch_applied(host, batch),
@@ -144,12 +148,13 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn after_poll(host: &mut impl Host) {
         arrivals::after_poll(host);
-        replicas::after_poll(host);
+        waits::after_poll(host);
     }
 
     #[inline]
     fn end_turn(host: &mut impl Host) {
         feed::flush_journal(host);
+        waits::end_turn(host);
         feed::send_to_replicas(host);
     }
 
@@ -165,7 +170,10 @@ impl Feature for ReplicationDriver {
     #[inline]
     fn has_work(host: &impl Host) -> bool {
         let own = state(host);
-        own.transfers.has_work() || own.arrivals.has_work() || holds::have_moves_ended(host) || holds::is_still(host)
+        own.machines.waits.are_receipts_stale
+            || own.arrivals.has_work()
+            || holds::have_moves_ended(host)
+            || holds::is_still(host)
     }
 
     #[inline]
@@ -229,7 +237,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
         Action::AdoptReplica(client) => replicas::adopt(host, client),
         Action::ReplicasChanged => bus::beat(host),
         Action::TellOpenSlots => cluster::tell_open_slots(host),
-        Action::TellCount { client, wait, count } => replicas::tell_count(host, client, wait, count),
+        Action::RenewReceipts => state_mut(host).machines.waits.are_receipts_stale = true,
         Action::Connect { known } => primary::connect(host, known),
         Action::CancelAttempt => primary::cancel_attempt(host),
         Action::DiscardData => primary::discard_data(host),

@@ -1,4 +1,4 @@
-//! This node's replicas: their PSYNC, the threads that send them snapshots, and clients that wait for them.
+//! This node's replicas: their PSYNC, and the threads that send them snapshots.
 
 use std::fs::File;
 use std::path::Path;
@@ -6,19 +6,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::{ReplicationDriver, ReplicationMessage, feed, lead, state_mut, step};
+use super::{feed, lead, state_mut, step};
 use crate::base::client_ref::ClientRef;
-use crate::base::core_id::CoreId;
 use crate::config::RdbDialect;
-use crate::engine::blocking;
 use crate::engine::client::{CloseReason, ReplyMode};
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
 use crate::persistence::rdb::Dialect;
 use crate::persistence::snapshots::machine::Outcome;
 use crate::persistence::snapshots::saving::SaveFor;
-use crate::replication::machine::{Delivery, LogMark, Serving, hand_over};
-use crate::replication::replicas::{Replica, ReplicaQuestion, ReplicaState, SyncRequest};
+use crate::replication::machine::{Delivery, Serving, hand_over};
+use crate::replication::replicas::{Replica, ReplicaState, SyncRequest};
 use crate::replication::screen::ReplicaKind;
 use crate::runtime::cores::batch::ReplyTarget;
 use crate::runtime::features::events::{Condition, Event, emit};
@@ -28,26 +26,13 @@ use crate::runtime::features::snapshots::sink::Sink;
 use crate::runtime::features::snapshots::stream::{SnapshotStream, StreamSettings};
 use crate::runtime::features::snapshots::{self, DueSnapshot};
 use crate::runtime::features::tls::encryption;
-use crate::runtime::features::{Driver, Host, retired};
+use crate::runtime::features::{Host, retired};
 use crate::runtime::net::connection::Connection;
 
 /// Why a replica is refused that has only database 0 in cluster mode.
 const NEEDS_DATABASES: &str = "databases other than 0 have keys here, so a replica must be Valkey 9 or slotcore";
 const NEEDS_FIELD_EXPIRY: &str = "hash fields have expiries here, so a replica must be Redis 8, Valkey 9 or a \
                                       current slotcore. For Redis 7.4, set rdb-dialect to redis on the primary";
-
-/// So many replicas have what a client had written when its wait of this number began.
-pub struct Count {
-    client_id: u64,
-    wait: u64,
-    count: usize,
-}
-
-impl Count {
-    pub(super) fn tell(self, core: &mut Core) {
-        blocking::replicas_have(core, self.client_id, self.wait, self.count);
-    }
-}
 
 /// What is under way for replicas on core 0.
 #[derive(Default)]
@@ -57,15 +42,6 @@ pub(super) struct Transfers {
     files: Vec<FileStream>,
     /// What threads have sent to replicas, and the statistics do not have yet.
     sent_bytes: Arc<AtomicU64>,
-    /// Counts for clients of core 0. They are answered after the machine's actions, like those of other cores.
-    own_counts: Vec<Count>,
-}
-
-impl Transfers {
-    #[inline]
-    pub fn has_work(&self) -> bool {
-        !self.own_counts.is_empty()
-    }
 }
 
 // ---- replicas come ---------------------------------------------------------------------------------------------------
@@ -319,35 +295,4 @@ fn sinks(host: &mut impl Host, replicas: &[ClientRef]) -> Vec<Sink> {
 
 fn patience(host: &impl Host) -> Duration {
     Duration::from_secs(u64::from(host.core().config.repl_timeout))
-}
-
-// ---- WAIT and WAITAOF ------------------------------------------------------------------------------------------------
-
-/// A client of this core waits for replicas.
-pub fn ask(host: &mut impl Host, question: ReplicaQuestion) {
-    let Some((wait, deadline_ms)) = host.core().blocked.wait_of(question.client.id) else { return };
-    let mark = LogMark { question, wait, deadline_ms };
-    match question.of_nothing {
-        true => ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::LogMarked(mark)),
-        false => ReplicationDriver::send_to_all(host, || ReplicationMessage::MarkLog(mark)),
-    }
-}
-
-pub(super) fn tell_count(host: &mut impl Host, client: ClientRef, wait: u64, count: usize) {
-    let count = Count { client_id: client.id, wait, count };
-    match client.core {
-        CoreId::FIRST => state_mut(host).transfers.own_counts.push(count),
-        core => ReplicationDriver::send(host, core, ReplicationMessage::Count(count)),
-    }
-}
-
-/// Tells the clients of core 0 what has come for them.
-#[inline]
-pub(super) fn after_poll(host: &mut impl Host) {
-    if state_mut(host).transfers.has_work() {
-        for count in std::mem::take(&mut state_mut(host).transfers.own_counts) {
-            count.tell(host.core_mut());
-        }
-        host.carry_out_effects();
-    }
 }

@@ -1,0 +1,92 @@
+//! WAIT and WAITAOF: how many replicas and files hold the writes of this connection (`engine::stamps`).
+
+use crate::base::number::parse_i64;
+use crate::base::stamp::Stamp;
+use crate::engine::arguments::integer;
+use crate::engine::blocking::{CopiesWait, Nothing, Timeout, Wanted, no_files, waits};
+use crate::engine::context::Context;
+use crate::engine::core::Effect;
+use crate::engine::error::CommandError;
+use crate::engine::spec::{Arity, CommandResult, CommandSpec, Flags, Group, Keys, Run};
+use crate::resp::Args;
+
+/// The rows of this family.
+pub const COMMANDS: &[CommandSpec] = &[
+    CommandSpec {
+        name: "wait",
+        arity: Arity::Exactly(3),
+        flags: Flags::BLOCKING.and(Flags::CONNECTION),
+        keys: Keys::None,
+        group: Group::Generic,
+        since: "3.0.0",
+        summary: "Waits until this many replicas have what the connection has written.",
+        complexity: "O(1)",
+        syntax: "numreplicas timeout",
+        run: Run::OnConnection(wait),
+    },
+    CommandSpec {
+        name: "waitaof",
+        arity: Arity::Exactly(4),
+        flags: Flags::BLOCKING.and(Flags::CONNECTION),
+        keys: Keys::None,
+        group: Group::Generic,
+        since: "7.2.0",
+        summary: "Waits until what the connection has written is on the disk, here and on this many replicas.",
+        complexity: "O(1)",
+        syntax: "numlocal numreplicas timeout",
+        run: Run::OnConnection(waitaof),
+    },
+];
+
+/// WAIT numreplicas timeout.
+fn wait(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    if cx.core.replication.role.is_replica() {
+        return Err(CommandError::text_static(
+            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \
+             configured to be writable (which is not the default) writes to replicas are just local and are not \
+             propagated.",
+        ));
+    }
+    let replicas = usize::try_from(integer(&args[1])?).unwrap_or(0);
+    count_or_wait(cx, Wanted::Applied { replicas }, Timeout::milliseconds(&args[2])?)
+}
+
+/// WAITAOF numlocal numreplicas timeout.
+fn waitaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    let here = match integer(&args[1])? {
+        0 => false,
+        1 => true,
+        _ => return Err(CommandError::text_static("ERR value is out of range, value must between 0 and 1")),
+    };
+    let replicas = parse_i64(&args[2])
+        .and_then(|count| usize::try_from(count).ok())
+        .ok_or(CommandError::text_static("ERR value is out of range, must be positive"))?;
+    let timeout = Timeout::milliseconds(&args[3])?;
+    if cx.core.replication.role.is_replica() {
+        return Err(CommandError::text_static(
+            "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local \
+             and are not propagated.",
+        ));
+    }
+    if here && !cx.core.config.appendonly {
+        return Err(no_files());
+    }
+    count_or_wait(cx, Wanted::Synced { here, replicas }, timeout)
+}
+
+/// Replies with the counts if they suffice, or if waiting is forbidden or futile. Otherwise the client waits.
+fn count_or_wait(cx: &mut Context<'_>, wanted: Wanted, timeout: Timeout) -> CommandResult {
+    let stamp = cx.core.stamp_of(&cx.caller);
+    let wait = CopiesWait { stamp, wanted, copies: cx.core.copies_of(stamp) };
+    if wait.is_over() || cx.caller.must_not_wait || stamp == Stamp::UNKNOWN {
+        wait.write(&mut cx.reply);
+        return Ok(());
+    }
+    if wait.lacks_replicas() {
+        cx.core.effects.push(Effect::AskReplicas(stamp));
+    }
+    if wait.lacks_file() {
+        cx.core.effects.push(Effect::AwaitDurable(cx.caller.client));
+    }
+    cx.data().wait(waits(timeout, Nothing::Copies(wait)))
+}

@@ -1,0 +1,181 @@
+//! Which replicas and files hold the writes of a connection, for WAIT and WAITAOF.
+//!
+//! What a core records for its clients between two flushes of its journal is a *batch*. The batch draws a [`Stamp`] from
+//! counters that all cores share, and each client that has written in it keeps that stamp:
+//!
+//! ```text
+//! the core of the keys     notes the writer. A client of another core gets the stamp no later than its reply
+//! core 0                   finds how many batches each replica has, and tells all cores (`replication::machine::waits`)
+//! the writer of each file  enters on the board which batches are fsynced (`runtime::features::aof::receipts`)
+//! ```
+//!
+//! So any core can count the copies of a stamp at once, as a script or a transaction needs it.
+
+use std::ops::RangeInclusive;
+
+use super::client::{Caller, Client};
+use super::core::Core;
+use super::journal::JournalReader;
+use crate::base::client_ref::ClientRef;
+use crate::base::core_id::CoreId;
+use crate::base::stamp::Stamp;
+use crate::replication::machine::Receipt;
+
+/// What the cores share about stamps. Each core has its own handle.
+pub trait StampBoard {
+    /// Returns the next number for the log. The numbers have no gaps, so each one must reach core 0.
+    fn draw_for_log(&self) -> u64;
+
+    /// Returns the next number for the files. It counts as not fsynced until [`StampBoard::enter_synced`] covers it.
+    fn draw_for_file(&self) -> u64;
+
+    /// Enters that all batches of `core` up to this number are fsynced.
+    fn enter_synced(&self, core: CoreId, number: u64);
+
+    /// Enters whether the append-only files lead to the data: they are on, and have a base.
+    fn enter_has_files(&self, has_files: bool);
+
+    /// Whether the files lead to the data, and the batches of all cores up to this number are fsynced.
+    fn is_synced(&self, number: u64) -> bool;
+}
+
+/// How many copies hold some writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Copies {
+    /// The replicas that have applied them.
+    pub applied: usize,
+    /// The replicas that have fsynced them.
+    pub synced: usize,
+    /// Whether this node has fsynced them.
+    pub is_synced_here: bool,
+}
+
+/// One core's part.
+pub struct Stamps {
+    pub board: Box<dyn StampBoard>,
+    /// The stamp of the open batch. A number is 0 until it is drawn.
+    open: Stamp,
+    /// The id of the client that was noted last in the open batch.
+    last_writer: Option<u64>,
+    /// The stamps that clients of other cores have not been sent yet.
+    pub unsent: Vec<(ClientRef, Stamp)>,
+    /// The first and last number of the batches that have ended, and that the file's writer has not taken yet.
+    pub for_file: Option<RangeInclusive<u64>>,
+    /// What each online replica has, as core 0 has last told it.
+    pub receipts: Vec<Receipt>,
+}
+
+impl Stamps {
+    pub fn new(board: Box<dyn StampBoard>) -> Stamps {
+        Stamps { board, open: Stamp::NONE, last_writer: None, unsent: Vec::new(), for_file: None, receipts: Vec::new() }
+    }
+
+    #[inline]
+    pub fn has_open_batch(&self) -> bool {
+        self.last_writer.is_some()
+    }
+
+    /// Ends the open batch. Returns its number for the log, which core 0 must get with the batch or after it.
+    pub fn end_batch(&mut self) -> Option<u64> {
+        let Stamp { log, file } = std::mem::take(&mut self.open);
+        self.last_writer = None;
+        if file != 0 {
+            self.for_file = Some(self.for_file.as_ref().map_or(file, |earlier| *earlier.start())..=file);
+        }
+        (log != 0).then_some(log)
+    }
+}
+
+/// What a connection has written.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Writes {
+    /// It has sent a command that may write. Such a command gets no stamp while the journal is off.
+    pub may_exist: bool,
+    /// [`Stamp::UNKNOWN`] from [`forget_writes`] until the next write.
+    stamp: Stamp,
+}
+
+impl Writes {
+    /// Adds writes with this stamp.
+    #[inline]
+    pub fn add(&mut self, stamp: Stamp) {
+        self.stamp = if self.stamp == Stamp::UNKNOWN { stamp } else { self.stamp.and(stamp) };
+    }
+
+    /// The stamp that covers all requests of the connection that have run.
+    #[inline]
+    pub fn stamp(&self) -> Stamp {
+        let least = if self.may_exist || self.stamp != Stamp::NONE { Stamp::UNRECORDED } else { 0 };
+        self.stamp.and(Stamp { log: least, file: least })
+    }
+}
+
+impl Core {
+    /// Notes that a request of this client has recorded something for replicas or files.
+    #[inline]
+    pub fn note_writer(&mut self, client: ClientRef) {
+        if self.stamps.last_writer != Some(client.id) {
+            self.stamp_writer(client);
+        }
+    }
+
+    #[inline(never)]
+    fn stamp_writer(&mut self, client: ClientRef) {
+        self.stamps.last_writer = Some(client.id);
+        if self.obeys() {
+            return;
+        }
+        let Stamps { board, open, unsent, .. } = &mut self.stamps;
+        if open.log == 0 && self.journal.is_for(JournalReader::Log) {
+            open.log = board.draw_for_log();
+        }
+        if open.file == 0 && self.journal.is_for(JournalReader::File) {
+            open.file = board.draw_for_file();
+        }
+        let stamp = *open;
+        match client.core == self.id {
+            true => self.add_stamp(client, stamp),
+            false => unsent.push((client, stamp)),
+        }
+    }
+
+    /// Gives a client of this core the stamp of its writes, unless it has gone.
+    #[inline]
+    pub fn add_stamp(&mut self, client: ClientRef, stamp: Stamp) {
+        if let Some(own) = self.clients.get_mut(client.index as usize).filter(|own| own.id == client.id) {
+            own.writes.add(stamp);
+        }
+    }
+
+    /// The stamp of all that the caller has written, up to the running command of its script or transaction.
+    pub fn stamp_of(&self, caller: &Caller) -> Stamp {
+        let has_just_written = self.journal.has_unfinished_unit() || self.stamps.last_writer == Some(caller.client.id);
+        if caller.must_not_wait && has_just_written { Stamp::UNKNOWN } else { caller.stamp }
+    }
+
+    /// Counts the replicas and files that are known to hold the writes up to `stamp`.
+    pub fn copies_of(&self, stamp: Stamp) -> Copies {
+        let Stamps { board, receipts, .. } = &self.stamps;
+        Copies {
+            applied: receipts.iter().filter(|receipt| receipt.applied >= stamp.log).count(),
+            synced: receipts.iter().filter(|receipt| receipt.synced >= stamp.log).count(),
+            is_synced_here: stamp != Stamp::UNKNOWN && self.records_in_files() && board.is_synced(stamp.file),
+        }
+    }
+
+    /// Lets no core count the append-only files any more, if they are off now. Core 0's writer enters when they are back.
+    pub(super) fn note_end_of_files(&self) {
+        if self.id == CoreId::FIRST && !self.records_in_files() {
+            self.stamps.board.enter_has_files(false);
+        }
+    }
+}
+
+/// What the clients of this core have written so far may be lost, or in no stream. No copy counts for them until they
+/// write again.
+pub fn forget_writes(core: &mut Core) {
+    let has_written = |client: &&mut Client| client.writes.stamp() != Stamp::NONE;
+    for client in core.clients.iter_mut().map(|(_, client)| client).filter(has_written) {
+        client.writes.stamp = Stamp::UNKNOWN;
+    }
+}

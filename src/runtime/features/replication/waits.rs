@@ -1,0 +1,58 @@
+//! Tells core 0 the numbers of the batches of writes, and all cores how many of them each replica has
+//! (`replication::machine::waits`).
+
+use super::{ReplicationDriver, ReplicationMessage, state};
+use crate::base::core_id::CoreId;
+use crate::base::stamp::Stamp;
+use crate::engine::blocking;
+use crate::replication::machine::Receipt;
+use crate::runtime::features::{Driver, Host};
+
+// ---- every core ------------------------------------------------------------------------------------------------------
+
+/// Ends this core's batch of writes. The log must have been sent its records.
+pub(super) fn end_batch(host: &mut impl Host) {
+    if let Some(number) = host.core_mut().stamps.end_batch() {
+        ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::BatchFed(number));
+    }
+}
+
+/// A client of this core waits until replicas have the writes up to `stamp`.
+pub fn ask(host: &mut impl Host, stamp: Stamp) {
+    ReplicationDriver::send(host, CoreId::FIRST, ReplicationMessage::BatchAwaited(stamp.log));
+}
+
+pub(super) fn on_receipts(host: &mut impl Host, receipts: Vec<Receipt>) {
+    host.core_mut().stamps.receipts = receipts;
+    blocking::recount_copies(host.core_mut());
+}
+
+// ---- core 0 ----------------------------------------------------------------------------------------------------------
+
+pub(super) fn on_awaited(host: &mut impl Host, number: u64) {
+    host.core_mut().node().replication.replicas.await_batch(number);
+}
+
+/// Tells all cores what the replicas have, if that has changed in this turn.
+#[inline]
+pub(super) fn after_poll(host: &mut impl Host) {
+    if state(host).machines.waits.are_receipts_stale {
+        send_receipts(host);
+    }
+}
+
+fn send_receipts(host: &mut impl Host) {
+    let (core, own) = host.split::<ReplicationDriver>();
+    if let Some(receipts) = own.machines.waits.new_receipts(&core.node().replication) {
+        ReplicationDriver::send_to_all(host, || ReplicationMessage::Receipts(receipts.clone()));
+        host.carry_out_effects();
+    }
+}
+
+#[inline]
+pub(super) fn end_turn(host: &mut impl Host) {
+    let (core, own) = host.split::<ReplicationDriver>();
+    if let Some(node) = &mut core.node {
+        own.machines.waits.end_turn(&mut node.replication);
+    }
+}

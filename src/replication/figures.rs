@@ -27,16 +27,41 @@ pub struct ReplicationFigures {
     pub second: (HexId, i64),
     /// `master_repl_offset`.
     pub place: u64,
-    /// The offset at which the log begins. `None` if no log is kept.
-    pub log_begin: Option<u64>,
-    pub log_bytes: u64,
-    pub log_memory_bytes: usize,
-    /// The part of it that exceeds `repl-backlog-size` because replicas have not been sent it.
-    pub held_for_replicas_bytes: u64,
+    pub log: LogFigures,
     pub write_limit: WriteLimit,
     pub syncs_full: u64,
     pub syncs_partial: u64,
     pub syncs_partial_refused: u64,
+}
+
+/// What the log contains, and who holds its memory.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogFigures {
+    /// The offset at which it begins. `None` if no log is kept.
+    pub begin: Option<u64>,
+    pub kept_bytes: u64,
+    pub memory_bytes: u64,
+    /// The part of the memory that exceeds `repl-backlog-size` because replicas have not been sent it.
+    pub replicas_memory_bytes: u64,
+}
+
+impl LogFigures {
+    fn of(replication: &Replication, config: &Config) -> LogFigures {
+        let log = &replication.log;
+        let unsent_bytes = replication.replicas.least_place().map_or(0, |place| log.end().saturating_sub(place));
+        let (memory_bytes, size_bytes) = (log.memory_bytes() as u64, config.repl_backlog_size);
+        LogFigures {
+            begin: log.is_kept().then(|| log.begin()),
+            kept_bytes: log.kept_bytes(),
+            memory_bytes,
+            replicas_memory_bytes: if unsent_bytes > size_bytes { memory_bytes.saturating_sub(size_bytes) } else { 0 },
+        }
+    }
+
+    /// `mem_replication_backlog`.
+    pub fn backlog_memory_bytes(self) -> u64 {
+        self.memory_bytes - self.replicas_memory_bytes
+    }
 }
 
 impl ReplicationFigures {
@@ -62,15 +87,7 @@ impl ReplicationFigures {
             id: replication.history.id,
             second: replication.history.second(),
             place: log.end(),
-            log_begin: log.is_kept().then(|| log.begin()),
-            log_bytes: log.kept_bytes(),
-            log_memory_bytes: log.memory_bytes(),
-            held_for_replicas_bytes: match replicas.least_place() {
-                Some(place) if log.end().saturating_sub(place) > config.repl_backlog_size => {
-                    (log.memory_bytes() as u64).saturating_sub(config.repl_backlog_size)
-                }
-                _ => 0,
-            },
+            log: LogFigures::of(replication, config),
             write_limit: replicas.write_limit,
             syncs_full: replicas.syncs_full,
             syncs_partial: replicas.syncs_partial,
@@ -78,14 +95,9 @@ impl ReplicationFigures {
         }
     }
 
-    /// `mem_replication_backlog`.
-    pub fn backlog_memory_bytes(&self) -> u64 {
-        self.log_memory_bytes as u64 - self.held_for_replicas_bytes
-    }
-
     /// `repl_backlog_first_byte_offset`: counted from 1, 0 without a log.
     pub fn first_byte(&self) -> u64 {
-        self.log_begin.map_or(0, |begin| begin + 1)
+        self.log.begin.map_or(0, |begin| begin + 1)
     }
 }
 
@@ -101,10 +113,7 @@ impl Default for ReplicationFigures {
             id: HexId::ZEROS,
             second: (HexId::ZEROS, -1),
             place: 0,
-            log_begin: None,
-            log_bytes: 0,
-            log_memory_bytes: 0,
-            held_for_replicas_bytes: 0,
+            log: LogFigures::default(),
             write_limit: WriteLimit::default(),
             syncs_full: 0,
             syncs_partial: 0,

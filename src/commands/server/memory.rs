@@ -166,7 +166,7 @@ fn stats_around_databases(figures: &Figures<'_>) -> (Stats, Stats) {
         ("peak.allocated", Stat::Bytes(figures.peak_bytes())),
         ("total.allocated", Stat::Bytes(figures.used_bytes())),
         ("startup.allocated", Stat::Bytes(figures.startup_bytes())),
-        ("replication.backlog", Stat::Bytes(figures.replication.backlog_memory_bytes())),
+        ("replication.backlog", Stat::Bytes(figures.replication.log.backlog_memory_bytes())),
         ("clients.slaves", Stat::Bytes(figures.replicas_bytes())),
         ("clients.normal", Stat::Bytes(figures.clients.memory_bytes)),
         ("cluster.links", Stat::Bytes(figures.bus.links_bytes)),

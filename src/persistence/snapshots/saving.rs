@@ -66,11 +66,10 @@ pub struct Saving {
     last_try_s: i64,
     /// The last one in the background.
     failed: bool,
-    failures_in_a_row: u64,
     last_duration_s: Option<i64>,
-    /// The number of the last snapshot that has begun, and what it was at the last CONFIG RESETSTAT.
-    saves: u64,
-    saves_before_reset: u64,
+    /// The number of the last snapshot that has begun.
+    last_number: u64,
+    counts: Counts,
     /// The sum of the cores' changes that the last file has.
     saved_changes: u64,
     /// SHUTDOWN has begun and waits for its snapshot.
@@ -79,6 +78,13 @@ pub struct Saving {
     signalled: bool,
     /// What was loaded last broke off: the file has more.
     is_partial: bool,
+}
+
+/// The counters of INFO, which CONFIG RESETSTAT sets to zero.
+#[derive(Debug, Default)]
+struct Counts {
+    saves: u64,
+    failures_in_a_row: u64,
 }
 
 /// The moves of slots that make a snapshot due.
@@ -205,7 +211,7 @@ impl Saving {
 
     /// The number of the snapshot that has begun last, or 0.
     pub fn last_number(&self) -> u64 {
-        self.saves
+        self.last_number
     }
 
     /// Whether a snapshot that began after the one with this number has been saved or has failed. Until one has, this
@@ -236,7 +242,10 @@ impl Saving {
     /// One begins. Handlers say it before the runtime does, so that there are never two.
     pub fn begin(&mut self, purpose: SaveFor, now_s: i64) {
         assert!(self.current.is_none(), "one snapshot at a time");
-        self.saves += u64::from(!matches!(purpose, SaveFor::Shutdown(_)));
+        if !matches!(purpose, SaveFor::Shutdown(_)) {
+            self.last_number += 1;
+            self.counts.saves += 1;
+        }
         self.last_try_s = now_s;
         self.moves.arrived_s.take_if(|_| purpose == SaveFor::Background);
         self.current = Some(CurrentSave {
@@ -276,17 +285,17 @@ impl Saving {
             return; // there is no file
         }
         if let Some(is_saved) = outcome {
-            self.last_ended = (self.saves, is_saved);
+            self.last_ended = (self.last_number, is_saved);
         }
         match outcome {
             Some(true) => {
                 self.saved_changes = current.changes;
-                (self.last_save_s, self.failed, self.failures_in_a_row) = (now_s, false, 0);
+                (self.last_save_s, self.failed, self.counts.failures_in_a_row) = (now_s, false, 0);
             }
             // As in Redis: whoever waits for the reply knows.
             Some(false) => {
                 self.failed |= is_background;
-                self.failures_in_a_row += u64::from(is_background);
+                self.counts.failures_in_a_row += u64::from(is_background);
             }
             // It is made as soon as what came in between is over, be it SHUTDOWN that was called off.
             None => self.scheduled |= current.purpose == SaveFor::Background && !current.is_cancelled,
@@ -345,7 +354,7 @@ impl Saving {
 
     /// Sets the counters of INFO to zero (CONFIG RESETSTAT).
     pub fn reset_stats(&mut self) {
-        (self.saves_before_reset, self.failures_in_a_row) = (self.saves, 0);
+        self.counts = Counts::default();
     }
 
     pub fn figures(&self) -> SavingFigures {
@@ -354,10 +363,10 @@ impl Saving {
             in_progress: current.is_some(),
             last_save_s: self.last_save_s,
             failed: self.failed,
-            failures_in_a_row: self.failures_in_a_row,
+            failures_in_a_row: self.counts.failures_in_a_row,
             last_duration_s: self.last_duration_s,
             begun_s: current.map(|current| current.begun_s),
-            saves: self.saves - self.saves_before_reset,
+            saves: self.counts.saves,
             saved_changes: self.saved_changes,
             keys_processed: current.map_or(0, |current| current.keys_processed),
             keys_total: current.map_or(0, |current| current.keys_total),

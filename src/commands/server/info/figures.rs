@@ -511,14 +511,14 @@ impl<'a> Figures<'a> {
 
     /// Bytes that the node holds for its replicas: their connections, and the log beyond the backlog.
     pub fn replicas_bytes(&self) -> u64 {
-        self.clients.replicas_memory_bytes + self.replication.held_for_replicas_bytes
+        self.clients.replicas_memory_bytes + self.replication.log.replicas_memory_bytes
     }
 
     /// Bytes that hold no data: what was there at the start, clients, buffers, tables. Tables are counted where they were
     /// asked for, else estimated from the number of keys.
     pub fn overhead_bytes(&self) -> u64 {
         let tables: u64 = self.databases.iter().map(DatabaseFigures::tables_bytes).sum();
-        let buffers = self.replication.backlog_memory_bytes() + self.replicas_bytes() + self.append.buffer_bytes;
+        let buffers = self.replication.log.backlog_memory_bytes() + self.replicas_bytes() + self.append.buffer_bytes;
         self.startup_bytes() + self.clients.memory_bytes + buffers + self.bus.links_bytes + tables
     }
 

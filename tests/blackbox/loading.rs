@@ -769,7 +769,7 @@ fn while_data_are_loaded_clients_are_told_so() {
         for line in ["PING", "GET key:1", "SET a b", "FLUSHALL"] {
             assert_eq!(client.line(line).to_string(), loading, "{kind:?}: {line}");
         }
-        let refused = client.line("CONFIG SET appendonly yes").to_string();
+        let refused = client.line("CONFIG SET repl-diskless-load swapdb").to_string();
         assert!(refused.starts_with("-LOADING"), "{kind:?}: {refused}");
         assert_eq!(client.info_number("loading"), 1);
         for field in ["loading_start_time", "loading_total_bytes", "loading_loaded_bytes", "loading_eta_seconds"] {

@@ -84,6 +84,10 @@ impl Serving {
         };
         let id = if replica.facts.psync2 { format!(" {}", cx.books.history.id) } else { String::new() };
         (replica.state, replica.place, replica.acked) = (ReplicaState::Online, place, Some(place));
+        if cx.books.replicas.list.is_empty() {
+            // The answer is a sign of life. A PING right behind it would only move the offset.
+            self.pinged_ms = cx.now_ms();
+        }
         cx.books.replicas.syncs_partial += 1;
         cx.books.replicas.add(replica);
         cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));

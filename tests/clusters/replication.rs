@@ -377,6 +377,32 @@ fn what_waits_for_a_stalled_replica_counts_as_its_memory() {
 }
 
 #[test]
+fn no_output_limit_closes_a_replica_for_what_the_backlog_keeps_anyway() {
+    on_two_nodes(["--repl-backlog-size 16mb --repl-throttle-writes no", ""], |primary, _| {
+        primary.must("CONFIG SET client-output-buffer-limit \"replica 64kb 32kb 0\"");
+        let mut link = TcpStream::connect(primary.address()).unwrap();
+        link.write_all(b"SYNC\r\n").unwrap();
+        wait_until("it is online", || primary.info("slave0").contains("state=online"));
+        let write = format!("SET k {}", "x".repeat(1 << 20));
+        (0..8).for_each(|_| _ = primary.must(&write));
+        std::thread::sleep(Duration::from_secs(3));
+        assert_eq!(primary.info("connected_slaves"), "1");
+    });
+}
+
+#[test]
+fn debug_replicate_runs_a_command_on_the_replicas_alone() {
+    on_two_nodes(["", ""], |primary, replica| {
+        assert!(primary.refuses("DEBUG REPLICATE SET k v", "ERR"));
+        follow(replica, primary.host);
+        settle(primary, replica);
+        primary.must("DEBUG REPLICATE SET k v");
+        wait_until("the replica has the key", || replica.ask("GET k") == "'v'");
+        assert_eq!(primary.ask("GET k"), "nil");
+    });
+}
+
+#[test]
 fn resetstat_resets_the_counters_of_replication_and_files() {
     simulate(3, |seed| {
         let cluster = Cluster::joined(1, &[0], &with_cores(seed, PATIENT));

@@ -28,7 +28,7 @@ use crate::engine::spec::{
 };
 use crate::persistence::loading::Reload;
 use crate::persistence::snapshots::saving::ShutdownOptions;
-use crate::resp::Args;
+use crate::resp::{Args, write_request};
 
 /// The rows of this family.
 pub const COMMANDS: &[CommandSpec] = &[CommandSpec {
@@ -181,6 +181,13 @@ const SUBS: &[Sub] = &[
         ),
     ),
     sub(
+        "REPLICATE",
+        (3, MANY),
+        nothing,
+        replicate,
+        ("<command> [<argument> ...]", "Send a command to the replicas, without running it here."),
+    ),
+    sub(
         "REPLYBUFFER",
         (4, 4),
         reply_buffer,
@@ -321,6 +328,17 @@ fn defragment(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandErro
     let (budget, core) = (usize::try_from(integer(&args[2])?).unwrap_or(0), &mut *cx.core);
     core.keyspace.defragment(budget, &mut |_| core.random.below(4) > 0, &mut core.stats.defrag.counts);
     Ok(Part::done())
+}
+
+fn replicate(cx: &mut Context<'_>, args: &Args<'_>, _: Vec<Part>) -> CommandResult {
+    if !cx.core.replication.feeds {
+        return Err(CommandError::text_static("ERR This node writes no replication stream"));
+    }
+    let mut bytes = Vec::new();
+    write_request(&mut bytes, args.iter().skip(2));
+    cx.core.effects.push(Effect::ForReplicas(bytes));
+    cx.reply.ok();
+    Ok(())
 }
 
 fn change_repl_id(cx: &mut Context<'_>, _: &Args<'_>) -> Result<Part, CommandError> {

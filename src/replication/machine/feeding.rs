@@ -42,8 +42,8 @@ pub trait Outputs {
 pub fn output_limit(config: &Config) -> OutputLimit {
     let limit = config.client_output_buffer_limit.replica;
     // The log is kept for the size of the backlog whatever replicas do, so a lower limit would save nothing.
-    let hard_bytes = if limit.hard_bytes > 0 { limit.hard_bytes.max(config.repl_backlog_size) } else { 0 };
-    OutputLimit { hard_bytes, ..limit }
+    let raised = |bytes: u64| if bytes > 0 { bytes.max(config.repl_backlog_size) } else { 0 };
+    OutputLimit { hard_bytes: raised(limit.hard_bytes), soft_bytes: raised(limit.soft_bytes), ..limit }
 }
 
 /// Gives the replicas what is new in the log, as far as they take it. The log must have everything that core 0 has

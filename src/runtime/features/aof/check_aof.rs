@@ -32,7 +32,8 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
     let (folder, found) = locate(path)?;
     let _lock = fix.then(|| lock(path, folder, &found, said)).transpose()?;
     if !is_manifest(path) {
-        return check_file(path, fix, true, said);
+        said("Start checking Old-Style AOF".to_owned());
+        return check_file(path, "AOF", fix, true, said);
     }
     said("Start checking Multi Part AOF".to_owned());
     let text = fs::read(path).map_err(|error| cannot_open(path, &error))?;
@@ -43,8 +44,10 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
     };
     let path_of = |entry: &FileEntry| folder.join(String::from_utf8_lossy(&entry.name).into_owned());
     if let Some(base) = &manifest.base {
-        said("Start to check BASE AOF.".to_owned());
-        check_file(&path_of(base), fix, manifest.increments.is_empty(), said)?;
+        let path = path_of(base);
+        let (window, _) = Window::open(&path).map_err(|error| cannot_open(&path, &error))?;
+        said(format!("Start to check BASE AOF ({} format).", if window.has_snapshot() { "RDB" } else { "RESP" }));
+        check_file(&path, "BASE AOF", fix, manifest.increments.is_empty(), said)?;
     }
     let is_empty = |at: usize| {
         let found = manifest.increments.get(at).and_then(|entry| fs::metadata(path_of(entry)).ok());
@@ -54,7 +57,7 @@ pub fn check(path: &Path, fix: bool, said: &mut dyn FnMut(String)) -> Result<(),
         said("Start to check INCR files.".to_owned());
     }
     for (at, increment) in manifest.increments.iter().enumerate() {
-        check_file(&path_of(increment), fix, manifest.may_be_cut(at, is_empty), said)?;
+        check_file(&path_of(increment), "INCR AOF", fix, manifest.may_be_cut(at, is_empty), said)?;
     }
     if !is_sealed {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -127,19 +130,29 @@ fn appendfilename_of(path: &Path) -> String {
     }
 }
 
-fn check_file(path: &Path, fix: bool, may_be_cut: bool, said: &mut dyn FnMut(String)) -> Result<(), String> {
+/// `title` is what the output calls the file.
+fn check_file(
+    path: &Path,
+    title: &str,
+    fix: bool,
+    may_be_cut: bool,
+    said: &mut dyn FnMut(String),
+) -> Result<(), String> {
     let name = path.display();
     let failed = |error| cannot_open(path, &error);
     let (mut window, size) = Window::open(path).map_err(failed)?;
     if window.has_snapshot() {
         check_snapshot(&mut window, size)
             .map_err(|reason| format!("RDB part of AOF file {name} is not sane: {reason}"))?;
-        said(format!("RDB preamble of AOF file {name} is OK"));
+        said("RDB preamble is OK, proceeding with AOF tail...".to_owned());
     }
-    let Commands { whole_bytes, end, .. } = check_commands(&mut window, i64::MAX).map_err(failed)?;
-    said(format!("AOF analyzed: filename={name}, size={size}, ok_up_to={whole_bytes}, diff={}", size - whole_bytes));
+    let Commands { whole_bytes, lines_count, end, .. } = check_commands(&mut window, i64::MAX).map_err(failed)?;
+    let (line, diff) = (lines_count + 1, size - whole_bytes);
+    said(format!(
+        "AOF analyzed: filename={name}, size={size}, ok_up_to={whole_bytes}, ok_up_to_line={line}, diff={diff}"
+    ));
     if whole_bytes == size {
-        said(format!("AOF {name} is valid"));
+        said(format!("{title} {name} is valid"));
         return Ok(());
     }
     match end {
@@ -148,9 +161,12 @@ fn check_file(path: &Path, fix: bool, may_be_cut: bool, said: &mut dyn FnMut(Str
         End::OfFile | End::LaterTimestamp => {}
     }
     if !may_be_cut {
-        return Err(format!(
-            "Failed to truncate AOF {name} because it is not the last file: what was written after it counts on it"
-        ));
+        let outcome = if fix {
+            format!("Failed to truncate AOF {name}")
+        } else {
+            format!("AOF {name} is not valid, and cannot be fixed")
+        };
+        return Err(format!("{outcome} because it is not the last file: what was written after it counts on it"));
     }
     if !fix {
         return Err(format!("AOF {name} is not valid. Use the --fix option to try fixing it."));
@@ -230,6 +246,8 @@ fn check_snapshot(window: &mut Window, size: u64) -> Result<Option<i64>, String>
 struct Commands {
     /// From the start of the file to the end of the last whole command or transaction that was read.
     whole_bytes: u64,
+    /// The lines of the commands and annotations that were read. A value counts as one line.
+    lines_count: usize,
     end: End,
     /// A command precedes the first timestamp.
     begins_without_timestamp: bool,
@@ -254,11 +272,13 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
     let (mut reader, mut at) = (CommandReader::default(), 0);
     let mut units = Units { whole_bytes: window.offset, is_open: false };
     let (mut begins_without_timestamp, mut has_timestamp, mut has_command) = (false, false, false);
+    let mut lines_count = 0;
     let end = loop {
         let data = window.bytes.get(at..).unwrap_or_default();
         match reader.next(data) {
             Ok(Step::Command { bytes }) => {
                 let name = reader.args(data).get(0).unwrap_or_default().to_vec();
+                lines_count += 1 + 2 * reader.spans().len();
                 reader.pass();
                 at += bytes;
                 units.command(&name, window.offset + at as u64);
@@ -272,6 +292,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
                     break End::LaterTimestamp;
                 }
                 at += bytes;
+                lines_count += 1;
                 units.annotation(window.offset + at as u64);
             }
             Ok(Step::Incomplete) if window.is_at_end => {
@@ -288,7 +309,14 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
             }
         }
     };
-    Ok(Commands { whole_bytes: units.whole_bytes, end, begins_without_timestamp, has_timestamp, has_command })
+    Ok(Commands {
+        whole_bytes: units.whole_bytes,
+        lines_count,
+        end,
+        begins_without_timestamp,
+        has_timestamp,
+        has_command,
+    })
 }
 
 #[cfg(test)]

@@ -285,6 +285,11 @@ pub enum Effect {
     Save(SaveFor),
     /// Give up the snapshot of BGSAVE, which `saving` has marked as cancelled (core 0 only).
     CancelSave,
+    /// `FLUSHALL` has run, and no snapshot must bring the keys back. Core 0 reports it for the node, and with
+    /// `is_partial` any core reports that it has flushed only its own keys.
+    FlushSnapshot {
+        is_partial: bool,
+    },
     /// Wake another core that has been asked to free memory.
     FreeMemory(CoreId),
     /// This core has removed all its keys, and other cores have keys, too. The journal does not record this flush.

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::cluster_one_node::own_all_slots;
 use crate::support::random::Random;
 use crate::support::server::fresh_dir;
 use crate::support::{Client, Kind, Server, StopAtEnd, check, holds_within, on_both, on_both_with};
@@ -143,7 +144,7 @@ fn a_snapshot_is_what_was_there_when_it_began_whatever_comes_after() {
         fill(&mut client, &mut random, 1500);
     }
     client.must("SELECT 0");
-    for ending in ["SWAPDB 0 1", "FLUSHDB", "FLUSHALL ASYNC"] {
+    for ending in ["SWAPDB 0 1", "FLUSHDB"] {
         let before = digest(&mut client);
         // Slow enough for all that follows to come before the walk is through.
         client.must("CONFIG SET rdb-key-save-delay 3000");
@@ -407,15 +408,54 @@ fn a_save_point_saves_by_itself() {
 }
 
 #[test]
-fn a_flush_of_everything_is_saved_where_there_are_save_points() {
-    on_both_with(&["--save", "3600 1000000"], |server| {
-        let mut client = server.connect();
-        client.must("SET a 1");
-        client.must("SAVE");
+fn with_save_points_the_file_has_no_keys_when_a_flush_is_answered() {
+    let script = "EVAL \"return redis.call('FLUSHALL')\" 0";
+    let has_key =
+        |server: &Server| fs::read(file_of(server)).expect("a snapshot").windows(7).any(|bytes| bytes == b"flushed");
+    for mode in [&[][..], &CLUSTER] {
+        let server = Server::slotcore(&[&["--save", "3600 1000000"], mode].concat());
+        let client = &mut server.connect();
+        if !mode.is_empty() {
+            own_all_slots(client);
+        }
+        client.must("FUNCTION LOAD \"#!lua name=kept\\nredis.register_function('f', function() return 1 end)\"");
+        for lines in [&["FLUSHALL"][..], &["FLUSHALL ASYNC"], &["MULTI", "FLUSHALL", "EXEC"], &[script]] {
+            client.pipeline(&["SET {a}flushed 1", "SET {a}2 1", "SET {a}3 1"]);
+            assert!(holds_within(LIMIT, || !client.line("SAVE").is_error()) && has_key(&server));
+            client.pipeline(&["CONFIG SET rdb-key-save-delay 100000000", "BGSAVE"]);
+            // The first run of a script only finds out that it needs all cores.
+            assert!(holds_within(LIMIT, || !client.pipeline(lines).iter().any(|reply| reply.is_error())));
+            assert!(!has_key(&server), "{lines:?}");
+            client.must("CONFIG SET rdb-key-save-delay 0");
+            wait_for_save(client);
+            assert!(!has_key(&server), "{lines:?}");
+        }
+        check(&mut loaded_by_redis(&file_of(&server)).connect(), &[("DBSIZE", ":0"), ("FCALL f 0", ":1")]);
+    }
+}
+
+#[test]
+fn a_flush_ends_bgsave_and_without_save_points_leaves_the_file_alone() {
+    on_both(|server| {
+        let client = &mut server.connect();
+        client.pipeline(&["SET {a}1 1", "SET {a}2 1", "SET {a}3 1", "CONFIG SET rdb-key-save-delay 100000000"]);
+        client.must("BGSAVE");
         client.must("FLUSHALL");
-        let is_empty = || loaded_by_redis(&file_of(server)).connect().must("DBSIZE").integer() == 0;
-        assert!(holds_within(LIMIT, is_empty));
+        wait_for_save(client);
+        assert!(!file_of(server).exists());
     });
+}
+
+#[test]
+fn a_save_that_a_flush_overtakes_succeeds() {
+    let server = Server::slotcore(&["--save", "3600 1000000"]);
+    let (saver, client) = (&mut server.connect(), &mut server.connect());
+    client.pipeline(&["SET {a}1 1", "SET {a}2 1", "SET {a}3 1", "CONFIG SET rdb-key-save-delay 100000000"]);
+    saver.send(b"SAVE\r\n");
+    assert!(holds_within(LIMIT, || client.info_number("rdb_saves") == 1));
+    client.must("FLUSHALL");
+    assert_eq!(saver.read().to_string(), "+OK");
+    check(&mut loaded_by_redis(&file_of(&server)).connect(), &[("DBSIZE", ":0")]);
 }
 
 #[test]

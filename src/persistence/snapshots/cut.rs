@@ -19,6 +19,8 @@ pub enum SnapshotMessage<B> {
     Written { number: u64, buffer: B },
     /// Nobody needs this snapshot any more. The receiver removes what it keeps for it.
     Abandon { number: u64 },
+    /// The sender alone has removed all its keys, for a client of its core port.
+    CoreFlushed,
 }
 
 /// A cut through all cores. It goes with every envelope of the mesh: who hears of a number that is new to it begins it.

@@ -94,20 +94,9 @@ impl SnapshotFile {
     /// # Errors
     /// A line for the log.
     pub fn begin(settings: FileSettings, waker: Waker) -> Result<SnapshotFile, String> {
-        let path = settings.temporary();
-        let temporary = path.clone();
-        let target = File::create(&path).map_err(|error| {
-            format!(
-                "Failed opening the temp RDB file {} (in server root dir {}) for saving: {}",
-                file_name(&path),
-                settings.folder.display(),
-                reason(&error)
-            )
-        })?;
+        let writer = Writer::create(settings)?;
+        let (temporary, fate) = (writer.path.clone(), writer.fate.clone());
         let ((jobs, jobs_taken), (report, reports)) = (channel(), channel());
-        let fate = Arc::<OnceLock<Fate>>::default();
-        let writer =
-            Writer { file: target, path, settings, fate: fate.clone(), checksum: Checksum::new(), unsynced_bytes: 0 };
         let started = threads::spawn("snapshot", move || {
             priority::lower();
             writer.run(&jobs_taken, &report, &waker);
@@ -145,6 +134,11 @@ impl SnapshotFile {
         }
     }
 
+    /// Removes the temporary file. From now on it cannot replace the old one, even if the writer is about to rename it.
+    pub fn withdraw(&self) {
+        let _ = fs::remove_file(&self.temporary);
+    }
+
     /// As [`SnapshotFile::give_up`], for the end of the process, which the writer would not see.
     pub fn remove(self) {
         let temporary = self.temporary.clone();
@@ -160,6 +154,25 @@ impl SnapshotFile {
     }
 }
 
+/// Puts a small snapshot, given without its footer, in the place of the old file, and waits for the disk. Returns the
+/// thread that frees the old file, which takes long if that is large.
+///
+/// # Errors
+/// A line for the log.
+pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<Retired>, String> {
+    let old = File::open(settings.folder.join(&settings.name)).ok();
+    let mut writer = Writer::create(settings)?;
+    let outcome = writer.append(bytes).and_then(|()| writer.put_in_place());
+    outcome.inspect_err(|_| _ = fs::remove_file(&writer.path))?;
+    let close = |old: File| {
+        threads::spawn("snapshot", move || {
+            drop(old);
+            allocator::figures()
+        })
+    };
+    Ok(old.and_then(|old| close(old).ok()).map(Retired::new))
+}
+
 struct Writer {
     file: File,
     path: PathBuf,
@@ -170,17 +183,27 @@ struct Writer {
 }
 
 impl Writer {
+    /// Creates the temporary file. The error is a line for the log.
+    fn create(settings: FileSettings) -> Result<Writer, String> {
+        let path = settings.temporary();
+        let file = File::create(&path).map_err(|error| {
+            format!(
+                "Failed opening the temp RDB file {} (in server root dir {}) for saving: {}",
+                file_name(&path),
+                settings.folder.display(),
+                reason(&error)
+            )
+        })?;
+        Ok(Writer { file, path, settings, fate: Arc::default(), checksum: Checksum::new(), unsynced_bytes: 0 })
+    }
+
     /// Works until the file is in its place, something fails, or nobody wants it any more.
     fn run(mut self, jobs: &Receiver<Job>, reports: &Sender<Written>, waker: &Waker) {
         let outcome = loop {
             match jobs.recv().ok().filter(|_| self.fate.get().is_none()) {
                 Some(Job::Write(core, bytes)) => {
-                    if let Err(error) = self.append(&bytes) {
-                        break Err(format!(
-                            "Write error saving DB on disk({}): {}",
-                            self.settings.name,
-                            reason(&error)
-                        ));
+                    if let Err(line) = self.append(&bytes) {
+                        break Err(line);
                     }
                     let _ = reports.send(Written::Bytes(core, bytes));
                     waker.wake();
@@ -199,15 +222,16 @@ impl Writer {
         waker.wake();
     }
 
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
+    fn append(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let failed = |error| format!("Write error saving DB on disk({}): {}", self.settings.name, reason(&error));
+        self.file.write_all(bytes).map_err(failed)?;
         if self.settings.checksum {
             self.checksum.update(bytes);
         }
         self.unsynced_bytes += bytes.len();
         if self.settings.incremental_fsync && self.unsynced_bytes >= SYNC_STEP_BYTES {
             self.unsynced_bytes = 0;
-            self.file.sync_data()?;
+            self.file.sync_data().map_err(failed)?;
         }
         Ok(())
     }

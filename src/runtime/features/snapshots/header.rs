@@ -12,6 +12,17 @@ use crate::persistence::rdb::file::{self, FileFacts, ReplicationFacts};
 use crate::persistence::rdb::{Checksum, Dialect, Encoder};
 use crate::persistence::snapshots::cut::AtCut;
 
+/// What a snapshot is, as far as its header tells.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The data at this offset of the replication history.
+    AtOffset(u64),
+    /// The base of append-only files. Incremental files follow, so the data do not stay at its offset.
+    Base,
+    /// What a flush has left. Its offset is not known before all cores have passed on their records.
+    Flushed,
+}
+
 /// What the header says of core 0 as it was at its cut. What changes until the other cores begin comes after the snapshot.
 #[derive(Default)]
 pub struct Front {
@@ -36,21 +47,24 @@ impl Front {
         }
     }
 
-    /// The header of a snapshot whose cut is at this place of the history. `is_base` is true for append-only files.
-    pub fn header(self, core: &mut Core, is_base: bool, place: u64, at_cut: &AtCut) -> Vec<u8> {
+    /// Returns the bytes before the first key.
+    pub fn header(self, core: &mut Core, kind: Kind, at_cut: &AtCut) -> Vec<u8> {
         let replication = &core.node().replication;
         let history = replication.history.id;
-        // Incremental files follow a base, so the data do not stay at its place.
-        let has_place = !is_base && (replication.log.is_kept() || replication.upstream.is_some());
-        let offset = i64::try_from(place).unwrap_or(0);
-        let facts = ReplicationFacts { stream_db: i64::from(self.stream_db), id: history.as_str(), offset };
+        let replication = match kind {
+            Kind::AtOffset(offset) if replication.log.is_kept() || replication.upstream.is_some() => {
+                let offset = i64::try_from(offset).unwrap_or(0);
+                Some(ReplicationFacts { stream_db: i64::from(self.stream_db), id: history.as_str(), offset })
+            }
+            _ => None,
+        };
         let own_bytes = core.allocated_bytes();
         let facts = FileFacts {
             server_version: REDIS_VERSION,
             created_s: core.clock.unix().seconds(),
             used_memory: u64::try_from(core.ledger.settle(own_bytes)).unwrap_or(0),
-            replication: has_place.then_some(facts),
-            aof_base: is_base,
+            replication,
+            aof_base: kind == Kind::Base,
             slot_imports: self.slot_imports,
         };
         let mut header = Vec::new();
@@ -71,9 +85,14 @@ impl Front {
     }
 }
 
+/// A snapshot without its footer, with everything that stays when all keys are removed.
+pub fn without_keys(core: &mut Core, kind: Kind) -> Vec<u8> {
+    Front::of(core, Dialect::Redis7).header(core, kind, &AtCut::default())
+}
+
 /// A base of append-only files, with everything that stays when all keys are removed.
 pub fn base_without_keys(core: &mut Core) -> Vec<u8> {
-    let mut base = Front::of(core, Dialect::Redis7).header(core, true, 0, &AtCut::default());
+    let mut base = without_keys(core, Kind::Base);
     let checksum = core.config.rdbchecksum.then(|| {
         let mut checksum = Checksum::new();
         checksum.update(&base);

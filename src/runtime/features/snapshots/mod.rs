@@ -7,10 +7,11 @@
 //! From its cut on, a core's keyspace hands out each old value before it changes. The `walk` hands out the others in
 //! slices, as the `pace` allows. `output` encodes them at once, and they go in chunks to core 0. Core 0 writes the
 //! `header` and the chunks to one `target`: a `file`, or a `stream` to the `sink`s of replicas. `file_stream` sends
-//! replicas a finished file.
+//! replicas a finished file. `flush` replaces the file after `FLUSHALL`.
 
 mod file;
 pub mod file_stream;
+pub mod flush;
 pub mod header;
 mod output;
 pub mod sink;
@@ -94,6 +95,8 @@ impl Feature for SnapshotsDriver {
             SnapshotMessage::Chunk(chunk) => step(host, |machine, cx| machine.chunk_came(cx, from, chunk)),
             SnapshotMessage::Written { number, buffer } => walk.written(number, buffer),
             SnapshotMessage::Abandon { number } => walk.abandon(core, number),
+            SnapshotMessage::CoreFlushed if core.config.save.is_empty() => {}
+            SnapshotMessage::CoreFlushed => core.node().persistence.saving.schedule(),
         }
     }
 
@@ -513,7 +516,8 @@ fn write_header(host: &mut impl Host, purpose: SaveFor, at_cut: &AtCut) {
     let books = &mut host.core_mut().node().replication;
     let place = books.intake.end_cut(&mut books.log);
     let front = std::mem::take(&mut state_mut(host).front);
-    let header = front.header(host.core_mut(), purpose == SaveFor::Rewrite, place, at_cut);
+    let kind = if purpose == SaveFor::Rewrite { header::Kind::Base } else { header::Kind::AtOffset(place) };
+    let header = front.header(host.core_mut(), kind, at_cut);
     if let Some(delivery) = delivery_of(purpose) {
         emit(host, Event::ReplicaCutPlaced { delivery, offset: place });
     }

@@ -1,5 +1,6 @@
 //! What INFO tells of replication: of this node's replicas, and of its primary.
 
+use super::replicas::SyncCounts;
 use super::state::Replication;
 use super::throttle::WriteLimit;
 use super::upstream::UpstreamFigures;
@@ -29,9 +30,7 @@ pub struct ReplicationFigures {
     pub place: u64,
     pub log: LogFigures,
     pub write_limit: WriteLimit,
-    pub syncs_full: u64,
-    pub syncs_partial: u64,
-    pub syncs_partial_refused: u64,
+    pub syncs: SyncCounts,
 }
 
 /// What the log contains, and who holds its memory.
@@ -89,9 +88,7 @@ impl ReplicationFigures {
             place: log.end(),
             log: LogFigures::of(replication, config),
             write_limit: replicas.write_limit,
-            syncs_full: replicas.syncs_full,
-            syncs_partial: replicas.syncs_partial,
-            syncs_partial_refused: replicas.syncs_partial_refused,
+            syncs: replicas.syncs,
         }
     }
 
@@ -115,9 +112,7 @@ impl Default for ReplicationFigures {
             place: 0,
             log: LogFigures::default(),
             write_limit: WriteLimit::default(),
-            syncs_full: 0,
-            syncs_partial: 0,
-            syncs_partial_refused: 0,
+            syncs: SyncCounts::default(),
         }
     }
 }

@@ -215,10 +215,15 @@ pub struct Replicas {
     gaps: Vec<Gap>,
     /// Since when there has been none.
     pub none_since: Option<MonotonicMillis>,
-    /// Counters of INFO.
-    pub syncs_full: u64,
-    pub syncs_partial: u64,
-    pub syncs_partial_refused: u64,
+    pub syncs: SyncCounts,
+}
+
+/// How replicas have synchronised, for INFO.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SyncCounts {
+    pub full: u64,
+    pub partial: u64,
+    pub partial_refused: u64,
 }
 
 impl Replicas {

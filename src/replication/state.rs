@@ -4,7 +4,7 @@ use super::failover::Failover;
 use super::history::History;
 use super::intake::Intake;
 use super::log::Log;
-use super::replicas::Replicas;
+use super::replicas::{Replicas, SyncCounts};
 use super::upstream::Upstream;
 use crate::base::clock::MonotonicMillis;
 use crate::base::random::Random;
@@ -73,6 +73,8 @@ pub struct ReplicationView {
     pub holds_writes: bool,
     /// MIGRATE begins to move no more keys: commands that write are to wait soon.
     pub ends_moves: bool,
+    /// FAILOVER is under way. If the node is a replica already, it may still become the primary again.
+    pub is_failing_over: bool,
     /// Counts the changes of the role.
     pub term: u64,
     /// Replicas that keep up, as `min-replicas-max-lag` has it.
@@ -156,6 +158,7 @@ impl Replication {
             feeds: self.feeds_log(),
             holds_writes: self.are_writes_held(),
             ends_moves: self.holds.iter().any(Option::is_some),
+            is_failing_over: self.failover.is_some(),
             term: self.term,
             good_replicas,
         }
@@ -197,7 +200,7 @@ impl Replication {
     /// Sets the counters of INFO to zero (CONFIG RESETSTAT).
     pub fn reset_stats(&mut self) {
         let replicas = &mut self.replicas;
-        (replicas.syncs_full, replicas.syncs_partial, replicas.syncs_partial_refused) = (0, 0, 0);
+        replicas.syncs = SyncCounts::default();
         replicas.write_limit.limited_ms = 0;
     }
 

@@ -75,9 +75,9 @@ impl Serving {
         cx.actions.push(Action::AdoptReplica(client));
         let Some(place) = place_to_continue(cx.books, &replica, request) else {
             let replicas = &mut cx.books.replicas;
-            replicas.syncs_full += 1;
+            replicas.syncs.full += 1;
             let is_refused = matches!(request, SyncRequest::Psync { id_text, .. } if id_text != b"?");
-            replicas.syncs_partial_refused += u64::from(is_refused);
+            replicas.syncs.partial_refused += u64::from(is_refused);
             let line = self.join_file(cx.books, &mut replica);
             cx.books.replicas.add(replica);
             return cx.actions.push(answer(&line));
@@ -88,7 +88,7 @@ impl Serving {
             // The answer is a sign of life. A PING right behind it would only move the offset.
             self.pinged_ms = cx.now_ms();
         }
-        cx.books.replicas.syncs_partial += 1;
+        cx.books.replicas.syncs.partial += 1;
         cx.books.replicas.add(replica);
         cx.actions.push(answer(&format!("+CONTINUE{id}\r\n")));
         replicas_changed(cx);

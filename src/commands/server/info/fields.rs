@@ -363,9 +363,9 @@ pub const FIELDS: &[Field] = &[
         format!("{:.2}", ratio(f.stats.rates().replication_sent_bytes, 1024))
     }),
     is(Stats, "rejected_connections", |f| f.stats.connections_rejected.to_string()),
-    is(Stats, "sync_full", |f| f.replication.syncs_full.to_string()),
-    is(Stats, "sync_partial_ok", |f| f.replication.syncs_partial.to_string()),
-    is(Stats, "sync_partial_err", |f| f.replication.syncs_partial_refused.to_string()),
+    is(Stats, "sync_full", |f| f.replication.syncs.full.to_string()),
+    is(Stats, "sync_partial_ok", |f| f.replication.syncs.partial.to_string()),
+    is(Stats, "sync_partial_err", |f| f.replication.syncs.partial_refused.to_string()),
     is(Stats, "expired_subkeys", |f| f.keyspace.expired_fields.to_string()),
     is(Stats, "expired_subkeys_active", |f| f.keyspace.expired_fields_active.to_string()),
     is(Stats, "expired_keys", |f| f.keyspace.expired_keys.to_string()),

@@ -422,6 +422,10 @@ pub fn serve(core: &mut Core) {
         while core.blocked.next_ready().is_some() {}
         return;
     }
+    if core.replication.is_failing_over && core.replication.role.is_replica() {
+        // The new primary has written, so it has taken over. Nothing must be popped here.
+        dismiss_waiters(core);
+    }
     // Keys may have expired while the command that made them ready took its time.
     core.read_clock();
     while let Some((place, waiting)) = core.blocked.next_ready() {
@@ -615,7 +619,15 @@ fn refuse(core: &mut Core, index: usize, error: &CommandError) {
 
 /// The node has become a replica. Ends the waits that a replica cannot serve and that [`redirect`] will not end. Their
 /// clients get UNBLOCKED and are closed, so that they look for the primary.
+///
+/// During FAILOVER they go on waiting, because the node may become the primary again. Call this again when it has ended.
 pub fn on_demotion(core: &mut Core) {
+    if !core.replication.is_failing_over {
+        dismiss_waiters(core);
+    }
+}
+
+fn dismiss_waiters(core: &mut Core) {
     let can_stay = |waiter: &Waiter| match core.cluster.enabled {
         _ if waiter.wait.keys.is_empty() => false,
         true => !waiter.command.spec().flags.has(Flags::WRITE),

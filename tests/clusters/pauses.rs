@@ -138,6 +138,30 @@ fn a_cluster_failover_to_a_paused_replica_ends_by_itself() {
 }
 
 #[test]
+fn blocked_clients_are_dismissed_only_when_a_failover_has_succeeded() {
+    on_pairs(|primary, replica| {
+        let mut waiter = primary.client();
+        waiter.send(&["BLPOP list 0", "BLPOP list 0"]).unwrap();
+        let hand_over = || {
+            wait_until("the client waits", || primary.info("blocked_clients") == "1");
+            replica.process().pause();
+            primary.must("SET a unconfirmed");
+            primary.must(&format!("FAILOVER TO {} {PORT} TIMEOUT 100 FORCE", replica.host.ip()));
+            wait_until("the primary hands over", || primary.info("role") == "slave");
+            assert_eq!(primary.info("blocked_clients"), "1");
+        };
+        hand_over();
+        primary.must("FAILOVER ABORT");
+        replica.process().resume();
+        assert_eq!(primary.client().ask_all(&["RPUSH list x", "WAIT 1 0"])[1], ":1");
+        assert_eq!(waiter.receive().unwrap(), "['list', 'x']");
+        hand_over();
+        replica.process().resume();
+        assert!(waiter.receive().unwrap().to_string().starts_with("-UNBLOCKED"));
+    });
+}
+
+#[test]
 fn client_unpause_leaves_the_hold_of_a_failover_in_force() {
     on_pairs(|primary, replica| {
         replica.must(PAUSE);

@@ -245,7 +245,7 @@ fn outside_of_a_cluster_waiters_are_redirected_when_the_new_primary_is_ready() {
             old.must(&format!("FAILOVER TO {} {PORT} TIMEOUT 100 FORCE", new.host.ip()));
             wait_until("the node hands over", || old.info("master_failover_state") == "failover-in-progress");
             sleep_ms(500);
-            assert_eq!(old.info("blocked_clients"), (leaving.len() + 1).to_string());
+            assert_eq!(old.info("blocked_clients"), (leaving.len() + dismissed.len() + 1).to_string());
             new.process().resume();
         } else {
             new.must("REPLICAOF NO ONE");

@@ -45,7 +45,10 @@ pub fn go_on(cx: &mut Context<'_>) {
 pub fn call_off(cx: &mut Context<'_>, why: &str) {
     let Some(failover) = cx.books.failover.take() else { return };
     tracing::info!("Aborting failover: {why}");
-    cx.actions.extend((failover.stage == Stage::HandingOver).then_some(Action::Lead));
+    if failover.stage == Stage::HandingOver {
+        // First, so that no core is shown a replica without a failover. It would dismiss its blocked clients.
+        cx.actions.insert(0, Action::Lead);
+    }
     end(cx);
 }
 

@@ -3,6 +3,7 @@
 use super::CoreServer;
 use super::message::Message;
 use crate::base::core_id::CoreId;
+use crate::engine::blocking;
 use crate::engine::core::{Effect, StateUpdate};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::ReplyBuffer;
@@ -91,7 +92,11 @@ impl CoreServer {
             // What this core has recorded in its old role belongs in the log, which may end for this core now.
             replication::feed::flush_journal(self);
         }
+        let was_failing_over = self.core.replication.is_failing_over;
         self.core.apply(update);
+        if was_failing_over && self.core.replication.role.is_replica() {
+            blocking::on_demotion(&mut self.core);
+        }
         self.mesh.advance_state_version();
     }
 

@@ -166,17 +166,17 @@ fn core_ports_stay_known_until_a_peer_says_otherwise() {
     let known = |machine: &Machine| machine.state().node(peer).core_ports.clone();
     let says_all = |core_ports| Extensions { are_known: true, shard: Some(shard), core_ports, ..Extensions::default() };
     machine.state.node_mut(peer).contact.is_kin = true;
-    machine.hear_extensions(now, peer, &says_all(ports.clone()));
+    machine.hear_extensions(peer, &says_all(ports.clone()));
     assert_eq!(known(&machine), ports);
     // It has started again and does not know yet who this node is.
-    machine.hear_extensions(now, peer, &Extensions::default());
+    machine.hear_extensions(peer, &Extensions::default());
     assert_eq!(known(&machine), ports);
-    machine.hear_extensions(now, peer, &says_all(None));
+    machine.hear_extensions(peer, &says_all(None));
     assert_eq!(known(&machine), None);
     // Another kind of server has taken its place.
-    machine.hear_extensions(now, peer, &says_all(ports));
+    machine.hear_extensions(peer, &says_all(ports));
     machine.state.node_mut(peer).contact.is_kin = false;
-    machine.hear_extensions(now, peer, &Extensions::default());
+    machine.hear_extensions(peer, &Extensions::default());
     assert_eq!(known(&machine), None);
 }
 
@@ -289,7 +289,7 @@ fn an_epoch_has_one_vote_whoever_asks() {
         let mut header = rogue.message(&machine).header;
         (header.current_epoch, header.config_epoch, header.is_ordered) = (Epoch(5), Epoch(0), false);
         *header.slots = [Slot::new(slot)].into_iter().collect();
-        machine.consider_vote(now, replica, &header);
+        machine.consider_vote(now, LinkId(0), replica, &header);
         machine.state.node(replica).contact.backed_until_ms > now.ms
     });
     assert_eq!(votes, [true, false]);
@@ -310,10 +310,10 @@ fn client_addresses_are_exchanged_only_with_slotcore_and_valkey() {
     for (is_kin, is_valkey) in [(true, false), (false, false), (false, true)] {
         let contact = &mut machine.state.node_mut(peer).contact;
         (contact.is_kin, contact.is_valkey) = (is_kin, is_valkey);
-        machine.hear_extensions(now, peer, &told);
+        machine.hear_extensions(peer, &told);
         assert_eq!(machine.gossip_for(peer).extensions.announced.ipv4.is_empty(), !is_kin && !is_valkey);
         // The peer has started again, and sends no extensions yet.
-        machine.hear_extensions(now, peer, &Extensions::default());
+        machine.hear_extensions(peer, &Extensions::default());
         assert_eq!(machine.state.node(peer).announced.port == 30_001, is_kin || is_valkey);
     }
 }

@@ -5,7 +5,7 @@ use super::super::{Action, Grant, SetSlot, SetSlotRefusal};
 use super::*;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
-use crate::cluster::node::ClusterNode;
+use crate::cluster::node::{ClusterNode, NodeFlags};
 use crate::cluster::settings::ClusterSettings;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::cluster::state::{ClusterState, SlotOrder};
@@ -397,8 +397,7 @@ fn a_replica_is_in_the_shard_that_its_primary_turns_out_to_be_in() {
     assert_eq!(machine.state.myself().shard, id(101));
     // What it says itself it may have made up.
     for (node, shard) in [(replica, id(50)), (primary, id(60))] {
-        let says = Extensions { are_known: true, shard: Some(id(60)), ..Extensions::default() };
-        machine.hear_extensions(NOW, node, &says);
+        machine.note_shard(node, None, &machine.header(), Some(id(60)));
         assert_eq!(machine.state.node(replica).shard, shard);
     }
 }

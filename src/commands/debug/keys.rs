@@ -111,13 +111,15 @@ struct ObjectFigures {
     idle_seconds: u64,
 }
 
-/// The share of sub-commands about one key: what it is like, from the core that has it.
+/// The share of sub-commands about one key: what it is like, from the core that has it. An expired key that has not been
+/// removed yet is shown, and stays.
 pub fn object_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError> {
     let db = cx.db();
     let now = cx.core.clock.unix();
     let Some(key) = own_key(cx, &args[2]) else {
         return Ok(Part::new(None::<ObjectFigures>));
     };
+    let expires_nothing = std::mem::replace(&mut cx.core.keyspace.expires_nothing, true);
     let figures = cx.core.keyspace.peek_info(db, key).map(|info| ObjectFigures {
         address: address_of(&info.value),
         encoding_name: info.encoding_name,
@@ -125,6 +127,7 @@ pub fn object_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, Comman
         lru: lru_clock(UnixMillis(now.get() - info.idle_seconds.cast_signed() * 1000)),
         idle_seconds: info.idle_seconds,
     });
+    cx.core.keyspace.expires_nothing = expires_nothing;
     Ok(Part::new(figures))
 }
 

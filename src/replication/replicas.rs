@@ -72,11 +72,11 @@ pub enum ReplicaState {
 }
 
 impl ReplicaState {
-    /// The word of INFO.
+    /// The word of INFO. As in Redis and Valkey, it is `wait_bgsave` for as long as the snapshot is being made.
     pub fn name(self) -> &'static str {
         match self {
-            ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile => "wait_bgsave",
-            ReplicaState::Receives | ReplicaState::ReceivesFile => "send_bulk",
+            ReplicaState::WaitsForSnapshot | ReplicaState::WaitsForFile | ReplicaState::Receives => "wait_bgsave",
+            ReplicaState::ReceivesFile => "send_bulk",
             ReplicaState::HasSnapshot | ReplicaState::Online => "online",
         }
     }

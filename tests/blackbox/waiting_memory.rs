@@ -53,8 +53,8 @@ fn stalled_replica(server: &Server, client: &mut Client) -> Link {
     let mut link = Link::to(server);
     link.send(b"REPLCONF listening-port 1 capa eof capa psync2\r\nPSYNC ? -1\r\n");
     // A short one is soon on its way as a whole.
-    let receives = |line: &str| line.starts_with("slave0:") && !line.contains("state=wait_bgsave");
-    let has_begun = || client.must("INFO replication").text().lines().any(receives);
+    let receives = |line: &str| line == "rdb_bgsave_in_progress:1" || line.contains("state=online");
+    let has_begun = || client.must("INFO").text().lines().any(receives);
     assert!(holds_within(SOON, has_begun));
     link
 }

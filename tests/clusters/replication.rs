@@ -324,6 +324,7 @@ fn replicas_share_a_snapshot_that_is_given_up_when_the_last_has_gone() {
             primary.must(&format!("CONFIG SET repl-diskless-sync {diskless}"));
             follow(&first, primary.host);
             wait_until("the snapshot begins", || is_syncing(&first));
+            assert!(primary.info("slave0").contains("state=wait_bgsave"));
             first.must("REPLICAOF NO ONE");
             wait_until("the snapshot ends", || primary.info("rdb_bgsave_in_progress") == "0");
             assert!(primary.host.run(|| std::fs::metadata("/data/dump.rdb").is_err()));
@@ -462,6 +463,7 @@ fn keys_that_a_reload_leaves_out_are_gone_everywhere() {
         settle(primary, replica);
         primary.client().check(&[("DEBUG SET-ACTIVE-EXPIRE 0", "+OK"), ("SET n 100 PX 20", "+OK"), ("WAIT 1 0", ":1")]);
         wait_until("the key expires", || replica.ask("EXISTS n") == ":0");
+        [primary, replica].iter().for_each(|node| _ = node.must("DEBUG OBJECT n"));
         primary.client().check(&[("DEBUG RELOAD", "+OK"), ("INCR n", ":1")]);
         settle(primary, replica);
         assert_eq!(replica.ask("GET n"), "'1'");

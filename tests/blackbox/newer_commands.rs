@@ -265,12 +265,24 @@ fn clusterscan_finds_each_key_of_each_node_once() {
         client,
         &[
             ("CLUSTERSCAN 0-{b}-x", "-ERR Invalid cursor"),
+            ("CLUSTERSCAN 0-{b}-007 SLOT 3300 TYPE list COUNT 1000", "['0', []]"),
             ("CLUSTERSCAN 0-{b}-0 SLOT 1", "-ERR Cursor slot mismatch with SLOT argument"),
             ("CLUSTERSCAN 0-{b}-0 TYPE x", "-ERR unknown type name 'x'"),
             ("CLUSTERSCAN 0-{b}-0 MATCH {a}*", "['0-{a}-0', []]"),
             ("CLUSTERSCAN 0-{b}-0 MATCH {a}* SLOT 3300", "['0', []]"),
         ],
     );
+}
+
+#[test]
+fn clusterscan_continues_at_the_next_slot_that_has_keys() {
+    let server = Server::slotcore(&["--cluster-enabled", "yes", "--cores", "1"]);
+    let client = &mut server.connect();
+    own_all_slots(client);
+    client.must("SET b 1");
+    client.must("SET a 1");
+    let cursor = client.must("CLUSTERSCAN 0-{b}-0 COUNT 1").items()[0].text();
+    check(client, &[(&format!("CLUSTERSCAN {cursor} COUNT 1"), "['0', ['a']]")]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod directives;
 mod migration_tasks;
 mod observing;
 mod peers;
+mod restart;
 
 use std::collections::BTreeSet;
 use std::fs;

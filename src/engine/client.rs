@@ -509,6 +509,8 @@ impl Client {
             (self.no_evict, 'e'),
             (self.no_touch, 'T'),
             (self.is_import_source, 'I'),
+            (matches!(self.migration.as_deref(), Some(MigrationEnd::Import { .. })), 'i'),
+            (matches!(self.migration.as_deref(), Some(MigrationEnd::Export { .. })), 'E'),
         ] {
             if set {
                 text.push(letter);

@@ -153,6 +153,8 @@ fn keys_part(cx: &mut Context<'_>, args: &Args<'_>) -> Result<Part, CommandError
     };
     let (keyspace, db) = (&cx.core.keyspace, cx.caller.db as usize);
     match slot_of_pattern(pattern) {
+        // The keys of a slot that is being imported are not this node's yet.
+        Some(slot) if cx.core.migration.hidden.as_ref().is_some_and(|hidden| hidden.contains(slot)) => {}
         Some(slot) => keyspace.for_each_in_slot(db, slot, usize::MAX, &mut |key, _| visit(slot, key)),
         None => keyspace.for_each(db, &mut |slot, key, _| visit(slot, key)),
     }

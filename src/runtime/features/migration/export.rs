@@ -29,8 +29,8 @@ const SLICE_NS: u64 = 100_000;
 /// Beyond the windows of the walks, so many bytes of writes may wait for a target before further ones are held.
 const TOLERATED_BYTES: u64 = 4 << 20;
 /// Why a job fails whose target lets too much wait.
-const TOO_SLOW: &str =
-    "The target reads too slowly: more waits for it than client-output-buffer-limit allows for a replica";
+const TOO_SLOW: &str = "Connection lost to target. It reads too slowly: more waits for it than \
+    client-output-buffer-limit allows for a replica";
 
 /// One core's state.
 #[derive(Default)]

@@ -7,6 +7,7 @@ use crate::base::client_ref::ClientRef;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
 use crate::cluster::machine::ClaimRefusal;
+use crate::cluster::membership::Membership;
 use crate::cluster::migration::{End, Event, State, facts};
 use crate::commands::cluster::migration as words;
 use crate::engine::client::{MigrationEnd, ReplyMode};
@@ -45,6 +46,10 @@ pub(super) fn claim(host: &mut impl Host, job: HexId) {
     if is_handing_over(host) {
         // The replica that takes over has been told where this node's data end.
         return step(host, job, Event::Claimed(Err("A failover of the target is under way".to_owned())));
+    }
+    if ownership::cluster(host).is_some_and(Membership::is_closed) {
+        // RESET or FLUSHSLOTS has found no keys, because these were hidden. It would give the slots up with their keys.
+        return step(host, job, Event::Claimed(Err("The target is giving up its slots".to_owned())));
     }
     let claimed = match bus::order(host, |machine, now| machine.claim_slots(now, &slots, &source)) {
         Ok(Ok(())) => Ok(()),

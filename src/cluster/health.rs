@@ -20,6 +20,26 @@ pub enum Health {
     Fail,
 }
 
+/// Why the cluster is down for this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// This primary has restarted, and a replica may have newer data.
+    LostData,
+    Minority,
+    UncoveredSlot,
+}
+
+impl Outage {
+    /// For the log.
+    pub fn explanation(self) -> &'static str {
+        match self {
+            Outage::LostData => "This master has restarted, and a replica may have newer data",
+            Outage::Minority => "This node is in a minority partition: it has not heard a majority of the masters",
+            Outage::UncoveredSlot => "At least one hash slot is not served by any available node",
+        }
+    }
+}
+
 /// A primary comes back to its cluster.
 #[derive(Clone, Copy, Debug)]
 enum Return {
@@ -32,6 +52,8 @@ enum Return {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outlook {
     health: Health,
+    /// `None` also while `health` is `Fail` only because this node waits after its start or after a partition.
+    outage: Option<Outage>,
     /// Primaries that serve at least one slot, as of the last evaluation.
     size: usize,
     /// Whether this process has served slots before, in a cluster with others.
@@ -61,6 +83,11 @@ impl ClusterState {
         self.outlook.health
     }
 
+    /// What the last evaluation has found wrong.
+    pub fn outage(&self) -> Option<Outage> {
+        self.outlook.outage
+    }
+
     pub fn size(&self) -> usize {
         self.outlook.size
     }
@@ -68,7 +95,8 @@ impl ClusterState {
     /// Judges the cluster at `now_ms` (monotonic milliseconds). True when `health` has changed.
     pub fn evaluate(&mut self, now_ms: u64) -> bool {
         let careful = self.myself().is_primary() && self.outlook.health == Health::Fail;
-        let health = self.judge(now_ms);
+        self.outlook.outage = self.judge(now_ms);
+        let health = if self.outlook.outage.is_some() { Health::Fail } else { Health::Ok };
         if health == self.outlook.health {
             return false;
         }
@@ -135,12 +163,12 @@ impl ClusterState {
         self.nodes.iter().filter(|node| node.is_primary() && node.slots_count > 0).nth(1).is_some()
     }
 
-    /// The health that the nodes and slots add up to; counts the primaries and notes a minority.
-    fn judge(&mut self, now_ms: u64) -> Health {
-        let mut health = if self.outlook.has_lost_data { Health::Fail } else { Health::Ok };
+    /// The gravest reason for which the cluster is down; counts the primaries and notes a minority.
+    fn judge(&mut self, now_ms: u64) -> Option<Outage> {
+        let mut outage = None;
         let covered: usize = self.nodes.iter().filter(|node| !node.has_failed()).map(ClusterNode::slots_count).sum();
         if self.settings.require_full_coverage && covered < SLOTS_COUNT {
-            health = Health::Fail;
+            outage = Some(Outage::UncoveredSlot);
         }
         let (mut size, mut reachable) = (0, 0);
         for node in self.nodes.iter().filter(|node| node.is_primary() && node.slots_count > 0) {
@@ -151,14 +179,14 @@ impl ClusterState {
         }
         self.outlook.size = size;
         if reachable < size / 2 + 1 {
-            health = Health::Fail;
+            outage = Some(if size == 0 { Outage::UncoveredSlot } else { Outage::Minority });
             if self.leads_data() && !self.has_just_returned(now_ms) {
                 self.outlook.cut_off_ms = Some(now_ms);
             }
         } else {
             self.outlook.doubted_ms = None;
         }
-        health
+        if self.outlook.has_lost_data { Some(Outage::LostData) } else { outage }
     }
 }
 

@@ -15,7 +15,7 @@ use super::machine::{Action, DataFacts, Machine, Now};
 use super::nodes_conf;
 use super::replies::{Replies, Shown};
 use super::settings::ClusterSettings;
-use super::state::{ClusterState, Health};
+use super::state::{ClusterState, Health, Outage};
 use super::view::ClusterView;
 use crate::base::clock::Clock;
 use crate::base::hex::HexId;
@@ -44,6 +44,7 @@ pub struct Membership {
     /// What was logged last of the file: it could not be written.
     has_failed: bool,
     reported: Option<Health>,
+    reported_outage: Option<Outage>,
     /// Counts the changes of what is published.
     generation: u64,
     /// It is being decided whether this node gives up its slots.
@@ -120,6 +121,7 @@ impl Membership {
             noted_ms: None,
             has_failed: false,
             reported: None,
+            reported_outage: None,
             generation: 0,
             is_closed: false,
             replies: Replies::default(),
@@ -134,6 +136,11 @@ impl Membership {
 
     pub fn machine(&self) -> &Machine {
         &self.machine
+    }
+
+    /// CONFIG RESETSTAT.
+    pub fn reset_stats(&mut self) {
+        self.machine.reset_stats();
     }
 
     /// Counts the changes of what cores route by.
@@ -169,6 +176,11 @@ impl Membership {
     pub fn close(&mut self, is_closed: bool) -> ClusterView {
         self.is_closed = is_closed;
         self.publish()
+    }
+
+    /// Whether it is being decided if this node gives up its slots (see [`Membership::close`]).
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
     }
 
     /// Says where this node's cores are reached; what follows comes with the next step.
@@ -337,6 +349,11 @@ impl Membership {
             }
             self.reported = Some(health);
         }
+        let outage = self.state().outage();
+        if let Some(outage) = outage.filter(|_| outage != self.reported_outage) {
+            tracing::warn!("Cluster is currently down: {}.", outage.explanation());
+        }
+        self.reported_outage = outage;
         let view = self.machine.is_unpublished().then(|| self.publish());
         Step { actions: self.machine.take_actions(), view }
     }

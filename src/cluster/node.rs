@@ -311,6 +311,16 @@ impl ClusterNode {
         !self.flags.has(NodeFlags::NO_ADDRESS)
     }
 
+    /// What the log shows beside the id: the node's `cluster-announce-human-nodename`, or else its address.
+    pub fn log_name(&self) -> String {
+        let (ip, port) = (&self.address.ip, self.address.port_for_client(false));
+        match () {
+            () if !self.human_name.is_empty() => self.human_name.clone(),
+            () if ip.contains(':') => format!("[{ip}]:{port}"),
+            () => format!("{ip}:{port}"),
+        }
+    }
+
     pub fn slots_count(&self) -> usize {
         self.slots_count
     }

@@ -26,6 +26,8 @@ pub struct ClusterSettings {
     pub node_timeout_ms: u64,
     /// cluster-ping-interval; 0 for half the node timeout.
     pub ping_interval_ms: u64,
+    /// cluster-message-gossip-perc: 1 to 100.
+    pub gossip_percent: usize,
     /// A manual failover is over after so long, done or not.
     pub manual_failover_ms: u64,
     /// `appendonly`.
@@ -66,6 +68,7 @@ impl ClusterSettings {
             require_full_coverage: config.cluster_require_full_coverage,
             node_timeout_ms: config.cluster_node_timeout.min(NODE_TIMEOUT_MAX_MS),
             ping_interval_ms: config.cluster_ping_interval,
+            gossip_percent: config.cluster_message_gossip_perc as usize,
             manual_failover_ms: u64::from(config.cluster_manual_failover_timeout),
             has_files: config.appendonly,
             ban_ms: config.cluster_blacklist_ttl.min(BAN_MAX_S) * 1000,

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-pub use super::health::Health;
 use super::health::Outlook;
+pub use super::health::{Health, Outage};
 use super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::settings::ClusterSettings;
 use super::unclaimed::Unclaimed;

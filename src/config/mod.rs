@@ -185,6 +185,15 @@ pub const DIFFERENCES: &[(&str, &str)] = &[
     ("rdma-bind", "of Valkey 9.1"),
     ("rdma-rx-size", "of Valkey 9.1"),
     ("rdma-completion-vector", "of Valkey 9.1"),
+    ("cluster-message-gossip-perc", "of Valkey 9.1, where it is hidden too"),
+    ("io-threads-always-active", "of Valkey 9.1, where it is hidden too"),
+    ("min-io-threads-avoid-copy-reply", "of Valkey 9.1, where it is hidden too"),
+    ("min-string-size-avoid-copy-reply", "of Valkey 9.1, where it is hidden too"),
+    ("min-string-size-avoid-copy-reply-threaded", "of Valkey 9.1, where it is hidden too"),
+    ("enable-debug-assert", "of Valkey 9.1, where it is hidden too"),
+    ("debug-context", "of Valkey 9.1, where it is hidden too"),
+    ("lua-enable-insecure-api", "of Valkey 9.1, where it is hidden too"),
+    ("lua-enable-deprecated-api", "of Valkey 9.1, where it is hidden too"),
     ("aof-load-corrupt-tail-max-size", "of Redis 8.8"),
     ("array-slice-size", "of Redis 8.8"),
     ("array-sparse-kmax", "of Redis 8.8"),
@@ -364,7 +373,8 @@ mod tests {
     fn hidden_directives_are_found_by_their_exact_name_alone() {
         assert_eq!(names(&["watchdog-period"]), ["watchdog-period"]);
         assert!(!names(&["*"]).contains(&"watchdog-period".to_owned()));
-        assert_eq!(names(&["*"]).len(), 195 + DIFFERENCES.len());
+        let is_shown = |name: &str| lookup(name.as_bytes()).is_some_and(|(row, _)| !row.flags.has(Flags::HIDDEN));
+        assert_eq!(names(&["*"]).len(), 195 + DIFFERENCES.iter().filter(|(name, _)| is_shown(name)).count());
         assert_eq!(names(&["cores", "server-cpulist"]), ["server-cpulist", "cores"]);
     }
 

@@ -32,6 +32,7 @@ const ARRAYS: Applies = Never("there are no arrays and no vector sets");
 const RDMA: Applies = Never("there is no RDMA");
 const MPTCP: Applies = Never("connections use plain TCP, to which the other end falls back");
 const LOOKAHEAD: Applies = Never("a core always reads up to 16 requests ahead");
+const SHARED_REPLIES: Applies = Never("the size from which a reply shares a value is fixed");
 const ONE_CHANNEL: Applies =
     Never("a full synchronisation uses one connection, and the primary keeps the stream meanwhile");
 const CHILD: Applies = Never("threads beside the cores use all CPUs of the process");
@@ -182,6 +183,13 @@ directives! {
     dynamic_hz: bool = true; "dynamic-hz", YesNo, [], Never("hz does not follow the number of clients");
     io_threads: u32 = 1; "io-threads", integer(1, 256), [DEBUG, IMMUTABLE], Never("cores is the number of threads");
     io_threads_do_reads: bool = false; "io-threads-do-reads", YesNo, [DEBUG, IMMUTABLE], Never("cores is the number of threads");
+    io_threads_always_active: bool = false; "io-threads-always-active", YesNo, [HIDDEN], Never("cores is the number of threads");
+    min_io_threads_avoid_copy_reply: u32 = 7; "min-io-threads-avoid-copy-reply", integer(0, INT), [HIDDEN], SHARED_REPLIES;
+    min_string_size_avoid_copy_reply: u32 = 16384; "min-string-size-avoid-copy-reply", integer(0, INT), [HIDDEN], SHARED_REPLIES;
+    min_string_size_avoid_copy_reply_threaded: u32 = 65536; "min-string-size-avoid-copy-reply-threaded", integer(0, INT), [HIDDEN], SHARED_REPLIES;
+    enable_debug_assert: bool = false; "enable-debug-assert", YesNo, [HIDDEN], Never("no assertion can be switched on or off");
+    debug_context: String = String::new(); "debug-context", text_or_empty(), [HIDDEN], Never("it is only a note for whoever reads the settings");
+    lua_enable_insecure_api: bool = false; "lua-enable-insecure-api" | "lua-enable-deprecated-api", YesNo, [HIDDEN], Never("scripts always have getfenv, setfenv and newproxy, in forms that cannot leave the sandbox");
     /// CPUs as in `0-3,8`; empty pins nothing.
     server_cpulist: String = String::new(); "server_cpulist" | "server-cpulist", text_or_unset(), [IMMUTABLE], Now;
     bio_cpulist: String = String::new(); "bio_cpulist" | "bio-cpulist", text_or_unset(), [IMMUTABLE], CHILD;
@@ -352,6 +360,8 @@ directives! {
     cluster_node_timeout: u64 = 15000; "cluster-node-timeout", integer(0, LONG), [], Now;
     /// Milliseconds.
     cluster_ping_interval: u64 = 0; "cluster-ping-interval", integer(0, LONG), [HIDDEN], Now;
+    /// The share of the known nodes that a ping names, in percent.
+    cluster_message_gossip_perc: u32 = 10; "cluster-message-gossip-perc", integer(1, 100), [HIDDEN], Now;
     cluster_migration_barrier: u32 = 1; "cluster-migration-barrier", integer(0, INT), [], Now;
     cluster_allow_replica_migration: bool = true; "cluster-allow-replica-migration", YesNo, [], Now;
     cluster_replica_validity_factor: u32 = 10; "cluster-replica-validity-factor" | "cluster-slave-validity-factor", integer(0, INT), [], Now;

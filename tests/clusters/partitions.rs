@@ -30,6 +30,50 @@ fn heal(cluster: &Cluster) {
 }
 
 #[test]
+fn the_log_says_why_the_cluster_is_down_and_where_the_failing_node_is() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "");
+        let [first, second, third] = cluster.first();
+        let named = format!("node {} ({}) as failing", third.id(), third.address());
+        third.kill();
+        first.wait_for_log("Cluster is currently down: At least one hash slot is not served");
+        wait_until("the failure is logged", || {
+            [&first, &second].iter().any(|node| node.process().output().contains(&named))
+        });
+        second.kill();
+        first.wait_for_log("Cluster is currently down: This node is in a minority partition");
+    });
+}
+
+#[test]
+fn pings_grow_with_the_share_of_nodes_that_they_tell_of() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(8, &[], "");
+        let node = cluster.node(0);
+        let bytes_per_packet = |percent: u32| {
+            node.must(&format!("CONFIG SET cluster-message-gossip-perc {percent}"));
+            node.must("CONFIG RESETSTAT");
+            sleep_ms(1000);
+            let sent = |name| node.field("CLUSTER INFO", name).unwrap().parse::<u64>().unwrap();
+            sent("cluster_stats_bytes_sent") / sent("cluster_stats_messages_sent")
+        };
+        // Three nodes, then up to six, with 104 bytes each.
+        assert!(bytes_per_packet(10) + 200 < bytes_per_packet(100));
+    });
+}
+
+#[test]
+fn resetstat_resets_the_counters_of_the_bus() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "");
+        let replies = cluster.node(0).client().ask_all(&["MULTI", "CONFIG RESETSTAT", "CLUSTER INFO", "EXEC"]);
+        let info = replies[3].items()[1].text();
+        let counters: Vec<&str> = info.lines().filter(|line| line.starts_with("cluster_stats_")).collect();
+        assert!(counters.len() >= 4 && counters.iter().all(|line| line.ends_with(":0")), "{info}");
+    });
+}
+
+#[test]
 fn a_primary_on_its_own_is_replaced_by_its_replica() {
     on_six_nodes(|cluster, primary, replica| {
         primary.client().check(&[("SET {b}kept before", "+OK"), ("WAIT 1 0", ":1")]);

@@ -120,9 +120,22 @@ fn a_meeting_is_completed_whichever_half_has_failed() {
         let mut world = cluster(seed, 0, 1);
         drop_packets(&mut world, deaf, PacketFilter::Kind(Kind::Pong as u16));
         world.order(asker, Order::Meet { target: asked });
-        world.run(TIMEOUT_MS * 3 / 2);
-        assert!(!all_know_all(&world));
+        world.run(TIMEOUT_MS / 2);
+        assert!(world.state(deaf).nodes().iter().any(|node| node.is_in_handshake()));
+        world.run(TIMEOUT_MS);
         drop_packets(&mut world, deaf, PacketFilter::None);
+        wait(&mut world, "all are members", all_know_all);
+    }
+}
+
+#[test]
+fn a_new_node_joins_although_both_halves_of_its_meeting_have_failed() {
+    for seed in SEEDS {
+        let mut world = cluster(seed, 1, 1);
+        drop_packets(&mut world, 3, PacketFilter::All);
+        world.order(3, Order::Meet { target: 6 });
+        world.run(TIMEOUT_MS / 2);
+        world.kill(3);
         wait(&mut world, "all are members", all_know_all);
     }
 }

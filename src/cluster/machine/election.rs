@@ -270,8 +270,9 @@ impl Machine {
         let (delay_ms, rank) = if is_ordered { (0, 0) } else { self.turn(now) };
         (self.election.begins_ms, self.election.rank) = (Some(now.ms + delay_ms), rank);
         tracing::info!(
-            "Start of election delayed for {delay_ms} milliseconds (rank #{rank}, offset {}).",
-            self.standing().offset
+            "Start of election delayed for {delay_ms} milliseconds (rank #{rank}, offset {}).{}",
+            self.standing().offset,
+            if rank == 0 && !is_ordered { " This is the best ranked replica." } else { "" }
         );
         if !is_first {
             // What they were told before may have been lost.
@@ -359,7 +360,7 @@ impl Machine {
         }
         if let Err(reason) = self.may_vote(now, sender, header) {
             let node = self.state.node(sender);
-            tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.human_name);
+            tracing::warn!("Failover auth denied to {} ({}): {reason}", node.id, node.log_name());
             // If its claims are out of date, its next request has the right ones.
             return self.correct(link, sender, header);
         }
@@ -368,7 +369,7 @@ impl Machine {
         self.back(now, sender, header.is_ordered);
         let node = self.state.node(sender);
         let epoch = self.state.current_epoch;
-        tracing::info!("Failover auth granted to {} ({}) for epoch {epoch}", node.id, node.human_name);
+        tracing::info!("Failover auth granted to {} ({}) for epoch {epoch}", node.id, node.log_name());
         self.send_to(sender, Body::Vote);
     }
 

@@ -46,7 +46,7 @@ impl Machine {
 
     fn log_report(&self, index: NodeIndex, sender: NodeIndex, what: &str) {
         let (by, node) = (self.state.node(sender), self.state.node(index));
-        tracing::debug!("Node {} ({}) reported node {} ({}) {what}.", by.id, by.human_name, node.id, node.human_name);
+        tracing::debug!("Node {} ({}) reported node {} ({}) {what}.", by.id, by.log_name(), node.id, node.log_name());
     }
 
     /// How many nodes have said lately that this one does not answer.
@@ -89,7 +89,7 @@ impl Machine {
             return;
         }
         let id = node.id;
-        tracing::info!("Marking node {id} ({}) as failing (quorum reached).", node.human_name);
+        tracing::info!("Marking node {id} ({}) as failing (quorum reached).", node.log_name());
         self.set_failed(now, index);
         let message = Message { header: self.header(), body: Body::Fail(id) };
         self.broadcast(&message, |_, _| true);
@@ -123,9 +123,9 @@ impl Machine {
         tracing::info!(
             "FAIL message received from {} ({}) about {} ({})",
             by.id,
-            by.human_name,
+            by.log_name(),
             node.id,
-            node.human_name
+            node.log_name()
         );
         self.set_failed(now, failing);
     }
@@ -164,7 +164,7 @@ impl Machine {
             (false, true) => "replica is reachable again",
             (false, false) => "master without slots is reachable again",
         };
-        tracing::info!("Clear FAIL state for node {} ({}): {why}.", node.id, node.human_name);
+        tracing::info!("Clear FAIL state for node {} ({}): {why}.", node.id, node.log_name());
         node.flags = node.flags.without(NodeFlags::FAIL);
         self.changed();
     }

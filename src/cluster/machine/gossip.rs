@@ -6,9 +6,8 @@ use super::super::node::{Acquaintance, ClusterNode, Contact, NodeAddress, NodeFl
 use super::{Ban, Machine, Now};
 use crate::base::hex::HexId;
 
-/// A ping names a tenth of the nodes, so many at least: a node that one finds silent is named often enough for a majority to have
-/// heard of it within the time that such reports count.
-const NAMED_SHARE: usize = 10;
+/// A ping names `cluster-message-gossip-perc` of the nodes, and so many at least. With the default, a tenth, each node is named
+/// often enough for a majority to hear of it within the time that failure reports count.
 const NAMED_MIN: usize = 3;
 /// Draws per node that is to be named: most are, however many are not fit to be.
 const DRAWS_PER_NAME: usize = 3;
@@ -45,7 +44,7 @@ impl Machine {
         self.pings += 1;
         let count = self.state.nodes().len();
         let others = count.saturating_sub(2);
-        let wanted = (count / NAMED_SHARE).max(NAMED_MIN).min(others);
+        let wanted = (count * self.state.settings.gossip_percent / 100).max(NAMED_MIN).min(others);
         let mut named = Vec::with_capacity(wanted);
         for _ in 0..wanted * DRAWS_PER_NAME {
             if named.len() == wanted {
@@ -116,14 +115,19 @@ impl Machine {
         }
     }
 
-    /// Takes note of what a ping tells of other nodes. `sender` is `None` for a node that introduces itself: it may tell of nodes
-    /// that are known, but not bring new ones.
+    /// Takes note of what a ping tells of other nodes. `sender` is `None` for a node that introduces itself: it brings new
+    /// ones only to a node that is alone (`meetings`).
     pub(super) fn hear_gossip(&mut self, now: Now, sender: Option<NodeIndex>, nodes: &[GossipNode]) {
+        let is_invitation = sender.is_none() && self.is_alone();
         for told in nodes {
             match self.state.find(&told.id) {
                 Some(index) => self.hear_of_known(now, sender, index, told),
-                None => self.hear_of_new(now, sender, told),
+                None if sender.is_some() || is_invitation => self.hear_of_new(now, told),
+                None => {}
             }
+        }
+        if is_invitation {
+            self.choose_fallback(now);
         }
     }
 
@@ -163,9 +167,9 @@ impl Machine {
     }
 
     /// A node that a member tells of is a member, unless this node was told to forget it.
-    fn hear_of_new(&mut self, now: Now, sender: Option<NodeIndex>, told: &GossipNode) {
+    fn hear_of_new(&mut self, now: Now, told: &GossipNode) {
         let is_usable = !told.flags.has_any(NodeFlags::NO_ADDRESS.and(NodeFlags::HANDSHAKE)) && !told.ip.is_empty();
-        if sender.is_none() || !is_usable || self.banned.contains_key(&told.id) {
+        if !is_usable || self.banned.contains_key(&told.id) {
             return;
         }
         let role = NodeFlags(told.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
@@ -225,6 +229,8 @@ impl Machine {
             let Some(index) = self.state.find(id) else { continue };
             let until_ms = now.ms + seconds.saturating_mul(1000).min(ban_ms.max(BAN_DEFAULT_MS));
             let is_needed = index == NodeIndex::MYSELF || self.state.myself().primary == Some(index);
+            // It may serve slots of this node already. Without it, this node would take them back, with older data.
+            let is_needed = is_needed || self.awaits_claim_of(index);
             // This node has let it in since, and the sender has not heard of that.
             let let_in_ms = self.state.node(index).contact.let_in_ms;
             let is_lifted = let_in_ms.is_some_and(|let_in_ms| until_ms <= let_in_ms + ban_ms + BAN_ROUNDING_MS);

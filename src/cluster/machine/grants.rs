@@ -60,6 +60,13 @@ impl Machine {
         !self.grants.is_empty() || !self.state.uncertain.is_empty()
     }
 
+    /// Whether a node that answers has been granted slots, so that it must not be forgotten yet. To forget one that has
+    /// died is a way to end the migration.
+    pub(super) fn awaits_claim_of(&self, index: NodeIndex) -> bool {
+        let node = self.state.node(index);
+        !node.is_unreachable() && self.grants.iter().any(|grant| grant.target == node.id)
+    }
+
     pub(super) fn is_granted(&self, slot: Slot) -> bool {
         self.grants.iter().any(|grant| grant.slots.contains(slot))
     }

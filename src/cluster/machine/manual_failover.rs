@@ -108,7 +108,7 @@ impl Machine {
         if self.state.myself().is_replica() || node.primary != Some(NodeIndex::MYSELF) {
             return;
         }
-        let (replica, name) = (node.id, node.human_name.clone());
+        let (replica, name) = (node.id, node.log_name());
         // It asks again until it is told where this node stands still.
         let refuse =
             |why| tracing::debug!("Manual failover requested by replica {replica} ({name}) while {why}: not now.");

@@ -8,6 +8,9 @@
 //! Each half has its own time limit, so one of them can fail. The node whose half has succeeded then repeats the MEET
 //! until the other node shows that it knows it. After that it never does so again: a member that no longer knows this
 //! node has been told to forget it, or has been reset.
+//!
+//! Both halves fail if the node that has sent MEET dies, or hears nothing. So a node that is alone also takes the members
+//! that the MEET names, and meets one of them instead, unless a handshake succeeds.
 
 use std::net::IpAddr;
 
@@ -53,6 +56,28 @@ impl Machine {
         }
     }
 
+    /// Whether this node knows no other member.
+    pub(super) fn is_alone(&self) -> bool {
+        self.state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
+    }
+
+    /// Picks the member that this node meets if the handshake with the sender of a MEET fails.
+    pub(super) fn choose_fallback(&mut self, now: Now) {
+        if let Some(index) = self.state.indexes().skip(1).find(|index| !self.state.node(*index).is_in_handshake()) {
+            self.state.node_mut(index).contact.acquaintance = Acquaintance::Met { since_ms: now.ms };
+        }
+    }
+
+    /// A handshake has succeeded, and that node introduces this one to the others, unless they are told to forget it.
+    fn drop_fallback(&mut self) {
+        for index in self.state.indexes().skip(1) {
+            let contact = &mut self.state.node_mut(index).contact;
+            if matches!(contact.acquaintance, Acquaintance::Met { .. }) && contact.let_in_ms.is_none() {
+                contact.acquaintance = Acquaintance::Heard;
+            }
+        }
+    }
+
     fn begin_handshake(&mut self, now: Now, address: NodeAddress, flags: NodeFlags) -> Result<(), MeetRefusal> {
         if self.state.nodes().iter().any(|node| node.is_in_handshake() && node.address == address) {
             return Ok(());
@@ -70,6 +95,7 @@ impl Machine {
     pub(super) fn complete_handshake(&mut self, now: Now, index: NodeIndex, header: &Header) {
         // A node that forgot this in a loss of power would take the cluster's pings for a stranger's, and never return.
         self.keep_copy();
+        self.drop_fallback();
         self.state.rename(index, header.sender);
         let node = self.state.node_mut(index);
         let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
@@ -119,7 +145,7 @@ impl Machine {
         tracing::info!(
             "Sending MEET packet to node {} ({}) because there is no inbound link for it",
             node.id,
-            node.human_name
+            node.log_name()
         );
         node.flags = node.flags.and(NodeFlags::MEET);
         // Some servers accept MEET only as the first packet of a link.

@@ -8,7 +8,7 @@ use super::super::node::{Epoch, NodeIndex};
 use super::super::settings::ClusterSettings;
 use super::super::state::{EpochRefusal, Reset, SlotOrder};
 use super::manual_failover::FailoverKind;
-use super::{Action, Ban, LinkId, Machine, Now};
+use super::{Action, Ban, BusStats, LinkId, Machine, Now};
 use crate::base::hex::HexId;
 use crate::base::slot::{Slot, SlotSet};
 
@@ -18,6 +18,8 @@ pub enum ForgetRefusal {
     Unknown,
     Myself,
     MyPrimary,
+    /// It may be about to claim slots that this node has granted to it.
+    GrantedTarget,
 }
 
 /// Why CLUSTER REPLICATE is refused.
@@ -69,6 +71,11 @@ impl Machine {
         self.keep_copy();
     }
 
+    /// CONFIG RESETSTAT: the counters of CLUSTER INFO begin at 0 again.
+    pub fn reset_stats(&mut self) {
+        self.stats = BusStats::default();
+    }
+
     /// Takes over changed settings.
     pub fn follow_settings(&mut self, settings: &ClusterSettings) {
         self.has_news |= self.state.settings.announced != settings.announced;
@@ -99,6 +106,9 @@ impl Machine {
         }
         if self.state.myself().primary == Some(index) {
             return Err(ForgetRefusal::MyPrimary);
+        }
+        if self.awaits_claim_of(index) {
+            return Err(ForgetRefusal::GrantedTarget);
         }
         let until_ms = now.ms + self.state.settings.ban_ms;
         self.banned.insert(*id, Ban { until_ms, told_up_to: Some(LinkId(self.last_link)) });

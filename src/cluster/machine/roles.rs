@@ -96,7 +96,7 @@ impl Machine {
         tracing::info!(
             "I'm a sub-replica! Reconfiguring myself as a replica of grandmaster {} ({})",
             node.id,
-            node.human_name
+            node.log_name()
         );
         self.become_replica_of(now, top);
     }

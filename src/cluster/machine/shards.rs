@@ -94,8 +94,12 @@ impl Machine {
         if self.is_one_shard(NodeIndex::MYSELF, owner) || may_leave {
             self.follow_new_primary(now, owner);
         } else if self.state.myself().is_primary() {
-            let ClusterNode { id, human_name, .. } = self.state.node(owner);
-            tracing::info!("My last slot was migrated to node {id} ({human_name}). I am now an empty primary.");
+            let node = self.state.node(owner);
+            tracing::info!(
+                "My last slot was migrated to node {} ({}). I am now an empty primary.",
+                node.id,
+                node.log_name()
+            );
         }
     }
 
@@ -125,8 +129,12 @@ impl Machine {
     }
 
     fn follow_new_primary(&mut self, now: Now, primary: NodeIndex) {
-        let ClusterNode { id, human_name, .. } = self.state.node(primary);
-        tracing::info!("Configuration change detected. Reconfiguring myself as a replica of {id} ({human_name})");
+        let node = self.state.node(primary);
+        tracing::info!(
+            "Configuration change detected. Reconfiguring myself as a replica of {} ({})",
+            node.id,
+            node.log_name()
+        );
         self.become_replica_of(now, primary);
     }
 

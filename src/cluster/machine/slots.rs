@@ -128,7 +128,7 @@ impl Machine {
             tracing::info!(
                 "Node {} ({}) claims slots that have just come here from its shard: they stay",
                 node.id,
-                node.human_name
+                node.log_name()
             );
             self.claim_beyond(epoch);
         }
@@ -226,7 +226,7 @@ impl Machine {
         if !collides || other.id <= myself.id || self.state.may_be_replaced(now.ms) {
             return;
         }
-        tracing::debug!("configEpoch collision with node {} ({})", other.id, other.human_name);
+        tracing::debug!("configEpoch collision with node {} ({})", other.id, other.log_name());
         self.take_epoch(self.state.current_epoch.next());
     }
 

@@ -7,13 +7,12 @@
 //! |---|---|---|
 //! | SETSLOT MIGRATING, IMPORTING | Send writes to a node that the job knows nothing of | On both ends, for any slot |
 //! | SETSLOT NODE, STABLE; ADDSLOTS, DELSLOTS, FLUSHSLOTS | End the source's hold, or make the target serve half of the keys | On both ends, for the job's slots |
-//! | FORGET of the target | Make the source take back slots that the target serves already | On a source that has granted them |
+//! | FORGET of the target | Make the source take back slots that the target serves already | On a source that has granted them (`machine::grants`) |
 //!
 //! No job begins on a node that has an open slot, so a node moves slots in one way at a time, as in Valkey. RESET and
 //! REPLICATE need no rule: they are refused where there are keys to lose, and otherwise end the job (`review`).
 
-use super::{End, Job, Jobs, State};
-use crate::base::hex::HexId;
+use super::{Job, Jobs};
 use crate::base::slot::SlotSet;
 
 impl Jobs {
@@ -25,10 +24,5 @@ impl Jobs {
     /// A job that must end before any slot of this node is opened for a key-by-key move.
     pub fn excluding_key_moves(&self) -> Option<&Job> {
         self.under_way().find(|job| !job.is_only_known())
-    }
-
-    /// A job that has granted its slots to `target`, and does not know yet whether that node has taken them.
-    pub fn granted_to(&self, target: &HexId) -> Option<&Job> {
-        self.open(End::Export).find(|job| job.state == State::FailoverGranted && job.target.as_ref() == Some(target))
     }
 }

@@ -6,7 +6,7 @@ use crate::base::hex::HexId;
 use crate::base::number::parse_i64;
 use crate::cluster::describe;
 use crate::cluster::machine::{FailoverKind, FailoverRefusal, ForgetRefusal, MeetRefusal, ReplicateRefusal};
-use crate::cluster::node::{NodeFlags, NodeIndex};
+use crate::cluster::node::NodeIndex;
 use crate::cluster::settings::BUS_PORT_OFFSET;
 use crate::commands::replication::upstream;
 use crate::config::Primary;
@@ -140,16 +140,13 @@ fn meet(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
 
 /// CLUSTER FORGET node-id.
 fn forget(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
+    membership(cx)?;
     let id = id_of(&args[2]);
-    let state = membership(cx)?.state();
-    // To forget a target that has died is a way to end the job.
-    if state.find(&id).is_some_and(|index| !state.node(index).flags.has_any(NodeFlags::PFAIL.and(NodeFlags::FAIL))) {
-        migration::refuse_beside(cx.core.node().migrations.granted_to(&id))?;
-    }
     order(cx, |machine, now| machine.forget(now, &id))?.map_err(|refusal| match refusal {
         ForgetRefusal::Unknown => unknown_node(&args[2]),
         ForgetRefusal::Myself => refused("ERR I tried hard but I can't forget myself..."),
         ForgetRefusal::MyPrimary => refused("ERR Can't forget my master!"),
+        ForgetRefusal::GrantedTarget => migration::EXPORT_IN_PROGRESS,
     })?;
     cx.reply.ok();
     Ok(())

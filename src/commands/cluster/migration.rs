@@ -98,12 +98,14 @@ fn check_node(state: &ClusterState) -> CommandResult {
     Ok(())
 }
 
+pub(super) const EXPORT_IN_PROGRESS: CommandError = CommandError::text_static("ERR Slot export in progress.");
+
 /// Refuses an order if a job is in its way (`cluster::migration::exclusion`). The texts are Valkey's.
 pub(super) fn refuse_beside(job: Option<&Job>) -> CommandResult {
     match job.map(|job| job.end) {
         None => Ok(()),
         Some(End::Import) => Err(refused("ERR Slot import in progress.")),
-        Some(End::Export) => Err(refused("ERR Slot export in progress.")),
+        Some(End::Export) => Err(EXPORT_IN_PROGRESS),
     }
 }
 

@@ -33,6 +33,20 @@ fn every_directive_of_the_peers_is_listed_and_takes_their_default() {
 }
 
 #[test]
+fn hidden_directives_of_valkey_are_accepted_and_have_its_defaults() {
+    let names = "cluster-message-gossip-perc io-threads-always-active min-io-threads-avoid-copy-reply debug-context \
+        min-string-size-avoid-copy-reply min-string-size-avoid-copy-reply-threaded enable-debug-assert lua-enable-insecure-api";
+    let settings = |server: &Server| {
+        let client = &mut server.connect();
+        names.split(' ').map(|name| client.must(&format!("CONFIG GET {name}")).items()[1].text()).collect::<Vec<_>>()
+    };
+    let defaults = settings(&Server::slotcore(&[]));
+    if Kind::Valkey.is_there("hidden_directives_of_valkey_are_accepted_and_have_its_defaults") {
+        assert_eq!(defaults, settings(&Server::start(Kind::Valkey, &[])));
+    }
+}
+
+#[test]
 fn files_that_the_peers_have_written_start_a_node_with_their_users() {
     for kind in Kind::newer_peers("files_that_the_peers_have_written_start_a_node_with_their_users") {
         let (settings, rules) = match kind {

@@ -93,6 +93,24 @@ fn no_migration_begins_while_either_end_has_an_open_slot() {
 }
 
 #[test]
+fn the_target_lists_no_key_before_it_has_the_slot_and_both_ends_flag_their_connection() {
+    simulate(2, |seed| {
+        let cluster = Cluster::joined(3, &[], &with_cores(seed, PATIENT));
+        let [source, target] = cluster.first();
+        fill(&source);
+        begin_stalled(&source, &target);
+        assert_has_all_keys(&target);
+        for pattern in ["*".to_owned(), format!("{TAG}*")] {
+            assert!(target.must(&format!("KEYS {pattern}")).items().is_empty());
+            assert!(target.must(&format!("SCAN 0 MATCH {pattern}")).items()[1].items().is_empty());
+        }
+        let flagged =
+            |node: &Node| ["E", "i"].map(|flag| node.must(&format!("CLIENT LIST FLAGS {flag}")).text().lines().count());
+        assert_eq!([flagged(&source), flagged(&target)], [[1, 0], [0, 1]]);
+    });
+}
+
+#[test]
 fn a_flush_of_the_slot_on_the_source_reaches_the_target() {
     simulate(2, |seed| {
         let cluster = Cluster::joined(3, &[], &with_cores(seed, PATIENT));
@@ -144,6 +162,21 @@ fn a_target_that_was_stalled_beyond_its_grant_does_not_take_the_slot() {
         source.must(&format!("SET {TAG}0 new"));
         [&source, &target].into_iter().for_each(|node| wait_for_state(node, "failed"));
         assert_has_all_keys(&source);
+    });
+}
+
+#[test]
+fn a_source_that_has_granted_a_slot_keeps_a_target_that_a_third_node_forgets() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "--cluster-node-timeout 30000 --cluster-ping-interval 100");
+        let [source, target, third] = cluster.first();
+        fill(&source);
+        begin_stalled(&source, &target);
+        advance_to_grant(&source, &target);
+        third.must(&format!("CLUSTER FORGET {}", target.id()));
+        sleep_ms(500);
+        finish(&source, &target);
+        assert_has_all_keys(&target);
     });
 }
 

@@ -299,8 +299,8 @@ fn awaits_slots(host: &impl Host) -> bool {
 fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
-    !(core.disk.loading || core.has_parked_script() || core.is_borrowing() && core.cluster.enabled)
-        && !is_paused_by_client(host)
+    let lacks_keys = core.is_borrowing() && core.cluster.enabled;
+    !(core.disk.loading || core.has_parked_script() || lacks_keys || is_paused_by_client(host))
 }
 
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.

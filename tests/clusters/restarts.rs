@@ -427,3 +427,15 @@ fn a_replicas_file_of_an_abandoned_history_does_not_replace_a_snapshot_with_a_lo
         expect(cluster, primary, 2);
     });
 }
+
+#[test]
+fn nodes_that_restart_at_each_others_address_show_their_new_ones() {
+    simulate(1, |_| {
+        let cluster = Cluster::joined(3, &[], "");
+        let [one, other] = cluster.first();
+        [&one, &other].into_iter().for_each(Node::kill);
+        one.swap_addresses(&other);
+        [&one, &other].into_iter().for_each(Node::restart);
+        cluster.wait_for_agreement();
+    });
+}

@@ -3,6 +3,8 @@
 //! Only members are believed. Whoever is no member may introduce itself (MEET) and is asked who it is over a connection of our own;
 //! all else of strangers is answered, if it is a ping, and forgotten.
 
+use std::net::IpAddr;
+
 use super::super::message::{Body, Gossip, Header, Message};
 use super::super::node::{Acquaintance, NodeFlags, NodeIndex};
 use super::super::standing::Standing;
@@ -197,17 +199,21 @@ impl Machine {
         }
     }
 
-    /// Others know this node's address by the connections that they open to it, so this node learns it from these, too.
+    /// Learns this node's address from the links that others open to it: from a MEET, or else from where most members
+    /// reach it. So a node that restarts at another address corrects the one in its nodes.conf.
     fn learn_own_address(&mut self, link: LinkId, kind: Contact) {
-        let own_ip = &self.links[&link].ends.own_ip;
-        let is_asked = kind == Contact::Meet || self.state.myself().address.ip.is_empty();
-        if !is_asked || !self.state.settings.announce_ip.is_empty() || own_ip.is_empty() {
+        let (own_ip, known_ip) = (&self.links[&link].ends.own_ip, &self.state.myself().address.ip);
+        if own_ip == known_ip || own_ip.is_empty() || !self.state.settings.announce_ip.is_empty() {
             return;
         }
-        if self.state.myself().address.ip != *own_ip {
+        let members_at = |ip: &String| {
+            self.links.values().filter(|link| link.is_inbound && link.node.is_some() && link.ends.own_ip == *ip).count()
+        };
+        // Other hosts cannot reach a loopback address, however many members on this host use it.
+        let is_loopback = own_ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        if kind == Contact::Meet || known_ip.is_empty() || !is_loopback && members_at(own_ip) > members_at(known_ip) {
             tracing::info!("IP address for this node updated to {own_ip}");
-            let own_ip = own_ip.clone();
-            self.state.myself_mut().address.ip = own_ip;
+            self.state.myself_mut().address.ip = own_ip.clone();
             self.changed();
         }
     }

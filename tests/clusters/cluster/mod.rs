@@ -145,6 +145,11 @@ impl Cluster {
     pub fn wait_until_settled(&self) {
         eventually(WAIT_LIMIT, || self.settled());
     }
+
+    /// Waits until the nodes [agree](Survey::check_agreement). Retired nodes may still be listed, as failed.
+    pub fn wait_for_agreement(&self) {
+        eventually(WAIT_LIMIT, || Survey::take(&self.nodes())?.check_agreement());
+    }
 }
 
 pub fn slot_of(key: &str) -> u16 {

@@ -24,7 +24,12 @@ pub fn move_slot(stage: &Stage, _: &Node, random: &mut Random) {
     rearrange(stage, random, |stage, random| {
         let (roles, slot) = (stage.cluster.roles(), pick_slot(stage, random));
         let (source, from) = pick(&roles, random, |(_, member)| member.has_slot(slot))?;
-        let others: Vec<_> = roles.iter().filter(|(node, own)| own.is_primary() && *node != source).cloned().collect();
+        let knows_source = |node: &Node| node.view().is_some_and(|view| view.iter().any(|seen| seen.id == from.id));
+        let others: Vec<_> = roles
+            .iter()
+            .filter(|(node, own)| own.is_primary() && *node != source && knows_source(node))
+            .cloned()
+            .collect();
         let (focus, wants_empty) = (stage.state().focus.clone(), random.chance(50));
         let preferred = pick(&others, random, |(node, member)| match wants_empty {
             true => member.slots_count() == 0,

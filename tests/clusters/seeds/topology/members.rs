@@ -100,7 +100,8 @@ fn introduce(stage: &Stage, newcomer: &Node, random: &mut Random) {
         // PING, PONG or MEET.
         order(deaf, &format!("DEBUG DROP-CLUSTER-PACKET-FILTER {}", random.below(3)));
     }
-    let first = random.index(2);
+    let (first, now) = (random.index(2), linux::now());
+    stage.state().notes.meetings.push((now, [pair[0].index, pair[1].index]));
     order(&pair[first], &format!("CLUSTER MEET {} {PORT}", pair[1 - first].host.ip()));
     sleep(duration(stage, random));
     deaf.into_iter().for_each(stop_dropping_packets);

@@ -61,7 +61,7 @@ pub const ACTIONS: &[Action] = &[
 ];
 
 /// What the events have done that the last checks must know.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Notes {
     /// The ids that the operator has begun to `CLUSTER FORGET`.
     forgotten: Vec<String>,
@@ -69,6 +69,8 @@ pub struct Notes {
     newcomers: Vec<Node>,
     /// Nodes that have forgotten all others in `CLUSTER RESET SOFT`.
     softly_reset: Vec<Node>,
+    /// When each `CLUSTER MEET` was sent, and the indexes of its two nodes.
+    meetings: Vec<(Duration, [usize; 2])>,
     departures_count: usize,
 }
 

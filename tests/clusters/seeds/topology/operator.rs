@@ -3,26 +3,42 @@
 //! Each rule needs the state itself, as the nodes show it, and a cause for it in the history. Everything else is the
 //! cluster's own job.
 
+use std::time::Duration;
+
 use super::super::administrator::{order, run_tool};
 use super::super::clients::SLOTS;
 use super::super::history::{Incident, IncidentKind};
 use super::super::stage::Stage;
-use crate::cluster::{PORT, Report, Survey};
+use crate::cluster::{Node, PORT, Report, Survey};
 use crate::linux;
 
-/// Completes what an orchestrator has begun. Each node that still lists a forgotten one gets `CLUSTER FORGET`. A node that
-/// was reset stays out by design, so it gets `CLUSTER MEET` if the others still have its id.
+/// Completes what an orchestrator has begun. Each node that still lists a forgotten one gets `CLUSTER FORGET`.
+///
+/// `CLUSTER MEET` goes to a node that is a member from one side only, if it was reset, which keeps it out by design, or
+/// if a meeting has lost one of its two nodes: only these repeat it, and only until they end.
 pub fn complete_procedures(stage: &Stage, survey: &Survey) {
-    let forgotten = stage.state().notes.forgotten.clone();
-    let softly_reset = stage.state().notes.softly_reset.clone();
+    let notes = stage.state().notes.clone();
+    let is_settled = |node: &Node| !notes.newcomers.contains(node) && !notes.softly_reset.contains(node);
+    let anchor = survey.reports.iter().find(|report| is_settled(&report.node)).expect("most nodes stay members");
+    let incidents = stage.history().incidents.clone();
+    let is_broken = |(began, pair): &(Duration, [usize; 2])| {
+        incidents.iter().any(|incident| match incident.kind {
+            IncidentKind::Restart(node, _) | IncidentKind::Departure(node) => {
+                pair.contains(&node) && incident.began > *began
+            }
+            _ => false,
+        })
+    };
+    let has_broken_meeting = notes.meetings.iter().any(is_broken);
     for report in &survey.reports {
-        for id in forgotten.iter().filter(|id| report.line_of(id).is_some()) {
+        for id in notes.forgotten.iter().filter(|id| report.line_of(id).is_some()) {
             order(&report.node, &format!("CLUSTER FORGET {id}"));
         }
-        let mut others = survey.reports.iter().filter(|other| !softly_reset.contains(&other.node));
-        let is_alone = others.clone().all(|other| report.line_of(&other.myself.id).is_none());
-        if let Some(other) = others.next().filter(|_| is_alone && softly_reset.contains(&report.node)) {
-            order(&report.node, &format!("CLUSTER MEET {} {PORT}", other.node.host.ip()));
+        let is_mutual = report.line_of(&anchor.myself.id).is_some() && anchor.line_of(&report.myself.id).is_some();
+        let may_need_meet =
+            notes.softly_reset.contains(&report.node) || has_broken_meeting && notes.newcomers.contains(&report.node);
+        if may_need_meet && !is_mutual {
+            order(&report.node, &format!("CLUSTER MEET {} {PORT}", anchor.node.host.ip()));
         }
     }
 }

@@ -42,11 +42,20 @@ fn probes() -> Vec<String> {
     reads.chain(SLOTS.map(|slot| format!("DEL {}absent", tag(slot)))).collect()
 }
 
-/// Nodes that cannot reach each other cannot agree on each other's roles. But all of them must lead clients to the keys.
+/// Nodes that cannot reach each other cannot agree on each other's roles. But all of them must lead clients to the keys,
+/// unless the cut keeps a node from the majority, or from an owner that was declared failed: only its answer clears that.
 pub fn check_service_across_cut(stage: &Stage) {
     // The nodes must have noticed the cut, and drawn their conclusions.
-    sleep(2 * stage.plan.node_timeout());
+    sleep(stage.plan.node_timeout() * PATIENCE_IN_NODE_TIMEOUTS);
+    let is_cut_off = |report: &Report| {
+        let voters = || report.view.iter().filter(|member| member.slots_count() > 0);
+        2 * voters().filter(|voter| voter.is_healthy()).count() <= voters().count()
+            || voters().any(|voter| voter.has_flag("fail"))
+    };
     eventually(recovery_bound(stage), || {
+        if Survey::take(&stage.cluster.nodes())?.reports.iter().any(is_cut_off) {
+            return Ok(());
+        }
         check_service(&stage.cluster.nodes(), &probes()).map_err(|why| format!("across a cut {why}"))
     });
 }

@@ -136,3 +136,30 @@ fn a_repeated_manual_failover_does_not_count_on_the_pause_of_the_first() {
         assert_eq!(cluster.primary_of(0).ask(WRITE).integer(), acknowledged_count + 1);
     });
 }
+
+#[test]
+fn a_move_returns_to_its_first_target_if_the_successor_dies_unheard() {
+    simulate(1, |_| {
+        let cluster = Cluster::unjoined(5, "");
+        cluster.join_with(&[Some(0..=5460), Some(5461..=10922), Some(10923..=16383), None], &[3]);
+        let [source, _, _, target, heir] = cluster.first();
+        source.must("SET b value");
+        target.must(&format!("CLUSTER SETSLOT 3300 IMPORTING {}", source.id()));
+        source.must(&format!("CLUSTER SETSLOT 3300 MIGRATING {}", target.id()));
+        source.must(&format!("MIGRATE {} 7000 b 0 1000", target.host.ip()));
+        heir.wait_for_data_of(&target);
+        let set_links = |is_down: bool| {
+            for other in cluster.nodes().iter().filter(|other| **other != target) {
+                other.host.set_link_to(target.host, Link { is_down, ..Link::default() });
+            }
+        };
+        let asks = |node: &Node| source.ask("GET b").to_string() == format!("-ASK 3300 {}", node.address());
+        set_links(true);
+        heir.must("CLUSTER FAILOVER TAKEOVER");
+        wait_until("the source redirects to the successor", || asks(&heir));
+        heir.lose_power();
+        set_links(false);
+        wait_until("the source redirects to the first target", || asks(&target));
+        target.client().check(&[("ASKING", "+OK"), ("GET b", "'value'")]);
+    });
+}

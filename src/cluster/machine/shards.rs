@@ -107,7 +107,14 @@ impl Machine {
     /// replaced: as this node's primary, and as the other end of open slots.
     pub(super) fn follow_successor(&mut self, now: Now, successor: NodeIndex) {
         let partners = self.state.migrating_to.values().chain(self.state.importing_from.values());
-        if let Some(replaced) = partners.copied().find(|partner| self.has_replaced(successor, *partner)) {
+        // A failed partner without slots may have the later epoch. The primary that still runs has the shard's keys.
+        let is_outlived = |partner: NodeIndex| {
+            let (node, is_sibling) = (self.state.node(partner), self.is_one_shard(partner, successor));
+            let survivor = self.state.node(successor);
+            node.has_failed() && node.slots_count() == 0 && is_sibling && survivor.is_primary() && is_up(survivor)
+        };
+        let is_replaced = |partner: &NodeIndex| self.has_replaced(successor, *partner) || is_outlived(*partner);
+        if let Some(replaced) = partners.copied().find(is_replaced) {
             self.state.replace_partner(replaced, successor);
             self.changed();
         }

@@ -2,7 +2,7 @@
 //!
 //! A replica that misses no more than the log has gets `+CONTINUE`, and reads on at once. The others wait for a snapshot.
 //! They wait for `repl-diskless-sync-delay`, so that several share one. From its cut on, the log is kept for them.
-//! A snapshot that goes to the file also serves those that come while it is written.
+//! A snapshot that goes to the file also serves those that come while it is written, if they read the log afterwards.
 
 use super::{Action, Closing, Context};
 use crate::base::client_ref::ClientRef;
@@ -39,6 +39,8 @@ pub struct Serving {
     is_file_ready: bool,
     /// The history of the last snapshot that has gone to the file.
     file_history: Option<HexId>,
+    /// The clients that were waiting when the last snapshot was asked for. Its cut is later than their requests.
+    in_time: HashSet<u64>,
     /// When the replicas that wait last got an empty line, in seconds.
     comforted_s: i64,
     /// When the log last got a PING, in monotonic milliseconds.
@@ -98,12 +100,15 @@ impl Serving {
     /// Lets a replica wait for the file that is being written for another of its kind, if there is one. Returns the answer
     /// to its request, which is empty until it has a snapshot.
     fn join_file(&self, books: &Replication, replica: &mut Replica) -> String {
+        if !accepts_older_snapshot(replica) {
+            return String::new();
+        }
         let needs = |one: &Replica| (one.facts.kind, one.facts.dialect, one.facts.lacks_databases);
         let other = books.replicas.in_state(ReplicaState::WaitsForFile).find(|other| needs(other) == needs(replica));
         let Some(other) = other.filter(|_| self.file_history == Some(books.history.id)) else { return String::new() };
         tracing::info!("Waiting for end of BGSAVE for SYNC");
-        (replica.state, replica.place, replica.acked) = (other.state, other.place, replica.is_old.then_some(0));
-        if replica.is_old { String::new() } else { full_resync_line(books, other.place) }
+        (replica.state, replica.place) = (other.state, other.place);
+        full_resync_line(books, other.place)
     }
 
     /// A replica has acknowledged a place, which the books have already. `has_snapshot` is true if it has waited for the
@@ -168,6 +173,8 @@ impl Serving {
             tracing::info!("Replication backlog created, my new replication IDs are '{id}' and '{second}'");
         }
         cx.books.log.keep();
+        let waiting = cx.books.replicas.in_state(ReplicaState::WaitsForSnapshot);
+        self.in_time = waiting.map(|replica| replica.client.id).collect();
     }
 
     /// The snapshot that is streamed begins. Returns the replicas that receive it, and the mark of its end.
@@ -190,8 +197,10 @@ impl Serving {
         }
         let (mut is_old, dialect) = (false, cx.books.replicas.snapshot_dialect);
         for replica in &mut cx.books.replicas.list {
-            let can_load = replica.facts.snapshot_dialect() == dialect;
-            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot && can_load {
+            // Some cores may have made their cut before a late request came.
+            let is_recent = self.in_time.contains(&replica.client.id) || accepts_older_snapshot(replica);
+            let fits = is_recent && replica.facts.snapshot_dialect() == dialect;
+            if delivery == Delivery::File && replica.state == ReplicaState::WaitsForSnapshot && fits {
                 replica.state = ReplicaState::WaitsForFile;
                 cx.actions.extend((!replica.is_old).then(|| Action::Send(replica.client, line.clone().into())));
             }
@@ -379,6 +388,12 @@ fn next_group(books: &Replication) -> impl Iterator<Item = &Replica> {
     let needs = |replica: &Replica| (replica.is_old, replica.facts.snapshot_dialect());
     let first = waiting().next().map(needs);
     waiting().filter(move |replica| Some(needs(replica)) == first)
+}
+
+/// Whether a snapshot from before its request will do for a replica, because the log brings it the writes in between.
+/// A backup reads no log. Neither may a client that says SYNC: older versions of `redis-cli --rdb` do not say `rdb-only`.
+fn accepts_older_snapshot(replica: &Replica) -> bool {
+    !replica.facts.rdb_only && !replica.is_old
 }
 
 /// The answer to PSYNC for a snapshot whose cut is at `place`.

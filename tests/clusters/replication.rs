@@ -14,7 +14,7 @@ use crate::run::simulate;
 const HISTORY: &str = "0123456789012345678901234567890123456789";
 
 /// `test` gets two nodes that do not replicate yet, with these options.
-fn on_two_nodes(options: [&'static str; 2], test: fn(&Node, &Node)) {
+pub fn on_two_nodes(options: [&'static str; 2], test: fn(&Node, &Node)) {
     simulate(3, move |seed| {
         let cluster = Cluster::unjoined(0, &with_cores(seed, "--cluster-enabled no --repl-ping-replica-period 1"));
         let [primary, replica] = options.map(|options| cluster.start_node_with(options));
@@ -22,11 +22,11 @@ fn on_two_nodes(options: [&'static str; 2], test: fn(&Node, &Node)) {
     });
 }
 
-fn follow(replica: &Node, primary: Host) {
+pub fn follow(replica: &Node, primary: Host) {
     replica.must(&format!("REPLICAOF {} {PORT}", primary.ip()));
 }
 
-fn settle(primary: &Node, replica: &Node) {
+pub fn settle(primary: &Node, replica: &Node) {
     let is_same = |name| primary.field("INFO replication", name) == replica.field("INFO replication", name);
     let is_up = || replica.info("master_link_status") == "up";
     wait_until("the replica catches up", || is_same("master_replid") && is_same("master_repl_offset") && is_up());
@@ -342,7 +342,7 @@ fn replicas_share_a_snapshot_that_is_given_up_when_the_last_has_gone() {
 #[test]
 fn the_link_of_a_replica_carries_nothing_but_the_stream() {
     on_two_nodes(["", ""], |primary, _| {
-        for request in ["PING", "SET k v", "NOSUCH", "SUBSCRIBE other", "REPLCONF"] {
+        for request in ["PING", "SET k v", "NOSUCH", "SUBSCRIBE other", "REPLCONF", "*1\r\nfoo", "*x", "GET \"k"] {
             let mut link = TcpStream::connect(primary.address()).unwrap();
             link.write_all(b"HELLO 3\r\nSUBSCRIBE channel\r\nSYNC\r\n").unwrap();
             wait_until("it reads the stream", || primary.info("slave0").contains("state=online"));

@@ -224,6 +224,12 @@ impl CoreServer {
 
     #[cold]
     fn protocol_error(&mut self, index: u32, error: ProtocolError) {
+        let client = &self.core.clients[index as usize];
+        if client.is_node() {
+            // The other node would take a reply for a command of the stream.
+            tracing::warn!("Protocol error on the link of another node, disconnecting it: addr={}", client.peer);
+            return self.close(index, CloseReason::Killed);
+        }
         let text = error.text();
         self.core.stats.error(&text);
         self.connections.at(index).reply(|out| Reply::new(out, RespVersion::V2).error(&text));

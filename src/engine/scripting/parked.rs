@@ -233,6 +233,8 @@ impl Core {
             Came::ToAnEnd(outcome) => {
                 let Parked { script, running, caller, sequence, killed, .. } = *parked;
                 let Script { machine, run } = script;
+                // A script that has changed nothing can be sent again when the new data are there.
+                let can_retry = !run.has_written() && (self.disk.loading || self.replication.role.is_replica());
                 if let Some(seen) = run.seen_reach(self) {
                     super::run::share_reach(self, &running.name, running.is_function, seen);
                 }
@@ -240,6 +242,7 @@ impl Core {
                 let failed = !matches!(outcome, Outcome::Reply { failed: false, .. });
                 count(self, caller, run.slot(), &running, failed);
                 let outcome = match killed == Some(GIVEN_UP) {
+                    true if can_retry => Err(Failure { error: CommandError::Loading, is_counted: false }),
                     true => Err(Failure { error: CommandError::STATE_CHANGED, is_counted: false }),
                     false => reply_of(self, &caller, outcome),
                 };

@@ -388,7 +388,7 @@ fn waitaof_answers_when_the_disk_has_it() {
     // There are no replicas to wait for. Whoever asks for nothing is told what is known at once.
     check(&mut client, &[("WAITAOF 1 1 50", "[:1, :0]"), ("WAITAOF 0 0 0", "?")]);
     check(&mut client, &[("MULTI", "+OK"), ("WAITAOF 1 1 0", "+QUEUED"), ("WAIT 1 0", "+QUEUED")]);
-    check(&mut client, &[("EXEC", "[[:0, :0], :0]")]);
+    check(&mut client, &[("EXEC", "[[:1, :0], :0]")]);
     other.must("CONFIG SET appendfsync no");
     check(&mut client, &[("SET a 3", "+OK"), ("WAITAOF 1 0 50", "[:0, :0]")]);
 }

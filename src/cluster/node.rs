@@ -8,7 +8,7 @@ use super::announced::{Announced, ClientKind};
 use super::core_ports::CorePorts;
 use super::machine::{LinkId, Now};
 use super::message::Header;
-use super::standing::{Lifecycle, Standing};
+use super::standing::{Lifecycle, MENDING_REVISION, Standing};
 use crate::base::clock::UnixMillis;
 use crate::base::hex::HexId;
 use crate::base::slot::SlotSet;
@@ -191,8 +191,18 @@ pub enum Acquaintance {
     Mutual,
     /// This node knows it from gossip, and it has not shown that yet.
     Heard,
-    /// This node has met it, and it has not shown that since this monotonic time in milliseconds.
-    Met { since_ms: u64 },
+    /// This node has met it, and it has not shown that yet.
+    Met(Meeting),
+}
+
+/// A meeting that may be one-sided.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Meeting {
+    /// When it began or was last repeated, in monotonic milliseconds.
+    pub since_ms: u64,
+    pub repeats_count: u8,
+    /// The other node's current epoch, as long as it has not changed and that node has named no other node.
+    pub lone_epoch: Option<Epoch>,
 }
 
 /// What this node has of another besides what is kept in nodes.conf: links, and when it was last heard. Moments are monotonic
@@ -241,6 +251,8 @@ pub struct Contact {
     pub sees_me_failed: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
+    /// It is a slotcore node with at least [`MENDING_REVISION`].
+    pub has_mending_rules: bool,
     /// It is Valkey 8 or later.
     pub is_valkey: bool,
     /// It understands extensions of pings.
@@ -258,9 +270,15 @@ impl Contact {
         self.is_kin || self.is_valkey
     }
 
+    /// Whether it follows a failover in a shard without slots, as the old primary or as the source of a move.
+    pub(super) fn follows_empty_shards(&self) -> bool {
+        self.has_mending_rules || self.is_valkey
+    }
+
     /// Notes which kind of server a packet comes from.
     pub(super) fn note_server(&mut self, header: &Header) {
         (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
+        self.has_mending_rules = header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION);
         self.takes_extensions |= self.has_valkey_extensions();
     }
 

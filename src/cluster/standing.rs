@@ -16,7 +16,12 @@ pub struct Kin {
     /// A replica that will not ask for votes: it has no data, or they are too old.
     pub stands_back: bool,
     pub lifecycle: Lifecycle,
+    /// Which rules the node follows. Releases before the first revision send 0.
+    pub revision: u8,
 }
+
+/// From this revision on, a node pings a new member twice, and follows the successor of a primary without slots.
+pub const MENDING_REVISION: u8 = 1;
 
 /// Where a slotcore node is between its start and its end. Earlier releases and other servers set none of these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -164,6 +164,36 @@ fn a_new_node_joins_although_the_member_that_it_has_met_dies() {
 }
 
 #[test]
+fn a_new_node_joins_although_both_ends_of_its_meeting_restart() {
+    let mut world = cluster(0, 0, 1);
+    drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Pong as u16));
+    world.step(3, |machine, _| machine.begin_order());
+    let alone = world.nodes[3].disk.clone();
+    world.order(0, Order::Meet { target: 3 });
+    world.run(500);
+    [0, 3].into_iter().for_each(|node| world.kill(node));
+    world.nodes[3].disk = alone;
+    [0, 3].into_iter().for_each(|node| world.start(node));
+    assert!(knows(&world, 0, 3) && world.state(3).nodes().len() == 1);
+    wait(&mut world, "all are members", all_know_all);
+}
+
+#[test]
+fn a_meeting_is_not_repeated_to_a_node_that_has_joined_another_cluster() {
+    let mut world = cluster(0, 0, 2);
+    world.step(4, |machine, now| assert!(machine.order_epoch(now)));
+    drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Pong as u16));
+    world.order(0, Order::Meet { target: 3 });
+    world.run(200);
+    let shard = HexId::random(&mut world.random);
+    world.step(3, |machine, now| machine.reset(now, Reset::Soft { shard }));
+    drop_packets(&mut world, 3, PacketFilter::None);
+    world.order(4, Order::Meet { target: 3 });
+    world.run(TIMEOUT_MS * 10);
+    assert!(knows(&world, 0, 3) && world.state(4).nodes().len() == 2, "{}", chaos::portrait(&world));
+}
+
+#[test]
 fn a_forgotten_node_stays_out_however_soon_it_is_forgotten() {
     for (seed, after_ms) in SEEDS.zip([0, 50, 500, 5_000]) {
         let mut world = cluster(seed, 0, 2);

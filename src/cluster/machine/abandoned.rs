@@ -8,9 +8,8 @@
 //! target   pings all primaries -> still nobody claims the slot -> takes it, as after SETSLOT NODE
 //! ```
 //!
-//! Other servers send no such UPDATE. There it is enough that this node imports the slot and the source has stopped
-//! claiming it. A slotcore source also leaves out slots that it has granted to a third node, so without its UPDATE this
-//! node waits until such a move must have ended.
+//! Other servers send no such UPDATE. Then it is enough that this node imports the slot and the source has stopped
+//! claiming it. But the slot may be on its way to a third node, so this node first waits until that move must have ended.
 
 use std::collections::BTreeMap;
 
@@ -127,10 +126,8 @@ impl Machine {
                 // A source that has given its last slot away has become a replica.
                 None => source.primary == Some(NodeIndex::MYSELF),
             };
-            // A source that has not been heard since this node's start may be a slotcore node.
-            let is_other_server = !source.contact.is_kin && source.contact.answered_ms > 0;
             if is_given_up {
-                abandoned.schedule(*slot, now.ms + if is_other_server { 0 } else { grant_ms });
+                abandoned.schedule(*slot, now.ms + grant_ms);
             }
         }
     }

@@ -8,7 +8,7 @@ use super::Machine;
 use crate::base::leadership::{Condition, DataCopy, HistoryMark, HistoryPlace, Objection, Predecessor, Validity};
 use crate::base::slot::SlotSet;
 use crate::cluster::node::NodeIndex;
-use crate::cluster::standing::{Kin, Lifecycle, Standing};
+use crate::cluster::standing::{Kin, Lifecycle, MENDING_REVISION, Standing};
 
 /// What this node's data are like, as replication has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -199,7 +199,7 @@ impl Machine {
     /// The same for the header of a packet.
     pub(super) fn own_kin(&self, standing: &Standing) -> Kin {
         let Standing { place, is_last_word, stands_back, .. } = *standing;
-        Kin { place, is_last_word, stands_back, lifecycle: self.lifecycle() }
+        Kin { place, is_last_word, stands_back, lifecycle: self.lifecycle(), revision: MENDING_REVISION }
     }
 
     pub(super) fn lifecycle(&self) -> Lifecycle {

@@ -98,7 +98,7 @@ impl Machine {
         self.give_last_word();
         let leader = self.state.node(primary);
         let down_since_ms = if leader.has_failed() { Some(leader.contact.failed_ms) } else { self.displaced_ms(now) };
-        if down_since_ms.is_none() && !is_ordered || no_failover {
+        if down_since_ms.is_none() && !is_ordered || no_failover || !self.is_failover_followed(primary) {
             self.election.said = None;
             return;
         }
@@ -148,6 +148,14 @@ impl Machine {
             self.send_request(now, is_ordered);
         }
         self.say(now, Obstacle::Votes);
+    }
+
+    /// Whether the nodes that a failover concerns would follow it. Redis and earlier releases see only slots change their
+    /// owner. Their primary without slots would stay one, and their sources would go on sending keys to it.
+    fn is_failover_followed(&self, primary: NodeIndex) -> bool {
+        let mut concerned = self.state.importing_from.values().chain([&primary]);
+        self.state.node(primary).slots_count() > 0
+            || concerned.all(|index| self.state.node(*index).contact.follows_empty_shards())
     }
 
     /// Since when this replica's primary counts as down without the flag FAIL: it has lost its address, and is silent.

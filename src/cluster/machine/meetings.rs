@@ -7,21 +7,25 @@
 //!
 //! Each half has its own time limit, so one of them can fail. The node whose half has succeeded then repeats the MEET
 //! until the other node shows that it knows it. After that it never does so again: a member that no longer knows this
-//! node has been told to forget it, or has been reset.
+//! node has been told to forget it, or has been reset. A cluster repeats a MEET only to a node that is still alone, so that
+//! it never merges with one that this node has joined meanwhile.
 //!
 //! Both halves fail if the node that has sent MEET dies, or hears nothing. So a node that is alone also takes the members
-//! that the MEET names, and meets one of them instead, unless a handshake succeeds.
+//! that the MEET names, and meets one of them instead, unless a handshake succeeds. And the half that has succeeded may
+//! restart or die. So a new node also meets a stranger that keeps pinging it.
 
 use std::net::IpAddr;
 
 use super::handover::is_up;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
-use crate::cluster::message::Header;
-use crate::cluster::node::{Acquaintance, ClusterNode, NodeAddress, NodeFlags, NodeIndex};
+use crate::cluster::message::{Gossip, Header};
+use crate::cluster::node::{Acquaintance, ClusterNode, Epoch, Meeting, NodeAddress, NodeFlags, NodeIndex};
 
 /// A handshake may take the node timeout, and at least this long.
 const HANDSHAKE_MIN_MS: u64 = 1000;
+/// How often a one-sided meeting is repeated.
+const REPEATS_MAX: u8 = 5;
 /// The most handshakes that other nodes can begin at one time.
 const HANDSHAKES_MAX: usize = 1024;
 
@@ -56,6 +60,21 @@ impl Machine {
         }
     }
 
+    /// A stranger has sent PING. If its link has outlasted a handshake, it has this node as a member. A new node then
+    /// completes its own half. A node that was reset, or has forgotten the stranger, has an epoch and does not.
+    pub(super) fn handle_stranger_ping(&mut self, now: Now, id: LinkId, header: &Header) {
+        let link = &self.links[&id];
+        let is_member_there = link.packets_count > 1 && now.ms.saturating_sub(link.created_ms) > self.handshake_ms();
+        let is_new = self.state.current_epoch == Epoch(0) && self.state.myself().slots_count() == 0 && self.is_alone();
+        if is_member_there && is_new && !self.banned.contains_key(&header.sender) {
+            self.handle_meet(now, id, header);
+        }
+    }
+
+    fn handshake_ms(&self) -> u64 {
+        self.timeout_ms().max(HANDSHAKE_MIN_MS)
+    }
+
     /// Whether this node knows no other member.
     pub(super) fn is_alone(&self) -> bool {
         self.state.nodes().iter().skip(1).all(ClusterNode::is_in_handshake)
@@ -64,7 +83,8 @@ impl Machine {
     /// Picks the member that this node meets if the handshake with the sender of a MEET fails.
     pub(super) fn choose_fallback(&mut self, now: Now) {
         if let Some(index) = self.state.indexes().skip(1).find(|index| !self.state.node(*index).is_in_handshake()) {
-            self.state.node_mut(index).contact.acquaintance = Acquaintance::Met { since_ms: now.ms };
+            let meeting = Meeting { since_ms: now.ms, ..Meeting::default() };
+            self.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
         }
     }
 
@@ -72,7 +92,7 @@ impl Machine {
     fn drop_fallback(&mut self) {
         for index in self.state.indexes().skip(1) {
             let contact = &mut self.state.node_mut(index).contact;
-            if matches!(contact.acquaintance, Acquaintance::Met { .. }) && contact.let_in_ms.is_none() {
+            if matches!(contact.acquaintance, Acquaintance::Met(_)) && contact.let_in_ms.is_none() {
                 contact.acquaintance = Acquaintance::Heard;
             }
         }
@@ -100,7 +120,9 @@ impl Machine {
         let node = self.state.node_mut(index);
         let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
         node.flags = node.flags.without(NodeFlags::HANDSHAKE.and(NodeFlags::MEET)).and(role);
-        node.contact.acquaintance = Acquaintance::Met { since_ms: now.ms };
+        let meeting = Meeting { since_ms: now.ms, repeats_count: 0, lone_epoch: Some(header.current_epoch) };
+        node.contact.acquaintance = Acquaintance::Met(meeting);
+        node.contact.note_server(header);
         tracing::debug!("Handshake with node {} completed.", header.sender);
         // An operator has ordered the meeting, so an earlier ban no longer counts.
         node.contact.let_in_ms = Some(now.ms);
@@ -114,7 +136,7 @@ impl Machine {
 
     /// Periodic work: ends handshakes that have timed out, and repeats meetings that have stayed one-sided.
     pub(super) fn tick_meetings(&mut self, now: Now) {
-        let limit_ms = self.timeout_ms().max(HANDSHAKE_MIN_MS);
+        let limit_ms = self.handshake_ms();
         // In reverse, because the last node takes the index of one that is removed.
         for index in self.state.indexes().skip(1).rev() {
             let node = self.state.node(index);
@@ -123,24 +145,52 @@ impl Machine {
                 let address = &node.address;
                 tracing::warn!("The handshake with {}:{} has timed out", address.ip, address.bus_port);
                 self.remove_node(index);
-            } else if matches!(node.contact.acquaintance, Acquaintance::Met { since_ms } if is_over(since_ms)) {
-                self.repeat_meeting(now, index);
+            } else if let Acquaintance::Met(meeting) = node.contact.acquaintance
+                && is_over(meeting.since_ms)
+            {
+                self.repeat_meeting(now, index, meeting);
             }
         }
     }
 
+    /// Notes whether a node that was met is still alone.
+    pub(super) fn note_company(&mut self, sender: NodeIndex, header: &Header, gossip: &Gossip) {
+        if let Acquaintance::Met(meeting) = &mut self.state.node_mut(sender).contact.acquaintance {
+            meeting.lone_epoch.take_if(|epoch| *epoch != header.current_epoch || !gossip.nodes.is_empty());
+        }
+    }
+
+    /// Whether this node and the members that know it serve slots.
+    fn is_in_cluster(&self) -> bool {
+        let has_slots =
+            |index| self.state.leader_of(index).is_some_and(|leader| self.state.node(leader).slots_count() > 0);
+        self.mutual_members().any(|index| has_slots(index) || has_slots(NodeIndex::MYSELF))
+    }
+
+    fn mutual_members(&self) -> impl Iterator<Item = NodeIndex> + '_ {
+        self.state.indexes().skip(1).filter(|index| {
+            let node = self.state.node(*index);
+            !node.is_in_handshake() && node.contact.acquaintance == Acquaintance::Mutual
+        })
+    }
+
     /// A node that was met has not shown within the handshake's time that it knows this one.
-    fn repeat_meeting(&mut self, now: Now, index: NodeIndex) {
+    fn repeat_meeting(&mut self, now: Now, index: NodeIndex, meeting: Meeting) {
         let node = self.state.node(index);
         if node.contact.inbound.is_some() && is_up(node) {
             // Its handshake may take longer than this node's.
             return;
         }
-        self.state.node_mut(index).contact.acquaintance = Acquaintance::Met { since_ms: now.ms };
-        let Some(index) = Some(index).filter(|index| is_up(self.state.node(*index))).or_else(|| self.substitute())
-        else {
+        if meeting.repeats_count == REPEATS_MAX || meeting.lone_epoch.is_none() && self.is_in_cluster() {
+            tracing::warn!("Node {} ({}) has not completed the meeting. Repeat CLUSTER MEET", node.id, node.log_name());
+            self.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
             return;
-        };
+        }
+        let receiver = Some(index).filter(|_| is_up(node)).or_else(|| self.substitute());
+        let repeats_count = meeting.repeats_count + u8::from(receiver.is_some());
+        let meeting = Meeting { since_ms: now.ms, repeats_count, ..meeting };
+        self.state.node_mut(index).contact.acquaintance = Acquaintance::Met(meeting);
+        let Some(index) = receiver else { return };
         let node = self.state.node_mut(index);
         tracing::info!(
             "Sending MEET packet to node {} ({}) because there is no inbound link for it",
@@ -154,10 +204,7 @@ impl Machine {
 
     /// A primary that can take this node in, if the node that was met is down and no member has ever known this node.
     fn substitute(&self) -> Option<NodeIndex> {
-        let others = || self.state.indexes().skip(1).map(|index| (index, self.state.node(index)));
-        if others().any(|(_, node)| !node.is_in_handshake() && node.contact.acquaintance == Acquaintance::Mutual) {
-            return None;
-        }
-        others().find(|(_, node)| is_up(node) && node.slots_count() > 0).map(|(index, _)| index)
+        let is_fit = |index: &NodeIndex| is_up(self.state.node(*index)) && self.state.node(*index).slots_count() > 0;
+        self.state.indexes().skip(1).find(is_fit).filter(|_| self.mutual_members().next().is_none())
     }
 }

@@ -31,8 +31,8 @@ impl Machine {
         let sender = self.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF);
         self.links.entry(link).and_modify(|link| link.packets_count = link.packets_count.saturating_add(1));
         if let Some(sender) = sender {
-            self.note_inbound(link, sender);
             self.hear_header(now, link, sender, &header);
+            self.note_inbound(link, sender);
         } else if let Some(link) = self.links.get_mut(&link) {
             link.stranger = Some(header.sender);
         }
@@ -69,8 +69,9 @@ impl Machine {
     /// Notes that a member is at the other end of a link, if that member has opened it.
     pub(super) fn note_inbound(&mut self, id: LinkId, sender: NodeIndex) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
-        // During a handshake, every kind of server sends only the link's first packet.
-        if link.packets_count > 1 {
+        // During a handshake, a node sends only the link's first packet. But other servers send the second one seconds
+        // later, and may be told to forget this node before.
+        if link.packets_count > 1 || !self.state.node(sender).contact.has_mending_rules {
             self.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
         }
         let before = link.node.replace(sender);
@@ -117,6 +118,8 @@ impl Machine {
             if sender.is_none() && kind == Contact::Meet {
                 self.handle_meet(now, link, header);
                 self.hear_gossip(now, None, &gossip.nodes);
+            } else if sender.is_none() {
+                self.handle_stranger_ping(now, link, header);
             }
             if sender.is_none_or(|sender| sender == NodeIndex::MYSELF) {
                 let gossip = self.gossip_for_stranger(header);
@@ -145,13 +148,14 @@ impl Machine {
             self.note_config_epoch(sender, header);
         }
         self.note_flags(sender, header);
+        self.note_company(sender, header, gossip);
         if kind == Contact::Ping {
             self.update_address(link, sender, header);
         }
         if !is_late {
             let (former_primary, shard) = (self.state.node(sender).primary, gossip.extensions.shard);
             self.note_role(now, sender, header);
-            self.note_shard(sender, former_primary, header, shard);
+            self.note_shard(now, sender, former_primary, header, shard);
             self.note_ordered(sender, &gossip.extensions);
             if kind == Contact::Pong && !is_inbound {
                 self.note_answer(sender, link, header.config_epoch, &header.slots);
@@ -210,8 +214,9 @@ impl Machine {
             self.links.values().filter(|link| link.is_inbound && link.node.is_some() && link.ends.own_ip == *ip).count()
         };
         // Other hosts cannot reach a loopback address, however many members on this host use it.
-        let is_loopback = own_ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        if kind == Contact::Meet || known_ip.is_empty() || !is_loopback && members_at(own_ip) > members_at(known_ip) {
+        let is_loopback = |ip: &String| ip.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        let is_as_good = !is_loopback(own_ip) || is_loopback(known_ip);
+        if kind == Contact::Meet || known_ip.is_empty() || is_as_good && members_at(own_ip) > members_at(known_ip) {
             tracing::info!("IP address for this node updated to {own_ip}");
             self.state.myself_mut().address.ip = own_ip.clone();
             self.changed();
@@ -277,7 +282,7 @@ impl Machine {
         tracing::info!(
             "Address updated for node {} ({}), now {}:{}",
             node.id,
-            node.human_name,
+            node.log_name(),
             address.ip,
             address.port_for_client(false)
         );

@@ -37,26 +37,40 @@ impl Machine {
     /// `former_primary` the node that the sender followed before this ping.
     pub(super) fn note_shard(
         &mut self,
+        now: Now,
         sender: NodeIndex,
         former_primary: Option<NodeIndex>,
         header: &Header,
         told: Option<HexId>,
     ) {
+        // Each node makes up its own id for a shard of Redis 7.0. The successor's id is then that of the whole shard.
+        if let Some((former, told)) = former_primary.zip(told).filter(|_| self.state.node(sender).is_primary()) {
+            let node = self.state.node(former);
+            if !node.contact.takes_extensions && node.slots().is_some_and(|slots| slots.overlaps(&header.slots)) {
+                self.set_shard(former, told);
+            }
+        }
         let node = self.state.node(sender);
         let shard = match node.primary {
             // A new replica may not have heard its primary's id yet.
             Some(primary) => Some(self.state.node(primary).shard),
             None if told.is_some() || node.contact.takes_extensions || node.is_replica() => told,
-            None => self.infer_shard(sender, former_primary, header),
+            None => self.infer_shard(now, sender, former_primary, header),
         };
         if let Some(shard) = shard {
             self.set_shard(sender, shard);
         }
     }
 
-    /// The new shard of a primary that tells no id. If it claims exactly the slots of another primary, it is that one's
-    /// successor. If it was a replica and claims nothing, it has been reset.
-    fn infer_shard(&mut self, sender: NodeIndex, former_primary: Option<NodeIndex>, header: &Header) -> Option<HexId> {
+    /// The new shard of a primary that tells no id. If it claims exactly the slots of a primary that was away, it is
+    /// that one's successor. If it was a replica and claims nothing, it has been reset.
+    fn infer_shard(
+        &mut self,
+        now: Now,
+        sender: NodeIndex,
+        former_primary: Option<NodeIndex>,
+        header: &Header,
+    ) -> Option<HexId> {
         if self.state.node(sender).slots_count() > 0 {
             return None;
         }
@@ -64,10 +78,11 @@ impl Machine {
             return former_primary.map(|_| HexId::random(&mut self.random));
         };
         let owner = self.state.node(self.state.owner(slot)?);
+        let was_away = owner.is_unreachable() || owner.is_myself() && self.state.may_be_replaced(now.ms);
         // The slots may have moved instead, and a successor would replace the keys that this shard has imported.
         let has_other_keys = owner.shard == self.state.myself().shard && self.has_imported();
         let has_taken_all = owner.slots() == Some(&*header.slots) && owner.config_epoch < header.config_epoch;
-        (has_taken_all && !has_other_keys).then_some(owner.shard)
+        (was_away && has_taken_all && !has_other_keys).then_some(owner.shard)
     }
 
     /// A replica's ping has its primary's epoch and slots. If these show a failover that this node has not heard of, the

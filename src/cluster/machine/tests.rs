@@ -84,6 +84,7 @@ impl Rogue {
             is_ordered: self.below(4) == 0,
             kin: (self.below(2) == 0).then(|| Kin {
                 lifecycle: Default::default(),
+                revision: self.below(2) as u8,
                 place: self.place(),
                 is_last_word: self.below(2) == 0,
                 stands_back: self.below(4) == 0,

@@ -165,7 +165,9 @@ fn kin(mut reserved: Fields<'_>) -> Result<Option<Kin>, Damage> {
         has_synchronised: flags & SYNCHRONISED != 0,
         is_loading: flags & LOADING != 0,
     };
-    Ok(Some(Kin { place, is_last_word: flags & LAST_WORD != 0, stands_back: flags & STANDS_BACK != 0, lifecycle }))
+    let [revision] = *reserved.array()?;
+    let (is_last_word, stands_back) = (flags & LAST_WORD != 0, flags & STANDS_BACK != 0);
+    Ok(Some(Kin { place, is_last_word, stands_back, lifecycle, revision }))
 }
 
 fn primary(bytes: &[u8]) -> Result<Option<HexId>, Damage> {

@@ -179,6 +179,7 @@ fn write_kin(kin: &Kin, out: &mut BytesMut) {
     out.put_u8(flags.into_iter().filter_map(|(is_set, flag)| is_set.then_some(flag)).sum());
     out.put_u64(place.history.0);
     out.put_u64(place.offset);
+    out.put_u8(kin.revision);
     out.put_bytes(0, RESERVED_BYTES - KIN_BYTES);
 }
 

@@ -81,8 +81,8 @@ pub(super) const LOST_DATA: u8 = 16;
 pub(super) const SEEN_ALL_PRIMARIES: u8 = 32;
 pub(super) const SYNCHRONISED: u8 = 64;
 pub(super) const LOADING: u8 = 128;
-/// Bytes of all that it has there.
-pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8;
+/// Bytes of all that it has there: the mark, the flags, the history, the offset and the revision.
+pub(super) const KIN_BYTES: usize = KIN_MARK.len() + 1 + 2 * 8 + 1;
 
 pub(super) const STATE_OK: u8 = 0;
 pub(super) const STATE_FAIL: u8 = 1;

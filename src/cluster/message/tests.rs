@@ -39,7 +39,7 @@ fn header() -> Header {
 
 fn kin() -> Kin {
     let place = HistoryPlace { history: HistoryMark(0x0a0b_0c0d_0e0f_1011), offset: 0x1234 };
-    Kin { place: Some(place), is_last_word: true, ..Kin::default() }
+    Kin { place: Some(place), is_last_word: true, revision: 1, ..Kin::default() }
 }
 
 fn gossip() -> Gossip {
@@ -147,7 +147,7 @@ fn the_header_has_the_layout_of_the_bus() {
     };
     let other = Message { header, body: Body::Vote }.encode();
     assert_eq!(other[2128..2168], [b'p'; 40]);
-    assert_eq!(other[2216..2246], *b"slotcore\x03\x0a\x0b\x0c\x0d\x0e\x0f\x10\x11\0\0\0\0\0\0\x12\x34\0\0\0\0\0");
+    assert_eq!(other[2216..2246], *b"slotcore\x03\x0a\x0b\x0c\x0d\x0e\x0f\x10\x11\0\0\0\0\0\0\x12\x34\x01\0\0\0\0");
     assert_eq!(other[2252..], [1, 3, 0, 0]);
     assert_eq!((&other[..2128], &other[2168..2216]), (&packet[..2128], &packet[2168..2216]));
 }

@@ -1,7 +1,7 @@
 //! Claims of slots, one event after the other.
 
 use super::super::super::message::{Extensions, OrderedSlots};
-use super::super::{Action, Grant, SetSlot, SetSlotRefusal};
+use super::super::{Action, FailoverKind, Grant, SetSlot, SetSlotRefusal};
 use super::*;
 use crate::base::clock::UnixMillis;
 use crate::base::random::Random;
@@ -397,8 +397,50 @@ fn a_replica_is_in_the_shard_that_its_primary_turns_out_to_be_in() {
     assert_eq!(machine.state.myself().shard, id(101));
     // What it says itself it may have made up.
     for (node, shard) in [(replica, id(50)), (primary, id(60))] {
-        machine.note_shard(node, None, &machine.header(), Some(id(60)));
+        machine.note_shard(NOW, node, None, &machine.header(), Some(id(60)));
         assert_eq!(machine.state.node(replica).shard, shard);
+    }
+}
+
+#[test]
+fn a_sibling_follows_the_successor_of_a_primary_that_tells_no_shard_id() {
+    let mut machine = machine(&[2, 3]);
+    machine.state.settings.allow_replica_migration = false;
+    let [primary, successor] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+    machine.take_claims(NOW, primary, Epoch(1), &slots(&[7]));
+    machine.become_replica_of(NOW, primary);
+    let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..machine.header() };
+    machine.note_shard(NOW, successor, Some(primary), &header, Some(id(60)));
+    machine.take_claims(NOW, successor, Epoch(2), &header.slots);
+    assert_eq!(machine.state.myself().primary, Some(successor));
+}
+
+#[test]
+fn a_node_without_a_shard_id_succeeds_only_a_primary_that_is_away() {
+    for flags in [NodeFlags::PRIMARY, NodeFlags::PRIMARY.and(NodeFlags::FAIL)] {
+        let mut machine = machine(&[2, 3]);
+        let [owner, claimant] = [2, 3].map(|number| machine.state.find(&id(number)).expect("known"));
+        machine.take_claims(NOW, owner, Epoch(1), &slots(&[7]));
+        machine.state.node_mut(owner).flags = flags;
+        let header = Header { config_epoch: Epoch(2), slots: Box::new(slots(&[7])), ..machine.header() };
+        machine.note_shard(NOW, claimant, None, &header, None);
+        assert_eq!(machine.is_one_shard(owner, claimant), flags.has(NodeFlags::FAIL));
+    }
+}
+
+#[test]
+fn a_shard_without_slots_fails_over_only_if_its_primary_and_its_source_would_follow() {
+    for (old_node, stands) in [(None, true), (Some(2), false), (Some(3), false)] {
+        let mut machine = machine(&[2, 3]);
+        for number in [2, 3] {
+            let index = machine.state.find(&id(number)).expect("known");
+            machine.state.node_mut(index).contact.has_mending_rules = Some(number) != old_node;
+        }
+        machine.become_replica_of(NOW, machine.state.find(&id(2)).expect("known"));
+        machine.apply_slot_changes(NOW, &SlotChanges::one(Slot::new(7), SetSlot::Importing(id(3))));
+        machine.fail_over(NOW, FailoverKind::Force).expect("it is a replica");
+        machine.settle(NOW);
+        assert_eq!(machine.state.current_epoch > Epoch(0), stands);
     }
 }
 

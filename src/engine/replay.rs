@@ -146,6 +146,9 @@ impl Routes {
             Ok(())
         })
         .map_err(|error| format!("'{}': {}", spec.name, error.text()))?;
+        if found.is_none() && spec.runs_script() {
+            return Ok(Destination::Core { command, core: CoreId::FIRST, slot: None });
+        }
         let (core, slot) = found.ok_or_else(|| format!("'{}' without a key", spec.name))?;
         Ok(Destination::Core { command, core, slot: has_one_slot.then_some(slot) })
     }

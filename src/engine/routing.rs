@@ -120,10 +120,20 @@ pub fn serve(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, Co
     judge_slot(core, slot, standing)
 }
 
+/// Whether the command is called by a script that has run before, such as one in an append-only file. It runs whichever
+/// node serves its slot now, and however the cluster stands.
+#[cold]
+pub(super) fn is_replayed_script(core: &Core) -> bool {
+    core.in_script && core.obeys()
+}
+
 /// Checks in this order: whether any node serves the slot, whether the cluster is healthy, and which node serves the
 /// slot.
 #[cold]
 fn judge_slot(core: &Core, slot: Slot, standing: Standing<'_>) -> Result<bool, CommandError> {
+    if is_replayed_script(core) {
+        return Ok(false);
+    }
     if core.cluster.serving(slot) == Serving::Nobody {
         return Err(CommandError::ClusterDownUnbound);
     }

@@ -730,6 +730,23 @@ fn what_is_no_command_is_refused_with_its_place() {
 }
 
 #[test]
+fn a_cluster_node_runs_the_scripts_of_a_file_on_the_core_of_their_keys() {
+    let with_script = |script: &str, keys: &[&str]| {
+        let dir = Dir::new();
+        let command = encode(&[&["EVAL", script, &keys.len().to_string()], keys].concat());
+        fs::write(dir.path("appendonly.aof"), command).expect("a file");
+        dir
+    };
+    let args = |cores| ["--appendonly", "yes", "--cluster-enabled", "yes", "--cores", cores, "--active-cores", "all"];
+    for (cores, keys) in [("1", &["a"][..]), ("2", &["a"]), ("1", &[])] {
+        let dir = with_script("redis.call('INCR', 'a') redis.call('MSET', '{a}1', 1, '{a}2', 2)", keys);
+        check(&mut start_in(Kind::Slotcore, &dir, &args(cores)).connect(), &[("DBSIZE", ":3")]);
+    }
+    let dir = with_script("for key = 1, 40 do redis.call('INCR', key) end", &["a"]);
+    assert!(refused(Kind::Slotcore, &dir, &args("2")).contains("keys of another core"));
+}
+
+#[test]
 fn clients_are_answered_while_a_script_of_a_file_runs() {
     let dir = Dir::new();
     let args = ["--appendonly", "yes", "--busy-reply-threshold", "1"];

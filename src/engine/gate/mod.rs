@@ -489,7 +489,7 @@ pub(super) fn place(
 #[inline]
 fn common_slot(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> Result<Option<Slot>, CommandError> {
     let bound = |slot| match core.cluster.serving(slot) {
-        Serving::Nobody => Err(CommandError::ClusterDownUnbound),
+        Serving::Nobody if !routing::is_replayed_script(core) => Err(CommandError::ClusterDownUnbound),
         _ => Ok(slot),
     };
     if let Keys::At(at, _) = spec.keys {

@@ -17,6 +17,7 @@ use crate::base::leadership::HistoryMark;
 use crate::base::random::Random;
 use crate::base::slot::{SLOTS_COUNT, Slot, SlotSet};
 use crate::base::words::{is_bare, split_words};
+use crate::config::announced_ip;
 
 /// A line that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +35,8 @@ const UNCLAIMED: &str = "unclaimed";
 
 /// The variable with the mark of the replication history that this primary writes, in 16 hexadecimal digits.
 const LAST_HISTORY: &str = "last-history";
+
+const OWN_IP_DROPPED: &str = "This node's address in nodes.conf is not valid, and is dropped";
 
 /// The state as the file's text.
 pub fn format(state: &ClusterState) -> String {
@@ -77,14 +80,12 @@ pub fn parse(
 ) -> Result<ClusterState, Damage> {
     parse_lines(text, settings, now, random).or_else(|damage| {
         let mended = without_own_ip(text).and_then(|text| parse_lines(&text, settings, now, random).ok());
-        mended
-            .ok_or(damage)
-            .inspect(|_| tracing::warn!("This node's address in nodes.conf is not valid, and is dropped"))
+        mended.ok_or(damage).inspect(|_| tracing::warn!("{OWN_IP_DROPPED}"))
     })
 }
 
 /// The text without the IP address in this node's line. Earlier releases have written any `cluster-announce-ip` there,
-/// even one with blanks, commas or line ends. The node knows its address from its settings, or learns it again.
+/// even one with blanks, commas, line ends or zeros. The node knows its address from its settings, or learns it again.
 fn without_own_ip(text: &[u8]) -> Option<Vec<u8>> {
     let before_flags = &text[..memchr::memmem::rfind(text, b" myself,")?];
     // What follows the address has no blank, and its first field is `:port@bus-port`.
@@ -95,10 +96,11 @@ fn without_own_ip(text: &[u8]) -> Option<Vec<u8>> {
         let (id, rest) = text[line_at..port_at].split_at_checked(HEX_ID_LEN)?;
         (HexId::parse(id).is_some() && rest.starts_with(b" ")).then_some(line_at + HEX_ID_LEN + 1)
     })?;
-    // Other damage stays an error: a file that is cut off, or a line that has run into another node's.
+    // Other damage stays an error: a file that is cut off, or a line that has run into another node's. Zeros of a power
+    // loss that join two lines cover at least the id of the second.
     let ip = &text[ip_at..port_at];
-    (memchr::memmem::find(ip, b"connected").is_none() && is_complete(text))
-        .then(|| [&text[..ip_at], &text[port_at..]].concat())
+    let joins_lines = [&b"connected"[..], &[0; HEX_ID_LEN]].iter().any(|sign| memchr::memmem::find(ip, sign).is_some());
+    Some([&text[..ip_at], &text[port_at..]].concat()).filter(|mended| !joins_lines && is_complete(mended))
 }
 
 fn parse_lines(
@@ -326,6 +328,10 @@ impl NodesConfReader {
         };
         let mut nodes: Vec<ClusterNode> = self.drafts.into_iter().map(|draft| draft.node).collect();
         nodes.swap(0, myself);
+        if !announced_ip::is_valid(&nodes[0].address.ip) {
+            tracing::warn!("{OWN_IP_DROPPED}");
+            nodes[0].address.ip.clear();
+        }
         for node in &mut nodes {
             node.primary = node.primary.map(|primary| place(usize::from(primary.0)));
         }
@@ -585,13 +591,19 @@ mod tests {
 
     #[test]
     fn a_file_opens_with_whatever_an_earlier_release_has_announced() {
-        for ip in ["127.0.0.1 ", "a b", "a,b", "a:1,b", "it's", "\"a", "a\nb", "a@b c"] {
+        for ip in ["127.0.0.1 ", "a b", "a,b", "a:1,b", "it's", "\"a", "a\nb", "a@b c", "a\0b", "a@b", "[::1]", "é"] {
             let own = format!("{A} {ip}:7000@17000,,tls-port=0,shard-id={A} myself,master - 0 0 3 connected 0-9\n");
             let state = read(&format!("{own}{VARS}")).unwrap();
             let myself = state.myself();
             assert_eq!((myself.id.as_str(), myself.address.ip.as_str(), myself.config_epoch), (A, "", Epoch(3)));
             assert_eq!(myself.slots().map(SlotSet::count), Some(10));
         }
+    }
+
+    #[test]
+    fn zeros_that_join_two_lines_are_damage() {
+        let joined = format!("{B} 10.0{}.0.1:7000@17000 myself,master - 0 0 3 connected\n{VARS}", "\0".repeat(512));
+        assert!(read(&joined).is_err());
     }
 
     fn any_file() -> impl Strategy<Value = String> {

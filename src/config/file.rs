@@ -222,6 +222,7 @@ fn finish(config: &mut Config, users: &Users) -> Result<Vec<String>, ConfigError
         }
     }
     warnings.extend(super::announced_ip::correct(&mut config.cluster_announce_ip));
+    warnings.extend(super::announced_ip::length_warning(&config.cluster_announce_ip));
     config.keep_hz_in_range();
     Ok(warnings)
 }

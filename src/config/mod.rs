@@ -9,7 +9,7 @@
 //! port, enters no folder and writes no file; the runtime does, told by [`Change::changed`] what moved.
 
 mod accounts;
-mod announced_ip;
+pub mod announced_ip;
 mod args;
 mod choice;
 mod discovery;

@@ -50,7 +50,7 @@ fn a_replica_logs_a_primary_that_is_down_once_a_minute() {
 #[test]
 fn a_bad_address_is_refused_while_the_node_runs_and_corrected_at_its_start() {
     simulate(1, |_| {
-        let long = "a".repeat(46);
+        let long = "a".repeat(256);
         let values = [("\"10.0.0.9 \"", "10.0.0.9"), ("a,b", ""), ("a@b", ""), ("a:1", ""), (long.as_str(), "")];
         for (index, (value, corrected)) in values.into_iter().enumerate() {
             let options = "--dir /data --bind 0.0.0.0 --protected-mode no --cluster-enabled yes";
@@ -75,5 +75,27 @@ fn a_name_without_an_address_is_logged_once_a_minute() {
                 && line.text.contains("lookup")
         };
         assert_eq!(linux::output_lines(0).iter().filter(is_about_it).count(), 1);
+    });
+}
+
+#[test]
+fn a_name_that_is_too_long_for_the_bus_is_given_only_to_own_clients() {
+    simulate(1, |_| {
+        let name = "node-0.slotcore-headless.production.svc.cluster.local";
+        let cluster = Cluster::create(3, 0, "");
+        let (named, other) = (cluster.node(0), cluster.node(1));
+        announce(&named, name);
+        named.host.reset_connections_with(other.host);
+        sleep_ms(5000);
+        assert!(named.ask("CLUSTER SLOTS").to_string().contains(name));
+        let known = other.ask("CLUSTER NODES").text();
+        assert!(!known.contains("node-0.") && !known.contains("disconnected"), "{known}");
+        assert!(linux::output_lines(0).iter().any(|line| line.text.contains("has more than 45 characters")));
+
+        let options = "--dir /data --bind 0.0.0.0 --protected-mode no --cluster-enabled yes";
+        let alone = Node::new(3, &format!("{options} --cluster-announce-ip {name}"));
+        alone.start();
+        alone.wait_until_up();
+        assert!(alone.ask("CLUSTER NODES").text().contains(&format!(" {name}:")));
     });
 }

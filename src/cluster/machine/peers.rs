@@ -6,6 +6,7 @@ use super::super::message::{Body, Header, Message};
 use super::super::node::{NodeFlags, NodeIndex};
 use super::super::state::Health;
 use super::{Action, BusBytes, Ends, Link, LinkId, Machine, Now};
+use crate::config::announced_ip;
 
 /// One of so many nodes, drawn at random, is pinged each second: the one that was heard longest ago.
 const PING_DRAWS: usize = 5;
@@ -338,7 +339,7 @@ impl Machine {
             port,
             other_port,
             bus_port: myself.address.bus_port,
-            ip: settings.announce_ip.clone(),
+            ip: announced_ip::for_bus(&settings.announce_ip).to_owned(),
             flags: myself.flags,
             current_epoch: self.state.current_epoch,
             config_epoch: leader.config_epoch,

@@ -4,7 +4,7 @@
 //! data (ports, folder, limits, log), and publishes the new snapshot, which every core has before the reply leaves.
 
 use crate::acl::DEFAULT_USER;
-use crate::config::{Change, Config, Requester, SetError};
+use crate::config::{Change, Config, Requester, SetError, announced_ip};
 use crate::engine::accounts;
 use crate::engine::context::Context;
 use crate::engine::core::{Core, Effect, StateUpdate};
@@ -197,6 +197,11 @@ fn apply(
     }
     if ["port", "tls-port", "bind", "proc-title-template"].into_iter().any(has) {
         machine.show_title(new);
+    }
+    if has("cluster-announce-ip")
+        && let Some(warning) = announced_ip::length_warning(&new.cluster_announce_ip)
+    {
+        tracing::warn!("{warning}");
     }
     Ok(())
 }

@@ -52,3 +52,27 @@ fn writes_are_refused_until_the_append_only_file_may_grow() {
     assert!(holds_within(LONG, || client.info_number("loading") == 0));
     check(client, &[("STRLEN a", ":70"), ("GET b", "'2'")]);
 }
+
+#[test]
+fn a_flush_removes_a_snapshot_that_it_cannot_replace() {
+    let server = Server::slotcore(&["--save", "3600 1000000"]);
+    let client = &mut server.connect();
+    let file = server.dir.join("dump.rdb");
+    check(client, &[("SET a 1", "+OK"), ("SAVE", "+OK")]);
+    limit(&server, "10");
+    check(client, &[("FLUSHALL", "+OK")]);
+    assert!(!file.exists(), "a start would bring the key back");
+    assert!(holds_within(LONG, || client.line("SET a 1").to_string().starts_with("-MISCONF")), "a snapshot is tried");
+    limit(&server, "unlimited");
+}
+
+#[test]
+fn a_flush_that_cannot_remove_the_snapshot_counts_as_a_failed_save() {
+    let server = Server::slotcore(&["--save", "3600 1000000"]);
+    let client = &mut server.connect();
+    // Nothing can be renamed to a folder, and `unlink` refuses it.
+    fs::create_dir(server.dir.join("dump.rdb")).expect("a folder");
+    check(client, &[("FLUSHALL", "+OK")]);
+    assert!(client.must("INFO persistence").text().contains("rdb_last_bgsave_status:err"));
+    fs::remove_dir(server.dir.join("dump.rdb")).expect("the folder");
+}

@@ -181,6 +181,12 @@ impl Saving {
         self.flushed = !config.save.is_empty();
     }
 
+    /// A flush could neither replace nor remove the file. This counts like a failed background snapshot.
+    pub fn note_failure(&mut self, now_s: i64) {
+        (self.failed, self.last_try_s) = (true, now_s);
+        self.counts.failures_in_a_row += 1;
+    }
+
     /// Notes which slots this node serves as a primary (`None` on a replica). If slots have left and a start would read the
     /// snapshot, a new one becomes due. The old one would bring their keys back as stray copies after a crash.
     pub fn note_own_slots(&mut self, config: &Config, slots: Option<&SlotSet>, now_s: i64) {

@@ -173,6 +173,18 @@ pub fn replace_now(settings: FileSettings, bytes: &[u8]) -> Result<Option<Retire
     Ok(old.and_then(|old| close(old).ok()).map(Retired::new))
 }
 
+/// Removes the old file, if there is one, and waits for the disk.
+///
+/// # Errors
+/// A line for the log.
+pub fn remove_now(settings: &FileSettings) -> Result<(), String> {
+    let removed = match fs::remove_file(settings.folder.join(&settings.name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| folder::sync(&settings.folder)),
+    };
+    removed.map_err(|error| format!("Failed to remove {}: {}", settings.name, reason(&error)))
+}
+
 struct Writer {
     file: File,
     path: PathBuf,

@@ -14,7 +14,7 @@ use crate::persistence::snapshots::saving::SaveFor;
 use crate::runtime::features::{Driver, Host, retired};
 
 /// The node has removed all keys (core 0). Gives up a snapshot that would put them into `dbfilename`, and with save
-/// points empties that file. A failure is logged.
+/// points empties that file, or else removes it.
 pub fn replace_file(host: &mut impl Host) {
     let has_save_points = !host.core().config.save.is_empty();
     let outdated = current(host).filter(|purpose| match purpose {
@@ -43,17 +43,38 @@ pub fn schedule(host: &mut impl Host) {
     SnapshotsDriver::send(host, CoreId::FIRST, SnapshotMessage::CoreFlushed);
 }
 
-/// Returns whether the file is in its place.
+/// Returns whether the file is in its place. If the disk refuses it, the old file is removed, which may make room.
 fn save_without_keys(host: &mut impl Host) -> bool {
     let bytes = header::without_keys(host.core_mut(), header::Kind::Flushed);
-    match file::replace_now(file_settings(host, None), &bytes) {
+    if write(host, &bytes) {
+        return true;
+    }
+    if let Err(line) = file::remove_now(&file_settings(host, None)) {
+        tracing::warn!("A restart would bring back the keys that FLUSHALL has removed: {line}");
+        let now_s = host.core().clock.unix().seconds();
+        host.core_mut().node().persistence.saving.note_failure(now_s);
+        host.publish_refusal();
+        return false;
+    }
+    let is_saved = write(host, &bytes);
+    if !is_saved {
+        tracing::warn!(
+            "FLUSHALL has removed the old snapshot. Until a new one is saved, a restart loses the functions"
+        );
+    }
+    is_saved
+}
+
+/// Returns whether the file is in its place. A failure is logged.
+fn write(host: &mut impl Host, bytes: &[u8]) -> bool {
+    match file::replace_now(file_settings(host, None), bytes) {
         Ok(cleaner) => {
             retired::join_later(host, cleaner);
             tracing::info!("DB saved on disk");
             true
         }
         Err(line) => {
-            tracing::warn!("A restart would bring back the keys that FLUSHALL has removed: {line}");
+            tracing::warn!("{line}");
             false
         }
     }

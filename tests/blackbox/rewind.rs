@@ -42,6 +42,9 @@ fn every_file_is_cut_or_none() {
         ([at(6), at(7)], Err("has nothing before timestamp 5")),
         ([at(4) + &at(6), SET.to_owned()], Err("it is not the last file")),
         ([SET.to_owned(), SET.to_owned()], Err("has no timestamps")),
+        ([SET.to_owned(), at(5) + &at(6)], Ok([SET.to_owned(), at(5)])),
+        ([SET.to_owned() + &at(6), at(7)], Err("1.incr.aof has commands without a timestamp")),
+        ([at(4), SET.to_owned()], Err("2.incr.aof has commands without a timestamp")),
     ] {
         let folder = fresh_dir();
         let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\nfile appendonly.aof.2.incr.aof seq 2 type i\n";
@@ -93,4 +96,57 @@ fn a_cluster_node_goes_back_to_before_a_flush() {
         && client.info_number("aof_rewrite_in_progress") == 0));
     server.stop();
     assert!(rewind(&folder, good_s).is_err_and(|said| said.contains("it is a snapshot of timestamp")));
+}
+
+#[test]
+fn a_file_of_a_core_needs_a_timestamp_behind_commands_that_have_none() {
+    let mut server = server("everysec", &["--cluster-enabled", "yes", "--cores", "2"]);
+    let folder = server.dir.join("appendonlydir");
+    server.stop();
+    let stamp = |time_s: u64| format!("#TS:{time_s}\r\n");
+    let switched = |time_s: u64, state: &str| format!("{}#slotcore-timestamps {state}\r\n", stamp(time_s));
+    let at = now_s() + 10;
+    for (first, second, is_refused) in [
+        // Earlier releases left the head of a file without a timestamp.
+        (stamp(at) + SET + &stamp(at + 1), SET.to_owned(), true),
+        (SET.to_owned(), stamp(at) + SET, true),
+        (SET.to_owned() + &stamp(at), stamp(at) + SET, false),
+        (SET.to_owned(), switched(at, "on"), false),
+        (SET.to_owned(), switched(at + 1, "on"), true),
+        (SET.to_owned() + &switched(at + 1, "on"), switched(at, "on"), true),
+        (switched(at, "off") + SET, switched(at - 1, "on"), true),
+        (switched(at - 1, "off") + SET, switched(at, "on"), false),
+        (stamp(at) + SET + &switched(at + 1, "off") + SET, String::new(), false),
+    ] {
+        fs::write(increment(&folder, 1), &first).expect("a file");
+        fs::write(increment(&folder, 2), &second).expect("a file");
+        let refusal = rewind(&folder, at).err().map(|said| said.contains("incr.aof has commands without a timestamp"));
+        assert_eq!(refusal, is_refused.then_some(true), "{first:?} {second:?}");
+    }
+}
+
+#[test]
+fn the_files_tell_where_timestamps_were_on() {
+    let set_all = |value: &str| (0..40).map(|key| format!("SET {key} {value}")).collect::<Vec<_>>();
+    for ends_by_restart in [false, true] {
+        let mut server = server("everysec", &["--cluster-enabled", "yes", "--cores", "2"]);
+        let folder = server.dir.join("appendonlydir");
+        let mut client = server.connect();
+        own_all_slots(&mut client);
+        client.pipeline(&set_all("old"));
+        client.must("CONFIG SET aof-timestamp-enabled yes");
+        let is_stamped = |number| fs::read_to_string(increment(&folder, number)).expect("a file").contains("#TS:");
+        assert!(holds_within(LONG, || is_stamped(1) && is_stamped(2)), "idle cores stamp their files");
+        if ends_by_restart {
+            server.restart();
+            client = server.connect();
+            assert!(holds_within(LONG, || !client.line("GET 2").is_error()));
+        } else {
+            client.must("CONFIG SET aof-timestamp-enabled no");
+        }
+        client.pipeline(&set_all("undated"));
+        server.stop();
+        assert!(rewind(&folder, now_s()).is_err_and(|said| said.contains("has commands without a timestamp")));
+        check(&mut read_by_redis(&server).connect(), &[("GET 2", "'undated'")]);
+    }
 }

@@ -97,6 +97,10 @@ impl Source for Journal {
         self.position
     }
 
+    fn skip_position(&mut self) {
+        self.skip_position();
+    }
+
     fn take_into(&mut self, into: &mut Vec<u8>) {
         self.take_into(into);
     }

@@ -17,5 +17,6 @@ pub mod files;
 pub mod format;
 pub mod orders;
 pub mod recorder;
+mod timestamps;
 pub mod waits;
 mod writer;

@@ -439,6 +439,8 @@ mod tests {
     struct Empty;
 
     impl Source for Empty {
+        fn skip_position(&mut self) {}
+
         fn is_empty(&self) -> bool {
             true
         }

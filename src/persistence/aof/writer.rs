@@ -28,8 +28,8 @@ use std::io;
 
 use super::backlog::{Backlog, Piece, Reach};
 use super::books::AppendFigures;
-use super::format;
 use super::orders::AppendFile;
+use super::timestamps::Timestamps;
 use crate::base::clock::Clock;
 use crate::base::folder::reason;
 use crate::config::{AppendFsync, Config};
@@ -105,6 +105,9 @@ pub trait Source {
     /// How many bytes it has ever recorded.
     fn position(&self) -> u64;
 
+    /// Advances the position without a record. The writer needs a position for bytes of its own.
+    fn skip_position(&mut self);
+
     /// Appends its bytes to `into`, and forgets them. If `into` is empty, it may get another buffer.
     fn take_into(&mut self, into: &mut Vec<u8>);
 }
@@ -152,7 +155,7 @@ pub struct Writer<F> {
     is_late: bool,
     is_full: bool,
     buffer_bytes_max: u64,
-    timestamp_s: i64,
+    timestamps: Timestamps,
     tick_ms: u64,
     /// `appendfsync` as it is set, and as it is in effect.
     setting: AppendFsync,
@@ -181,7 +184,7 @@ impl<F> Writer<F> {
             is_late: false,
             is_full: false,
             buffer_bytes_max: NODE_BUFFER_BYTES_MAX,
-            timestamp_s: 0,
+            timestamps: Timestamps::default(),
             tick_ms: 0,
             setting: AppendFsync::No,
             policy: AppendFsync::No,
@@ -244,8 +247,7 @@ impl<F> Writer<F> {
                 bytes.extend_from_slice(last);
             });
         }
-        // Each file says by itself when its records were written.
-        self.timestamp_s = 0;
+        self.timestamps.begin_file();
         self.before_bytes += self.backlog.end_offset();
         self.backlog.begin_part();
         self.sync_until(position);
@@ -348,19 +350,17 @@ impl<F> Writer<F> {
         self.tick_ms = 1000 / u64::from(config.hz.clamp(1, 500));
         if !journal.is_empty() && matches!(self.duty, Duty::Records | Duty::Ends) {
             self.gather(journal, clock, config);
+        } else if self.duty == Duty::Records && self.timestamps.must_begin(config.aof_timestamp_enabled) {
+            journal.skip_position();
+            self.gather(journal, clock, config);
         }
         self.note_debt();
         self.advance(News::default())
     }
 
-    /// The annotation that must precede the next records. It is empty if the file has one for this second.
+    /// The annotations that must precede the next records.
     fn due_timestamp(&mut self, clock: &Clock, config: &Config) -> String {
-        let now_s = clock.unix().seconds();
-        if !config.aof_timestamp_enabled || now_s <= self.timestamp_s {
-            return String::new();
-        }
-        self.timestamp_s = now_s;
-        format::timestamp(now_s)
+        self.timestamps.take_due(config.aof_timestamp_enabled, clock.unix().seconds())
     }
 
     fn gather(&mut self, journal: &mut impl Source, clock: &Clock, config: &Config) {

@@ -50,6 +50,42 @@ pub fn timestamp_in(annotation: &[u8]) -> Option<i64> {
     std::str::from_utf8(annotation).ok()?.strip_prefix("#TS:")?.trim_end().parse().ok()
 }
 
+/// Follows the timestamp that every open file gets when timestamps begin. Other servers pass over it.
+pub const TIMESTAMPS_ON: &str = "#slotcore-timestamps on\r\n";
+/// Follows the last timestamp: the next records may be of any later time. Other servers pass over it.
+pub const TIMESTAMPS_OFF: &str = "#slotcore-timestamps off\r\n";
+
+/// What the annotations that were read so far say about the times of a file's commands. Times are Unix seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Coverage {
+    /// The last timestamp.
+    pub last_s: Option<i64>,
+    /// When timestamps were last switched on.
+    pub switched_on_s: Option<i64>,
+    /// The last timestamp applies to the next command.
+    pub is_stamping: bool,
+    /// There is a command without a timestamp, and no timestamp follows that would limit its time.
+    pub has_undated: bool,
+}
+
+impl Coverage {
+    /// Takes note of the next annotation of the file.
+    pub fn annotation(&mut self, annotation: &[u8]) {
+        if let Some(time_s) = timestamp_in(annotation) {
+            (self.last_s, self.is_stamping, self.has_undated) = (Some(time_s), true, false);
+        } else if annotation == TIMESTAMPS_ON.as_bytes() {
+            self.switched_on_s = self.last_s;
+        } else if annotation == TIMESTAMPS_OFF.as_bytes() {
+            self.is_stamping = false;
+        }
+    }
+
+    /// Takes note of the next command of the file.
+    pub fn command(&mut self) {
+        self.has_undated |= !self.is_stamping;
+    }
+}
+
 /// An incremental file with nothing but a `FLUSHALL` at this time.
 pub fn flush_at(unix_s: i64) -> String {
     timestamp(unix_s) + "*1\r\n$8\r\nFLUSHALL\r\n"

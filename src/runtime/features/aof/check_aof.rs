@@ -16,7 +16,9 @@ use super::lock::FilesLock;
 use crate::base::folder::reason;
 use crate::base::number::parse_i64;
 use crate::config::{Config, RdbVersionCheck};
-use crate::persistence::aof::format::{CommandReader, FileEntry, Manifest, ManifestError, Step, Units, timestamp_in};
+use crate::persistence::aof::format::{
+    CommandReader, Coverage, FileEntry, Manifest, ManifestError, Step, Units, timestamp_in,
+};
 use crate::persistence::rdb::{ChecksumVerdict, LoadLimits, ReaderOptions, Record, RecordReader, decode_value};
 
 pub use rewind::truncate_to_timestamp;
@@ -253,6 +255,8 @@ struct Commands {
     begins_without_timestamp: bool,
     has_timestamp: bool,
     has_command: bool,
+    /// Of what was read, so without the timestamp at which reading has stopped.
+    coverage: Coverage,
 }
 
 /// Where reading has stopped.
@@ -273,6 +277,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
     let mut units = Units { whole_bytes: window.offset, is_open: false };
     let (mut begins_without_timestamp, mut has_timestamp, mut has_command) = (false, false, false);
     let mut lines_count = 0;
+    let mut coverage = Coverage::default();
     let end = loop {
         let data = window.bytes.get(at..).unwrap_or_default();
         match reader.next(data) {
@@ -283,6 +288,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
                 at += bytes;
                 units.command(&name, window.offset + at as u64);
                 has_command = true;
+                coverage.command();
                 begins_without_timestamp |= !has_timestamp;
             }
             Ok(Step::Annotation { bytes }) => {
@@ -291,6 +297,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
                 if time_s.is_some_and(|time_s| time_s > until_s) {
                     break End::LaterTimestamp;
                 }
+                coverage.annotation(&data[..bytes]);
                 at += bytes;
                 lines_count += 1;
                 units.annotation(window.offset + at as u64);
@@ -316,6 +323,7 @@ fn check_commands(window: &mut Window, until_s: i64) -> std::io::Result<Commands
         begins_without_timestamp,
         has_timestamp,
         has_command,
+        coverage,
     })
 }
 

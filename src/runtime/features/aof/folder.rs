@@ -49,6 +49,8 @@ pub struct Folder {
     is_uncertain: bool,
     /// `aof-disable-auto-gc`: files that are no longer needed stay.
     keeps_history: bool,
+    /// `aof-timestamp-enabled` when the folder was opened.
+    writes_timestamps: bool,
 }
 
 /// What reading the files has shown.
@@ -58,6 +60,8 @@ pub struct Loaded {
     pub valid_bytes: Vec<(u64, u64)>,
     /// Each core's last file has only keys of that core (a stock server may have gone on with one of them).
     pub may_continue: bool,
+    /// In some core's last file, a timestamp would apply to the next command.
+    pub is_stamping: bool,
 }
 
 impl Folder {
@@ -97,6 +101,7 @@ impl Folder {
             remains_count: 0,
             is_uncertain: false,
             keeps_history: config.aof_disable_auto_gc,
+            writes_timestamps: config.aof_timestamp_enabled,
         };
         folder.manifest = folder.read_manifest()?.unwrap_or_default();
         folder.adopt_single_file()?;
@@ -212,7 +217,9 @@ impl Folder {
         self.delete_history();
         remove(self.take_remains());
         self.trim(loaded)?;
-        let continued = self.manifest.continuable(writers).filter(|_| loaded.may_continue).map(<[_]>::to_vec);
+        // Records without timestamps get new files: in the old ones they would seem as old as the last timestamp.
+        let may_continue = loaded.may_continue && (self.writes_timestamps || !loaded.is_stamping);
+        let continued = self.manifest.continuable(writers).filter(|_| may_continue).map(<[_]>::to_vec);
         let files = match continued {
             Some(entries) => self.go_on_in(&entries),
             None => self.begin_anew(writers),

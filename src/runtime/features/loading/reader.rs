@@ -18,7 +18,7 @@ use crate::base::slot::key_slot;
 use crate::cluster::slot_changes::SlotChanges;
 use crate::config::RdbVersionCheck;
 use crate::engine::replay::{Destination, Routes};
-use crate::persistence::aof::format::{CommandReader, Mark, Step, Units, import_fact};
+use crate::persistence::aof::format::{CommandReader, Coverage, Mark, Step, Units, import_fact};
 use crate::persistence::rdb::file::{OPEN_SLOTS_FACT, SLOT_IMPORT_FACT};
 use crate::persistence::rdb::{
     ChecksumVerdict, KeyRecord, RdbError, ReaderOptions, Record, RecordReader, active_times,
@@ -398,6 +398,7 @@ impl FileReader {
     fn commands(&mut self, window: &mut Window, file: &PlannedFile) -> Result<(), Failure> {
         let mut reader = CommandReader::default();
         let mut position = Position::default();
+        let mut coverage = Coverage::default();
         position.units.whole_bytes = window.offset;
         position.writer = file.writer.map(CoreId::new);
         loop {
@@ -411,6 +412,7 @@ impl FileReader {
                     self.delay();
                 }
                 Ok(Step::Annotation { bytes }) => {
+                    coverage.annotation(&data[..bytes]);
                     if let Some(fact) = import_fact(&data[..bytes]) {
                         self.dealer.shared.note_import(fact.to_owned());
                     }
@@ -440,6 +442,7 @@ impl FileReader {
         }
         let is_whole = position.at == window.bytes.len() && !position.units.is_open;
         self.found.may_continue &= file.sequence.is_none() || file.writer.is_none() || !position.strays;
+        self.found.is_stamping |= file.writer.is_some() && coverage.is_stamping;
         if !is_whole {
             if position.units.is_open && position.at == window.bytes.len() {
                 tracing::warn!("Revert incomplete MULTI/EXEC transaction in AOF file {}", file.name);

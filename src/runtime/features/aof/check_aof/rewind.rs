@@ -30,8 +30,8 @@ struct Surveyed {
 /// for the operator.
 ///
 /// # Errors
-/// The last line: a node uses the files, they are damaged, or they do not reach back to that time. Nothing has changed
-/// then, unless the disk has failed.
+/// The last line: a node uses the files, they are damaged, or their timestamps do not cover that time. Nothing has
+/// changed then, unless the disk has failed.
 pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(String)) -> Result<(), String> {
     let (folder, found) = locate(path)?;
     let _lock = lock(path, folder, &found, said)?;
@@ -46,6 +46,7 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
     let files = paths.into_iter().map(|path| survey(path, time_s)).collect::<Result<Vec<_>, _>>()?;
     let own_manifest = manifest.filter(|manifest| manifest.writers.is_some());
     check_reach(&files, time_s, own_manifest.is_none())?;
+    check_coverage(&files, time_s, own_manifest.is_none())?;
     for file in files.iter().rev().filter(|file| file.commands.whole_bytes < file.size_bytes) {
         let (name, size_bytes, kept_bytes) = (file.path.display(), file.size_bytes, file.commands.whole_bytes);
         truncate(&file.path, kept_bytes)?;
@@ -54,7 +55,7 @@ pub fn truncate_to_timestamp(path: &Path, time_s: i64, said: &mut dyn FnMut(Stri
         ));
     }
     if !files.iter().any(|file| file.commands.end == End::LaterTimestamp) {
-        said(format!("Nothing was written after timestamp {time_s}"));
+        said(format!("Nothing has a timestamp after {time_s}, so no command was removed"));
     }
     if let Some(manifest) = own_manifest {
         declare_complete(folder, &appendfilename_of(path), &manifest, &found).map_err(|error| {
@@ -105,6 +106,24 @@ fn check_reach(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Result
             "Failed to truncate AOF {name} to timestamp {time_s} because it is not the last file, and a later one has \
              commands without a timestamp"
         ));
+    }
+    Ok(())
+}
+
+/// Checks that every command that would stay is known to be of that time or older.
+fn check_coverage(files: &[Surveyed], time_s: i64, is_one_sequence: bool) -> Result<(), String> {
+    for (at, file) in files.iter().enumerate().filter(|(_, file)| file.commands.coverage.has_undated) {
+        let shows_it_closed = |later: &Surveyed| match is_one_sequence {
+            true => later.commands.coverage.last_s.is_some(),
+            // Had the file been open when timestamps were switched on, it would have got one too.
+            false => later.commands.coverage.switched_on_s > file.commands.coverage.last_s,
+        };
+        if file.commands.end == End::LaterTimestamp || !files[at + 1..].iter().any(shows_it_closed) {
+            return Err(format!(
+                "AOF {} has commands without a timestamp, which may be later than timestamp {time_s}, aborting...",
+                file.path.display()
+            ));
+        }
     }
     Ok(())
 }

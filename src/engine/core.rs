@@ -451,10 +451,6 @@ impl Core {
     /// Takes over the node's role and the rest of the view of replication.
     fn follow_role(&mut self, view: ReplicationView) {
         let becomes_replica = view.role.is_replica() && !self.replication.role.is_replica();
-        if self.replication.role.is_replica() && !view.role.is_replica() && !self.config.replica_read_only {
-            // What clients write to a replica is in no stream.
-            stamps::forget_writes(self);
-        }
         self.replication = view;
         if self.pause.hold_writes(view.holds_writes) {
             self.effects.push(Effect::PauseChanged);

@@ -316,6 +316,7 @@ fn timed(
     }
     if core.replication.role.is_replica() && call.command.spec().flags.has(Flags::WRITE) && !core.obeys() {
         own_expiries::written(core, call);
+        core.note_local_write(call.caller.client);
     }
     let ended_ns = core.nanos.now_ns();
     let duration_ns = ended_ns.saturating_sub(begun_ns) + spent_ns;

@@ -284,7 +284,7 @@ impl Access {
 }
 
 /// The flags of a command. COMMAND shows those that `names` lists.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Flags(pub u64);
 
 impl Flags {

@@ -16,6 +16,7 @@ use std::ops::RangeInclusive;
 use super::client::{Caller, Client};
 use super::core::Core;
 use super::journal::JournalReader;
+use super::spec::Flags;
 use crate::base::client_ref::ClientRef;
 use crate::base::core_id::CoreId;
 use crate::base::stamp::Stamp;
@@ -89,24 +90,38 @@ impl Stamps {
 /// What a connection has written.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Writes {
-    /// It has sent a command that may write. Such a command gets no stamp while the journal is off.
-    pub may_exist: bool,
-    /// [`Stamp::UNKNOWN`] from [`forget_writes`] until the next write.
+    /// The flags of all commands that it has sent since its writes were last lost. A write command gets no stamp if it has
+    /// no effect, or while the journal is off.
+    sent: Flags,
+    /// [`Stamp::UNKNOWN`] from a loss until the next stamp.
     stamp: Stamp,
 }
 
 impl Writes {
-    /// Adds writes with this stamp.
+    /// Notes that the connection has sent a command with these flags.
+    #[inline]
+    pub fn note_command(&mut self, flags: Flags) {
+        self.sent = self.sent.and(flags);
+    }
+
+    /// Adds writes with this stamp. [`Stamp::UNKNOWN`] marks the writes as lost, until the connection writes again.
     #[inline]
     pub fn add(&mut self, stamp: Stamp) {
+        if stamp == Stamp::UNKNOWN {
+            self.sent = Flags::MAY_REPLICATE;
+        }
         self.stamp = if self.stamp == Stamp::UNKNOWN { stamp } else { self.stamp.and(stamp) };
     }
 
     /// The stamp that covers all requests of the connection that have run.
     #[inline]
     pub fn stamp(&self) -> Stamp {
-        let least = if self.may_exist || self.stamp != Stamp::NONE { Stamp::UNRECORDED } else { 0 };
-        self.stamp.and(Stamp { log: least, file: least })
+        let unrecorded = Stamp { log: Stamp::UNRECORDED, file: Stamp::UNRECORDED };
+        match self.stamp {
+            Stamp::UNKNOWN if self.sent.has(Flags::WRITE) => unrecorded,
+            Stamp::NONE if !self.sent.has_any(Flags::REPLICATES) => Stamp::NONE,
+            stamp => stamp.and(unrecorded),
+        }
     }
 }
 
@@ -122,20 +137,36 @@ impl Core {
     #[inline(never)]
     fn stamp_writer(&mut self, client: ClientRef) {
         self.stamps.last_writer = Some(client.id);
-        if self.obeys() {
+        if self.obeys() || self.replication.role.is_replica() {
             return;
         }
-        let Stamps { board, open, unsent, .. } = &mut self.stamps;
+        let Stamps { board, open, .. } = &mut self.stamps;
         if open.log == 0 && self.journal.is_for(JournalReader::Log) {
             open.log = board.draw_for_log();
         }
         if open.file == 0 && self.journal.is_for(JournalReader::File) {
             open.file = board.draw_for_file();
         }
-        let stamp = *open;
+        self.give_stamp(client, self.stamps.open);
+    }
+
+    /// Notes that a client has run a write command on this replica. The write is in no stream, so no copy counts for it.
+    pub(super) fn note_local_write(&mut self, client: ClientRef) {
+        self.give_stamp(client, Stamp::UNKNOWN);
+    }
+
+    /// Notes that a script has run a write command. Like one that the client sends itself, that ends a loss of its writes
+    /// even if nothing was recorded.
+    pub(super) fn note_writing_script(&mut self, caller: &Caller) {
+        if caller.stamp == Stamp::UNKNOWN && !self.obeys() && !self.replication.role.is_replica() {
+            self.give_stamp(caller.client, Stamp::NONE);
+        }
+    }
+
+    fn give_stamp(&mut self, client: ClientRef, stamp: Stamp) {
         match client.core == self.id {
             true => self.add_stamp(client, stamp),
-            false => unsent.push((client, stamp)),
+            false => self.stamps.unsent.push((client, stamp)),
         }
     }
 
@@ -171,11 +202,10 @@ impl Core {
     }
 }
 
-/// What the clients of this core have written so far may be lost, or in no stream. No copy counts for them until they
-/// write again.
+/// What the clients of this core have written so far may be lost. No copy counts for them until they write again.
 pub fn forget_writes(core: &mut Core) {
     let has_written = |client: &&mut Client| client.writes.stamp() != Stamp::NONE;
     for client in core.clients.iter_mut().map(|(_, client)| client).filter(has_written) {
-        client.writes.stamp = Stamp::UNKNOWN;
+        client.writes.add(Stamp::UNKNOWN);
     }
 }

@@ -165,6 +165,47 @@ fn waitaof_counts_new_files_only_when_they_have_their_base() {
 }
 
 #[test]
+fn a_write_on_a_replica_counts_on_no_copy_until_any_write_command_follows() {
+    const WRITES: [&[&str]; 5] = [
+        &["SET e 1"],
+        &["DEL missing"],
+        &["MULTI", "DEL missing", "EXEC"],
+        &["EVAL \"redis.call('SET', KEYS[1], 1)\" 1 a"],
+        &["EVAL \"redis.call('DEL', KEYS[1])\" 1 missing"],
+    ];
+    simulate(6, |seed| {
+        let [primary, replica, last] = Cluster::unjoined(3, &with_cores(seed, STANDALONE)).first();
+        follow(&replica, &primary);
+        // Without a replica and a backlog, the promoted node records nothing.
+        let is_recorded = seed % 2 == 0;
+        if is_recorded {
+            follow(&last, &replica);
+        }
+        replica.must("CONFIG SET replica-read-only no repl-backlog-ttl 1");
+        let mut clients = WRITES.map(|_| replica.client());
+        for (client, key) in clients.iter_mut().zip(KEYS.iter().cycle()) {
+            client.ask_all(&[format!("SET {key} local"), format!("APPEND {key} ly")]);
+        }
+        let mut idle = replica.client();
+        idle.ask("SET f local");
+        replica.must("CONFIG SET replica-read-only yes");
+        replica.must("REPLICAOF NO ONE");
+        if !is_recorded {
+            wait_until("the backlog is freed", || replica.info("repl_backlog_active") == "0");
+        }
+        for (client, write) in clients.iter_mut().zip(WRITES) {
+            assert_eq!(client.ask("WAIT 1 0"), ":0");
+            assert!(client.ask_all(write).iter().all(|reply| !reply.is_error()));
+        }
+        follow(&last, &replica);
+        for (client, write) in clients.iter_mut().zip(WRITES) {
+            assert_eq!(client.ask("WAIT 1 0"), ":1", "{write:?}");
+        }
+        check_everywhere(&mut idle, "WAIT 1 0", ":0");
+    });
+}
+
+#[test]
 fn a_write_counts_after_changes_of_role_unless_the_data_were_replaced() {
     simulate(3, |seed| {
         let [first, second] = Cluster::unjoined(2, &with_cores(seed, STANDALONE)).first();

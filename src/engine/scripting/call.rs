@@ -141,6 +141,11 @@ impl Run {
         self.has_written
     }
 
+    /// For whom the script runs.
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// Whether the core may serve clients before the script has ended. After a write, nothing may be under way that
     /// would see half of the script or act between its halves: a transaction, the stream of a primary, a migration.
     #[cold]

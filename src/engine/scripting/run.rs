@@ -128,6 +128,9 @@ impl Script {
             core.journal.end_transaction();
         }
         self.run.leave(core);
+        if self.run.has_written() {
+            core.note_writing_script(self.run.caller());
+        }
         came
     }
 }

@@ -60,7 +60,7 @@ impl CoreServer {
                     note_begun(&mut self.begun_requests, run.client);
                     let (client, spec) = (&mut core.clients[index as usize], call.command.spec());
                     client.last_command = Some(spec);
-                    client.writes.may_exist |= spec.flags.has_any(Flags::REPLICATES);
+                    client.writes.note_command(spec.flags);
                     if place == first {
                         client.affinity.note(owner);
                     }
@@ -208,7 +208,7 @@ impl CoreServer {
         let order = Order::of(&self.core, &self.core.clients[client.index as usize], spec, &call.args);
         let own = &mut self.core.clients[client.index as usize];
         (own.last_command, own.asking) = (Some(spec), false);
-        own.writes.may_exist |= spec.flags.has_any(Flags::REPLICATES);
+        own.writes.note_command(spec.flags);
         if order != Order::Unordered {
             let has_joined = order == Order::ByKeys && call.caller.needs_all_keys;
             own.series = if has_joined { own.series } else { order.series() };

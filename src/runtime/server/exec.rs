@@ -15,7 +15,6 @@ use crate::engine::error::CommandError;
 use crate::engine::execute::{self, Call};
 use crate::engine::gate::{self, Place};
 use crate::engine::memory_limit;
-use crate::engine::spec::Flags;
 use crate::engine::transactions::{self, Exec, Objection, Plan, Queued, Ran, Transaction};
 use crate::persistence::aof::recorder::KeyScope;
 use crate::resp::{Reply, ReplyBuffer};
@@ -52,8 +51,7 @@ impl CoreServer {
         let mut transaction = client.transaction.take().expect("the gate has found a transaction");
         let mut watch_cores = std::mem::take(&mut client.watch_cores);
         client.watched_keys.clear();
-        client.writes.may_exist |=
-            transaction.queue.iter().any(|one| one.command.spec().flags.has_any(Flags::REPLICATES));
+        transaction.queue.iter().for_each(|one| client.writes.note_command(one.command.spec().flags));
         let lacks_memory = memory_limit::lacks_memory(core);
         let plan = plan(core, &call.caller, &mut transaction, lacks_memory);
         let needs_all_keys = transactions::needs_all_keys(core, &transaction.queue);

@@ -27,7 +27,7 @@ pub struct Upstream {
     pub transfer: Transfer,
     /// The place up to which all cores have applied what came.
     pub applied: u64,
-    /// How much has come over the link, and waits to be applied.
+    /// How much has come over this or the last link, and waits to be applied.
     pub aside_bytes: u64,
     pub history: LinkHistory,
 }
@@ -219,7 +219,7 @@ impl Upstream {
             last_io: self.last_io,
             transfer: self.transfer,
             halt: self.halt.clone(),
-            received: known(place + if self.is_linked() { self.aside_bytes } else { 0 }),
+            received: known(place + self.aside_bytes),
             applied: known(self.applied),
             history: self.history,
             now,

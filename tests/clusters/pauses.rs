@@ -20,6 +20,17 @@ fn on_pairs(test: fn(&Node, &Node)) {
     });
 }
 
+/// Like [`on_pairs`], also with append-only files, which rule out loans. `test` gets the seed too.
+fn on_pairs_with_and_without_files(seeds_count: u64, test: fn(u64, &Node, &Node)) {
+    simulate(seeds_count, move |seed| {
+        let files = ["", "--appendonly yes"][seed as usize / 3 % 2];
+        let [primary, replica] = Cluster::unjoined(2, &with_cores(seed, &format!("{OPTIONS} {files}"))).first();
+        replica.must(&format!("REPLICAOF {} {PORT}", primary.host.ip()));
+        assert_eq!(primary.client().ask_all(&["SET a before", "WAIT 1 0"])[1], ":1");
+        test(seed, &primary, &replica);
+    });
+}
+
 /// A client whose write the node holds.
 fn held_writer(node: &Node) -> Client {
     let mut writer = node.client();
@@ -85,13 +96,82 @@ fn a_pause_of_everything_breaks_no_link() {
 
 #[test]
 fn a_paused_replica_that_is_forced_to_take_over_has_all_writes() {
-    on_pairs(|primary, replica| {
+    on_pairs_with_and_without_files(6, |_, primary, replica| {
         replica.must(PAUSE);
+        primary.must("MSET a 1 b 2 c 3");
         primary.must("SET a last");
         primary.must(&format!("FAILOVER TO {} {PORT} TIMEOUT 500 FORCE", replica.host.ip()));
         wait_until("the roles have changed", || primary.info("master_link_status") == "up");
         assert_eq!(replica.must("GET a"), "'last'");
         check_is_still_held(&mut held_writer(replica));
+    });
+}
+
+/// Pauses the replica, and lets it receive `writes`.
+fn hold_back(primary: &Node, replica: &Node, writes: &[&str]) {
+    replica.must(PAUSE);
+    assert!(primary.client().ask_all(writes).iter().all(|reply| !reply.is_error()));
+    wait_until("all has come", || replica.info("slave_read_repl_offset") == primary.info("master_repl_offset"));
+}
+
+fn wait_until_unlinked(replica: &Node) {
+    wait_until("the link is down", || replica.info("master_link_status") == "down");
+}
+
+#[test]
+fn a_paused_replica_that_is_promoted_has_all_that_it_has_received() {
+    const WRITES: &[&str] = &["INCR n", "FLUSHALL", "MSET a 1 b 2 c 3", "MULTI", "INCR a", "INCR b", "EXEC", "INCR c"];
+    const PROMOTIONS: [&[&str]; 4] = [
+        &["REPLICAOF NO ONE"],
+        &["MULTI", "SLAVEOF NO ONE", "EXEC"],
+        &["MULTI", "REPLICAOF NO ONE", "CLIENT KILL TYPE pubsub", "EXEC"],
+        &["CLIENT UNPAUSE", "REPLICAOF NO ONE"],
+    ];
+    on_pairs_with_and_without_files(48, |seed, primary, replica| {
+        let promotion = PROMOTIONS[seed as usize / 6 % 4];
+        hold_back(primary, replica, WRITES);
+        let digest = primary.must("DEBUG DIGEST");
+        if seed % 48 >= 24 {
+            primary.kill();
+            wait_until_unlinked(replica);
+        }
+        assert_eq!(replica.must("GET a"), "'before'");
+        replica.client().ask_all(promotion);
+        assert_eq!(replica.info("role"), "master");
+        assert_eq!(replica.must("DEBUG DIGEST"), digest, "{promotion:?}");
+    });
+}
+
+#[test]
+fn a_paused_replica_that_is_elected_has_all_that_it_has_received() {
+    simulate(3, |seed| {
+        let cluster = Cluster::joined(3, &[0], &with_cores(seed, ""));
+        let [primary, _, _, replica] = cluster.first();
+        assert_eq!(primary.client().ask_all(&["SET b 0", "WAIT 1 0"])[1], ":1");
+        hold_back(&primary, &replica, &["INCR b"; 3]);
+        primary.kill();
+        wait_until("the replica is elected", || replica.info("role") == "master");
+        wait_until("the replica serves", || !replica.ask("GET b").is_error());
+        assert_eq!(replica.must("GET b"), "'3'");
+    });
+}
+
+#[test]
+fn what_a_lost_link_has_left_is_applied_once_when_the_pause_ends() {
+    on_pairs(|primary, replica| {
+        hold_back(primary, replica, &["INCR n", "MSET a 1 b 2 c 3"]);
+        // The next attempt has asked for the old offset when the pause ends, and gets its answer afterwards.
+        primary.process().pause();
+        replica.must("CLIENT KILL TYPE master");
+        wait_until_unlinked(replica);
+        sleep_ms(100);
+        assert_eq!(replica.must("MGET n a"), "[nil, 'before']");
+        replica.must("CLIENT UNPAUSE");
+        wait_until("the writes are applied", || replica.must("MGET n a") == "['1', '1']");
+        primary.process().resume();
+        assert_eq!(primary.client().ask_all(&["INCR n", "WAIT 1 0"])[1], ":1");
+        assert_eq!(replica.must("GET n"), "'2'");
+        assert_eq!(primary.info("sync_full"), "1");
     });
 }
 

@@ -37,13 +37,22 @@ fn role_changed(core: &mut Core, primary: Option<Primary>) {
     core.effects.push(Effect::Publish(StateUpdate::Replication(view)));
 }
 
+/// Whether this request is a REPLICAOF NO ONE that will not be refused.
+pub fn is_promotion(core: &Core, spec: &CommandSpec, args: &Args<'_>) -> bool {
+    matches!(spec.name, "replicaof" | "slaveof") && names_no_one(args) && !core.config.cluster_enabled
+}
+
+fn names_no_one(args: &Args<'_>) -> bool {
+    is_word(&args[1], "NO") && is_word(&args[2], "ONE")
+}
+
 /// REPLICAOF host port | NO ONE.
 fn replicaof(cx: &mut Context<'_>, args: &Args<'_>) -> CommandResult {
     if cx.core.config.cluster_enabled {
         return Err(CommandError::text_static("ERR REPLICAOF not allowed in cluster mode."));
     }
     let asked_by = asked_by(cx);
-    if is_word(&args[1], "NO") && is_word(&args[2], "ONE") {
+    if names_no_one(args) {
         if cx.core.node().replication.upstream.is_some() {
             lead(cx.core);
             tracing::warn!("MASTER MODE enabled (user request from '{asked_by}')");

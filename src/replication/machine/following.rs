@@ -322,6 +322,15 @@ impl Following {
         }
     }
 
+    /// More of the last link's stream has been applied. An attempt that asks for the old place must begin again, or the
+    /// primary would send those commands a second time.
+    pub fn advanced_without_link(&mut self, cx: &mut Context<'_>) {
+        let gets_all_data = cx.books.upstream.as_ref().is_some_and(|upstream| upstream.link == LinkState::Syncing);
+        if matches!(self.stage, Stage::Attempting) && !gets_all_data {
+            self.disconnect(cx);
+        }
+    }
+
     /// This node does not have what its history says. It asks for all data again, or its replicas do.
     pub fn begin_anew(&mut self, cx: &mut Context<'_>) {
         let Some(upstream) = &mut cx.books.upstream else {

@@ -69,7 +69,7 @@ pub enum Action {
     CancelAttempt,
     /// Delete the primary's data, which have not been loaded.
     DiscardData,
-    /// What has come of the stream and is not applied will come again.
+    /// No more of the stream comes over the last link.
     CutStreamOff,
     /// Call [`Following::is_durable`] when everything that the cores have applied is on the disk.
     AwaitDurable,

@@ -9,6 +9,7 @@ use super::at_barrier::Amid;
 use super::message::Message;
 use super::work::Work;
 use crate::base::core_id::CoreId;
+use crate::commands::replication::upstream;
 use crate::engine::client::Caller;
 use crate::engine::core::Core;
 use crate::engine::error::CommandError;
@@ -144,6 +145,10 @@ impl CoreServer {
             Ok(_) => KeyScope::Read(None),
             Err(_) => KeyScope::None,
         };
+        let promotes = |one: &Queued| upstream::is_promotion(&self.core, one.command.spec(), &one.args.as_args());
+        if verdict.is_ok() && self.core.replication.role.is_replica() && exec.queue.iter().any(promotes) {
+            replication::stream::apply_before_leading(self);
+        }
         let scope = ReplyScope::new(&self.core, keys);
         exec.drop_needless_copy(&mut self.core);
         let ran = match verdict {

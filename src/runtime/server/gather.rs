@@ -74,6 +74,9 @@ impl CoreServer {
 
     /// Runs a command of core 0. If it concerns all cores, they do their shares first.
     pub(super) fn run_on_first(&mut self, call: &Call<'_>, target: ReplyTarget) {
+        if commands::replication::upstream::is_promotion(&self.core, call.command.spec(), &call.args) {
+            replication::stream::apply_before_leading(self);
+        }
         let (scope, mut reply) = (scope_of_call(&self.core, call), Box::new(ReplyBuffer::new()));
         match call.command.spec().run {
             Run::OnFirstCoreAfterAll { prepare, .. } if self.core.facts.cores_count > 1 => {

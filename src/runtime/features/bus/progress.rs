@@ -18,9 +18,12 @@ pub fn report(core: &mut Core) -> bool {
             let heard = if upstream.is_linked() { Some(upstream.last_io) } else { upstream.down_since };
             // An order may not have been carried out yet. The link is still the old one then.
             let is_ordered = cluster.machine().follows(&upstream.host, upstream.port);
+            // An election counts what a lost link has left, because this node applies that before it leads. A manual
+            // failover waits until the stream is applied.
+            let offset = upstream.applied + if upstream.is_linked() { 0 } else { upstream.aside_bytes };
             DataFacts {
                 // Data that are being replaced, or have diverged, are at no place.
-                place: upstream.resumes.then(|| at(upstream.applied)),
+                place: upstream.resumes.then(|| at(offset)),
                 upstream: Some(UpstreamFacts {
                     is_linked: upstream.is_linked() && is_ordered,
                     has_synced: upstream.has_synced && is_ordered,

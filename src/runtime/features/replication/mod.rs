@@ -241,7 +241,7 @@ fn carry_out(host: &mut impl Host, action: Action) {
         Action::Connect { known } => primary::connect(host, known),
         Action::CancelAttempt => primary::cancel_attempt(host),
         Action::DiscardData => primary::discard_data(host),
-        Action::CutStreamOff => state_mut(host).dealer.cut_off(),
+        Action::CutStreamOff => stream::cut_off(host),
         Action::AwaitDurable => writer::await_durable(host, Waiter::Primary),
         Action::TellCores(message) => ReplicationDriver::send_to_all(host, || ReplicationMessage::Hold(message)),
         Action::MovesEnded(hold) => holds::stop_writes(host, hold),

@@ -47,7 +47,7 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
     match order {
         // The node is a primary already, so its journal would put these commands into the log a second time. They were
         // never acknowledged, and count as not received.
-        FollowOrder::End => state_mut(host).dealer.cut_off(),
+        FollowOrder::End => stream::discard(host),
         _ => stream::apply_now(host),
     }
     step(host, |machines, cx| machines.following.follow(cx, order));
@@ -60,6 +60,7 @@ pub fn follow(host: &mut impl Host, order: FollowOrder) {
 pub(super) fn abandon(host: &mut impl Host) {
     if host.core().node.is_some() {
         stream::apply_now(host);
+        stream::discard(host);
         step(host, |machines, cx| machines.following.drop_link(cx));
     }
 }
@@ -67,6 +68,7 @@ pub(super) fn abandon(host: &mut impl Host) {
 /// Applies what has come from the primary, and closes the link. No other is made while the node is shutting down.
 pub fn disconnect(host: &mut impl Host) {
     stream::apply_now(host);
+    stream::discard(host);
     step(host, |machines, cx| machines.following.disconnect(cx));
 }
 
@@ -231,7 +233,7 @@ fn take_link_up(host: &mut impl Host, mut link: Made, awaits_ack: bool) {
         Ok(client) => client,
         Err(error) => return failed(host, &format!("The link to the master is gone: {error}")),
     };
-    stream::begin(host);
+    stream::begin(host, client);
     step(host, |machines, cx| machines.following.linked(cx, client, awaits_ack));
     if !link.rest.is_empty() {
         host.handle_input(client.index, &link.rest);
@@ -271,6 +273,7 @@ fn load_received(host: &mut impl Host) {
     if !snapshots::is_idle(host) {
         return;
     }
+    stream::discard(host);
     if !host.core().disk.loading {
         // From here on nobody changes data. Each core writes its records and closes its file before its turn ends.
         step(host, |machines, cx| machines.following.announce_loading(cx));

@@ -69,8 +69,12 @@ pub(super) fn asks(host: &mut impl Host, target: ReplyTarget, request: &SyncRequ
         return host.answer(target, error_reply(&error));
     }
     if let SyncRequest::Psync { id, id_text, takes_over: true, .. } = request {
+        let verdict = hand_over::may_take_over(&host.core_mut().node().replication, *id);
+        if verdict.is_ok() && !super::stream::try_apply_before_leading(host) {
+            return super::arrivals::asks(host, target, request.clone());
+        }
         tracing::info!("Failover request received for replid {}.", String::from_utf8_lossy(id_text));
-        if let Err(text) = hand_over::may_take_over(&host.core_mut().node().replication, *id) {
+        if let Err(text) = verdict {
             return host.answer(target, error_reply(&CommandError::text_static(text)));
         }
         lead(host);

@@ -7,6 +7,9 @@
 //! A unit with keys of several cores waits for the barrier. In a cluster each of its commands has one slot, and the cores
 //! apply their parts there. With append-only files the slots first move to core 0, so that one file gets the unit.
 //! Without cluster mode core 0 applies it, and all that has come behind it, with the keys on loan.
+//!
+//! Bytes that must wait outlast their link, because the primary may have failed. They are applied when their wait ends or
+//! before this node leads, unless a new link or a full synchronisation replaces them first.
 
 use super::apply::{self, ApplyBatch, Mark, Origin, Routed};
 use super::{ReplicationDriver, ReplicationMessage, cluster, primary, state, state_mut, step};
@@ -44,12 +47,16 @@ pub(super) struct Dealer {
     /// The routes while core 0 has borrowed all keys. Only without cluster mode.
     routes_with_loan: Option<Routes>,
     origin: Origin,
+    /// The connection over which the stream has come. It may be gone.
+    link: ClientRef,
     gathered: Gathered,
     /// How many bytes of the stream were put aside. They wait for the rest of this turn's input, for the loading of this
     /// node's own files, for a slow script of core 0, for the end of CLIENT PAUSE, or for the barrier.
     aside_bytes: usize,
     /// Those bytes begin with a flush or a unit for several cores, which waits for the barrier.
     awaits_barrier: bool,
+    /// That unit does not wait for the end of CLIENT PAUSE, because this node has been asked to take over.
+    overrides_pause: bool,
     /// Until this time in monotonic milliseconds, such a unit waits for all slots to move to core 0.
     awaits_slots_until_ms: Option<u64>,
     /// The offset after the primary's order that this node take over.
@@ -57,12 +64,6 @@ pub(super) struct Dealer {
 }
 
 impl Dealer {
-    /// The stream has ended somewhere. What is not complete comes again.
-    pub fn cut_off(&mut self) {
-        self.stream = Stream::new(self.stream.db());
-        (self.aside_bytes, self.awaits_barrier) = (0, false);
-    }
-
     fn routes_mut(&mut self, has_loan: bool) -> &mut Option<Routes> {
         if has_loan { &mut self.routes_with_loan } else { &mut self.routes }
     }
@@ -129,8 +130,9 @@ fn dealer(host: &mut impl Host) -> &mut Dealer {
     &mut state_mut(host).dealer
 }
 
-/// A stream begins, or goes on.
-pub(super) fn begin(host: &mut impl Host) {
+/// A stream begins, or goes on, over the connection `link`. It replaces what was put aside of an earlier link.
+pub(super) fn begin(host: &mut impl Host, link: ClientRef) {
+    discard(host);
     let (core, ReplicationDriver { dealer, .. }) = host.split();
     let (in_cluster, databases) = (core.config.cluster_enabled, u64::from(core.config.databases_count()));
     dealer.routes = Some(Routes { owners: core.owners.clone(), in_cluster, databases });
@@ -138,7 +140,19 @@ pub(super) fn begin(host: &mut impl Host) {
     dealer.stream = Stream::new(core.node().replication.stream_db);
     dealer.origin.term = core.node().replication.term;
     dealer.gathered.lists.resize_with(core.facts.cores_count, Vec::new);
-    (dealer.aside_bytes, dealer.takeover_offset) = (0, None);
+    (dealer.link, dealer.takeover_offset) = (link, None);
+}
+
+/// The link has ended. What was put aside stays. Otherwise only an incomplete unit is left, which comes again.
+pub(super) fn cut_off(host: &mut impl Host) {
+    if dealer(host).aside_bytes > 0 { note_offsets(host) } else { discard(host) }
+}
+
+/// Drops everything that has come and has not gone to the cores.
+pub(super) fn discard(host: &mut impl Host) {
+    let (core, ReplicationDriver { dealer, .. }) = host.split();
+    dealer.stream = Stream::new(dealer.stream.db());
+    (dealer.aside_bytes, dealer.awaits_barrier, dealer.overrides_pause) = (0, false, false);
     core.node().replication.upstream.iter_mut().for_each(|upstream| upstream.aside_bytes = 0);
 }
 
@@ -208,6 +222,7 @@ pub(super) fn fail(host: &mut impl Host, origin: Origin, halt: Halt) {
         return;
     }
     current.failures_count += 1;
+    discard(host);
     step(host, |machines, cx| machines.following.halt(cx, origin.term, halt));
     if host.core_mut().node().replication.upstream.is_some() {
         bus::step(host, |machine, _| machine.note_diverged_data());
@@ -240,18 +255,28 @@ pub fn apply_held_units(host: &mut impl Host) {
 /// Applies what was put aside although a script may stand still. Nothing more comes over this link, or this node is about
 /// to end. What needs a loan stays aside, so the end of a link and REPLICAOF wait for that.
 ///
-/// During CLIENT PAUSE nothing is applied. It has not been acknowledged either, and comes again over the next link.
+/// During CLIENT PAUSE nothing is applied.
 pub fn apply_now(host: &mut impl Host) {
     if !is_paused_by_client(host) {
         apply_before_leading(host);
     }
 }
 
-/// Like [`apply_now`], also during CLIENT PAUSE. This node takes over in a failover, so the writes would not come again.
-pub(super) fn apply_before_leading(host: &mut impl Host) {
+/// Like [`apply_now`], also during CLIENT PAUSE. This node is about to become a primary, so the writes would not come
+/// again.
+pub fn apply_before_leading(host: &mut impl Host) {
     if !host.core().disk.loading {
         deal_put_aside(host, MayAwait::Nothing);
     }
+}
+
+/// Like [`apply_before_leading`], for a caller without a loan. Returns false if the rest waits for the keys of other
+/// cores, which have been asked for. Call it again then.
+pub(super) fn try_apply_before_leading(host: &mut impl Host) -> bool {
+    apply_before_leading(host);
+    let lacks_keys = dealer(host).awaits_barrier && !host.core().is_busy() && !host.core().disk.loading;
+    dealer(host).overrides_pause = lacks_keys;
+    !lacks_keys
 }
 
 /// Whether a flush or a unit of several cores waits only for the barrier. In a cluster, a slow script of another core is no
@@ -300,7 +325,8 @@ fn may_apply(host: &impl Host) -> bool {
     let core = host.core();
     // In a cluster the cores apply their own parts, for which they need their keys.
     let lacks_keys = core.is_borrowing() && core.cluster.enabled;
-    !(core.disk.loading || core.has_parked_script() || lacks_keys || is_paused_by_client(host))
+    let is_paused = is_paused_by_client(host) && !state(host).dealer.overrides_pause;
+    !(core.disk.loading || core.has_parked_script() || lacks_keys || is_paused)
 }
 
 /// Whether CLIENT PAUSE keeps the data of this replica as they are.
@@ -310,10 +336,16 @@ pub(super) fn is_paused_by_client(host: &impl Host) -> bool {
 }
 
 fn deal_put_aside(host: &mut impl Host, may_await: MayAwait) {
-    let (client, dealer) = (primary::following(host).client(), dealer(host));
-    dealer.awaits_barrier = false;
-    if let Some(client) = client.filter(|_| dealer.aside_bytes > 0) {
-        deal(host, client, may_await);
+    dealer(host).awaits_barrier = false;
+    dealer(host).overrides_pause = false;
+    if dealer(host).aside_bytes == 0 {
+        return;
+    }
+    let link = dealer(host).link;
+    let begin = host.core_mut().node().replication.place_of_all();
+    deal(host, link, may_await);
+    if primary::following(host).client().is_none() && host.core_mut().node().replication.place_of_all() != begin {
+        step(host, |machines, cx| machines.following.advanced_without_link(cx));
     }
 }
 
@@ -374,7 +406,7 @@ fn deal(host: &mut impl Host, client: ClientRef, may_await: MayAwait) -> bool {
     *dealer.routes_mut(has_loan) = Some(routes);
     let (origin, goes_on) = (dealer.origin, is_readable && !is_too_long && halt.is_none());
     if !goes_on {
-        dealer.cut_off();
+        discard(host);
     }
     if !is_readable {
         give_link_up(host, client, CloseReason::Killed);
@@ -401,7 +433,11 @@ pub(super) fn has_loan(host: &impl Host) -> bool {
 /// The stream cannot be read. What this node has may be wrong as well, so it asks for all data again.
 fn give_link_up(host: &mut impl Host, client: ClientRef, reason: CloseReason) {
     host.core_mut().node().replication.upstream.iter_mut().for_each(|upstream| upstream.resumes = false);
-    host.close(client.index, reason);
+    match primary::following(host).client() == Some(client) {
+        true => host.close(client.index, reason),
+        // An attempt may be asking for the rest of this stream.
+        false => step(host, |machines, cx| machines.following.disconnect(cx)),
+    }
 }
 
 /// Runs the commands of the group that was just read, or gathers them for their cores. Stops at the first one that fails

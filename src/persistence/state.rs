@@ -20,6 +20,8 @@ pub struct DiskView {
     pub loading: bool,
     /// They are loaded beside the old data, which clients go on using (`repl-diskless-load swapdb`).
     pub serves_old_data: bool,
+    /// They are loaded, and replace the old data when CLIENT PAUSE ends or the node becomes a primary.
+    pub is_swap_held: bool,
     /// The append-only files have what is being replaced by a primary's data: nothing is recorded in them, and they are begun anew.
     pub replaces_files: bool,
     /// Why commands that write are refused, if they are.

@@ -9,6 +9,7 @@ mod defragmentation;
 mod discovery;
 mod failovers;
 mod files;
+mod full_syncs;
 mod handovers;
 mod host_names;
 mod interrupted_moves;

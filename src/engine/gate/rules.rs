@@ -93,12 +93,15 @@ fn disk_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
 }
 
 /// Refuses most commands while data are loaded. If the old data are served meanwhile, refuses only administration.
+/// A pause can hold the swap back for any time, so it must not keep the node from changing its role.
 #[inline]
 fn loading_refusal(core: &Core, asked: Asked<'_>) -> Option<CommandError> {
     let is_refused = |flags: Flags| {
         !flags.has(Flags::LOADING) && (core.hides_data() || flags.has_any(Flags::ADMIN.and(Flags::NO_ASYNC_LOADING)))
     };
-    (core.disk.loading && asked.any(core, is_refused)).then_some(CommandError::Loading)
+    let changes_role = || matches!(asked.spec.name, "replicaof" | "slaveof" | "cluster|failover" | "cluster|replicate");
+    let is_exempt = || core.disk.is_swap_held && changes_role();
+    (core.disk.loading && asked.any(core, is_refused) && !is_exempt()).then_some(CommandError::Loading)
 }
 
 /// Refuses nearly everything while a script of any core takes too long.

@@ -157,10 +157,19 @@ impl<T> Loader<T> {
     }
 
     /// A core has loaded its part. In cluster mode, it has keys in these slots.
-    pub fn part_loaded(&mut self, slots: Option<&SlotSet>) -> Vec<Action<T>> {
-        let Some(underway) = &mut self.underway else { return Vec::new() };
+    pub fn part_loaded(&mut self, slots: Option<&SlotSet>) {
+        let Some(underway) = &mut self.underway else { return };
         underway.missing -= 1;
         underway.slots.extend(slots.into_iter().flat_map(SlotSet::iter));
+    }
+
+    /// Whether all cores have loaded their parts, and the load waits for [`Loader::finish`].
+    pub fn are_all_parts_loaded(&self) -> bool {
+        self.underway.as_ref().is_some_and(|underway| underway.missing == 0)
+    }
+
+    /// Ends the load if all cores have loaded their parts.
+    pub fn finish(&mut self) -> Vec<Action<T>> {
         let done = self.underway.take_if(|underway| underway.missing == 0);
         done.map(|Underway { purpose, slots, .. }| Action::Finish(purpose, slots)).into_iter().collect()
     }

@@ -32,8 +32,9 @@ pub fn report(core: &mut Core) -> bool {
             }
         }
     };
-    // The node lacks its data from when the primary's are loaded until they are there.
-    cluster.note_data(data, core.disk.replaces_files)
+    // The node lacks its data from when the primary's are loaded until they are there. Data that only wait for the end
+    // of a pause are there: a promotion swaps them in.
+    cluster.note_data(data, core.disk.replaces_files && !core.disk.is_swap_held)
 }
 
 /// Describes the files from which the node has started. `loaded` is what they say, or `None` if there were none.

@@ -96,7 +96,8 @@ impl Prepared {
 
     /// Core 0's view of the thread.
     pub fn reading(&self) -> Reading {
-        Reading { shared: self.shared.clone(), source: self.source, told_s: 0, told_bytes: None }
+        let is_from_memory = self.reader.plan.files.iter().any(|file| file.location.path().is_none());
+        Reading { shared: self.shared.clone(), source: self.source, is_from_memory, told_s: 0, told_bytes: None }
     }
 }
 
@@ -126,6 +127,8 @@ fn read(mut reader: FileReader, at_start: bool) {
 pub struct Reading {
     pub shared: Arc<Shared>,
     pub source: Source,
+    /// The snapshot is in memory only, so `dbfilename` still has the old data.
+    pub is_from_memory: bool,
     /// When the supervisor was told last how far it is, in Unix seconds, and how many bytes that were.
     pub told_s: i64,
     pub told_bytes: Option<u64>,

@@ -6,7 +6,8 @@
 //! at a time. Until everything is there, clients get `-LOADING`.
 //!
 //! With `repl-diskless-load swapdb`, the cores load a primary's data beside their own, and swap the two when all have
-//! succeeded. Clients may use the old data meanwhile (`DiskView::serves_old_data`).
+//! succeeded. Clients may use the old data meanwhile (`DiskView::serves_old_data`). If they do, the swap waits for the end
+//! of CLIENT PAUSE.
 
 mod job;
 mod parcel;
@@ -100,7 +101,10 @@ impl Feature for LoadingDriver {
                 step(host, |loader| loader.journal_written(number, is_written))
             }
             LoadingMessage::Load(order) => take_order(host, order),
-            LoadingMessage::Loaded(slots) => step(host, |loader| loader.part_loaded(slots.as_deref())),
+            LoadingMessage::Loaded(slots) => {
+                state_mut(host).loader.part_loaded(slots.as_deref());
+                finish_if_due(host);
+            }
             LoadingMessage::Swap => swap(host),
             LoadingMessage::Discard => discard(host),
         }
@@ -117,6 +121,7 @@ impl Feature for LoadingDriver {
             judge_reloads(host);
         }
         if host.core().disk.loading && host.core().id == CoreId::FIRST {
+            finish_if_due(host);
             end_vain_loading(host);
         }
         if let Some(number) = state_mut(host).awaits_journal {
@@ -175,6 +180,7 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
     host.run_deferred();
     let core = host.core_mut();
     let dirty = core.keyspace.stats.dirty;
+    order.inbox.shared.keys_before.fetch_add(core.keyspace.total_len() as u64, Ordering::Relaxed);
     if let OldData::Flushed(disposal) = order.old_data {
         tracking::flushed(core, false);
         if core.id == CoreId::FIRST {
@@ -184,7 +190,7 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
     }
     core.settle();
     emit(host, Event::JournalBoundary);
-    // What is loaded is in a file already.
+    // What is loaded is in a file already, or `count_unsaved_changes` counts it at the end.
     host.core_mut().suspend_journal(true);
     host.core_mut().keyspace.stats.dirty = dirty;
     let (core, own) = host.split::<LoadingDriver>();
@@ -441,6 +447,22 @@ fn note_progress(host: &mut impl Host) {
     }
 }
 
+/// Ends the load if all cores have their parts, unless that would change the data that clients see during CLIENT PAUSE.
+#[cold]
+fn finish_if_due(host: &mut impl Host) {
+    let (core, own) = (host.core(), state(host));
+    if !own.loader.are_all_parts_loaded() {
+        return;
+    }
+    let swaps = own.staging.is_some() && own.reading.as_ref().is_some_and(|reading| reading.shared.failure().is_none());
+    if !swaps || core.hides_data() || !core.pause.is_by_client(core.clock.unix()) {
+        step(host, Loader::finish);
+    } else if !core.disk.is_swap_held && !host.is_publishing() {
+        tracing::info!("MASTER <-> REPLICA sync: The new data are loaded, and wait for the end of CLIENT PAUSE");
+        host.publish_disk(DiskView { is_swap_held: true, ..host.core().disk.clone() });
+    }
+}
+
 /// All cores are done. In cluster mode, these slots have keys.
 fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) {
     let Some(reading) = state_mut(host).reading.take() else { return };
@@ -474,6 +496,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
                 }
             }
             if failure.is_none() {
+                count_unsaved_changes(host.core_mut(), &reading);
                 let open = shared.open_slots.get().cloned().unwrap_or(SlotChanges::whole_set(Vec::new()));
                 bus::apply_slot_changes(host, &open);
             } else {
@@ -487,6 +510,15 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
             let reply = reload_reply(host.core_mut(), reading.source, failure);
             host.publish(vec![StateUpdate::Disk(view)], Some((client, reply)));
         }
+    }
+}
+
+/// Lets the save points see a snapshot that was loaded from memory. Each key that has gone or come is a change, and so is
+/// the load itself, which has replaced the libraries.
+fn count_unsaved_changes(core: &mut Core, reading: &Reading) {
+    if reading.is_from_memory {
+        let keys = [&reading.shared.keys_before, &reading.shared.keys_loaded];
+        core.keyspace.stats.dirty += 1 + keys.iter().map(|count| count.load(Ordering::Relaxed)).sum::<u64>();
     }
 }
 

@@ -37,6 +37,8 @@ pub struct Shared {
     pub written_with_bytes: AtomicU64,
     pub keys_loaded: AtomicU64,
     pub keys_expired: AtomicU64,
+    /// The keys that the cores had when the load began.
+    pub keys_before: AtomicU64,
     /// Collections without elements, which old versions have written.
     pub keys_empty: AtomicU64,
     /// `key-load-delay`, as it is now.
@@ -66,6 +68,7 @@ impl Shared {
             written_with_bytes: AtomicU64::new(0),
             keys_loaded: AtomicU64::new(0),
             keys_expired: AtomicU64::new(0),
+            keys_before: AtomicU64::new(0),
             keys_empty: AtomicU64::new(0),
             key_delay_us: AtomicI32::new(key_delay_us),
             has_failed: AtomicBool::new(false),

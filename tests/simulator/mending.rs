@@ -271,6 +271,23 @@ fn a_takeover_is_learned_from_the_replaced_primary() {
 }
 
 #[test]
+fn of_two_takeovers_with_one_epoch_the_node_that_was_away_loses() {
+    for (away, staying) in [(3, 6), (6, 3)] {
+        let mut world = cluster(0, 2, 0);
+        world.kill(0);
+        isolate(&mut world, away);
+        [away, staying].into_iter().for_each(|node| world.order(node, Order::FailOver(FailoverKind::Takeover)));
+        world.run(100);
+        assert_eq!(world.state(away).myself().config_epoch, world.state(staying).myself().config_epoch);
+        world.kill(away);
+        world.cut.clear();
+        world.run(TIMEOUT_MS * 2);
+        world.start(away);
+        wait(&mut world, "it follows", |world| follows(world, away, staying) && all_give(world, SLOT, staying));
+    }
+}
+
+#[test]
 fn a_replaced_primary_follows_a_successor_that_has_gained_a_slot() {
     for seed in SEEDS {
         let mut world = cluster(seed, 1, 0);

@@ -86,7 +86,7 @@ impl Machine {
         }
         for slot in claimed.without(&own).iter() {
             let before = self.state.owner(slot);
-            if before.is_some_and(|before| !self.yields(slot, before, owner, epoch)) {
+            if before.is_some_and(|before| !self.yields(now, slot, before, owner, epoch)) {
                 continue;
             }
             if before == Some(NodeIndex::MYSELF) {
@@ -161,7 +161,7 @@ impl Machine {
 
     /// Whether `claimant` gets a slot that `owner` has, by claiming it with this epoch. A slot that its owner does not claim goes to any other
     /// shard, but not back to who was replaced in the owner's.
-    fn yields(&self, slot: Slot, owner: NodeIndex, claimant: NodeIndex, epoch: Epoch) -> bool {
+    fn yields(&self, now: Now, slot: Slot, owner: NodeIndex, claimant: NodeIndex, epoch: Epoch) -> bool {
         let is_latest = self.state.node(claimant).config_epoch <= epoch;
         let granted_in = self.state.unclaimed.epoch(slot).filter(|_| is_latest && !self.is_one_shard(owner, claimant));
         let is_free = match granted_in {
@@ -172,7 +172,17 @@ impl Machine {
             }
             Some(_) => true,
         };
-        is_free || self.state.node(owner).config_epoch < epoch
+        is_free
+            || self.state.node(owner).config_epoch < epoch
+            || owner == NodeIndex::MYSELF && self.loses_tie(now, claimant, epoch)
+    }
+
+    /// Two replicas of one primary can take over with the same epoch. The one with the smaller id would win by taking a new
+    /// epoch. But if it has been away, the other one has the writes since then, so it gives way instead.
+    fn loses_tie(&self, now: Now, claimant: NodeIndex, epoch: Epoch) -> bool {
+        let myself = self.state.myself();
+        let is_tie = epoch == myself.config_epoch && self.is_one_shard(NodeIndex::MYSELF, claimant);
+        is_tie && myself.id < self.state.node(claimant).id && self.state.may_be_replaced(now.ms)
     }
 
     /// Tells a node whose claims are out of date who has the slots now: each of the new owners, once. It goes back the way that the claim

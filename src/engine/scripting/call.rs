@@ -243,7 +243,7 @@ impl Run {
         if (spec.flags.has(Flags::NOSCRIPT) && !core.allows_all_in_scripts) || spec.flags.has(Flags::LATE) {
             return refused("This Redis command is not allowed from script".to_owned());
         }
-        if rules::is_stale(core) && !spec.flags.has(Flags::STALE) {
+        if rules::is_stale(core) && !core.obeys() && !spec.flags.has(Flags::STALE) {
             return refused("Can not execute the command on a stale replica".to_owned());
         }
         if let Err(text) = self.judge_rights(core, command, args).and_then(|()| self.judge_write(core, spec)) {
@@ -350,7 +350,7 @@ const ELSEWHERE: &str = "This Redis command is not allowed from script: it conce
 /// (Redis's `scriptFlagsToCmdFlags`).
 fn judge(core: &Core, order: &Order<'_>, lacks_memory: bool) -> Result<(), CommandError> {
     let text = |text: &'static str| Err(CommandError::text_static(text));
-    let is_stale = rules::is_stale(core);
+    let is_stale = rules::is_stale(core) && !core.obeys();
     let Some(flags) = order.flags else {
         return match is_stale {
             true => Err(rules::STALE),

@@ -8,6 +8,7 @@ use std::ops::RangeInclusive;
 
 use slotcore::base::slot::SLOTS_COUNT;
 
+use super::node::PORT;
 use super::view::{self, Member};
 use super::{Node, Value};
 
@@ -167,7 +168,12 @@ impl Survey {
         expected.retain(|_, slots| !slots.is_empty());
         compare(report, "SLOTS differs from NODES", listed, &expected)?;
         let first = &self.reports[0];
-        if report.slots != first.slots {
+        // With core ports, a node tells the others of only so many slots that have changed their core.
+        let has_core_ports = |report: &Report| {
+            let mut nodes = report.slots.items().iter().flat_map(|entry| &entry.items()[2..]);
+            nodes.any(|node| node.items()[1].integer() != i64::from(PORT))
+        };
+        if report.slots != first.slots && !has_core_ports(first) {
             let details = format!("has {}\n{} has {}", report.slots, first.node, first.slots);
             return report.complain("SLOTS differs between nodes", details);
         }

@@ -132,6 +132,8 @@ fn an_order_that_takes_the_target_away_ends_the_job_and_leaves_the_keys_on_the_s
         let ([source, _, third], target) = (cluster.first(), cluster.start_node_with(PATIENT));
         source.must(&format!("CLUSTER MEET {} {}", target.host.ip(), target.address().port()));
         cluster.wait_until_settled();
+        // Bans are told in whole seconds. The source could not tell one from just after its MEET from an earlier one.
+        sleep_ms(2000);
         begin_stalled(&source, &target);
         match seed % 5 {
             0 => target.must("CLUSTER RESET"),

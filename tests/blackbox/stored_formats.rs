@@ -85,6 +85,19 @@ fn the_files_of_format_5_open_whole() {
     }
 }
 
+/// Format 6 adds the annotations that say where `aof-timestamp-enabled` went on and off.
+#[test]
+fn the_append_only_files_of_format_6_open_whole() {
+    for kind in [Kind::Slotcore, Kind::Redis] {
+        let dir = dir_with("format-6");
+        let server = node(kind, &["--dir", dir.to_str().expect("a path of text"), "--appendonly", "yes"]);
+        wait_until_loaded(&server);
+        check(&mut server.connect(), &[("DBSIZE", ":3")]);
+        drop(server);
+        fs::remove_dir_all(&dir).expect("the folder can be removed");
+    }
+}
+
 /// Each folder has the stream of `streams::newer::STATE`. In `stream-state`, which slotcore wrote, the snapshot has the
 /// auxiliary field `slotcore-stream-state`. Redis 8.8 wrote the others, with a snapshot and with commands as the base.
 #[test]

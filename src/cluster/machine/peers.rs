@@ -14,7 +14,6 @@ const PING_DRAWS: usize = 5;
 const STANDSTILL_MIN_MS: u64 = 500;
 /// `tick` is called ten times a second.
 const TICKS_PER_SECOND: u64 = 10;
-const TICK_MS: u64 = 1000 / TICKS_PER_SECOND;
 
 /// Who stood still for so long may have been replaced. That takes the node timeout from a ping that was sent just before; the rest
 /// is for what this node's own clock has missed.
@@ -161,8 +160,8 @@ impl Machine {
             self.state.node_mut(index).note_ping(now);
             self.state.node_mut(index).end_greeting();
             // A process that has ended refuses at once; one whose connection broke is there again at once. A peer that
-            // closes each new link gets only one with each tick.
-            if link.is_up && now.ms.saturating_sub(link.created_ms) >= TICK_MS {
+            // closes new links without an answer gets only one with each tick.
+            if link.packets_count > 0 {
                 self.connect_if_needed(now, index);
             }
         }

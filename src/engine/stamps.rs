@@ -54,6 +54,8 @@ pub struct Copies {
 /// One core's part.
 pub struct Stamps {
     pub board: Box<dyn StampBoard>,
+    /// The core whose thread this is. `Core::id` names a lender while core 0 works on borrowed keys.
+    home: CoreId,
     /// The stamp of the open batch. A number is 0 until it is drawn.
     open: Stamp,
     /// The id of the client that was noted last in the open batch.
@@ -67,8 +69,16 @@ pub struct Stamps {
 }
 
 impl Stamps {
-    pub fn new(board: Box<dyn StampBoard>) -> Stamps {
-        Stamps { board, open: Stamp::NONE, last_writer: None, unsent: Vec::new(), for_file: None, receipts: Vec::new() }
+    pub fn new(home: CoreId, board: Box<dyn StampBoard>) -> Stamps {
+        Stamps {
+            board,
+            home,
+            open: Stamp::NONE,
+            last_writer: None,
+            unsent: Vec::new(),
+            for_file: None,
+            receipts: Vec::new(),
+        }
     }
 
     #[inline]
@@ -164,7 +174,7 @@ impl Core {
     }
 
     fn give_stamp(&mut self, client: ClientRef, stamp: Stamp) {
-        match client.core == self.id {
+        match client.core == self.stamps.home {
             true => self.add_stamp(client, stamp),
             false => self.stamps.unsent.push((client, stamp)),
         }

@@ -252,7 +252,7 @@ fn new_core(id: CoreId, setup: &NodeSetup, node: Option<Box<Node>>, random: Rand
         append_figures: Default::default(),
         unread_bytes: 0,
         journal: Default::default(),
-        stamps: Stamps::new(Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
+        stamps: Stamps::new(id, Box::new(CoreStamps { node: setup.census.stamps.clone(), id })),
         clock: Clock::read(),
         core_clock: CoreClock::read(),
         nanos: NanoClock::new(),

@@ -64,6 +64,29 @@ fn wait_ignores_the_later_writes_of_other_connections() {
     });
 }
 
+/// Core 0 serves these clients with borrowed keys, in the name of the lender.
+#[test]
+fn wait_counts_no_replica_that_lacks_a_pop_served_during_a_loan() {
+    on_pairs("", |primary, replica| {
+        if primary.info("cluster_enabled") == "1" {
+            return;
+        }
+        let mut clients = KEYS.map(|_| primary.client());
+        for (place, key) in (0..clients.len()).flat_map(|place| KEYS.map(|key| (place, key))) {
+            let client = &mut clients[place];
+            assert_eq!(client.ask_all(&["SET e 1", "WAIT 1 0"])[1], ":1");
+            replica.process().pause();
+            client.send(&[&format!("BLPOP {key} 0")]).unwrap();
+            wait_until("the client waits", || primary.info("blocked_clients") == "1");
+            let push = format!("RPUSH {key} x");
+            primary.client().ask_all(&["MULTI", "MSET {a}1 1 {b}1 1 {c}1 1 {d}1 1", &push, "EXEC"]);
+            assert_eq!(client.receive().unwrap(), format!("['{key}', 'x']").as_str());
+            assert_eq!(client.ask("WAIT 1 10"), ":0");
+            replica.process().resume();
+        }
+    });
+}
+
 #[test]
 fn wait_counts_no_replica_that_lacks_a_write_of_any_kind() {
     const WRITES: &[&[&str]] = &[

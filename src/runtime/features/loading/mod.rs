@@ -180,7 +180,7 @@ fn take_order(host: &mut impl Host, order: LoadOrder) {
     host.run_deferred();
     let core = host.core_mut();
     let dirty = core.keyspace.stats.dirty;
-    order.inbox.shared.keys_before.fetch_add(core.keyspace.total_len() as u64, Ordering::Relaxed);
+    order.inbox.shared.keys.before.fetch_add(core.keyspace.total_len(), Ordering::Relaxed);
     if let OldData::Flushed(disposal) = order.old_data {
         tracking::flushed(core, false);
         if core.id == CoreId::FIRST {
@@ -479,8 +479,8 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
     emit(host, Event::ImportsLoaded { facts: &shared.take_imports(), are_primarys: is_primarys });
     let node = host.core_mut().node();
     let loading = &mut node.persistence.loading;
-    loading.last_keys_loaded = shared.keys_loaded.load(Ordering::Relaxed);
-    loading.last_keys_expired = shared.keys_expired.load(Ordering::Relaxed);
+    loading.last_keys_loaded = shared.keys.loaded.load(Ordering::Relaxed);
+    loading.last_keys_expired = shared.keys.expired.load(Ordering::Relaxed);
     node.persistence.saving.note_loaded(matches!(purpose, LoadFor::Command(_)) && failure.is_some());
     // Without the primary's data the files of a replica stay as they are, and nothing is added to them.
     let replaces_files = is_primarys && failure.is_some() && node.replication.upstream.is_some();
@@ -517,7 +517,7 @@ fn finish(host: &mut impl Host, purpose: LoadFor<ReplyTarget>, slots: &SlotSet) 
 /// the load itself, which has replaced the libraries.
 fn count_unsaved_changes(core: &mut Core, reading: &Reading) {
     if reading.is_from_memory {
-        let keys = [&reading.shared.keys_before, &reading.shared.keys_loaded];
+        let keys = [&reading.shared.keys.before, &reading.shared.keys.loaded];
         core.keyspace.stats.dirty += 1 + keys.iter().map(|count| count.load(Ordering::Relaxed)).sum::<u64>();
     }
 }

@@ -35,12 +35,7 @@ pub struct Shared {
     pub handed_bytes: AtomicU64,
     /// `used-mem` of the snapshot.
     pub written_with_bytes: AtomicU64,
-    pub keys_loaded: AtomicU64,
-    pub keys_expired: AtomicU64,
-    /// The keys that the cores had when the load began.
-    pub keys_before: AtomicU64,
-    /// Collections without elements, which old versions have written.
-    pub keys_empty: AtomicU64,
+    pub keys: KeyCounts,
     /// `key-load-delay`, as it is now.
     pub key_delay_us: AtomicI32,
     /// Something is wrong with a value: the reader need not go on.
@@ -60,16 +55,24 @@ pub struct Shared {
     reader: OnceLock<Thread>,
 }
 
+/// The keys of a load, summed over the cores.
+#[derive(Default)]
+pub struct KeyCounts {
+    pub loaded: AtomicU64,
+    pub expired: AtomicU64,
+    /// Collections without elements, which old versions have written.
+    pub empty: AtomicU64,
+    /// The keys that the cores had when the load began.
+    pub before: AtomicU64,
+}
+
 impl Shared {
     pub fn new(total_bytes: u64, key_delay_us: i32) -> Shared {
         Shared {
             total_bytes,
             handed_bytes: AtomicU64::new(0),
             written_with_bytes: AtomicU64::new(0),
-            keys_loaded: AtomicU64::new(0),
-            keys_expired: AtomicU64::new(0),
-            keys_before: AtomicU64::new(0),
-            keys_empty: AtomicU64::new(0),
+            keys: KeyCounts::default(),
             key_delay_us: AtomicI32::new(key_delay_us),
             has_failed: AtomicBool::new(false),
             failure: Mutex::new(None),

@@ -166,9 +166,9 @@ impl Part {
             }
         }
         let shared = &self.inbox.shared;
-        shared.keys_loaded.fetch_add(loaded, Ordering::Relaxed);
+        shared.keys.loaded.fetch_add(loaded, Ordering::Relaxed);
         if expired > 0 {
-            shared.keys_expired.fetch_add(expired, Ordering::Relaxed);
+            shared.keys.expired.fetch_add(expired, Ordering::Relaxed);
         }
         bytes
     }
@@ -250,7 +250,7 @@ impl Part {
 
     #[cold]
     fn empty(&self, key: Key<'_>) -> Fate {
-        if self.inbox.shared.keys_empty.fetch_add(1, Ordering::Relaxed) < EMPTY_NAMED_MAX {
+        if self.inbox.shared.keys.empty.fetch_add(1, Ordering::Relaxed) < EMPTY_NAMED_MAX {
             tracing::info!("rdbLoadObject skipping empty key: {}", user_data::value(key.bytes));
         }
         Fate::LeftOut

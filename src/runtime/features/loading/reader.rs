@@ -253,7 +253,7 @@ impl FileReader {
         self.settle()?;
         let shared = &self.dealer.shared;
         let [loaded, expired, empty] =
-            [&shared.keys_loaded, &shared.keys_expired, &shared.keys_empty].map(|count| count.load(Ordering::Relaxed));
+            [&shared.keys.loaded, &shared.keys.expired, &shared.keys.empty].map(|count| count.load(Ordering::Relaxed));
         let skipped = if empty > 0 { format!(", empty keys skipped: {empty}") } else { String::new() };
         tracing::info!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}{skipped}.");
         Ok(())

@@ -148,10 +148,10 @@ impl Membership {
         self.generation
     }
 
-    /// Where the primary is that this node copies, as far as that is known.
+    /// The address of this node's primary, if it has one. The port is 0 while the address is unknown.
     pub fn primary_address(&self) -> Option<(String, u16)> {
         let address = &self.state().node(self.state().myself().primary?).address;
-        Some((address.ip.clone(), address.port_for_replica(self.state().settings.tls_replication)?))
+        Some((address.ip.clone(), address.port_for_replica(self.state().settings.tls_replication).unwrap_or(0)))
     }
 
     /// The answers that describe the topology, and what they are to show. `own_offset`: how far this node's data are.

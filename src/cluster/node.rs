@@ -251,8 +251,8 @@ pub struct Contact {
     pub sees_me_failed: bool,
     /// It is a slotcore node.
     pub is_kin: bool,
-    /// It is a slotcore node with at least [`MENDING_REVISION`].
-    pub has_mending_rules: bool,
+    /// Whether it is a slotcore node with at least [`MENDING_REVISION`]. `None` before its first packet since the start.
+    pub has_mending_rules: Option<bool>,
     /// It is Valkey 8 or later.
     pub is_valkey: bool,
     /// It understands extensions of pings.
@@ -271,14 +271,15 @@ impl Contact {
     }
 
     /// Whether it follows a failover in a shard without slots, as the old primary or as the source of a move.
-    pub(super) fn follows_empty_shards(&self) -> bool {
-        self.has_mending_rules || self.is_valkey
+    /// `None` while that is not known.
+    pub(super) fn follows_empty_shards(&self) -> Option<bool> {
+        self.has_mending_rules.map(|has_rules| has_rules || self.is_valkey)
     }
 
     /// Notes which kind of server a packet comes from.
     pub(super) fn note_server(&mut self, header: &Header) {
         (self.is_kin, self.is_valkey) = (header.kin.is_some(), header.flags.has(NodeFlags::VALKEY));
-        self.has_mending_rules = header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION);
+        self.has_mending_rules = Some(header.kin.is_some_and(|kin| kin.revision >= MENDING_REVISION));
         self.takes_extensions |= self.has_valkey_extensions();
     }
 

@@ -439,3 +439,22 @@ fn nodes_that_restart_at_each_others_address_show_their_new_ones() {
         cluster.wait_for_agreement();
     });
 }
+
+#[test]
+fn a_replica_whose_primary_has_lost_its_address_starts_as_a_replica() {
+    simulate(1, |_| {
+        let cluster = Cluster::create(3, 1, "--cluster-replica-no-failover yes");
+        let primary = cluster.primary_of(0);
+        let replica = cluster.replica_of(&primary);
+        primary.retire();
+        cluster.start_node().swap_addresses(&primary);
+        let has_no_address = || replica.view().is_some_and(|view| view.iter().any(|line| line.has_flag("noaddr")));
+        wait_until("the replica has met the other node", has_no_address);
+        replica.kill();
+        replica.start();
+        replica.wait_until_up();
+        assert_eq!(replica.info("role"), "slave");
+        replica.must("CLUSTER FAILOVER TAKEOVER");
+        wait_until("the replica leads", || replica.info("role") == "master");
+    });
+}

@@ -152,10 +152,13 @@ impl Machine {
 
     /// Whether the nodes that a failover concerns would follow it. Redis and earlier releases see only slots change their
     /// owner. Their primary without slots would stay one, and their sources would go on sending keys to it.
+    ///
+    /// A primary that has been silent since this node's start may never speak again, so it gets the benefit of the doubt.
     fn is_failover_followed(&self, primary: NodeIndex) -> bool {
-        let mut concerned = self.state.importing_from.values().chain([&primary]);
+        let follows = |index: NodeIndex| self.state.node(index).contact.follows_empty_shards();
+        let mut sources = self.state.importing_from.values();
         self.state.node(primary).slots_count() > 0
-            || concerned.all(|index| self.state.node(*index).contact.follows_empty_shards())
+            || follows(primary) != Some(false) && sources.all(|source| follows(*source) == Some(true))
     }
 
     /// Since when this replica's primary counts as down without the flag FAIL: it has lost its address, and is silent.

@@ -71,7 +71,7 @@ impl Machine {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
         // During a handshake, a node sends only the link's first packet. But other servers send the second one seconds
         // later, and may be told to forget this node before.
-        if link.packets_count > 1 || !self.state.node(sender).contact.has_mending_rules {
+        if link.packets_count > 1 || self.state.node(sender).contact.has_mending_rules != Some(true) {
             self.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
         }
         let before = link.node.replace(sender);

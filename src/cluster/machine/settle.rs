@@ -38,7 +38,9 @@ impl Machine {
         let myself = self.state.myself();
         let wanted = match myself.primary.map(|primary| self.state.node(primary)) {
             Some(primary) => {
-                let Some(port) = primary.address.port_for_replica(self.state.settings.tls_replication) else { return };
+                // Without an address the last one is kept. If there is none, the node is a replica all the same.
+                let port = primary.address.port_for_replica(self.state.settings.tls_replication);
+                let Some(port) = port.or(self.following.is_none().then_some(0)) else { return };
                 Some(Following { id: primary.id, ip: primary.address.ip.clone(), port })
             }
             None if myself.is_replica() => return,

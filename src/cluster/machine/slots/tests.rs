@@ -430,11 +430,14 @@ fn a_node_without_a_shard_id_succeeds_only_a_primary_that_is_away() {
 
 #[test]
 fn a_shard_without_slots_fails_over_only_if_its_primary_and_its_source_would_follow() {
-    for (old_node, stands) in [(None, true), (Some(2), false), (Some(3), false)] {
+    let (new, old, unheard) = (Some(true), Some(false), None);
+    for (primary, source, stands) in
+        [(new, new, true), (old, new, false), (new, old, false), (unheard, new, true), (new, unheard, false)]
+    {
         let mut machine = machine(&[2, 3]);
-        for number in [2, 3] {
+        for (number, has_rules) in [(2, primary), (3, source)] {
             let index = machine.state.find(&id(number)).expect("known");
-            machine.state.node_mut(index).contact.has_mending_rules = Some(number) != old_node;
+            machine.state.node_mut(index).contact.has_mending_rules = has_rules;
         }
         machine.become_replica_of(NOW, machine.state.find(&id(2)).expect("known"));
         machine.apply_slot_changes(NOW, &SlotChanges::one(Slot::new(7), SetSlot::Importing(id(3))));

@@ -296,6 +296,9 @@ impl Attempt {
     /// Connects, with everything set that a link needs.
     fn connect(&self) -> Result<TcpStream, String> {
         let settings = &self.settings;
+        if settings.host.is_empty() {
+            return Err("Unable to connect to MASTER: its address is not known".to_owned());
+        }
         if settings.port == 0 {
             let (kind, value) = if settings.tls.is_some() { ("TLS", "yes") } else { ("plain", "no") };
             return Err(format!("Unable to connect to MASTER: it has no {kind} port, and tls-replication is {value}"));

@@ -73,9 +73,6 @@ impl Keyspace {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
-    use std::rc::Rc;
-
     use super::*;
     use crate::base::clock::UnixMillis;
     use crate::keyspace::{AccessPolicy, Key, KeyspaceOptions, SnapshotEntry, SnapshotSink, Value};
@@ -112,11 +109,11 @@ mod tests {
     }
 
     /// Counts what it is handed, by key.
-    struct Counts(Rc<RefCell<Vec<Vec<u8>>>>);
+    struct Counts(Vec<Vec<u8>>);
 
     impl SnapshotSink for Counts {
         fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
-            self.0.borrow_mut().push([entry.key, b"=", &digits(entry.value)].concat());
+            self.0.push([entry.key, b"=", &digits(entry.value)].concat());
             16
         }
 
@@ -155,12 +152,14 @@ mod tests {
                     expected.push(format!("{key}=1").into_bytes());
                 }
             }
-            let seen = Rc::new(RefCell::new(Vec::new()));
-            cores.iter_mut().for_each(|core| core.begin_snapshot(Box::new(Counts(seen.clone()))));
+            let mut seen = Vec::new();
+            cores.iter_mut().for_each(|core| core.begin_snapshot(Box::new(Counts(Vec::new()))));
             let mut wanted: Option<usize> = None;
             while cores.iter().any(Keyspace::is_in_snapshot) || wanted.is_some() {
                 let index = random.below(2) as usize;
-                cores[index].snapshot_slice(1 + random.below(2000) as usize);
+                if let Some(mut sink) = cores[index].snapshot_slice(1 + random.below(2000) as usize) {
+                    seen.append(&mut sink.downcast::<Counts>().0);
+                }
                 let slot = random.below(7) as usize;
                 let key = format!("{{{}}}{}", names[slot], random.below(500));
                 cores[owner[slot]].write(random.below(3) as usize, Key::new(key.as_bytes())).set_string(b"2");
@@ -174,7 +173,6 @@ mod tests {
                     wanted = None;
                 }
             }
-            let mut seen = seen.take();
             seen.sort_unstable();
             expected.sort_unstable();
             assert!(seen == expected, "seed {seed}: {} of {}", seen.len(), expected.len());

@@ -1,8 +1,6 @@
 //! Snapshots against what was there when they began, whatever happens while they are walked.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 use proptest::prelude::*;
 
@@ -13,8 +11,12 @@ use super::*;
 type Entries = BTreeMap<(usize, Vec<u8>), (Vec<u8>, Option<i64>)>;
 
 /// Keeps what it is given and panics at a key that it has already. Takes values of more than a few bytes in parts of one byte.
-#[derive(Clone, Default)]
-struct Collector(Rc<RefCell<Entries>>, Rc<RefCell<[Option<Begun>; 2]>>);
+#[derive(Default)]
+struct Collector {
+    entries: Entries,
+    /// By lane.
+    begun: [Option<Begun>; 2],
+}
 
 /// An entry of which a part was taken: its text, and how many bytes of it.
 struct Begun {
@@ -36,8 +38,8 @@ impl SnapshotSink for Collector {
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
         let (key, value) = whole(entry);
         let length = value.0.len();
-        assert!(self.1.borrow().iter().flatten().all(|begun| begun.key != key), "the rest of it comes as a part");
-        let known = self.0.borrow_mut().insert(key, value);
+        assert!(self.begun.iter().flatten().all(|begun| begun.key != key), "the rest of it comes as a part");
+        let known = self.entries.insert(key, value);
         assert!(known.is_none(), "each key once");
         length
     }
@@ -48,12 +50,12 @@ impl SnapshotSink for Collector {
 
     fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
         let (key, value) = whole(entry);
-        let before = self.1.borrow_mut()[lane as usize].replace(Begun { key, value, taken: 0 });
+        let before = self.begun[lane as usize].replace(Begun { key, value, taken: 0 });
         assert!(before.is_none(), "one after another");
     }
 
     fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let current = &mut self.1.borrow_mut()[lane as usize];
+        let current = &mut self.begun[lane as usize];
         let begun = current.as_mut().expect("it was begun with");
         assert_eq!(text(value), begun.value.0, "it has not changed since");
         begun.taken += 1;
@@ -61,7 +63,7 @@ impl SnapshotSink for Collector {
             return (1, true);
         }
         let Begun { key, value, .. } = current.take().expect("it was begun with");
-        let known = self.0.borrow_mut().insert(key, value);
+        let known = self.entries.insert(key, value);
         assert!(known.is_none(), "each key once");
         (1, false)
     }
@@ -79,15 +81,29 @@ fn entries_of(keyspace: &Keyspace) -> Entries {
     entries
 }
 
-fn begin(keyspace: &mut Keyspace) -> (Collector, Entries) {
-    let collector = Collector::default();
-    keyspace.begin_snapshot(Box::new(collector.clone()));
-    (collector, entries_of(keyspace))
+/// Begins a snapshot, and returns the entries that it must have.
+fn begin(keyspace: &mut Keyspace) -> Entries {
+    keyspace.begin_snapshot(Box::new(Collector::default()));
+    entries_of(keyspace)
 }
 
-fn finish(keyspace: &mut Keyspace) {
-    while keyspace.snapshot_slice(100) {}
-    assert!(!keyspace.is_in_snapshot());
+/// The sink of the snapshot under way.
+fn collector(keyspace: &mut Keyspace) -> &Collector {
+    keyspace.snapshot_sink().expect("a snapshot is under way").downcast::<Collector>()
+}
+
+/// Walks for one slice. Returns the entries of the snapshot if that completes it.
+fn slice(keyspace: &mut Keyspace, budget: usize) -> Option<Entries> {
+    keyspace.snapshot_slice(budget).map(|mut sink| std::mem::take(&mut sink.downcast::<Collector>().entries))
+}
+
+/// Walks to the end. Returns the entries of the snapshot, unless there is none or it was given up.
+fn finish(keyspace: &mut Keyspace) -> Option<Entries> {
+    let mut entries = None;
+    while keyspace.is_in_snapshot() {
+        entries = slice(keyspace, 100);
+    }
+    entries
 }
 
 proptest! {
@@ -113,31 +129,25 @@ proptest! {
                 // The next operations find one of these keys open, or waited for.
                 (key..key + 3).for_each(|key| keyspace.hurry_snapshot(db, Key::new(&key_name(key))));
                 if keyspace.is_snapshot_awaited() {
-                    prop_assert!(keyspace.snapshot_slice(budget % 50));
+                    prop_assert!(slice(&mut keyspace, budget % 50).is_none() && keyspace.is_in_snapshot());
                 }
             }
             apply(&mut keyspace, &mut model, db, &key_name(key), operation);
             keyspace.defragment(budget % 20, &mut |_| key % 3 != 0, &mut MoveCounts::default());
-            if budget < 100 && !keyspace.snapshot_slice(budget)
-                && let Some((seen, expected)) = current.take()
-            {
-                prop_assert_eq!(&*seen.0.borrow(), &expected);
+            if budget < 100 && let Some(seen) = slice(&mut keyspace, budget) {
+                prop_assert_eq!(Some(seen), current.take());
                 next = plan.next().map(|(at, _)| (number + at, false));
-            } else if budget == 399 && let Some((seen, expected)) = current.take() {
-                keyspace.abandon_snapshot();
-                let seen = seen.0.borrow();
+            } else if budget == 399 && let Some(expected) = current.take() {
+                let seen = &collector(&mut keyspace).entries;
                 prop_assert!(seen.iter().all(|(key, value)| expected.get(key) == Some(value)));
+                keyspace.abandon_snapshot();
                 next = plan.next().map(|(at, _)| (number + at, false));
             }
         }
-        finish(&mut keyspace);
-        if let Some((seen, expected)) = current {
-            prop_assert_eq!(&*seen.0.borrow(), &expected);
-        }
+        prop_assert_eq!(finish(&mut keyspace), current);
         // And the next one finds all parities right.
-        let (seen, expected) = begin(&mut keyspace);
-        finish(&mut keyspace);
-        prop_assert_eq!(&*seen.0.borrow(), &expected);
+        let expected = begin(&mut keyspace);
+        prop_assert_eq!(finish(&mut keyspace), Some(expected));
         check(&keyspace);
     }
 }
@@ -145,28 +155,27 @@ proptest! {
 const LARGE: [u8; 1000] = [b'x'; 1000];
 
 /// A keyspace with two large values, and a snapshot that has begun with one. Returns that key first.
-fn amid_a_large_value() -> (Keyspace, Collector, Entries, [Key<'static>; 2]) {
+fn amid_a_large_value() -> (Keyspace, Entries, [Key<'static>; 2]) {
     let (mut keyspace, mut keys) = (keyspace(1), [Key::new(b"a"), Key::new(b"b")]);
     keys.sort_by_key(|key| key.slot);
     keys.iter().for_each(|key| keyspace.write(0, *key).set_string(&LARGE));
-    let (seen, expected) = begin(&mut keyspace);
+    let expected = begin(&mut keyspace);
     keyspace.snapshot_slice(100);
-    assert!(seen.1.borrow()[Lane::InTurn as usize].is_some());
-    (keyspace, seen, expected, keys)
+    assert!(collector(&mut keyspace).begun[Lane::InTurn as usize].is_some());
+    (keyspace, expected, keys)
 }
 
 #[test]
 fn a_write_waits_for_its_own_large_value_only() {
     for awaited in 0..2 {
-        let (mut keyspace, seen, expected, keys) = amid_a_large_value();
+        let (mut keyspace, expected, keys) = amid_a_large_value();
         assert!(keyspace.is_large_in_snapshot(0, keys[awaited]));
         keyspace.hurry_snapshot(0, keys[awaited]);
-        let slices = (1..).find(|_| keyspace.snapshot_slice(1) && !keyspace.is_snapshot_awaited());
+        let slices = (1..).find(|_| slice(&mut keyspace, 1).is_none() && !keyspace.is_snapshot_awaited());
         assert!(slices > Some(LARGE.len() / 2), "{slices:?}");
         assert_eq!(keys.map(|key| keyspace.is_large_in_snapshot(0, key)), [awaited != 0, awaited != 1]);
         keyspace.write(0, keys[awaited]).set_integer(1);
-        finish(&mut keyspace);
-        assert_eq!(*seen.0.borrow(), expected);
+        assert_eq!(finish(&mut keyspace), Some(expected));
     }
 }
 
@@ -183,26 +192,26 @@ fn large_values_that_go_or_change_are_handed_out_in_parts_all_the_same() {
         },
     ];
     for remove in ways {
-        let (mut keyspace, seen, expected, keys) = amid_a_large_value();
+        let (mut keyspace, expected, keys) = amid_a_large_value();
         keys.into_iter().for_each(|key| remove(&mut keyspace, key));
-        assert!(seen.0.borrow().is_empty() && keyspace.kept_for_snapshot_bytes() > LARGE.len() as u64);
+        assert!(collector(&mut keyspace).entries.is_empty() && keyspace.kept_for_snapshot_bytes() > LARGE.len() as u64);
         keys.iter().for_each(|key| keyspace.write(0, *key).set_string(b"a new one"));
-        let slices = std::iter::repeat_with(|| keyspace.snapshot_slice(1)).take_while(|more| *more).count();
+        let (slices, seen) = (0..).find_map(|count| Some((count, slice(&mut keyspace, 1)?))).unwrap();
         assert!(slices > LARGE.len() * 3 / 2, "{slices}");
-        assert_eq!(*seen.0.borrow(), expected);
+        assert_eq!(seen, expected);
     }
 }
 
 #[test]
 fn a_copy_is_handed_out_before_anything_else() {
     for written in 0..2 {
-        let (mut keyspace, seen, _, keys) = amid_a_large_value();
+        let (mut keyspace, _, keys) = amid_a_large_value();
         keyspace.write(0, keys[written]).set_integer(1);
         assert_eq!(keyspace.held_for_snapshot_bytes(), 0);
         while keyspace.is_snapshot_awaited() {
             keyspace.snapshot_slice(100);
         }
-        assert!(seen.0.borrow().keys().eq([&(0, keys[written].bytes.to_vec())]));
+        assert!(collector(&mut keyspace).entries.keys().eq([&(0, keys[written].bytes.to_vec())]));
         assert_eq!(keyspace.kept_for_snapshot_bytes(), 0);
     }
 }
@@ -213,9 +222,12 @@ fn buckets_may_split_and_merge_while_they_are_walked() {
     (0..MANY / 8).for_each(|number| keyspace.write(0, Key::new(&tagged(number))).set_integer(0));
     let mut random = Random::new(11);
     for wave in 0..4 {
-        let (seen, expected) = begin(&mut keyspace);
+        let expected = begin(&mut keyspace);
         let mut calls = 0;
-        while keyspace.snapshot_slice(1000) {
+        let seen = loop {
+            if let Some(seen) = slice(&mut keyspace, 1000) {
+                break seen;
+            }
             calls += 1;
             let first = random.below((MANY / 4) as u64) as usize;
             for number in first..first + 700 {
@@ -225,9 +237,9 @@ fn buckets_may_split_and_merge_while_they_are_walked() {
                     _ => _ = keyspace.remove(0, Key::new(&name), Disposal::Now),
                 }
             }
-        }
+        };
         assert!(cfg!(miri) || calls > 20, "{calls}");
-        assert_eq!(*seen.0.borrow(), expected);
+        assert_eq!(seen, expected);
         check(&keyspace);
     }
 }
@@ -238,31 +250,43 @@ fn a_flush_leaves_its_keys_to_the_walk_and_frees_them_with_it() {
     for db in 0..2 {
         (0..1000).for_each(|number| keyspace.write(db, Key::new(&key_name(number))).set_integer(0));
     }
-    let (seen, expected) = begin(&mut keyspace);
+    let expected = begin(&mut keyspace);
     keyspace.snapshot_slice(500);
     assert_eq!(keyspace.flush(None, Disposal::Background), 2000);
     keyspace.swap_databases(0, 1);
     keyspace.write(1, Key::new(b"new")).set_integer(1);
     assert_eq!((keyspace.len(0), keyspace.len(1)), (0, 1));
-    finish(&mut keyspace);
-    assert_eq!(*seen.0.borrow(), expected);
-    assert_eq!(Rc::strong_count(&seen.0), 1, "the sink is dropped");
+    assert_eq!(finish(&mut keyspace), Some(expected));
+}
+
+#[test]
+fn a_snapshot_goes_with_its_keyspace_to_another_thread() {
+    let mut keyspace = keyspace(1);
+    (0..100).for_each(|number| keyspace.write(0, Key::new(&key_name(number))).set_integer(0));
+    let expected = begin(&mut keyspace);
+    let borrower = std::thread::spawn(move || {
+        (0..50).for_each(|number| keyspace.write(0, Key::new(&key_name(number))).set_integer(1));
+        keyspace
+    });
+    let mut keyspace = borrower.join().unwrap();
+    assert_eq!(collector(&mut keyspace).entries.len(), 50);
+    assert_eq!(finish(&mut keyspace), Some(expected));
 }
 
 #[test]
 fn an_abandoned_snapshot_frees_what_was_flushed_and_another_may_follow() {
     let mut keyspace = keyspace(1);
     (0..1000).for_each(|number| keyspace.write(0, Key::new(&key_name(number))).set_integer(0));
-    let (seen, _) = begin(&mut keyspace);
+    begin(&mut keyspace);
     keyspace.flush(None, Disposal::Background);
     (0..50).for_each(|number| keyspace.write(0, Key::new(&key_name(number))).set_integer(0));
     keyspace.abandon_snapshot();
-    assert_eq!((keyspace.lazyfree_pending(), Rc::strong_count(&seen.0)), (1000, 1));
-    finish(&mut keyspace);
-    assert!(seen.0.borrow().is_empty());
-    let (seen, expected) = begin(&mut keyspace);
-    finish(&mut keyspace);
-    assert_eq!((seen.0.borrow().len(), expected.len()), (50, 50));
+    assert_eq!(keyspace.lazyfree_pending(), 1000);
+    assert!(keyspace.snapshot_sink().is_none());
+    assert_eq!(finish(&mut keyspace), None);
+    let expected = begin(&mut keyspace);
+    assert_eq!(expected.len(), 50);
+    assert_eq!(finish(&mut keyspace), Some(expected));
 }
 
 /// Wants to know nothing.
@@ -301,7 +325,7 @@ fn what_a_walk_has_kept_is_freed_in_the_background_however_it_was_flushed() {
         keyspace.flush(None, Disposal::Now);
         match is_abandoned {
             true => keyspace.abandon_snapshot(),
-            false => while keyspace.snapshot_slice(1) {},
+            false => while keyspace.snapshot_slice(1).is_none() {},
         }
         assert!(keyspace.lazyfree_pending() == 1 && keyspace.garbage_bytes() > 1000, "abandoned: {is_abandoned}");
     }
@@ -311,10 +335,10 @@ fn what_a_walk_has_kept_is_freed_in_the_background_however_it_was_flushed() {
 fn collections_are_handed_out_as_they_were() {
     use super::listpack::Element;
     use super::set::{Set, SetLimits};
-    struct Lengths(Rc<RefCell<Vec<usize>>>);
+    struct Lengths(Vec<usize>);
     impl SnapshotSink for Lengths {
         fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
-            self.0.borrow_mut().push(entry.value.collection::<Set>().unwrap().len());
+            self.0.push(entry.value.collection::<Set>().unwrap().len());
             0
         }
 
@@ -338,10 +362,9 @@ fn collections_are_handed_out_as_they_were() {
         entry.commit(1);
     };
     add(&mut keyspace, b"one");
-    let lengths = Rc::new(RefCell::new(Vec::new()));
-    keyspace.begin_snapshot(Box::new(Lengths(lengths.clone())));
+    keyspace.begin_snapshot(Box::new(Lengths(Vec::new())));
     add(&mut keyspace, b"two");
     add(&mut keyspace, b"three");
-    finish(&mut keyspace);
-    assert_eq!(*lengths.borrow(), [1]);
+    let mut sink = (0..).find_map(|_| keyspace.snapshot_slice(100)).unwrap();
+    assert_eq!(sink.downcast::<Lengths>().0, [1]);
 }

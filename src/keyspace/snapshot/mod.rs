@@ -22,10 +22,12 @@
 //! for the walk. FLUSHALL and FLUSHDB hand nothing out: the tables that they remove are set aside for the
 //! walk, and freed as it goes through them.
 //!
-//! Called by the runtime; the sink, which is its too, knows what becomes of the entries.
+//! The runtime drives the walk and supplies the sink. The keyspace owns the sink until the walk ends, so the sink goes
+//! with a keyspace that is lent to another thread.
 
 mod large;
 
+use std::any::Any;
 use std::collections::VecDeque;
 
 pub use large::Lane;
@@ -60,7 +62,7 @@ pub struct SnapshotEntry<'a> {
 }
 
 /// Takes the entries of a snapshot, each once, in no order.
-pub trait SnapshotSink {
+pub trait SnapshotSink: Any + Send {
     /// Returns how many bytes it made of the entry: what slices are measured by.
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize;
 
@@ -77,6 +79,16 @@ pub trait SnapshotSink {
     /// Bytes that it has made, and that stand back until an entry that it has begun with is complete.
     fn held_bytes(&self) -> usize {
         0
+    }
+}
+
+impl dyn SnapshotSink {
+    /// Returns the sink as the type that [`Keyspace::begin_snapshot`] was given.
+    ///
+    /// # Panics
+    /// The sink has another type.
+    pub fn downcast<S: SnapshotSink>(&mut self) -> &mut S {
+        (self as &mut dyn Any).downcast_mut().expect("the caller has begun the snapshot with this type of sink")
     }
 }
 
@@ -250,6 +262,11 @@ impl Keyspace {
         self.snapshot.walk.is_some()
     }
 
+    /// The sink of the snapshot under way. `None` if there is no snapshot, or if it was given up.
+    pub fn snapshot_sink(&mut self) -> Option<&mut dyn SnapshotSink> {
+        self.snapshot.walk.as_mut()?.sink.as_deref_mut()
+    }
+
     /// Memory of keys that were flushed or removed and are kept for a snapshot under way, as far as it is measured.
     /// Copies count with their whole size for the moment that they live, so that no key is evicted for their parts.
     pub fn kept_for_snapshot_bytes(&self) -> u64 {
@@ -266,8 +283,8 @@ impl Keyspace {
         walk.flushed.measured_bytes() + walk.large.removed_bytes() + in_sink_bytes
     }
 
-    /// Gives the snapshot up: nothing more is handed out. [`Keyspace::snapshot_slice`] is to be called until it has nothing
-    /// more to do all the same.
+    /// Gives the snapshot up: drops the sink, and hands out nothing more. [`Keyspace::snapshot_slice`] must still be
+    /// called while [`Keyspace::is_in_snapshot`].
     pub fn abandon_snapshot(&mut self) {
         if let Some(walk) = &mut self.snapshot.walk {
             walk.sink = None;
@@ -280,10 +297,10 @@ impl Keyspace {
         }
     }
 
-    /// Hands out entries of about `budget` bytes; whether there is more to do. When there is not the snapshot is
-    /// complete and the sink is dropped. While writes wait, it hands out only the entries that they wait for.
-    pub fn snapshot_slice(&mut self, budget: usize) -> bool {
-        let Some(mut walk) = self.snapshot.walk.take() else { return false };
+    /// Hands out entries of about `budget` bytes. While writes wait, it hands out only the entries that they wait for.
+    /// The slice that completes a snapshot returns its sink.
+    pub fn snapshot_slice(&mut self, budget: usize) -> Option<Box<dyn SnapshotSink>> {
+        let mut walk = self.snapshot.walk.take()?;
         let mut left = budget.max(1);
         let is_awaited = walk.large.is_awaited();
         while left > 0 && walk.large.is_awaited() {
@@ -301,11 +318,11 @@ impl Keyspace {
                 continue;
             }
             if !self.walk_step(&mut walk, &mut left) {
-                return false;
+                return walk.sink;
             }
         }
         self.snapshot.walk = Some(walk);
-        true
+        None
     }
 
     /// Has the walk of a snapshot under way go through these slots before others; whether it has been through

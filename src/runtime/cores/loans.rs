@@ -1,22 +1,14 @@
 //! The way of loans (`engine::loans`) between core 0 and each other core. A loan
 //! cannot travel in an envelope, because a core without its keys must open none.
 
-#![allow(unsafe_code)]
-
 use rtrb::{Consumer, Producer, RingBuffer};
 
 use crate::engine::loans::Loan;
 
-struct Parcel(Box<Loan>);
-
-// SAFETY: a loan is not `Send` only because the sink of a snapshot shares an `Rc` with the driver on the lender's thread.
-// That thread runs no driver until it has the loan back (see `LoanLink::send`), and the queue orders the accesses.
-unsafe impl Send for Parcel {}
-
 /// One end of the way between core 0 and another core.
 pub struct LoanLink {
-    to: Producer<Parcel>,
-    from: Consumer<Parcel>,
+    to: Producer<Box<Loan>>,
+    from: Consumer<Box<Loan>>,
 }
 
 impl LoanLink {
@@ -33,10 +25,10 @@ impl LoanLink {
 
     /// Sends a loan to core 0, or back.
     ///
-    /// # Safety
-    /// From sending its loan until it has received it again, the lender must run no request and no driver.
-    pub unsafe fn send(&mut self, loan: Loan) {
-        assert!(self.to.push(Parcel(Box::new(loan))).is_ok(), "a core has one loan");
+    /// # Panics
+    /// The other core has not received the last loan.
+    pub fn send(&mut self, loan: Loan) {
+        assert!(self.to.push(Box::new(loan)).is_ok(), "a core has one loan");
     }
 
     /// Whether [`LoanLink::receive`] has something to return.
@@ -47,6 +39,6 @@ impl LoanLink {
     /// # Panics
     /// The other core has sent nothing.
     pub fn receive(&mut self) -> Loan {
-        *self.from.pop().expect("the loan has arrived").0
+        *self.from.pop().expect("the loan has arrived")
     }
 }

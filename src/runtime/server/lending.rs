@@ -14,8 +14,6 @@
 //! If all requests of the queue name their keys, the barrier ends as soon as the keys are lent. Core 0 returns those that
 //! it does not need before it runs the queue, and only the owners of the others wait for it.
 
-#![allow(unsafe_code)]
-
 use std::collections::VecDeque;
 
 use super::CoreServer;
@@ -108,8 +106,8 @@ impl CoreServer {
         self.lending.next_step = Some(Step::Run);
         self.lending.owners = self.owners_for_loan();
         if self.is_lender() {
-            // SAFETY: while `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
-            unsafe { self.mesh.loans[0].send(Loan::take(&mut self.core)) };
+            // While `next_step` is set, the turn loop only steps the barrier, which then opens no envelope.
+            self.mesh.loans[0].send(Loan::take(&mut self.core));
         }
     }
 
@@ -198,8 +196,7 @@ impl CoreServer {
         for (loan, owner) in lent.iter_mut().zip((1..).map(CoreId::new)) {
             if let Some(mut loan) = loan.take_if(|_| !kept.contains(owner)) {
                 loan.busy = self.core.own_busy();
-                // SAFETY: the lender has done nothing but wait for it.
-                unsafe { self.mesh.loans[owner.index() - 1].send(loan) };
+                self.mesh.loans[owner.index() - 1].send(loan);
                 self.mesh.wake(owner);
             }
         }

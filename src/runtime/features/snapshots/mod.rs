@@ -102,7 +102,8 @@ impl Feature for SnapshotsDriver {
 
     /// Sends what the walk has gathered.
     fn begin_tick(host: &mut impl Host) {
-        let chunks = state_mut(host).walk.tick();
+        let (core, own) = host.split::<Self>();
+        let chunks = own.walk.tick(core);
         send_chunks(host, chunks);
     }
 

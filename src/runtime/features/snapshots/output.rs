@@ -4,9 +4,6 @@
 //! file, the parts of an entry must follow each other. So while an entry is open in turn, all other entries wait behind
 //! it. An entry that is handed out ahead is collected by itself, and joins the others when it is complete.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-
 use crate::base::assertions::test_assert;
 use crate::keyspace::{Lane, SnapshotEntry, SnapshotSink, StoredAccess, Value};
 use crate::persistence::rdb::{Encoder, Parts, file};
@@ -49,7 +46,7 @@ pub struct Output {
 
 /// The keyspace's sink.
 pub struct Recorder {
-    output: Rc<RefCell<Output>>,
+    pub output: Output,
     encoder: Encoder,
     access: KeptAccess,
     /// By lane: where its open entry stands.
@@ -145,9 +142,9 @@ impl Output {
 }
 
 impl Recorder {
-    pub fn new(output: Rc<RefCell<Output>>, plan: &CutPlan) -> Recorder {
+    pub fn new(plan: &CutPlan) -> Recorder {
         let encoder = Encoder::new(plan.compress).with_dialect(plan.dialect);
-        Recorder { output, encoder, access: plan.access, parts: [None; 2] }
+        Recorder { output: Output::default(), encoder, access: plan.access, parts: [None; 2] }
     }
 
     fn access(&self, entry: &SnapshotEntry<'_>) -> StoredAccess {
@@ -162,7 +159,7 @@ impl Recorder {
 impl SnapshotSink for Recorder {
     fn entry(&mut self, entry: &SnapshotEntry<'_>) -> usize {
         let access = self.access(entry);
-        let output = &mut *self.output.borrow_mut();
+        let output = &mut self.output;
         output.keys += 1;
         output.for_whole().write(|piece| {
             piece.begin_entry(entry.db);
@@ -176,7 +173,7 @@ impl SnapshotSink for Recorder {
 
     fn begin(&mut self, lane: Lane, entry: &SnapshotEntry<'_>) {
         let access = self.access(entry);
-        let output = &mut *self.output.borrow_mut();
+        let output = &mut self.output;
         output.keys += 1;
         output.of_lane(lane).write(|piece| {
             piece.begin_entry(entry.db);
@@ -186,7 +183,7 @@ impl SnapshotSink for Recorder {
     }
 
     fn part(&mut self, lane: Lane, value: Value<'_>, budget: Option<usize>) -> (usize, bool) {
-        let output = &mut *self.output.borrow_mut();
+        let output = &mut self.output;
         let Some(parts) = &mut self.parts[lane as usize] else { unreachable!("it has begun with an entry") };
         let (budget, mut more) = (budget.unwrap_or(usize::MAX), false);
         let made = output.of_lane(lane).write(|piece| {
@@ -201,8 +198,7 @@ impl SnapshotSink for Recorder {
     }
 
     fn held_bytes(&self) -> usize {
-        let output = self.output.borrow();
-        output.behind.memory_bytes() + output.ahead.memory_bytes()
+        self.output.behind.memory_bytes() + self.output.ahead.memory_bytes()
     }
 }
 
@@ -250,20 +246,20 @@ mod tests {
     #[test]
     fn the_parts_of_an_entry_stay_together_whatever_is_handed_out_meanwhile() {
         let object = large_set();
-        let (large, output) = (Value::Object(&object), Rc::<RefCell<Output>>::default());
-        let mut recorder = Recorder::new(output.clone(), &CutPlan::of(&Config::default()));
-        let take = || output.borrow_mut().take(Uncounted::default());
+        let large = Value::Object(&object);
+        let mut recorder = Recorder::new(&CutPlan::of(&Config::default()));
+        let take = |recorder: &mut Recorder| recorder.output.take(Uncounted::default());
         recorder.entry(&entry(0, b"first", SMALL));
         recorder.begin(Lane::InTurn, &entry(0, b"in turn", large));
         assert!(recorder.part(Lane::InTurn, large, Some(100)).1);
-        let mut pieces = take();
+        let mut pieces = take(&mut recorder);
         recorder.begin(Lane::Ahead, &entry(2, b"ahead", large));
         recorder.entry(&entry(3, b"meanwhile", SMALL));
         while recorder.part(Lane::Ahead, large, Some(10_000)).1 {}
-        assert!(take().is_empty() && recorder.held_bytes() > CHUNK_BYTES);
+        assert!(take(&mut recorder).is_empty() && recorder.held_bytes() > CHUNK_BYTES);
         assert!(!recorder.part(Lane::InTurn, large, None).1);
         recorder.entry(&entry(2, b"last", SMALL));
-        pieces.extend(take());
+        pieces.extend(take(&mut recorder));
 
         let shapes: Vec<_> = pieces.iter().map(|piece| (piece.keys, piece.is_open)).collect();
         assert_eq!(shapes, [(2, true), (0, false), (1, false), (1, true), (1, false)]);
@@ -275,6 +271,6 @@ mod tests {
             (None, b"last", SMALL),
         ]);
         assert!(pieces.iter().flat_map(|piece| piece.bytes.iter()).eq(&expected));
-        assert_eq!((recorder.held_bytes(), output.borrow().keys()), (0, 5));
+        assert_eq!((recorder.held_bytes(), recorder.output.keys()), (0, 5));
     }
 }

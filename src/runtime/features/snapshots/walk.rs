@@ -1,9 +1,9 @@
 //! A core's part of a snapshot: its cut, the walk through its keyspace, and the chunks that go to core 0.
 //!
-//! The driver begins the cut, gives the walk a slice after each turn, and sends the chunks.
+//! The driver begins the cut, gives the walk a slice after each turn, and sends the chunks. The encoded bytes are in
+//! the [`Recorder`], which the keyspace owns until the walk ends.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::mem::take;
 
 use super::output::{CHUNK_BYTES, Output, Piece, Recorder, new_buffer};
 use crate::engine::core::Core;
@@ -27,7 +27,6 @@ const AWAITED_SLICE_NS_MAX: u64 = 1_000_000;
 pub struct CoreWalk {
     number: u64,
     is_under_way: bool,
-    output: Rc<RefCell<Output>>,
     pace: Pace,
     /// Sent off and not yet written.
     unwritten_bytes: usize,
@@ -45,12 +44,11 @@ impl CoreWalk {
     /// The cut of this core: what is in the keyspace now is what the snapshot has.
     pub fn begin(&mut self, core: &mut Core, cut: Cut) -> AtCut {
         assert!(!self.is_under_way, "one snapshot at a time");
-        let output = Rc::<RefCell<Output>>::default();
         let begun_us = core.clock.monotonic_us();
         let share = Pace::share(cut.plan.is_hurried, core.facts.cores_count);
         let pace = Pace::new(share, core.nanos.now_ns(), core.stats.commands_processed);
-        *self = CoreWalk { number: cut.number, is_under_way: true, output, pace, begun_us, ..CoreWalk::default() };
-        core.keyspace.begin_snapshot(Box::new(Recorder::new(self.output.clone(), &cut.plan)));
+        *self = CoreWalk { number: cut.number, is_under_way: true, pace, begun_us, ..CoreWalk::default() };
+        core.keyspace.begin_snapshot(Box::new(Recorder::new(&cut.plan)));
         AtCut::of(&core.keyspace)
     }
 
@@ -74,7 +72,6 @@ impl CoreWalk {
     pub fn abandon(&mut self, core: &mut Core, number: u64) {
         if self.is_under_way && self.number == number {
             core.keyspace.abandon_snapshot();
-            *self.output.borrow_mut() = Output::default();
             (self.unwritten_bytes, self.is_delayed, self.is_abandoned) = (0, false, true);
             self.pace.hurry();
             self.spare = Vec::new();
@@ -94,9 +91,9 @@ impl CoreWalk {
     }
 
     /// A tick: keys that `rdb-key-save-delay` has held back may come now, and what has come is shown.
-    pub fn tick(&mut self) -> Vec<Chunk<Uncounted>> {
+    pub fn tick(&mut self, core: &mut Core) -> Vec<Chunk<Uncounted>> {
         self.is_delayed = false;
-        if self.is_under_way && self.output.borrow().has_any() { self.take_chunks(false) } else { Vec::new() }
+        output(core).filter(|output| output.has_any()).map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
     /// Walks for a slice, if there is time. Only while the walk is under way. Returns what there is to send off. Requests that wait (`is_asked`) go first, as
@@ -111,12 +108,16 @@ impl CoreWalk {
             let begun_ns = core.nanos.now_ns();
             self.pace.earn(begun_ns, core.stats.commands_processed);
             if self.pace.has_time() && (!is_asked || self.pace.is_behind()) {
-                self.slice(core, begun_ns);
+                let rest = self.slice(core, begun_ns);
                 self.pace.spend(core.nanos.now_ns().saturating_sub(begun_ns));
+                if let Some(mut rest) = rest {
+                    self.is_under_way = false;
+                    return self.take_chunks(&mut rest, true);
+                }
             }
         }
-        let is_last = !self.is_under_way;
-        if is_last || self.output.borrow().has_enough() { self.take_chunks(is_last) } else { Vec::new() }
+        let full = output(core).filter(|output| output.has_enough());
+        full.map_or_else(Vec::new, |output| self.take_chunks(output, false))
     }
 
     /// Encodes the values for which writes wait. Neither the pace nor a slow reader holds this up.
@@ -128,34 +129,40 @@ impl CoreWalk {
         }
     }
 
-    fn slice(&mut self, core: &mut Core, begun_ns: u64) {
+    /// Walks for one slice. If the walk ends, returns the output that has not been sent off.
+    fn slice(&mut self, core: &mut Core, begun_ns: u64) -> Option<Output> {
         let delay_us = if self.is_abandoned { 0 } else { i64::from(core.config.rdb_key_save_delay) };
         let slice_ns = self.pace.slice_ns(SLICE_NS, core.stats.turn_ns());
         loop {
             self.is_delayed = delay_us != 0 && self.keys_due(core, delay_us) == 0;
             if self.is_delayed {
-                return;
+                return None;
             }
-            self.is_under_way = core.keyspace.snapshot_slice(if delay_us != 0 { 1 } else { STEP_BYTES });
-            let is_over = !self.is_under_way || self.output.borrow().has_enough();
-            if is_over || core.nanos.now_ns().saturating_sub(begun_ns) >= slice_ns {
-                return;
+            let sink = core.keyspace.snapshot_slice(if delay_us != 0 { 1 } else { STEP_BYTES });
+            if !core.keyspace.is_in_snapshot() {
+                return Some(
+                    sink.map_or_else(Output::default, |mut sink| take(&mut sink.downcast::<Recorder>().output)),
+                );
+            }
+            let has_enough = output(core).is_some_and(|output| output.has_enough());
+            if has_enough || core.nanos.now_ns().saturating_sub(begun_ns) >= slice_ns {
+                return None;
             }
         }
     }
 
     /// How many more keys a delay of so many microseconds for each allows; of a negative one, so many keys for each
     /// microsecond.
-    fn keys_due(&self, core: &Core, delay_us: i64) -> u64 {
+    fn keys_due(&self, core: &mut Core, delay_us: i64) -> u64 {
         let elapsed_us = core.clock.monotonic_us().saturating_sub(self.begun_us);
         let factor = delay_us.unsigned_abs();
         let due = if delay_us > 0 { elapsed_us / factor } else { elapsed_us.saturating_mul(factor) };
-        due.saturating_sub(self.output.borrow().keys())
+        due.saturating_sub(output(core).map_or(0, |output| output.keys()))
     }
 
-    fn take_chunks(&mut self, is_end: bool) -> Vec<Chunk<Uncounted>> {
+    fn take_chunks(&mut self, output: &mut Output, is_end: bool) -> Vec<Chunk<Uncounted>> {
         let buffer = if is_end { Uncounted::default() } else { self.spare.pop().unwrap_or_else(new_buffer) };
-        let mut pieces = self.output.borrow_mut().take(buffer);
+        let mut pieces = output.take(buffer);
         if is_end {
             assert!(pieces.last().is_none_or(|piece| !piece.is_open), "the last entry is complete");
             self.spare = Vec::new();
@@ -172,4 +179,9 @@ impl CoreWalk {
         };
         (1..).zip(pieces).map(chunk).collect()
     }
+}
+
+/// The bytes that the snapshot under way has encoded and not sent off. `None` without a snapshot, or if it was given up.
+fn output(core: &mut Core) -> Option<&mut Output> {
+    core.keyspace.snapshot_sink().map(|sink| &mut sink.downcast::<Recorder>().output)
 }

@@ -63,6 +63,11 @@ pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
     let mut steps = Vec::new();
     let owners: Vec<&Part> = parts.iter().filter(|part| part.serves || part.keys > 0).collect();
     let mut migrating: Vec<&Part> = parts.iter().filter(|part| part.migrating_to.is_some()).collect();
+    if migrating.len() > 1 {
+        // A former owner may still have the slot open, and has nothing to send.
+        let empty = migrating.extract_if(.., |part| !part.serves && part.keys == 0);
+        steps.extend(empty.map(|part| Step::Close { node: part.id }));
+    }
     let servers: Vec<&Part> = parts.iter().filter(|part| part.serves).collect();
     let single = match (owners.as_slice(), servers.as_slice()) {
         ([owner], _) => Some(*owner),
@@ -80,7 +85,7 @@ pub fn open_slot(parts: &[Part]) -> Result<Vec<Step>, String> {
         && source.serves
         && servers.iter().all(|part| part.id == source.id || part.id == target.id)
     {
-        steps = moved(source, target);
+        steps.extend(moved(source, target));
         for part in importing.iter().filter(|part| part.id != target.id) {
             if part.keys > 0 {
                 steps.push(Step::Import { node: part.id, from: target.id });
@@ -228,6 +233,13 @@ mod tests {
             let parts = [migrating(1, 2, left), importing(2, arrived), part(3, false, 0)];
             assert_eq!(open_slot(&parts).unwrap(), forward, "{left} {arrived}");
         }
+    }
+
+    #[test]
+    fn a_former_owner_that_still_has_the_slot_open_is_closed_first() {
+        let former = Part { serves: false, ..migrating(4, 2, 0) };
+        let steps = open_slot(&[former, migrating(1, 2, 3), importing(2, 0)]).unwrap();
+        assert_eq!(steps, [Step::Close { node: id(4) }, Step::Move { from: id(1), to: id(2) }]);
     }
 
     #[test]

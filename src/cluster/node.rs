@@ -203,6 +203,8 @@ pub struct Meeting {
     pub repeats_count: u8,
     /// The other node's current epoch, as long as it has not changed and that node has named no other node.
     pub lone_epoch: Option<Epoch>,
+    /// No link to the other node has broken since, so it has not been reset or told to forget this one.
+    pub is_unbroken: bool,
 }
 
 /// What this node has of another besides what is kept in nodes.conf: links, and when it was last heard. Moments are monotonic

@@ -179,6 +179,54 @@ fn a_new_node_joins_although_both_ends_of_its_meeting_restart() {
 }
 
 #[test]
+fn a_meeting_is_repeated_to_a_new_node_that_knows_another_new_one() {
+    for seed in SEEDS {
+        let mut world = cluster(seed, 0, 2);
+        world.order(3, Order::Meet { target: 4 });
+        wait(&mut world, "the new nodes meet", |world| knows(world, 3, 4) && knows(world, 4, 3));
+        drop_packets(&mut world, 3, PacketFilter::Kind(Kind::Pong as u16));
+        world.order(0, Order::Meet { target: 3 });
+        world.run(TIMEOUT_MS * 3 / 2);
+        drop_packets(&mut world, 3, PacketFilter::None);
+        wait(&mut world, "all are members", all_know_all);
+    }
+}
+
+#[test]
+fn packets_for_the_former_owner_of_an_address_do_not_complete_a_meeting() {
+    for seed in SEEDS {
+        let mut world = cluster(seed, 1, 0);
+        world.kill(3);
+        world.wipe(3);
+        world.start(3);
+        drop_packets(&mut world, 0, PacketFilter::Kind(Kind::Pong as u16));
+        world.order(0, Order::Meet { target: 3 });
+        world.run(TIMEOUT_MS / 2);
+        world.step(0, |machine, _| machine.publish("channel".into(), "message".into(), false));
+        world.run(TIMEOUT_MS);
+        drop_packets(&mut world, 0, PacketFilter::None);
+        wait(&mut world, "all are members", all_know_all);
+    }
+}
+
+#[test]
+fn a_node_without_address_that_only_a_replica_knows_is_found_failed() {
+    let mut world = cluster(0, 1, 1);
+    let old = world.id(6);
+    (0..3).for_each(|node| drop_packets(&mut world, node, PacketFilter::All));
+    world.order(3, Order::Meet { target: 6 });
+    wait(&mut world, "the replica meets it", |world| knows(world, 3, 6));
+    world.kill(6);
+    world.wipe(6);
+    world.start(6);
+    world.run(500);
+    (0..3).for_each(|node| drop_packets(&mut world, node, PacketFilter::None));
+    wait(&mut world, "it has failed", |world| {
+        world.state(3).find(&old).is_some_and(|index| world.state(3).node(index).has_failed())
+    });
+}
+
+#[test]
 fn a_meeting_is_not_repeated_to_a_node_that_has_joined_another_cluster() {
     let mut world = cluster(0, 0, 2);
     world.step(4, |machine, now| assert!(machine.order_epoch(now)));
@@ -252,6 +300,28 @@ fn a_replica_that_has_missed_an_epoch_is_elected() {
         world.run(10);
         drop_packets(&mut world, 3, PacketFilter::None);
         assert!(world.run_until(TIMEOUT_MS * 2, |world| all_give(world, SLOT, 3)).is_some(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_voter_that_has_never_known_the_primary_votes_for_its_replica() {
+    for seed in SEEDS {
+        let mut world = cluster(seed, 1, 0);
+        let (slot, was_allowed) = (Slot::new(16_000), world.nodes[3].settings.clone());
+        world.nodes[3].settings.no_failover = true;
+        let settings = world.nodes[3].settings.clone();
+        world.step(3, |machine, _| machine.follow_settings(&settings));
+        world.kill(0);
+        world.wipe(0);
+        world.start(0);
+        world.run(500);
+        world.order(0, Order::Meet { target: 1 });
+        wait(&mut world, "all are members", all_know_all);
+        // There are four voters then, and one of them has gone.
+        move_slot(&mut world, slot, 2, 0);
+        wait(&mut world, "the new node votes", |world| all_give(world, slot, 0));
+        world.step(3, |machine, _| machine.follow_settings(&was_allowed));
+        wait(&mut world, "the replica takes over", |world| all_give(world, SLOT, 3));
     }
 }
 

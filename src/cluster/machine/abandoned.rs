@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 
+use super::handover::is_up;
 use super::{LinkId, Machine, Now};
 use crate::base::slot::{Slot, SlotSet};
 use crate::cluster::message::Body;
@@ -123,8 +124,13 @@ impl Machine {
             let source = state.node(*source);
             let is_given_up = match state.owner(*slot) {
                 Some(owner) => state.node(owner).shard == source.shard,
-                // A source that has given its last slot away has become a replica.
-                None => source.primary == Some(NodeIndex::MYSELF),
+                // A source that has given its last slot away has become a replica, or has been replaced by this
+                // node. One that has taken over after the move has never claimed the slot.
+                None => {
+                    source.primary == Some(NodeIndex::MYSELF)
+                        || source.is_myself()
+                        || source.is_primary() && is_up(source)
+                }
             };
             if is_given_up {
                 abandoned.schedule(*slot, now.ms + grant_ms);

@@ -21,7 +21,7 @@
 use std::cmp::Ordering;
 
 use super::super::message::{Body, Header, Message};
-use super::super::node::{Epoch, NodeFlags, NodeIndex};
+use super::super::node::{ClusterNode, Epoch, NodeFlags, NodeIndex};
 use super::handover::is_up;
 use super::{LinkId, Machine, Now};
 use crate::base::hex::HexId;
@@ -396,8 +396,10 @@ impl Machine {
     }
 
     /// How long the siblings of a replica may still take over with this node's vote.
-    fn siblings_backed_ms(&self, now: Now, candidate: NodeIndex, primary: NodeIndex) -> u64 {
-        let siblings = self.state.replicas_of(primary).filter(|replica| *replica != candidate);
+    fn siblings_backed_ms(&self, now: Now, candidate: NodeIndex) -> u64 {
+        let primary = self.state.node(candidate).primary;
+        let is_sibling = |node: &ClusterNode| node.is_replica() && node.primary == primary;
+        let siblings = self.state.indexes().filter(|index| *index != candidate && is_sibling(self.state.node(*index)));
         let left_ms = siblings.map(|sibling| self.state.node(sibling).contact.backed_until_ms.saturating_sub(now.ms));
         left_ms.max().unwrap_or(0)
     }
@@ -414,21 +416,13 @@ impl Machine {
         if node.is_primary() {
             return Err("it is a master node".to_owned());
         }
-        let Some(primary) = node.primary else {
-            return Err("I don't know its master".to_owned());
-        };
-        if !self.state.node(primary).has_failed() && !header.is_ordered {
-            return Err("its master is up".to_owned());
+        match node.primary {
+            Some(primary) => self.may_replace(primary, header)?,
+            // This node has joined after that primary had lost its address, so nobody has introduced the two.
+            None if self.are_unserved(&header.slots) => {}
+            None => return Err("I don't know its master".to_owned()),
         }
-        let is_claimed = |slots: &SlotSet| !slots.without(&self.state.unclaimed.slots()).is_empty();
-        if header.slots.is_empty() && self.state.node(primary).slots().is_some_and(is_claimed) {
-            return Err("it does not know its master's slots".to_owned());
-        }
-        // It may not have heard that another node has replaced its primary.
-        if self.state.indexes().any(|index| is_up(self.state.node(index)) && self.has_replaced(index, primary)) {
-            return Err("its master has been replaced".to_owned());
-        }
-        let left_ms = self.siblings_backed_ms(now, sender, primary);
+        let left_ms = self.siblings_backed_ms(now, sender);
         if left_ms > 0 {
             return Err(format!("can't vote about this master before {left_ms} milliseconds"));
         }
@@ -441,6 +435,27 @@ impl Machine {
             Some((slot, epoch)) => Err(format!("slot {slot} epoch ({epoch}) > reqEpoch ({})", header.config_epoch)),
             None => Ok(()),
         }
+    }
+
+    /// Whether these are slots, and none of them has an owner.
+    fn are_unserved(&self, slots: &SlotSet) -> bool {
+        !slots.is_empty() && slots.iter().all(|slot| self.state.owner(slot).is_none())
+    }
+
+    /// Whether the sender of this request for votes may take the place of its primary. The error says why not.
+    fn may_replace(&self, primary: NodeIndex, header: &Header) -> Result<(), String> {
+        if !self.state.node(primary).has_failed() && !header.is_ordered {
+            return Err("its master is up".to_owned());
+        }
+        let is_claimed = |slots: &SlotSet| !slots.without(&self.state.unclaimed.slots()).is_empty();
+        if header.slots.is_empty() && self.state.node(primary).slots().is_some_and(is_claimed) {
+            return Err("it does not know its master's slots".to_owned());
+        }
+        // It may not have heard that another node has replaced its primary.
+        if self.state.indexes().any(|index| is_up(self.state.node(index)) && self.has_replaced(index, primary)) {
+            return Err("its master has been replaced".to_owned());
+        }
+        Ok(())
     }
 
     fn say(&mut self, now: Now, obstacle: Obstacle) {

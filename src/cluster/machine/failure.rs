@@ -95,6 +95,17 @@ impl Machine {
         self.broadcast(&message, |_, _| true);
     }
 
+    /// Declares a silent node failing that has no address, no slots and no replicas. No failover depends on that. And there
+    /// may never be a majority, because other nodes do not learn of a node without an address.
+    pub(super) fn fail_if_unused(&mut self, now: Now, index: NodeIndex) {
+        let node = self.state.node(index);
+        let is_lost = node.flags.has(NodeFlags::PFAIL) && node.flags.has(NodeFlags::NO_ADDRESS);
+        if is_lost && node.slots_count() == 0 && self.state.replicas_of(index).next().is_none() {
+            tracing::info!("Marking node {} as failing: it has no address, no slots and no replicas.", node.id);
+            self.set_failed(now, index);
+        }
+    }
+
     /// How many others of those who decide say that a node does not answer.
     fn count_failures(&self, now: Now, index: NodeIndex) -> usize {
         let validity_ms = self.report_validity_ms();

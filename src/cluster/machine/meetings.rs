@@ -7,8 +7,8 @@
 //!
 //! Each half has its own time limit, so one of them can fail. The node whose half has succeeded then repeats the MEET
 //! until the other node shows that it knows it. After that it never does so again: a member that no longer knows this
-//! node has been told to forget it, or has been reset. A cluster repeats a MEET only to a node that is still alone, so that
-//! it never merges with one that this node has joined meanwhile.
+//! node has been told to forget it, or has been reset. A node that may have been reset since the meeting may also have joined
+//! another cluster. So that the two never merge, a cluster repeats a MEET to such a node only while it is alone.
 //!
 //! Both halves fail if the node that has sent MEET dies, or hears nothing. So a node that is alone also takes the members
 //! that the MEET names, and meets one of them instead, unless a handshake succeeds. And the half that has succeeded may
@@ -64,7 +64,7 @@ impl Machine {
     /// completes its own half. A node that was reset, or has forgotten the stranger, has an epoch and does not.
     pub(super) fn handle_stranger_ping(&mut self, now: Now, id: LinkId, header: &Header) {
         let link = &self.links[&id];
-        let is_member_there = link.packets_count > 1 && now.ms.saturating_sub(link.created_ms) > self.handshake_ms();
+        let is_member_there = link.pings_count > 1 && now.ms.saturating_sub(link.created_ms) > self.handshake_ms();
         let is_new = self.state.current_epoch == Epoch(0) && self.state.myself().slots_count() == 0 && self.is_alone();
         if is_member_there && is_new && !self.banned.contains_key(&header.sender) {
             self.handle_meet(now, id, header);
@@ -120,7 +120,8 @@ impl Machine {
         let node = self.state.node_mut(index);
         let role = NodeFlags(header.flags.0 & NodeFlags::PRIMARY.and(NodeFlags::REPLICA).0);
         node.flags = node.flags.without(NodeFlags::HANDSHAKE.and(NodeFlags::MEET)).and(role);
-        let meeting = Meeting { since_ms: now.ms, repeats_count: 0, lone_epoch: Some(header.current_epoch) };
+        let meeting =
+            Meeting { since_ms: now.ms, repeats_count: 0, lone_epoch: Some(header.current_epoch), is_unbroken: true };
         node.contact.acquaintance = Acquaintance::Met(meeting);
         node.contact.note_server(header);
         tracing::debug!("Handshake with node {} completed.", header.sender);
@@ -160,6 +161,13 @@ impl Machine {
         }
     }
 
+    /// The link to a node has broken, or cannot be made. If it was met, it may have been reset since.
+    pub(super) fn note_interruption(&mut self, index: NodeIndex) {
+        if let Acquaintance::Met(meeting) = &mut self.state.node_mut(index).contact.acquaintance {
+            meeting.is_unbroken = false;
+        }
+    }
+
     /// Whether this node and the members that know it serve slots.
     fn is_in_cluster(&self) -> bool {
         let has_slots =
@@ -181,7 +189,8 @@ impl Machine {
             // Its handshake may take longer than this node's.
             return;
         }
-        if meeting.repeats_count == REPEATS_MAX || meeting.lone_epoch.is_none() && self.is_in_cluster() {
+        let may_merge_clusters = !meeting.is_unbroken && meeting.lone_epoch.is_none() && self.is_in_cluster();
+        if meeting.repeats_count == REPEATS_MAX || may_merge_clusters {
             tracing::warn!("Node {} ({}) has not completed the meeting. Repeat CLUSTER MEET", node.id, node.log_name());
             self.state.node_mut(index).contact.acquaintance = Acquaintance::Heard;
             return;

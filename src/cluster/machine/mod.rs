@@ -111,8 +111,11 @@ pub struct Link {
     pub node: Option<NodeIndex>,
     /// The id that the other end gave when it was not a member.
     stranger: Option<HexId>,
-    /// How many packets have arrived, at most 255.
-    packets_count: u8,
+    /// Whether a packet has arrived.
+    is_heard: bool,
+    /// How many PINGs and MEETs have arrived, at most 255. A node sends the second one after an answer from the node that
+    /// it expects. Other packets prove nothing: they also go to the former owner of this node's address.
+    pings_count: u8,
     /// Whether the other end has opened the connection.
     pub is_inbound: bool,
     /// Whether it is possible to write to the connection.

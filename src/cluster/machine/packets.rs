@@ -29,7 +29,10 @@ impl Machine {
         }
         let Message { header, body } = message;
         let sender = self.state.find(&header.sender).filter(|sender| *sender != NodeIndex::MYSELF);
-        self.links.entry(link).and_modify(|link| link.packets_count = link.packets_count.saturating_add(1));
+        self.links.entry(link).and_modify(|link| {
+            link.is_heard = true;
+            link.pings_count = link.pings_count.saturating_add(u8::from(matches!(body, Body::Ping(_) | Body::Meet(_))));
+        });
         if let Some(sender) = sender {
             self.hear_header(now, link, sender, &header);
             self.note_inbound(link, sender);
@@ -69,9 +72,9 @@ impl Machine {
     /// Notes that a member is at the other end of a link, if that member has opened it.
     pub(super) fn note_inbound(&mut self, id: LinkId, sender: NodeIndex) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_inbound) else { return };
-        // During a handshake, a node sends only the link's first packet. But other servers send the second one seconds
+        // During a handshake, a node sends only the link's first ping. But other servers send the second one seconds
         // later, and may be told to forget this node before.
-        if link.packets_count > 1 || self.state.node(sender).contact.has_mending_rules != Some(true) {
+        if link.pings_count > 1 || self.state.node(sender).contact.has_mending_rules != Some(true) {
             self.state.node_mut(sender).contact.acquaintance = Acquaintance::Mutual;
         }
         let before = link.node.replace(sender);
@@ -144,7 +147,7 @@ impl Machine {
         let Some(sender) = sender.filter(|sender| *sender != NodeIndex::MYSELF) else { return };
         let is_late = self.is_late(now, sender, header);
         if !is_late {
-            self.note_failover_of_primary(now, header);
+            self.note_failover_of_primary(now, sender, header);
             self.note_config_epoch(sender, header);
         }
         self.note_flags(sender, header);
@@ -243,6 +246,13 @@ impl Machine {
         }
         if known == Some(index) {
             return Some(index);
+        }
+        // If all nodes have changed their addresses, this may be the only way to find a member again.
+        let is_reached = |link: LinkId| self.links[&link].is_heard;
+        if let Some(known) = known.filter(|known| *known != NodeIndex::MYSELF)
+            && !self.state.node(known).contact.link.is_some_and(is_reached)
+        {
+            self.update_address(link, known, header);
         }
         // Another node has that address now. Where the one that was meant is, others may know.
         let node = self.state.node_mut(index);

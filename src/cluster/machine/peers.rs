@@ -121,7 +121,8 @@ impl Machine {
         let link = Link {
             node,
             stranger: None,
-            packets_count: 0,
+            is_heard: false,
+            pings_count: 0,
             is_inbound,
             is_up: is_inbound,
             created_ms: now.ms,
@@ -159,9 +160,10 @@ impl Machine {
         {
             self.state.node_mut(index).note_ping(now);
             self.state.node_mut(index).end_greeting();
+            self.note_interruption(index);
             // A process that has ended refuses at once; one whose connection broke is there again at once. A peer that
             // closes new links without an answer gets only one with each tick.
-            if link.packets_count > 0 {
+            if link.is_heard {
                 self.connect_if_needed(now, index);
             }
         }
@@ -306,7 +308,8 @@ impl Machine {
         let is_quiet =
             now.ms.saturating_sub(node.contact.pong_ms) > interval_ms - self.ping_lead_ms(index, interval_ms);
         // A ping that came to nothing although the node is heard is repeated: the answer may have been lost with a connection.
-        let is_overdue = waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
+        let is_heard = silent_ms <= timeout_ms / 2;
+        let is_overdue = is_heard && waited_ms.is_some() && now.ms.saturating_sub(node.contact.pinged_ms) > timeout_ms;
         let is_due = waited_ms.is_none() && is_quiet || is_overdue;
         if node.is_connected && (is_due || self.is_handing_over_to(&node.id)) {
             self.ping(now, index);
@@ -319,6 +322,7 @@ impl Machine {
         if is_awaited && silent_ms > timeout_ms && !node.is_unreachable() {
             self.suspect(now, index);
         }
+        self.fail_if_unused(now, index);
     }
 
     // ---- sending ---------------------------------------------------------------------------------------------------

@@ -86,14 +86,16 @@ impl Machine {
     }
 
     /// A replica's ping has its primary's epoch and slots. If these show a failover that this node has not heard of, the
-    /// new primary gets the shard's slots. Claims of other shards' slots count only from the claimant itself.
-    pub(super) fn note_failover_of_primary(&mut self, now: Now, header: &Header) {
+    /// new primary gets the slots of its shard and those that the sender had. Claims of other slots count only from the
+    /// claimant itself.
+    pub(super) fn note_failover_of_primary(&mut self, now: Now, sender: NodeIndex, header: &Header) {
         let Some((id, primary)) = header.primary.and_then(|id| Some((id, self.state.find(&id)?))) else { return };
         if header.config_epoch <= self.state.node(primary).config_epoch {
             return;
         }
         let was_in_shard = |owner: NodeIndex| {
-            self.is_one_shard(owner, primary) && self.state.node(owner).config_epoch < header.config_epoch
+            let is_replaced = owner == sender || self.is_one_shard(owner, primary);
+            is_replaced && self.state.node(owner).config_epoch < header.config_epoch
         };
         let slots: SlotSet =
             header.slots.iter().filter(|slot| self.state.owner(*slot).is_some_and(was_in_shard)).collect();

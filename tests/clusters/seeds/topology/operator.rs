@@ -117,7 +117,10 @@ fn stranded_replica<'s>(stage: &Stage, survey: &'s Survey, report: &'s Report) -
 /// The slots that no node claims, and that no node is about to take from a running source.
 fn abandoned_slots(stage: &Stage, survey: &Survey) -> Vec<u16> {
     let is_expected = |slot: u16| {
-        survey.primaries().any(|target| target.myself.source_of(slot).is_some_and(|id| survey.report_of(id).is_some()))
+        let runs = |id: &str| survey.report_of(id).is_some();
+        // A third node may have got the slot before it died. It could come back with newer keys.
+        let has_dead_owner = |target: &Report| target.view.iter().any(|owner| owner.has_slot(slot) && !runs(&owner.id));
+        survey.primaries().any(|target| target.myself.source_of(slot).is_some_and(runs) && !has_dead_owner(target))
     };
     let has_lost_shard = |slot: u16| {
         let mut owners = survey.reports.iter().flat_map(|report| &report.view).filter(|member| member.has_slot(slot));
